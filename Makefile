@@ -99,20 +99,7 @@ proof-%:
 	then echo "$$(date +%T) $*: passed"; \
 	else tail -n 100 $$log; echo "$$(date +%T) $*: FAILED, all it said is in $$log"; exit 1; fi
 
-# What of it runs real Talos nodes. Where none can run it says why, and fails only with
-# ICHOR_REAL_TALOS=1.
-REAL_TALOS := $(shell sed -n 's/^fn \([a-z0-9_]*\)() {/\1/p' tests/tests/real_talos/{answers,agent}.rs)
-real-talos: control-plane
-	$(PROGRAMS)
-	$(TESTS) --test real_talos --no-run
-	@$(MAKE) --no-print-directory --keep-going PROOF_OF='--test real_talos' $(REAL_TALOS:%=proof-%); failed=$$?; \
-	grep -h 'proof: ' $(REAL_TALOS:%=target/proof/%.log); exit $$failed
-
-# By hand, some 20 minutes: a machine in an emulator, which also wipes itself and comes back.
-real-talos-metal: control-plane
-	$(PROGRAMS)
-	image=$$(tests/go/build-talos-metal.sh) && ICHOR_REAL_TALOS=1 ICHOR_TALOS_METAL=$$image \
-		$(TESTS) --test real_talos -- --ignored --nocapture a_real_machine
+include tests/cluster.mk
 
 # Against the very programs that ship: without fail points, optimised.
 bench: control-plane
@@ -134,7 +121,7 @@ package:
 	@deploy/package.sh
 
 # The shipped image, file and chart on a fresh control plane, as an administrator would.
-INSTALLING := $(shell grep -A3 'make proof' tests/tests/install.rs | sed -n 's/^fn \([a-z0-9_]*\).*/\1/p')
+INSTALLING := $(shell grep -A3 'make proof' tests/tests/extended/install.rs | sed -n 's/^fn \([a-z0-9_]*\).*/\1/p')
 install-test: control-plane
 	$(PROGRAMS)
 	$(TESTS) --test install --no-run

@@ -1,4 +1,4 @@
-# For `promtool test rules`; tests/tests/monitoring.rs puts the shipped rules beside it.
+# For `promtool test rules`; tests/tests/extended/monitoring.rs puts the shipped rules beside it.
 rule_files: [rules.yaml]
 evaluation_interval: 10m
 tests:

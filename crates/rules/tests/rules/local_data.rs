@@ -1,0 +1,409 @@
+//! The rule `local-data`: what a machine alone keeps, read through an API server in memory.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use http::{Request, Response};
+use ichor_api::conditions::BlockedReason;
+use ichor_rules::local_data::{Seen, cannot_tell, local_data, read};
+use ichor_rules::reader::ReadError;
+use ichor_rules::{DirectReader, Verdict};
+use kube::Client;
+use kube::client::Body;
+use serde_json::{Value, json};
+
+const VOLUMES: &str = "/api/v1/persistentvolumes";
+const PODS: &str = "/api/v1/namespaces/work/pods";
+const NODE: &str = "/api/v1/nodes/worker-1";
+const REPLICAS: &str = "/apis/longhorn.io/v1beta2/replicas";
+const CEPH: &str = "/apis/ceph.rook.io/v1/cephclusters";
+const POOLS: &str = "/apis/openebs.io/v1beta2/diskpools";
+
+/// What stands at a path: the items of a list, an object, or a status code.
+struct World(BTreeMap<String, Value>);
+
+impl World {
+    /// Node worker-1, and these volumes.
+    fn new(volumes: &[Value]) -> Self {
+        let node = json!({"metadata": {"name": "worker-1", "labels": {
+            "kubernetes.io/hostname": "rack-7", "storage/id": "seven",
+            "topology.kubernetes.io/zone": "fsn1"}}});
+        Self(BTreeMap::new())
+            .with(NODE, node)
+            .with(VOLUMES, json!(volumes))
+            .with(PODS, json!([]))
+    }
+
+    fn with(mut self, path: &str, value: Value) -> Self {
+        self.0.insert(path.to_owned(), value);
+        self
+    }
+
+    /// What is read, and the calls that it took.
+    fn read(self) -> (Result<Seen, ReadError>, Vec<String>) {
+        let calls = Arc::new(Mutex::new(Vec::new()));
+        let noted = calls.clone();
+        let service = tower::service_fn(move |request: Request<Body>| {
+            let uri = request.uri();
+            noted.lock().unwrap().push(uri.path().to_owned());
+            let (code, body) = answer(self.0.get(uri.path()), uri.query().unwrap_or_default());
+            let response = Response::builder().status(code).body(Body::from(body));
+            async move { Ok::<_, tower::BoxError>(response.unwrap()) }
+        });
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_time()
+            .build()
+            .unwrap();
+        let seen = runtime.block_on(async {
+            let reader = DirectReader::new(Client::new(service, "default"));
+            read(&reader, "worker-1").await
+        });
+        let calls = calls.lock().unwrap().clone();
+        (seen, calls)
+    }
+
+    fn seen(self) -> Seen {
+        self.read().0.unwrap()
+    }
+
+    /// The claims that worker-1 alone keeps.
+    fn kept(self) -> Vec<String> {
+        let seen = self.seen();
+        assert_eq!(seen.unseen, [""; 0]);
+        seen.kept.into_iter().map(|kept| kept.claim).collect()
+    }
+}
+
+fn answer(at: Option<&Value>, query: &str) -> (u16, Vec<u8>) {
+    let status = |code: u64| {
+        json!({"kind": "Status", "apiVersion": "v1", "status": "Failure", "code": code,
+            "reason": "", "message": "as staged"})
+    };
+    let (code, body) = match at {
+        None => (404, status(404)),
+        Some(Value::Number(code)) => (code.as_u64().unwrap(), status(code.as_u64().unwrap())),
+        Some(Value::Array(items)) => {
+            let from: usize = query
+                .split('&')
+                .find_map(|pair| pair.strip_prefix("continue="))
+                .map_or(0, |token| token.parse().unwrap());
+            let until = items.len().min(from + 1000);
+            let more = if until < items.len() {
+                until.to_string()
+            } else {
+                String::new()
+            };
+            (
+                200,
+                json!({"kind": "List", "apiVersion": "v1", "metadata": {"continue": more},
+                    "items": items[from..until]}),
+            )
+        }
+        Some(object) => (200, object.clone()),
+    };
+    (u16::try_from(code).unwrap(), body.to_string().into_bytes())
+}
+
+/// A volume bound to claim `work/NAME`.
+fn volume(name: &str, spec: Value) -> Value {
+    let mut volume = json!({
+        "metadata": {"name": format!("pv-{name}")},
+        "spec": {"claimRef": {"namespace": "work", "name": name}},
+        "status": {"phase": "Bound"},
+    });
+    for (key, value) in spec.as_object().unwrap() {
+        volume["spec"][key] = value.clone();
+    }
+    volume
+}
+
+/// Reached where one of `terms` (label and its values) holds.
+fn only(terms: &[(&str, &[&str])]) -> Value {
+    let terms: Vec<Value> = terms
+        .iter()
+        .map(|(key, values)| {
+            json!({"matchExpressions": [{"key": key, "operator": "In", "values": values}]})
+        })
+        .collect();
+    json!({"required": {"nodeSelectorTerms": terms}})
+}
+
+fn local(name: &str, terms: &[(&str, &[&str])]) -> Value {
+    let spec = json!({"local": {"path": "/var/data"}, "nodeAffinity": only(terms)});
+    volume(name, spec)
+}
+
+fn csi(name: &str, driver: &str, terms: &[(&str, &[&str])]) -> Value {
+    let spec = json!({
+        "csi": {"driver": driver, "volumeHandle": name}, "nodeAffinity": only(terms)});
+    volume(name, spec)
+}
+
+fn pod(name: &str, claim: &str, node: &str) -> Value {
+    json!({"metadata": {"namespace": "work", "name": name}, "spec": {"nodeName": node,
+        "containers": [],
+        "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": claim}}]}})
+}
+
+#[test]
+fn a_volume_is_the_machines_own_where_only_its_node_reaches_it() {
+    const HOST: &str = "kubernetes.io/hostname";
+    let mut beside = local("beside", &[(HOST, &["rack-8"])]);
+    let term = &mut beside["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"][0];
+    let zone = json!({"key": "topology.kubernetes.io/zone", "operator": "In", "values": ["fsn1"]});
+    term["matchExpressions"].as_array_mut().unwrap().push(zone);
+    let world = World::new(&[
+        local("by-hostname", &[(HOST, &["rack-7"])]),
+        local("by-a-label", &[("storage/id", &["seven"])]),
+        csi(
+            "topolvm",
+            "topolvm.io",
+            &[("topology.topolvm.io/node", &["worker-1"])],
+        ),
+        csi(
+            "openebs",
+            "local.csi.openebs.io",
+            &[("openebs.io/nodename", &["worker-1"])],
+        ),
+        local("elsewhere", &[(HOST, &["rack-8"])]),
+        beside,
+        csi(
+            "of-two",
+            "linstor.csi.linbit.com",
+            &[
+                ("linbit.com/hostname", &["worker-1"]),
+                ("linbit.com/hostname", &["worker-2"]),
+            ],
+        ),
+        csi(
+            "zonal",
+            "csi.hetzner.cloud",
+            &[("topology.kubernetes.io/zone", &["fsn1"])],
+        ),
+        volume("network", json!({"nfs": {"server": "nas", "path": "/"}})),
+    ]);
+    assert_eq!(
+        world.kept(),
+        ["by-hostname", "by-a-label", "topolvm", "openebs"].map(|name| format!("work/{name}"))
+    );
+}
+
+#[test]
+fn a_directory_without_a_node_of_its_own_is_where_its_pod_runs() {
+    let path = json!({"hostPath": {"path": "/var/data"}});
+    let volumes = [volume("here", path.clone()), volume("there", path)];
+    let pods = json!([pod("a", "here", "worker-1"), pod("b", "there", "worker-2")]);
+    assert_eq!(World::new(&volumes).with(PODS, pods).kept(), ["work/here"]);
+}
+
+#[test]
+fn what_was_released_counts_while_it_is_retained_and_what_is_free_holds_nothing() {
+    let in_phase = |name: &str, phase: &str, policy: &str| {
+        let mut volume = local(name, &[("kubernetes.io/hostname", &["worker-1"])]);
+        volume["status"]["phase"] = phase.into();
+        volume["spec"]["persistentVolumeReclaimPolicy"] = policy.into();
+        volume
+    };
+    let volumes = [
+        in_phase("bound", "Bound", "Delete"),
+        in_phase("kept", "Released", "Retain"),
+        in_phase("going", "Released", "Delete"),
+        in_phase("free", "Available", "Retain"),
+    ];
+    assert_eq!(World::new(&volumes).kept(), ["work/bound", "work/kept"]);
+}
+
+#[test]
+fn it_names_claim_volume_and_pods_and_waits_until_the_loss_is_accepted_by_name() {
+    let volumes = ["db", "cache"].map(|n| local(n, &[("kubernetes.io/hostname", &["worker-1"])]));
+    let pods = json!([
+        pod("db-0", "db", "worker-1"),
+        pod("db-1", "other", "worker-1")
+    ]);
+    let mut seen = World::new(&volumes).with(PODS, pods).seen();
+    let check = local_data("worker-1", &seen, "");
+    assert_eq!(check.verdict, Verdict::Wait);
+    assert_eq!(check.reason, Some(BlockedReason::LocalData));
+    assert_eq!((check.before, check.after), (Some(2), Some(0)));
+    for part in [
+        "2 volumes",
+        "work/db (PersistentVolume pv-db, used by pod db-0)",
+        "work/cache (PersistentVolume pv-cache)",
+        "kubectl ichor remove worker-1",
+    ] {
+        assert!(check.message.contains(part), "{part}: {}", check.message);
+    }
+
+    let verdict = |seen: &Seen, accepted| local_data("worker-1", seen, accepted).verdict;
+    for enough in ["work/db,work/cache", " cache , db ", "*"] {
+        assert_eq!(verdict(&seen, enough), Verdict::Proceed, "{enough}");
+    }
+    for not in [
+        "work/db",
+        "other/db,work/cache",
+        "work",
+        "true",
+        "work/*",
+        ",",
+    ] {
+        assert_eq!(verdict(&seen, not), Verdict::Wait, "{not}");
+    }
+    // What appears after the consent is not covered by it; and a name that two have is nobody's.
+    let mut later = seen.kept[0].clone();
+    later.claim = "shop/db".into();
+    seen.kept.push(later);
+    assert_eq!(verdict(&seen, "work/db,work/cache"), Verdict::Wait);
+    assert_eq!(verdict(&seen, "db,cache"), Verdict::Wait);
+    assert_eq!(verdict(&seen, "*"), Verdict::Proceed);
+}
+
+#[test]
+fn a_longhorn_volume_counts_while_no_other_machine_has_a_healthy_replica() {
+    let replica = |node: &str, healthy: &str, failed: &str| {
+        json!({"metadata": {"namespace": "longhorn-system"}, "spec": {
+            "volumeName": "db", "nodeID": node, "healthyAt": healthy, "failedAt": failed}})
+    };
+    let (at, no) = ("2026-01-01T00:00:00Z", "");
+    let here = replica("worker-1", at, no);
+    let check = |replicas: &[&Value]| {
+        let world = World::new(&[csi("db", "driver.longhorn.io", &[])]);
+        local_data(
+            "worker-1",
+            &world.with(REPLICAS, json!(replicas)).seen(),
+            "",
+        )
+    };
+    assert!(check(&[&here, &replica("worker-2", at, no)]).passes());
+    assert!(check(&[&replica("worker-2", at, no)]).passes());
+    // Never written to.
+    assert!(check(&[&replica("worker-1", no, no)]).passes());
+    let alone = check(&[&here]);
+    assert!(
+        alone.message.contains("no other copy is being made"),
+        "{alone}"
+    );
+    let stale = check(&[&here, &replica("worker-2", at, at)]);
+    assert!(
+        stale.message.contains("no other copy is being made"),
+        "{stale}"
+    );
+    // All have failed: the volume may be salvaged from this one.
+    assert!(!check(&[&replica("worker-1", at, at), &replica("worker-2", at, at)]).passes());
+    let copying = check(&[&here, &replica("worker-2", no, no)]);
+    assert!(copying.message.contains("copied to worker-2"), "{copying}");
+    assert!(copying.message.contains("goes on by itself"), "{copying}");
+}
+
+#[test]
+fn ceph_is_asked_whether_copies_are_missing_where_the_machine_has_disks_of_it() {
+    let disk = |node: Value, selected: &str| {
+        json!({"metadata": {"namespace": "rook-ceph", "name": "osd", "labels": {"app": "rook-ceph-osd"}},
+            "spec": {"containers": [], "nodeName": node,
+                "nodeSelector": {"kubernetes.io/hostname": selected}}})
+    };
+    let check = |disk: Value, cause: &str| {
+        let details = json!({cause: {"severity": "HEALTH_WARN", "message": "12 pgs"}});
+        let cluster = json!({"metadata": {"namespace": "rook-ceph", "name": "rook"},
+            "status": {"ceph": {"health": "HEALTH_WARN", "details": details}}});
+        let world = World::new(&[csi("db", "rook-ceph.rbd.csi.ceph.com", &[])])
+            .with(CEPH, json!([cluster]))
+            .with("/api/v1/namespaces/rook-ceph/pods", json!([disk]));
+        local_data("worker-1", &world.seen(), "")
+    };
+    let runs = || disk("worker-1".into(), "rack-7");
+    let evicted = || disk(Value::Null, "rack-7");
+    assert!(check(runs(), "MON_CLOCK_SKEW").passes());
+    assert!(check(disk("worker-2".into(), "rack-8"), "PG_DEGRADED").passes());
+    let degraded = check(runs(), "PG_DEGRADED");
+    assert!(degraded.message.contains("rook-ceph/rook"), "{degraded}");
+    assert!(
+        degraded.message.contains("PG_DEGRADED: 12 pgs"),
+        "{degraded}"
+    );
+    // Drained, its own disks are what is missing; but nothing may be unavailable without them.
+    assert!(check(evicted(), "PG_DEGRADED").passes());
+    assert!(!check(evicted(), "PG_AVAILABILITY").passes());
+    let single = check(runs(), "POOL_NO_REDUNDANCY");
+    assert!(!single.message.contains("goes on by itself"), "{single}");
+    // Its operator is down.
+    let silent = World::new(&[csi("db", "rook-ceph.rbd.csi.ceph.com", &[])])
+        .with(
+            CEPH,
+            json!([{"metadata": {"namespace": "rook-ceph", "name": "rook"}}]),
+        )
+        .with("/api/v1/namespaces/rook-ceph/pods", json!([runs()]));
+    assert!(!local_data("worker-1", &silent.seen(), "").passes());
+}
+
+#[test]
+fn mayastors_volumes_of_one_replica_may_lie_in_the_pool_here() {
+    let pool = |node: &str, used: u64, status: &str| {
+        json!({"metadata": {"namespace": "openebs", "name": format!("on-{node}")},
+            "spec": {"node": node}, "status": {"used": used, "pool_status": status}})
+    };
+    let kept = |pools: &[Value]| {
+        let mut volumes = ["one", "three"].map(|n| csi(n, "io.openebs.csi-mayastor", &[]));
+        volumes[0]["spec"]["csi"]["volumeAttributes"] = json!({"repl": "1"});
+        volumes[1]["spec"]["csi"]["volumeAttributes"] = json!({"repl": "3"});
+        let world = World::new(&volumes).with("/api/v1/namespaces/openebs/pods", json!([]));
+        world.with(POOLS, json!(pools)).kept()
+    };
+    let other = pool("worker-2", 9, "Online");
+    assert_eq!(
+        kept(&[pool("worker-1", 9, "Online"), other.clone()]),
+        ["work/one"]
+    );
+    assert_eq!(kept(&[pool("worker-1", 0, "Online"), other]), [""; 0]);
+    assert_eq!(
+        kept(&[
+            pool("worker-1", 9, "Online"),
+            pool("worker-2", 9, "Faulted")
+        ]),
+        ["work/one", "openebs/on-worker-1"]
+    );
+}
+
+#[test]
+fn a_store_that_is_gone_is_no_error_and_one_that_does_not_answer_is_said() {
+    let world = || World::new(&[csi("db", "driver.longhorn.io", &[])]);
+    assert_eq!(world().seen(), Seen::default());
+    // Served in another version only.
+    let group = json!({"versions": [{"version": "v1"}], "preferredVersion": {"version": "v1"}});
+    let replica = json!({"spec": {"volumeName": "db", "nodeID": "worker-1", "healthyAt": "x"}});
+    let newer = world()
+        .with("/apis/longhorn.io", group)
+        .with("/apis/longhorn.io/v1/replicas", json!([replica]));
+    assert_eq!(newer.kept(), ["work/db"]);
+    for code in [403, 503] {
+        let seen = world().with(REPLICAS, code.into()).seen();
+        assert!(seen.kept.is_empty(), "{seen:?}");
+        let check = cannot_tell("worker-1", &seen);
+        assert_eq!(check.verdict, Verdict::Wait);
+        assert!(check.message.contains("replicas.longhorn.io"), "{check}");
+    }
+}
+
+#[test]
+fn a_missing_right_is_named_and_a_failing_api_server_is_an_error() {
+    let seen = World::new(&[]).with(VOLUMES, 403.into()).seen();
+    assert!(
+        seen.unseen[0].contains("persistentvolumes: the right"),
+        "{seen:?}"
+    );
+    let blind = local_data("worker-1", &seen, "");
+    assert!(blind.message.contains("could not be seen"), "{blind}");
+    let (failed, _) = World::new(&[]).with(VOLUMES, 500.into()).read();
+    assert!(failed.is_err());
+}
+
+#[test]
+fn it_takes_one_call_without_volumes_and_one_for_each_thousand() {
+    let (_, calls) = World::new(&[]).read();
+    assert_eq!(calls, [VOLUMES]);
+    let volumes: Vec<Value> = (0..2500)
+        .map(|i| local(&i.to_string(), &[("kubernetes.io/hostname", &["worker-2"])]))
+        .collect();
+    let (seen, calls) = World::new(&volumes).read();
+    assert_eq!(seen.unwrap(), Seen::default());
+    assert_eq!(calls, [VOLUMES, VOLUMES, VOLUMES, NODE]);
+}

@@ -1,0 +1,19 @@
+//! Integration tests of the rules.
+
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "test helpers")]
+
+mod forecasts;
+mod gitops;
+mod oracle;
+mod support;
+
+mod compile_fail;
+mod field_reports;
+mod forecast;
+mod forecast_flux;
+mod local_data;
+mod properties;
+mod rule_faults;
+mod tables;
+mod tracking;
+mod write_plan;

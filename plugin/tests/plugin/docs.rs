@@ -1,0 +1,145 @@
+//! What the pages tell people to type is typed by a test, and their links lead somewhere.
+
+#[path = "../../../tests/src/docs.rs"]
+#[allow(dead_code, reason = "the end-to-end tests use the rest")]
+mod pages;
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use clap::CommandFactory as _;
+use clap::error::ErrorKind;
+use kubectl_ichor::cli::{Cli, parsed};
+
+/// The tests that type whole sections, which they name by page and heading.
+const TYPING: [&str; 2] = [
+    "tests/tests/extended/install.rs",
+    "tests/tests/e2e/bed_playground.rs",
+];
+
+/// What no test types as it stands there.
+const NOT_TYPED: [(&str, &str); 6] = [
+    (
+        "kubectl krew install --manifest-url",
+        "install.rs lets krew install it from files",
+    ),
+    (
+        "helm install ichor https://",
+        "install.rs installs the chart from a file",
+    ),
+    ("skopeo copy", "takes a registry"),
+    (
+        "kubectl --context admin -n flux-system",
+        "overriding/flux.rs suspends it",
+    ),
+    (
+        "kubectl apply -f https://github.com/maesh-dev/ichor/releases/latest/download/monitoring.yaml",
+        "bed_playground.rs builds it",
+    ),
+    (
+        "kubectl apply --server-side -f https://",
+        "bed_playground.rs builds it",
+    ),
+];
+
+fn read(path: impl AsRef<Path>) -> String {
+    std::fs::read_to_string(pages::root().join(path)).unwrap()
+}
+
+#[test]
+fn every_command_is_typed_by_a_test_or_named_here_with_the_reason() {
+    let tests = TYPING.map(read).concat();
+    let tests = tests.split_whitespace().collect::<Vec<_>>().join(" ");
+    let makefile = read("Makefile");
+    let mut named: BTreeSet<&str> = BTreeSet::new();
+    for page in pages::pages() {
+        let name = page.strip_prefix(pages::root()).unwrap().display();
+        for (heading, command) in pages::commands(&read(&page)) {
+            let not_typed = NOT_TYPED
+                .iter()
+                .find(|(begin, _)| command.starts_with(begin));
+            named.extend(not_typed.map(|(begin, _)| *begin));
+            let target = command.strip_prefix("make ");
+            let known = not_typed.is_some()
+                || command.starts_with("kubectl ichor")
+                || target.is_some_and(|target| makefile.contains(&format!("\n{target}:")))
+                || tests.contains(&format!(r#""{name}", "{heading}""#));
+            assert!(known, "{name}, {heading}: no test types {command}");
+        }
+    }
+    assert_eq!(
+        named.len(),
+        NOT_TYPED.len(),
+        "no page has the others: {named:?}"
+    );
+}
+
+/// As far as the plugin's own command line goes; what they do is tested elsewhere.
+#[test]
+fn every_command_of_the_plugin_is_understood() {
+    let mut understood = 0;
+    for page in pages::pages() {
+        let text = read(&page);
+        let prose = text.split("```").step_by(2);
+        let named = prose.flat_map(|part| part.split('`').skip(1).step_by(2));
+        let blocks = pages::commands(&text)
+            .into_iter()
+            .map(|(_, command)| command);
+        for command in named.map(str::to_owned).chain(blocks) {
+            let Some((_, rest)) = command.split_once("kubectl ichor ") else {
+                continue;
+            };
+            let own = rest.split(['|', ';']).next().unwrap();
+            // A word in capitals is for the reader to fill in.
+            let words = own.split_whitespace().map(|word| match word {
+                flag if flag.starts_with('-') => flag.to_owned(),
+                word => word.replace("KIND/", "tm/").to_lowercase(),
+            });
+            let words = std::iter::once("kubectl-ichor".to_owned()).chain(words);
+            let answer = parsed(Cli::command(), words.map(Into::into).collect());
+            // Prose names a command without what it works on.
+            let wrong = answer.err().filter(|error| {
+                let missing = ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand;
+                ![ErrorKind::MissingRequiredArgument, missing].contains(&error.kind())
+            });
+            assert!(wrong.is_none(), "{}: {command}: {wrong:?}", page.display());
+            understood += 1;
+        }
+    }
+    assert!(understood > 30, "only {understood} were found");
+}
+
+/// As GitHub makes it of a heading.
+fn anchor(heading: &str) -> String {
+    let kept = heading.to_lowercase();
+    let kept = kept
+        .chars()
+        .filter(|c| c.is_alphanumeric() || [' ', '-', '_'].contains(c));
+    kept.map(|c| if c == ' ' { '-' } else { c }).collect()
+}
+
+#[test]
+fn every_link_leads_somewhere() {
+    let mut followed = 0;
+    for page in pages::pages() {
+        for link in read(&page).split("](").skip(1) {
+            let link = link.split(')').next().unwrap();
+            if link.starts_with("https://") {
+                continue;
+            }
+            let (path, to) = link.split_once('#').unwrap_or((link, ""));
+            let target = match path {
+                "" => page.clone(),
+                path => page.parent().unwrap().join(path),
+            };
+            assert!(target.exists(), "{}: {link}", page.display());
+            let is_there = to.is_empty()
+                || read(&target).lines().any(|line| {
+                    line.starts_with('#') && anchor(line.trim_start_matches('#').trim()) == to
+                });
+            assert!(is_there, "{}: {link}", page.display());
+            followed += 1;
+        }
+    }
+    assert!(followed > 30, "only {followed} were found");
+}

@@ -1,0 +1,87 @@
+//! The offer of an override: to a person at a terminal, and to nobody else.
+
+use super::bed::Bed;
+
+const QUESTION: &str = "under override now? [y/N]";
+
+#[test]
+fn after_a_request_a_person_may_have_it_written_at_once() {
+    let bed = Bed::new().declares().argocd();
+    let ran = bed.asked("approve m1", "y");
+    assert_eq!(ran.code, 0, "{ran:?}");
+    for said in [
+        QUESTION,
+        "m1 is written at once, and the pull request follows",
+        "reverts this write within seconds",
+    ] {
+        assert!(ran.err.contains(said), "{}", ran.err);
+    }
+    assert!(bed.approved("m1"));
+    assert_eq!(bed.requests(), 1);
+    assert!(bed.request().1.starts_with("[override]"));
+    assert!(ran.out.contains("approved under override"), "{}", ran.out);
+    assert!(ran.out.contains("/pulls/1"), "{}", ran.out);
+}
+
+#[test]
+fn anything_but_a_yes_leaves_it_as_it_is() {
+    for answer in ["n", "", "m1", "yep"] {
+        let bed = Bed::new().declares().argocd();
+        let ran = bed.asked("approve m1", answer);
+        assert_eq!(ran.code, 0, "{ran:?}");
+        assert!(
+            ran.err.contains(QUESTION) && !bed.approved("m1"),
+            "{answer}"
+        );
+        assert_eq!(bed.requests(), 1);
+    }
+}
+
+#[test]
+fn who_may_not_override_is_not_asked() {
+    let bed = Bed::new().declares().argocd();
+    bed.with(|world| world.may = false);
+    let ran = bed.asked("approve m1", "y");
+    assert_eq!((ran.code, bed.approved("m1")), (0, false), "{ran:?}");
+    assert!(!ran.err.contains(QUESTION), "{}", ran.err);
+}
+
+#[test]
+fn what_an_override_would_not_change_is_not_offered() {
+    let direct = Bed::new().asked("approve m1", "y");
+    assert!(!direct.err.contains(QUESTION), "{}", direct.err);
+}
+
+#[test]
+fn where_no_request_is_possible_the_question_says_that_a_patch_is_left() {
+    for bed in [
+        Bed::new().declares().argocd().cannot_tell(),
+        Bed::new().argocd(),
+    ] {
+        let ran = bed.asked("approve m1", "yes");
+        assert_eq!(ran.code, 0, "{ran:?}");
+        let said = "the patch for Git is left as a file";
+        assert!(ran.err.contains(said), "{}", ran.err);
+        assert!(bed.approved("m1") && bed.patches().len() == 1);
+    }
+}
+
+#[test]
+fn a_pipe_a_yes_and_a_program_are_never_asked() {
+    // A `y` stands in the pipe.
+    let bed = Bed::new().declares().argocd();
+    let ran = bed.ichor("approve m1");
+    assert!(!ran.err.contains(QUESTION), "{}", ran.err);
+    assert!(!bed.approved("m1"));
+    for words in [
+        "approve m1 --yes",
+        "approve m1 -o json",
+        "approve m1 --dry-run=server",
+    ] {
+        let bed = Bed::new().declares().argocd();
+        let ran = bed.asked(words, "y");
+        assert_eq!(ran.code, 0, "{ran:?}");
+        assert!(!ran.err.contains(QUESTION), "{words}");
+        assert!(!bed.approved("m1"), "{words}");
+    }
+}

@@ -1,0 +1,306 @@
+//! Each step failing.
+
+use kubectl_ichor::cli::{DryRun, GatedArgs, GatedWriteArgs, Timeout};
+use kubectl_ichor::commands::approve;
+use kubectl_ichor::io::Io;
+use kubectl_ichor::kubeconfig;
+use kubectl_ichor::session::Session;
+use serde_json::{Value, json};
+
+use super::bed::Bed;
+use crate::support::status;
+
+fn patches_sent(bed: &Bed) -> usize {
+    bed.api
+        .asked()
+        .iter()
+        .filter(|a| a.method == "PATCH")
+        .count()
+}
+
+#[test]
+fn who_may_not_override_gets_nothing_written_and_the_line_that_grants_it() {
+    let bed = Bed::new().declares().argocd();
+    bed.with(|world| world.may = false);
+    let ran = bed.ichor("approve m1 --override");
+    assert_eq!(ran.code, 3, "{ran:?}");
+    assert!(patches_sent(&bed) == 0 && !bed.asked_git());
+    for said in [
+        "alice may not override talosmachines.ichor.maesh.dev m1 in namespace default",
+        "kubectl create rolebinding ichor-override-role-alice --clusterrole=ichor-override-role --user=alice -n default",
+    ] {
+        assert!(ran.err.contains(said), "{}", ran.err);
+    }
+}
+
+#[test]
+fn a_review_that_is_not_answered_is_no_yes() {
+    for answer in [
+        (500, status(500, "InternalError", "etcd is away")),
+        (
+            201,
+            json!({"apiVersion": "authorization.k8s.io/v1", "kind": "SelfSubjectAccessReview", "metadata": {}, "spec": {}, "status": {"allowed": false, "evaluationError": "the authorizer is away"}}),
+        ),
+    ] {
+        let bed = Bed::new().declares().argocd();
+        bed.stand(move |asked| {
+            asked
+                .uri
+                .contains("/selfsubjectaccessreviews")
+                .then(|| answer.clone())
+        });
+        let ran = bed.ichor("approve m1 --override");
+        assert_eq!(ran.code, 1, "{ran:?}");
+        assert!(ran.err.contains("away"), "{}", ran.err);
+        assert!(patches_sent(&bed) == 0 && !bed.asked_git());
+    }
+}
+
+#[test]
+fn a_write_that_fails_is_not_repeated_and_nothing_is_proposed() {
+    for (code, reason, message, exit, said) in [
+        (500, "InternalError", "etcd is away", 1, "etcd is away"),
+        (
+            422,
+            "Invalid",
+            "spec: Invalid value",
+            3,
+            "spec: Invalid value",
+        ),
+        (
+            504,
+            "Timeout",
+            "request did not complete",
+            1,
+            "is not known",
+        ),
+        (
+            403,
+            "Forbidden",
+            "talosmachines.ichor.maesh.dev \"m1\" is forbidden: User \"alice\" cannot patch resource",
+            3,
+            "--clusterrole=ichor-editor --user=alice -n default",
+        ),
+    ] {
+        let bed = Bed::new().declares().argocd();
+        bed.patches_answer(code, reason, message);
+        bed.with(|world| world.lacks = "patch");
+        let ran = bed.ichor("approve m1 --override");
+        assert_eq!(ran.code, exit, "{ran:?}");
+        assert!(ran.err.contains(said), "{}", ran.err);
+        assert_eq!(patches_sent(&bed), 1);
+        assert!(!bed.asked_git() && bed.patches().is_empty());
+    }
+}
+
+fn status_changes(object: &mut Value) {
+    let version = object["metadata"]["resourceVersion"].as_str().unwrap();
+    object["metadata"]["resourceVersion"] = json!(format!("{version}1"));
+}
+
+fn spec_changes(object: &mut Value) {
+    status_changes(object);
+    let generation = object["metadata"]["generation"].as_i64().unwrap_or(0);
+    object["metadata"]["generation"] = json!(generation + 1);
+}
+
+fn is_replaced(object: &mut Value) {
+    status_changes(object);
+    object["metadata"]["uid"] = json!("another");
+}
+
+#[test]
+fn what_only_the_status_of_changed_meanwhile_is_written_on_a_fresh_look() {
+    for command in ["approve m1", "approve m1 --override"] {
+        let bed = Bed::new();
+        bed.with(|world| world.meanwhile = vec![status_changes; 4]);
+        let ran = bed.ichor(command);
+        assert_eq!(ran.code, 0, "{ran:?}");
+        assert_eq!(patches_sent(&bed), 5, "{}", ran.err);
+        bed.with(|world| assert_eq!(world.machines["m1"]["spec"]["approved"], json!(true)));
+    }
+    // The verb is asked for and Git is told once it is written, and once.
+    let bed = Bed::new().declares().argocd();
+    bed.with(|world| world.meanwhile = vec![status_changes]);
+    let ran = bed.ichor("approve m1 --override");
+    assert_eq!((ran.code, bed.requests()), (0, 1), "{ran:?}");
+    // What never stands still ends in an error.
+    bed.with(|world| world.meanwhile = vec![status_changes; 5]);
+    let ran = bed.ichor("approve m2 --override");
+    assert_eq!((ran.code, bed.requests()), (1, 1), "{ran:?}");
+    assert!(ran.err.contains("run the command again"), "{}", ran.err);
+}
+
+#[test]
+fn what_is_another_object_or_has_another_spec_meanwhile_is_not_written() {
+    for change in [spec_changes, is_replaced] {
+        for command in ["approve m1", "approve m1 --override"] {
+            let bed = Bed::new();
+            bed.with(|world| world.meanwhile = vec![change]);
+            let ran = bed.ichor(command);
+            assert_eq!((ran.code, patches_sent(&bed)), (1, 1), "{ran:?}");
+            assert!(ran.err.contains("run the command again"), "{}", ran.err);
+            bed.with(|world| assert_ne!(world.machines["m1"]["spec"]["approved"], json!(true)));
+        }
+    }
+}
+
+#[test]
+fn want_of_the_verb_at_admission_is_told_from_not_being_able_to_tell() {
+    let bed = Bed::new();
+    bed.patches_refused(403, "tracked", "m1 is managed by Argo CD");
+    let ran = bed.ichor("approve m1");
+    assert_eq!(ran.code, 3, "{ran:?}");
+    assert!(ran.err.contains("m1 is managed by Argo CD"), "{}", ran.err);
+    assert!(
+        ran.err
+            .contains("--clusterrole=ichor-override-role --user=alice -n default")
+    );
+    bed.patches_refused(503, "cannot-tell", "cannot tell who manages m1");
+    let ran = bed.ichor("approve m1");
+    assert_eq!(ran.code, 1, "{ran:?}");
+    assert!(ran.err.contains("do not lack a right"), "{}", ran.err);
+    assert!(!ran.err.contains("rolebinding"), "{}", ran.err);
+    // Another rule's no is no want of the verb either.
+    bed.patches_refused(403, "single-control-plane", "a second control plane");
+    let ran = bed.ichor("approve m1");
+    assert_eq!(ran.code, 3, "{ran:?}");
+    assert!(!ran.err.contains("rolebinding"), "{}", ran.err);
+}
+
+#[test]
+fn a_request_that_cannot_be_opened_after_the_write_leaves_a_patch_and_succeeds() {
+    let bed = Bed::new().declares().argocd();
+    bed.git_writes_answer(403, "no write access");
+    let ran = bed.ichor("approve m1 --override -o json");
+    assert_eq!(ran.code, 0, "{ran:?}");
+    assert!(bed.approved("m1"));
+    assert_eq!(bed.requests(), 0);
+    let record: Value = serde_json::from_str(&ran.out).unwrap();
+    assert_eq!(record["action"], "approve-override");
+    assert_eq!(record["pullRequest"], Value::Null);
+    let notice = record["notice"].as_str().unwrap();
+    let left = bed.patches();
+    assert_eq!(left.len(), 1);
+    for said in [
+        "The pull request was not opened",
+        left[0].to_str().unwrap(),
+        "reverts this write",
+    ] {
+        assert!(notice.contains(said), "{notice}");
+    }
+    // The same command again, when the host takes writes: nothing is written twice.
+    bed.git_takes_writes();
+    assert_eq!(bed.ichor("approve m1 --override").code, 0);
+    assert_eq!(patches_sent(&bed), 1);
+    assert_eq!(bed.requests(), 1);
+}
+
+#[test]
+fn a_request_that_cannot_be_opened_without_a_write_is_an_error_with_the_patch() {
+    let bed = Bed::new().declares().argocd();
+    bed.git_writes_answer(403, "no write access");
+    let ran = bed.ichor("approve m1");
+    assert_eq!(ran.code, 1, "{ran:?}");
+    assert!(ran.err.contains("nothing was written"), "{}", ran.err);
+    let applies = "+  approved: true # m1: wait for the rack";
+    assert!(ran.out.contains(applies), "{}", ran.out);
+    assert!(patches_sent(&bed) == 0 && !bed.approved("m1"));
+}
+
+#[test]
+fn not_to_be_told_who_one_is_stops_nothing() {
+    let bed = Bed::new().declares().argocd();
+    bed.stand(|asked| {
+        asked.uri.contains("/selfsubjectreviews").then(|| {
+            (
+                404,
+                status(
+                    404,
+                    "NotFound",
+                    "the server could not find the requested resource",
+                ),
+            )
+        })
+    });
+    let ran = bed.ichor("approve m1 --override -o json");
+    assert_eq!(ran.code, 0, "{ran:?}");
+    let record: Value = serde_json::from_str(&ran.out).unwrap();
+    assert_eq!(record["actor"], "unknown");
+    assert!(bed.approved("m1"));
+}
+
+/// Runs `approve m1 m2 --override`, broken off when `interrupt` ends.
+fn broken_off(bed: &Bed, interrupt: impl Future<Output = ()>) -> (u8, String) {
+    let (env, mut out, mut err) = (bed.env(), Vec::new(), Vec::new());
+    let flags = kubectl_ichor::cli::ConnectionFlags::default();
+    let args = GatedArgs {
+        write: GatedWriteArgs {
+            names: vec!["m1".into(), "m2".into()],
+            yes: false,
+            dry_run: DryRun::None,
+        },
+        override_: true,
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .unwrap();
+    let code = runtime.block_on(async {
+        let resolved = kubeconfig::resolve(&flags, &env, false).await.unwrap();
+        let session = Session::connect(resolved, Timeout::default(), 0).unwrap();
+        let mut io = Io::new(&mut out, &mut err, std::io::empty());
+        let mut interrupt = std::pin::pin!(interrupt);
+        let action = ichor_rules::write_plan::Action::Approve;
+        approve::run_until(
+            &session,
+            action,
+            &args,
+            None,
+            &env,
+            &mut io,
+            interrupt.as_mut(),
+        )
+        .await
+        .unwrap()
+    });
+    (code, String::from_utf8(err).unwrap())
+}
+
+#[test]
+fn ctrl_c_between_write_and_request_says_what_is_done_and_what_is_not() {
+    let bed = Bed::new().declares().argocd();
+    let (tell, told) = tokio::sync::oneshot::channel();
+    let mut tell = Some(tell);
+    bed.git.with(|state| {
+        state.faults.push(Box::new(move |_| {
+            if let Some(tell) = tell.take() {
+                let _ = tell.send(());
+            }
+            None
+        }));
+    });
+    let (code, err) = broken_off(&bed, async {
+        let _ = told.await;
+    });
+    assert_eq!(code, 130, "{err}");
+    assert!(bed.approved("m1") && !bed.approved("m2"));
+    for said in [
+        "TalosMachine m1 is written",
+        "perhaps without a pull request",
+        "ichor-approve-default-m1.txt",
+        "Not begun: m2.",
+    ] {
+        assert!(err.contains(said), "{err}");
+    }
+}
+
+#[test]
+fn ctrl_c_during_the_write_says_that_it_is_not_known() {
+    let bed = Bed::new().declares().argocd();
+    let (code, err) = broken_off(&bed, async {});
+    assert_eq!(code, 130, "{err}");
+    assert!(err.contains("may or may not be written"), "{err}");
+    assert!(err.contains("no pull request was opened"), "{err}");
+    assert!(!bed.asked_git());
+}

@@ -1,0 +1,288 @@
+//! `delete-patch`: the object in the cluster, its document in Git, and the line that lists it.
+
+use serde_json::{Value, json};
+
+use super::bed::{Bed, PATCHES, PATCHES_FILE};
+use crate::support::status;
+
+const REVIEW: &str = "api POST /apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
+const DELETE: &str = "api DELETE /talosconfigpatches/p1";
+const KUSTOMIZATION: &str = "clusters/demo/kustomization.yaml";
+
+fn there(bed: &Bed) -> bool {
+    bed.with(|world| world.patches.contains_key("p1"))
+}
+
+/// What of Git's file stays when `p1` goes.
+fn without_p1() -> String {
+    let second = &PATCHES[PATCHES.find("---").unwrap()..];
+    format!("# The patches of demo.\n{second}")
+}
+
+fn file(bed: &Bed, path: &str) -> Option<String> {
+    bed.git.repository(|r| {
+        let branch = r.open_pulls()[0].branch.clone();
+        r.file(&branch, path)
+    })
+}
+
+/// Git has each patch in a file of its own, and a kustomization that lists these.
+fn by_kustomization(bed: &Bed, resources: &str) {
+    let documents: Vec<&str> = PATCHES.split("---\n").collect();
+    bed.git.repository(|r| {
+        r.write("main", PATCHES_FILE, None);
+        r.write(
+            "main",
+            "clusters/demo/p1.yaml",
+            Some(documents[0].as_bytes()),
+        );
+        r.write(
+            "main",
+            "clusters/demo/p2.yaml",
+            Some(documents[1].as_bytes()),
+        );
+        r.write("main", KUSTOMIZATION, Some(resources.as_bytes()));
+    });
+}
+
+#[test]
+fn what_is_tracked_becomes_a_request_that_removes_the_document_and_nothing_is_deleted() {
+    for bed in [Bed::new().declares().argocd(), Bed::new().declares().flux()] {
+        let ran = bed.ichor("delete-patch p1 -o json");
+        assert_eq!(ran.code, 0, "{ran:?}");
+        assert!(there(&bed) && bed.steps().iter().all(|step| step.starts_with("git ")));
+        assert_eq!(file(&bed, PATCHES_FILE).unwrap(), without_p1());
+        let (_, title) = bed.request();
+        assert_eq!(title, "delete TalosConfigPatch default/p1");
+        let record: Value = serde_json::from_str(&ran.out).unwrap();
+        assert_eq!(record["action"], "delete");
+        assert_eq!(record["pullRequest"]["branch"], "ichor/delete-p1");
+        let body = bed.git.repository(|r| r.pulls[0].body.clone());
+        assert!(
+            body.contains("no longer laid over the Talos configuration of the workers"),
+            "{body}"
+        );
+        assert_eq!(bed.ichor("delete-patch p1").code, 0);
+        assert_eq!(bed.requests(), 1);
+    }
+}
+
+#[test]
+fn under_override_it_is_reviewed_then_deleted_then_proposed() {
+    for bed in [Bed::new().declares().argocd(), Bed::new().declares().flux()] {
+        let ran = bed.ichor("override delete-patch p1 -o json");
+        assert_eq!(ran.code, 0, "{ran:?}");
+        let steps = bed.steps();
+        assert_eq!(steps[..2], [REVIEW, DELETE]);
+        assert!(steps.len() > 2 && steps[2..].iter().all(|step| step.starts_with("git ")));
+        let asked = bed.api.asked();
+        let sent = asked.iter().find(|a| a.method == "DELETE").unwrap();
+        assert_eq!(sent.body["preconditions"]["uid"], "uid-p1");
+        assert!(!there(&bed));
+        assert_eq!(file(&bed, PATCHES_FILE).unwrap(), without_p1());
+        assert_eq!(
+            bed.request().1,
+            "[override] delete TalosConfigPatch default/p1"
+        );
+        let record: Value = serde_json::from_str(&ran.out).unwrap();
+        assert_eq!(record["action"], "delete-override");
+        let notice = record["notice"].as_str().unwrap();
+        assert!(
+            notice.contains("creates the object again from Git"),
+            "{notice}"
+        );
+    }
+}
+
+#[test]
+fn what_nobody_tracks_is_deleted_and_the_flag_is_ignored() {
+    for words in [
+        "delete-patch p1 p2 -o name",
+        "override delete-patch p1 p2 -o name",
+    ] {
+        let bed = Bed::new().declares();
+        bed.with(|world| world.may = false);
+        let ran = bed.ichor(words);
+        assert_eq!(ran.code, 0, "{ran:?}");
+        assert_eq!(bed.steps(), [DELETE, "api DELETE /talosconfigpatches/p2"]);
+        assert!(!bed.asked_git());
+        let object = "talosconfigpatch.ichor.maesh.dev";
+        assert_eq!(ran.out, format!("{object}/p1\n{object}/p2\n"));
+    }
+}
+
+#[test]
+fn the_only_document_of_a_file_takes_the_file_and_its_line_along() {
+    let bed = Bed::new().declares().argocd();
+    let before = "# kustomization of demo\nresources: # all of them\n  - machines.yaml   # by hand\n  - p1.yaml # the first\n  - \"p2.yaml\"\n";
+    by_kustomization(&bed, before);
+    let ran = bed.ichor("delete-patch p1");
+    assert_eq!(ran.code, 0, "{ran:?}");
+    assert_eq!(file(&bed, "clusters/demo/p1.yaml"), None);
+    assert!(file(&bed, "clusters/demo/p2.yaml").is_some());
+    assert_eq!(
+        file(&bed, KUSTOMIZATION).unwrap(),
+        before.replace("  - p1.yaml # the first\n", "")
+    );
+}
+
+#[test]
+fn what_git_cannot_be_changed_for_is_refused_and_shown() {
+    for resources in [
+        "resources: [p1.yaml]\n",
+        "resources: [p1.yaml]\npatches:\n- path: p2.yaml\n",
+        // What patches it would be left without its object.
+        "resources: [p1.yaml, machines.yaml]\npatches:\n- path: over.yaml\n",
+        // Whether the line could go without another one cannot be told.
+        "resources: &all [p1.yaml, machines.yaml]\nx: *all\n",
+    ] {
+        let bed = Bed::new().declares().argocd();
+        by_kustomization(&bed, resources);
+        let over = PATCHES.split("---\n").next().unwrap();
+        bed.git
+            .repository(|r| r.write("main", "clusters/demo/over.yaml", Some(over.as_bytes())));
+        let ran = bed.ichor("delete-patch p1");
+        assert_eq!(ran.code, 1, "{resources}: {ran:?}");
+        assert!(there(&bed) && bed.requests() == 0, "{resources}");
+        assert!(ran.err.contains("nothing was written"), "{}", ran.err);
+        assert!(!ran.out.is_empty(), "the patch is printed: {ran:?}");
+        // Under override it is deleted, and the patch is left.
+        let ran = bed.ichor("delete-patch p1 --override");
+        assert_eq!(ran.code, 0, "{ran:?}");
+        assert!(!there(&bed) && bed.requests() == 0);
+        assert_eq!(bed.patches().len(), 1);
+        assert!(bed.patches()[0].ends_with("ichor-delete-patch-default-p1.txt"));
+        assert!(
+            ran.err.contains("creates the object again from Git"),
+            "{}",
+            ran.err
+        );
+    }
+}
+
+#[test]
+fn what_git_no_longer_has_is_not_proposed_and_not_created_again() {
+    let bed = Bed::new().declares().argocd();
+    bed.git
+        .repository(|r| r.write("main", PATCHES_FILE, Some(without_p1().as_bytes())));
+    let ran = bed.ichor("delete-patch p1");
+    assert_eq!(ran.code, 0, "{ran:?}");
+    assert!(
+        ran.out
+            .contains("Git no longer has it: it goes with the manager's next sync"),
+        "{}",
+        ran.out
+    );
+    assert!(
+        ran.err.contains("prune of its Application is not true"),
+        "{}",
+        ran.err
+    );
+    let ran = bed.ichor("delete-patch p1 --override");
+    assert_eq!(ran.code, 0, "{ran:?}");
+    assert!(!there(&bed) && bed.requests() == 0);
+    assert!(ran.err.contains("does not create it again"), "{}", ran.err);
+    assert!(bed.patches().is_empty());
+}
+
+#[test]
+fn a_folder_that_is_only_declared_does_not_tell_that_git_has_none() {
+    // The Application cannot be read, and the declared folder is another one.
+    let bed = Bed::new().declares().argocd();
+    bed.cluster(|cluster| cluster["spec"]["gitops"]["path"] = json!("elsewhere"));
+    let other = PATCHES.split("---\n").nth(1).unwrap().as_bytes();
+    bed.git
+        .repository(|r| r.write("main", "elsewhere/p2.yaml", Some(other)));
+    bed.stand(|asked| {
+        let hidden = asked.uri.contains("/applications/infra");
+        hidden.then(|| (403, status(403, "Forbidden", "applications is forbidden")))
+    });
+    let ran = bed.ichor("delete-patch p1");
+    assert_eq!(ran.code, 1, "{ran:?}");
+    assert!(!ran.out.contains("Git no longer has it"), "{}", ran.out);
+}
+
+#[test]
+fn a_manager_that_prunes_is_not_told_apart_for_nothing() {
+    let bed = Bed::new().declares().argocd();
+    bed.with(|world| {
+        let path = "/apis/argoproj.io/v1alpha1/namespaces/argocd/applications/infra";
+        let automated =
+            &mut world.objects.get_mut(path).unwrap()["spec"]["syncPolicy"]["automated"];
+        automated["prune"] = json!(true);
+    });
+    let ran = bed.ichor("delete-patch p1");
+    assert!(
+        !ran.err.contains("does not delete by itself"),
+        "{}",
+        ran.err
+    );
+    bed.with(|world| {
+        let annotations = &mut world.patches.get_mut("p1").unwrap()["metadata"]["annotations"];
+        annotations["argocd.argoproj.io/sync-options"] = json!("Validate=false, Prune=false");
+    });
+    let ran = bed.ichor("delete-patch p1");
+    assert!(ran.err.contains("sync-options: Prune=false"), "{}", ran.err);
+}
+
+#[test]
+fn a_deletion_that_fails_is_not_repeated_and_nothing_is_proposed() {
+    for (code, reason, exit, said) in [
+        (500, "InternalError", 1, "etcd is away"),
+        (
+            504,
+            "Timeout",
+            1,
+            "Whether TalosConfigPatch p1 was deleted is not known",
+        ),
+    ] {
+        let bed = Bed::new().declares().argocd();
+        bed.stand(move |asked| {
+            (asked.method == "DELETE").then(|| (code, status(code, reason, "etcd is away")))
+        });
+        let ran = bed.ichor("delete-patch p1 --override");
+        assert_eq!(ran.code, exit, "{ran:?}");
+        assert!(ran.err.contains(said), "{}", ran.err);
+        assert_eq!(bed.steps(), [REVIEW, DELETE]);
+        assert!(!bed.asked_git() && bed.patches().is_empty());
+    }
+}
+
+#[test]
+fn a_patch_that_was_replaced_meanwhile_is_not_deleted() {
+    let bed = Bed::new().declares().argocd();
+    bed.with(|world| world.meanwhile = vec![|patch| patch["metadata"]["uid"] = json!("another")]);
+    let ran = bed.ichor("delete-patch p1 --override");
+    assert_eq!(ran.code, 1, "{ran:?}");
+    assert!(ran.err.contains("run the command again"), "{}", ran.err);
+    assert_eq!(bed.steps(), [REVIEW, DELETE]);
+    assert!(there(&bed) && !bed.asked_git());
+}
+
+#[test]
+fn a_dry_run_asks_the_api_server_and_shows_what_goes() {
+    let bed = Bed::new().declares().argocd();
+    let ran = bed.ichor("delete-patch p1 --override --dry-run=server");
+    assert_eq!(ran.code, 0, "{ran:?}");
+    assert_eq!(bed.steps(), [REVIEW, DELETE]);
+    let asked = bed.api.asked();
+    let sent = asked.iter().find(|a| a.method == "DELETE").unwrap();
+    assert_eq!(sent.body["dryRun"], json!(["All"]));
+    assert!(there(&bed) && bed.requests() == 0);
+    assert!(ran.out.contains("-  name: p1\n"), "{}", ran.out);
+}
+
+#[test]
+fn at_a_terminal_the_deletion_is_offered_in_its_own_words() {
+    let bed = Bed::new().declares().argocd();
+    let ran = bed.asked("delete-patch p1", "y");
+    assert_eq!(ran.code, 0, "{ran:?}");
+    for said in [
+        "p1 is deleted at once",
+        "creates the object again from Git",
+        "delete-patch p1 under override now? [y/N]",
+    ] {
+        assert!(ran.err.contains(said), "{}", ran.err);
+    }
+    assert!(!there(&bed) && bed.request().1.starts_with("[override]"));
+}

@@ -1,0 +1,253 @@
+//! `update-patch` with an editor: kubectl edit's manners.
+
+use super::bed::{Bed, PATCHES, PATCHES_FILE, TEXT};
+use crate::support::{refusal, status};
+
+const BETTER: &str = r#"sed -i 's/1000/2000/' "$1""#;
+
+fn new_text() -> String {
+    TEXT.replace("1000", "2000")
+}
+
+/// A script that does one thing the first time, and another one from then on; it leaves a
+/// copy of what it was opened with, `seen-1` and so on.
+fn in_turn(bed: &Bed, first: &str, then: &str) -> String {
+    let folder = bed.folder.path().display();
+    format!(
+        "n=$(cat {folder}/turns 2>/dev/null || echo 0); n=$((n+1)); echo $n > {folder}/turns\ncp \"$1\" {folder}/seen-$n\nif [ $n = 1 ]; then {first}; else {then}; fi"
+    )
+}
+
+fn seen(bed: &Bed, turn: usize) -> String {
+    std::fs::read_to_string(bed.folder.path().join(format!("seen-{turn}"))).unwrap()
+}
+
+fn turns(bed: &Bed) -> String {
+    std::fs::read_to_string(bed.folder.path().join("turns")).unwrap()
+}
+
+/// The only file that is left, which must be told of.
+fn kept(bed: &Bed, err: &str) -> String {
+    let drafts = bed.drafts();
+    assert_eq!(drafts.len(), 1, "{err}");
+    assert!(err.contains(drafts[0].to_str().unwrap()), "{err}");
+    std::fs::read_to_string(&drafts[0]).unwrap()
+}
+
+#[test]
+fn an_edit_is_written_and_its_file_goes() {
+    let bed = Bed::new();
+    let ran = bed.edited("update-patch p1", &in_turn(&bed, BETTER, "exit 1"), "");
+    assert_eq!(ran.code, 0, "{ran:?}");
+    assert_eq!(bed.text("p1"), new_text());
+    assert_eq!(bed.steps(), ["api PATCH /talosconfigpatches/p1"]);
+    assert!(bed.drafts().is_empty());
+    let seen = seen(&bed, 1);
+    assert!(
+        seen.starts_with("# The content of TalosConfigPatch default/p1"),
+        "{seen}"
+    );
+    assert!(
+        seen.contains("  patch: |\n    machine:\n      sysctls:\n"),
+        "{seen}"
+    );
+    assert!(!seen.contains("resourceVersion"), "{seen}");
+}
+
+#[test]
+fn an_edit_of_what_git_manages_goes_through_git_and_a_yes_writes_it_too() {
+    let bed = Bed::new().declares().argocd();
+    let ran = bed.edited("update-patch p1", BETTER, "y");
+    assert_eq!(ran.code, 0, "{ran:?}");
+    assert!(
+        ran.err
+            .contains("update-patch p1 under override now? [y/N]"),
+        "{}",
+        ran.err
+    );
+    assert_eq!(bed.text("p1"), new_text());
+    assert_eq!(bed.requests(), 1);
+    let text = bed
+        .git
+        .repository(|r| r.text("ichor/update-p1", PATCHES_FILE));
+    assert_eq!(text, PATCHES.replacen("1000", "2000", 1));
+    assert!(bed.drafts().is_empty());
+}
+
+#[test]
+fn an_unchanged_or_empty_file_cancels_and_leaves_nothing() {
+    for (script, said) in [
+        (":", "Edit cancelled, no changes made."),
+        (r#"touch "$1""#, "Edit cancelled, no changes made."),
+        (r#"sed -i '1d' "$1""#, "Edit cancelled, no changes made."),
+        (
+            r#"sed -i 's/priority: 5/"priority":   5/' "$1""#,
+            "Edit cancelled, no changes made.",
+        ),
+        (r#": > "$1""#, "Edit cancelled, saved file was empty."),
+        (
+            r#"echo '# nothing' > "$1""#,
+            "Edit cancelled, saved file was empty.",
+        ),
+    ] {
+        let bed = Bed::new();
+        let ran = bed.edited("update-patch p1 --override", script, "");
+        assert_eq!(ran.code, 0, "{script}: {ran:?}");
+        assert!(ran.err.contains(said), "{script}: {}", ran.err);
+        assert!(
+            bed.steps().is_empty() && bed.drafts().is_empty(),
+            "{script}"
+        );
+    }
+}
+
+#[test]
+fn a_bad_edit_comes_back_with_its_reason_and_a_good_one_after_it_counts() {
+    for (bad, good, reason) in [
+        (
+            r#"sed -i 's/machine:/machine: [/' "$1""#,
+            r#"sed -i 's/machine: \[/machine:/; s/1000/2000/' "$1""#,
+            "no YAML",
+        ),
+        (
+            r#"sed -i 's/priority: 5/priority: 6/; s/1000/2000/' "$1""#,
+            r#"sed -i 's/priority: 6/priority: 5/' "$1""#,
+            "spec.priority",
+        ),
+        (
+            r#"sed -i 's/name: p1/name: p2/; s/1000/2000/' "$1""#,
+            r#"sed -i 's/name: p2/name: p1/' "$1""#,
+            "named p2",
+        ),
+        (
+            r#"sed -i 's/machine:/mashine:/; s/1000/2000/' "$1""#,
+            r#"sed -i 's/mashine:/machine:/' "$1""#,
+            "mashine",
+        ),
+    ] {
+        let bed = Bed::new();
+        let ran = bed.edited("update-patch p1", &in_turn(&bed, bad, good), "");
+        assert_eq!(ran.code, 0, "{ran:?}");
+        let second = seen(&bed, 2);
+        let above: Vec<&str> = second.lines().take_while(|l| l.starts_with('#')).collect();
+        assert!(above.iter().any(|l| l.contains(reason)), "{second}");
+        // What was typed is there, not what was there before.
+        assert_eq!(second.contains("1000"), bad.contains('['), "{second}");
+        assert_eq!(bed.text("p1"), new_text());
+        assert!(bed.drafts().is_empty());
+    }
+}
+
+#[test]
+fn a_bad_edit_that_is_given_up_is_kept_and_its_file_is_named() {
+    for then in [":", r#": > "$1""#] {
+        let bed = Bed::new();
+        let script = in_turn(
+            &bed,
+            r#"sed -i 's/machine:/machine: [/; s/1000/2000/' "$1""#,
+            then,
+        );
+        let ran = bed.edited("update-patch p1", &script, "");
+        assert_eq!(ran.code, 1, "{ran:?}");
+        assert!(
+            ran.err
+                .contains("Edit cancelled, no valid changes were saved."),
+            "{}",
+            ran.err
+        );
+        assert_eq!(turns(&bed), "2\n");
+        assert!(bed.steps().is_empty());
+        let kept = kept(&bed, &ran.err);
+        assert!(
+            kept.contains("machine: [") && kept.contains("2000"),
+            "{kept}"
+        );
+        assert!(!kept.starts_with('#'), "{kept}");
+    }
+}
+
+#[test]
+fn what_the_api_server_does_not_take_comes_back_too() {
+    for (message, answer) in [
+        ("Too long", status(422, "Invalid", "spec.patch: Too long")),
+        ("spec.patch: no", refusal(403, "patch", "spec.patch: no")),
+    ] {
+        let bed = Bed::new();
+        let mut refuse = true;
+        bed.stand(move |asked| {
+            let code = answer["code"].as_u64().unwrap().try_into().unwrap();
+            (asked.method == "PATCH" && std::mem::take(&mut refuse)).then(|| (code, answer.clone()))
+        });
+        let better = r#"sed -i 's/2000/3000/' "$1""#;
+        let ran = bed.edited("update-patch p1", &in_turn(&bed, BETTER, better), "");
+        assert_eq!(ran.code, 0, "{ran:?}");
+        assert!(seen(&bed, 2).contains(message), "{}", seen(&bed, 2));
+        assert_eq!(bed.text("p1"), TEXT.replace("1000", "3000"));
+    }
+}
+
+#[test]
+fn a_write_that_is_refused_keeps_what_was_typed_and_that_can_be_given_again() {
+    let bed = Bed::new().declares().argocd();
+    bed.with(|world| world.may = false);
+    let ran = bed.edited(
+        "update-patch p1 --override",
+        &in_turn(&bed, BETTER, "exit 1"),
+        "",
+    );
+    assert_eq!(ran.code, 3, "{ran:?}");
+    assert!(kept(&bed, &ran.err).contains("2000"));
+    assert_eq!(bed.text("p1"), TEXT);
+    bed.with(|world| world.may = true);
+    let again = format!(
+        "update-patch p1 --override -f {}",
+        bed.drafts()[0].display()
+    );
+    assert_eq!(bed.ichor(&again).code, 0);
+    assert_eq!(bed.text("p1"), new_text());
+}
+
+#[test]
+fn a_dry_run_keeps_what_was_typed() {
+    let bed = Bed::new();
+    let ran = bed.edited("update-patch p1 --dry-run=server", BETTER, "");
+    assert_eq!(ran.code, 0, "{ran:?}");
+    assert_eq!(bed.text("p1"), TEXT);
+    assert!(kept(&bed, &ran.err).contains("2000"));
+}
+
+#[test]
+fn what_changed_while_it_was_edited_is_not_written_over() {
+    let bed = Bed::new();
+    let mut reads = 0;
+    bed.stand(move |asked| {
+        let read = asked.method == "GET" && asked.uri.ends_with("/talosconfigpatches/p1");
+        reads += usize::from(read);
+        let mut object = super::bed::patch("p1");
+        object["spec"]["patch"] = "machine: {}\n".into();
+        (read && reads > 1).then_some((200, object))
+    });
+    let ran = bed.edited("update-patch p1", BETTER, "");
+    assert_eq!(ran.code, 1, "{ran:?}");
+    assert!(
+        ran.err
+            .contains("was changed by somebody else while it was being edited"),
+        "{}",
+        ran.err
+    );
+    assert!(bed.steps().is_empty());
+    assert!(kept(&bed, &ran.err).contains("2000"));
+}
+
+#[test]
+fn an_editor_that_fails_is_named_and_what_it_wrote_is_kept() {
+    let bed = Bed::new();
+    let ran = bed.edited("update-patch p1", "exit 3", "");
+    assert_eq!(ran.code, 1, "{ran:?}");
+    assert!(ran.err.contains("ended with exit status: 3"), "{}", ran.err);
+    assert!(bed.steps().is_empty() && bed.drafts().is_empty());
+    let ran = bed.edited("update-patch p1", &format!("{BETTER}; exit 3"), "");
+    assert_eq!(ran.code, 1, "{ran:?}");
+    assert!(kept(&bed, &ran.err).contains("2000"));
+    assert!(bed.steps().is_empty());
+}

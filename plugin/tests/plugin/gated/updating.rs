@@ -1,0 +1,385 @@
+//! `update-patch` with a file: what may change, what is sent, and what Git gets.
+
+use serde_json::{Value, json};
+
+use super::bed::{Bed, PATCHES, PATCHES_FILE, TEXT, patch};
+use crate::support::status;
+
+const REVIEW: &str = "api POST /apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
+const PATCH: &str = "api PATCH /talosconfigpatches/p1";
+
+fn new_text() -> String {
+    TEXT.replace("1000", "2000")
+}
+
+/// Writes a file, and the words that name it.
+fn update(bed: &Bed, content: &str) -> String {
+    let file = bed.folder.path().join("content");
+    std::fs::write(&file, content).unwrap();
+    format!("update-patch p1 -f {}", file.display())
+}
+
+fn in_git(bed: &Bed) -> String {
+    bed.git
+        .repository(|r| r.text(&r.open_pulls()[0].branch, PATCHES_FILE))
+}
+
+#[test]
+fn a_new_text_becomes_a_request_that_changes_its_lines_alone_and_nothing_is_written() {
+    for bed in [Bed::new().declares().argocd(), Bed::new().declares().flux()] {
+        let words = update(&bed, &new_text());
+        let ran = bed.ichor(&format!("{words} -o json"));
+        assert_eq!(ran.code, 0, "{ran:?}");
+        assert!(bed.steps().iter().all(|step| step.starts_with("git ")));
+        assert_eq!(bed.text("p1"), TEXT);
+        assert_eq!(in_git(&bed), PATCHES.replacen("1000", "2000", 1));
+        let (_, title) = bed.request();
+        assert_eq!(title, "update TalosConfigPatch default/p1");
+        let record: Value = serde_json::from_str(&ran.out).unwrap();
+        assert_eq!(record["action"], "update");
+        assert_eq!(record["object"]["kind"], "TalosConfigPatch");
+        assert_eq!(record["pullRequest"]["branch"], "ichor/update-p1");
+        let body = bed.git.repository(|r| r.pulls[0].body.clone());
+        assert!(body.contains("the workers of cluster demo"), "{body}");
+        assert_eq!(bed.ichor(&words).code, 0);
+        assert_eq!(bed.requests(), 1);
+    }
+}
+
+#[test]
+fn under_override_it_is_reviewed_then_written_then_proposed() {
+    for bed in [Bed::new().declares().argocd(), Bed::new().declares().flux()] {
+        let words = update(&bed, &new_text());
+        let ran = bed.ichor(&format!("override {words} -o json"));
+        assert_eq!(ran.code, 0, "{ran:?}");
+        let steps = bed.steps();
+        assert_eq!(steps[..2], [REVIEW, PATCH]);
+        assert!(steps.len() > 2 && steps[2..].iter().all(|step| step.starts_with("git ")));
+        let asked = bed.api.asked();
+        let review = asked.iter().find(|a| a.uri.contains("accessreviews"));
+        assert_eq!(
+            review.unwrap().body["spec"]["resourceAttributes"],
+            json!({"verb": "override", "group": "ichor.maesh.dev", "resource": "talosconfigpatches", "namespace": "default", "name": "p1"})
+        );
+        let sent = asked.iter().find(|a| a.method == "PATCH").unwrap();
+        assert_eq!(sent.body["spec"], json!({"patch": new_text()}));
+        assert_eq!(
+            sent.body["metadata"],
+            json!({"resourceVersion": "7", "uid": "uid-p1"})
+        );
+        assert!(sent.uri.contains("fieldManager=ichor"), "{}", sent.uri);
+        assert_eq!(bed.text("p1"), new_text());
+        assert_eq!(bed.text("p2"), TEXT);
+        assert_eq!(in_git(&bed), PATCHES.replacen("1000", "2000", 1));
+        assert_eq!(
+            bed.request().1,
+            "[override] update TalosConfigPatch default/p1"
+        );
+        let record: Value = serde_json::from_str(&ran.out).unwrap();
+        assert_eq!(record["action"], "update-override");
+        let notice = record["notice"].as_str().unwrap();
+        assert!(notice.contains("reverts this write"), "{notice}");
+    }
+}
+
+#[test]
+fn what_nobody_tracks_is_written_at_once_from_stdin_too() {
+    for flag in ["", " --override"] {
+        let bed = Bed::new();
+        bed.with(|world| world.may = false);
+        let words = format!("update-patch tcp/p1 -f - -o name{flag}");
+        let ran = bed.piped(&words, &new_text());
+        assert_eq!(ran.code, 0, "{ran:?}");
+        assert_eq!(bed.steps(), [PATCH]);
+        assert_eq!(bed.text("p1"), new_text());
+        assert_eq!(ran.out, "talosconfigpatch.ichor.maesh.dev/p1\n");
+    }
+}
+
+#[test]
+fn the_object_as_kubectl_prints_it_gives_its_content() {
+    let bed = Bed::new();
+    let mut object = patch("p1");
+    object["spec"]["patch"] = json!(new_text());
+    object["status"] = json!({"applied": 3});
+    object["metadata"]["resourceVersion"] = json!("5");
+    object["metadata"]["managedFields"] = json!([{"manager": "kubectl"}]);
+    let ran = bed.ichor(&update(&bed, &object.to_string()));
+    assert_eq!(ran.code, 0, "{ran:?}");
+    assert_eq!(bed.text("p1"), new_text());
+    // A copy from Git says less than the object, and its lines may end as Windows has it.
+    let bed = Bed::new().argocd().declares();
+    let copy = PATCHES.split("---").next().unwrap();
+    let copy = copy.replace("1000", "3000").replace('\n', "\r\n");
+    let ran = bed.ichor(&format!("{} --override", update(&bed, &copy)));
+    assert_eq!(ran.code, 0, "{ran:?}");
+    assert_eq!(bed.text("p1"), TEXT.replace("1000", "3000"));
+}
+
+#[test]
+fn a_text_with_the_line_ends_of_windows_is_written_with_plain_ones() {
+    let bed = Bed::new();
+    let text = format!("\u{feff}{}", new_text().replace('\n', "\r\n"));
+    let ran = bed.ichor(&update(&bed, &text));
+    assert_eq!(ran.code, 0, "{ran:?}");
+    assert_eq!(bed.text("p1"), new_text());
+}
+
+/// The object with one thing another.
+fn with(pointer: &str, value: Value) -> String {
+    let mut object = patch("p1");
+    object["spec"]["patch"] = json!(new_text());
+    let (above, last) = pointer.rsplit_once('/').unwrap();
+    object.pointer_mut(above).unwrap()[last] = value;
+    object.to_string()
+}
+
+#[test]
+fn what_is_no_new_content_of_this_patch_is_refused_and_named() {
+    // What says no priority says 0.
+    let mut default = patch("p1");
+    default["spec"].as_object_mut().unwrap().remove("priority");
+    for (content, said) in [
+        (with("/metadata/name", json!("p2")), "named p2"),
+        (
+            with("/metadata/namespace", json!("prod")),
+            "in namespace prod",
+        ),
+        (with("/metadata/uid", json!("another")), "of UID another"),
+        (with("/metadata/generation", json!(2)), "generation 2"),
+        (with("/spec/priority", json!(6)), "spec.priority"),
+        (default.to_string(), "spec.priority"),
+        (
+            with("/spec/target", json!({"role": "controlplane"})),
+            "spec.target.role",
+        ),
+        (
+            with("/spec/clusterRef/name", json!("other")),
+            "spec.clusterRef.name",
+        ),
+        (
+            with("/metadata/labels", json!({"a": "b"})),
+            "metadata.labels.a",
+        ),
+        (
+            with("/metadata/finalizers", json!(["x/y"])),
+            "metadata.finalizers",
+        ),
+        (with("/data", json!({})), "data"),
+    ] {
+        let bed = Bed::new().declares().argocd();
+        let ran = bed.ichor(&format!("{} --override", update(&bed, &content)));
+        assert_eq!(ran.code, 3, "{content}: {ran:?}");
+        assert!(ran.err.contains(said), "{said}: {}", ran.err);
+        assert!(ran.err.contains("Nothing was written"), "{}", ran.err);
+        assert!(bed.steps().is_empty() && !bed.asked_git(), "{content}");
+    }
+}
+
+#[test]
+fn what_cannot_be_a_patch_at_all_is_refused_before_anything_is_asked() {
+    let machine = super::bed::machine("m1").to_string();
+    let list = json!({"apiVersion": "v1", "kind": "List", "items": [patch("p1")]}).to_string();
+    for (content, said) in [
+        ("machine:\n  a: 1\n  a: 2\n".to_owned(), "line 3"),
+        ("machine: [1\n".to_owned(), "no YAML"),
+        (String::new(), "it says nothing"),
+        ("# nothing\n".to_owned(), "it says nothing"),
+        ("mashine: {}\n".to_owned(), "mashine"),
+        ("machine:\n  type: worker\n".to_owned(), "/machine/type"),
+        (
+            "- op: ad\n  path: /machine/a\n".to_owned(),
+            "a list of operations is not taken",
+        ),
+        (
+            with("/spec/patch", json!("machine: 1\n")),
+            "spec.patch: line 1",
+        ),
+        (with("/spec/patch", Value::Null), "no text at spec.patch"),
+        (
+            with("/apiVersion", json!("ichor.maesh.dev/v2")),
+            "ichor.maesh.dev/v2",
+        ),
+        (machine, "TalosMachine"),
+        (list, "List"),
+        (PATCHES.to_owned(), "2 documents"),
+        (
+            format!("machine:\n  a: {}\n", "x".repeat(262_144)),
+            "262144 is the most",
+        ),
+    ] {
+        let bed = Bed::new();
+        let ran = bed.ichor(&update(&bed, &content));
+        assert_eq!(ran.code, 3, "{said}: {ran:?}");
+        assert!(ran.err.contains(said), "{said}: {}", ran.err);
+        assert!(bed.api.asked().is_empty(), "{said}");
+    }
+    let bed = Bed::new();
+    let file = bed.folder.path().join("content");
+    std::fs::write(&file, b"machine: \xff").unwrap();
+    let ran = bed.ichor(&format!("update-patch p1 -f {}", file.display()));
+    assert_eq!((ran.code, bed.api.asked().len()), (3, 0), "{ran:?}");
+    let ran = bed.ichor("update-patch p1 -f /nowhere/at/all");
+    assert_eq!((ran.code, bed.api.asked().len()), (1, 0), "{ran:?}");
+}
+
+#[test]
+fn a_patch_with_a_key_in_it_is_quoted_by_no_refusal() {
+    let bed = Bed::new().declares().argocd();
+    for content in [
+        "machine:\n  token: hunter2\n  token: hunter2\n".to_owned(),
+        with("/spec/patch", json!("machine:\n  type: hunter2\n")),
+        with("/spec/priority", json!("hunter2")),
+        with("/metadata/labels", json!({"a": "hunter2"})),
+    ] {
+        let ran = bed.ichor(&update(&bed, &content));
+        assert_eq!(ran.code, 3, "{ran:?}");
+        assert!(!format!("{ran:?}").contains("hunter2"), "{ran:?}");
+    }
+}
+
+#[test]
+fn the_command_line_wants_one_name_and_off_a_terminal_a_file() {
+    let bed = Bed::new();
+    for words in [
+        "update-patch",
+        "update-patch p1",
+        "update-patch p1 p2 -f -",
+        "update-patch tm/m1 -f -",
+        "update-patch p1 -f - --dry-run=client",
+        "update-patch p1 -f - -o wide",
+    ] {
+        let ran = bed.ichor(words);
+        assert_eq!(ran.code, 2, "{words}: {ran:?}");
+    }
+    assert!(bed.api.asked().is_empty());
+    assert_eq!(bed.piped("update-patch p9 -f -", &new_text()).code, 1);
+}
+
+#[test]
+fn what_is_live_already_is_not_written_and_git_gets_it_all_the_same() {
+    let bed = Bed::new().declares().argocd();
+    bed.git_writes_answer(403, "no write access");
+    let words = format!("override {}", update(&bed, &new_text()));
+    let ran = bed.ichor(&words);
+    assert_eq!(ran.code, 0, "{ran:?}");
+    let left = bed.patches();
+    assert_eq!(left.len(), 1);
+    assert!(left[0].ends_with("ichor-update-patch-default-p1.patch"));
+    #[cfg(unix)]
+    {
+        use std::os::unix::fs::PermissionsExt as _;
+        let mode = left[0].metadata().unwrap().permissions().mode();
+        assert_eq!(mode & 0o777, 0o600, "a patch may hold a secret");
+    }
+    bed.git_takes_writes();
+    let ran = bed.ichor(&words);
+    assert_eq!(ran.code, 0, "{ran:?}");
+    assert!(ran.out.contains("has this content already"), "{}", ran.out);
+    assert_eq!(bed.steps().iter().filter(|s| *s == PATCH).count(), 1);
+    assert_eq!(bed.requests(), 1);
+}
+
+#[test]
+fn where_git_had_another_text_than_the_cluster_that_is_told() {
+    let bed = Bed::new().declares().argocd();
+    let ahead = PATCHES.replacen(
+        "        fs.file-max",
+        "        a: \"b\"\n        fs.file-max",
+        1,
+    );
+    bed.git
+        .repository(|r| r.write("main", PATCHES_FILE, Some(ahead.as_bytes())));
+    let ran = bed.ichor(&update(&bed, &new_text()));
+    assert_eq!(ran.code, 0, "{ran:?}");
+    let said = "Git and the cluster differed in spec.patch.";
+    assert!(ran.err.contains(said), "{}", ran.err);
+    let body = bed.git.repository(|r| r.pulls[0].body.clone());
+    assert!(body.contains(said), "{body}");
+    let bed = Bed::new().declares().argocd();
+    let ran = bed.ichor(&update(&bed, &new_text()));
+    assert!(!ran.err.contains("differed"), "{}", ran.err);
+}
+
+#[test]
+fn a_dry_run_shows_the_diff_and_keeps_nothing() {
+    let bed = Bed::new().declares().argocd();
+    let words = update(&bed, &new_text());
+    let ran = bed.ichor(&format!("{words} --override --dry-run=server"));
+    assert_eq!(ran.code, 0, "{ran:?}");
+    assert_eq!(bed.steps(), [REVIEW, PATCH]);
+    let asked = bed.api.asked();
+    let sent = asked.iter().find(|a| a.method == "PATCH").unwrap();
+    assert!(sent.uri.contains("dryRun=All"), "{}", sent.uri);
+    assert_eq!((bed.text("p1").as_str(), bed.requests()), (TEXT, 0));
+    for line in [
+        "-        fs.file-max: \"1000\"\n",
+        "+        fs.file-max: \"2000\"\n",
+    ] {
+        assert!(ran.out.contains(line), "{}", ran.out);
+    }
+}
+
+#[test]
+fn without_a_repository_it_is_refused_and_the_text_is_printed_as_a_block() {
+    let bed = Bed::new().argocd();
+    let ran = bed.ichor(&update(&bed, &new_text()));
+    assert_eq!(ran.code, 3, "{ran:?}");
+    assert!(bed.steps().is_empty() && !bed.asked_git());
+    let block = "spec.patch: set to |\n  machine:\n    sysctls:\n      # more of them\n      fs.file-max: \"2000\"\n";
+    assert!(ran.out.contains(block), "{}", ran.out);
+}
+
+#[test]
+fn who_may_not_and_a_write_that_fails_leave_all_as_it_was() {
+    let bed = Bed::new().declares().argocd();
+    bed.with(|world| world.may = false);
+    let words = format!("override {}", update(&bed, &new_text()));
+    let ran = bed.ichor(&words);
+    assert_eq!((ran.code, bed.steps()), (3, vec![REVIEW.to_owned()]));
+    let said = "alice may not override talosconfigpatches.ichor.maesh.dev p1";
+    assert!(ran.err.contains(said), "{}", ran.err);
+    for (code, reason, exit, said) in [
+        (422, "Invalid", 3, "spec.patch in body"),
+        (504, "Timeout", 1, "kubectl get tcp p1 -o yaml"),
+    ] {
+        let bed = Bed::new().declares().argocd();
+        bed.stand(move |asked| {
+            (asked.method == "PATCH").then(|| (code, status(code, reason, "spec.patch in body")))
+        });
+        let ran = bed.ichor(&format!("override {}", update(&bed, &new_text())));
+        assert_eq!(ran.code, exit, "{ran:?}");
+        assert!(ran.err.contains(said), "{}", ran.err);
+        assert_eq!(bed.steps(), [REVIEW, PATCH]);
+        assert!(!bed.asked_git() && bed.patches().is_empty());
+    }
+}
+
+#[test]
+fn a_patch_that_somebody_else_changed_meanwhile_is_not_written_over() {
+    let bed = Bed::new().declares().argocd();
+    bed.with(|world| {
+        world.meanwhile = vec![|patch| {
+            patch["metadata"]["resourceVersion"] = json!("8");
+            patch["metadata"]["generation"] = json!(4);
+        }];
+    });
+    let ran = bed.ichor(&format!("override {}", update(&bed, &new_text())));
+    assert_eq!(ran.code, 1, "{ran:?}");
+    assert!(ran.err.contains("run the command again"), "{}", ran.err);
+    assert_eq!(bed.steps(), [REVIEW, PATCH]);
+    assert!(!bed.asked_git());
+}
+
+#[test]
+fn a_patch_that_is_being_deleted_is_not_changed() {
+    let bed = Bed::new();
+    bed.with(|world| {
+        let time = json!("2026-01-02T00:00:00Z");
+        world.patches.get_mut("p1").unwrap()["metadata"]["deletionTimestamp"] = time;
+    });
+    let ran = bed.ichor(&update(&bed, &new_text()));
+    assert_eq!(ran.code, 3, "{ran:?}");
+    assert!(ran.err.contains("is being deleted"), "{}", ran.err);
+    assert!(bed.steps().is_empty());
+}

@@ -1,0 +1,391 @@
+//! Each way that the plan can send a write, with and without `--override`.
+
+use serde_json::{Value, json};
+
+use super::bed::{Bed, FILE, MACHINES};
+use crate::support::{refusal, status};
+
+const REVIEW: &str = "api POST /apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
+const PATCH: &str = "api PATCH /talosmachines/m1";
+
+fn record(out: &str) -> Value {
+    serde_json::from_str(out).unwrap()
+}
+
+#[test]
+fn what_nobody_tracks_is_written_and_the_flag_is_ignored() {
+    for words in ["approve m1", "approve m1 --override", "override approve m1"] {
+        let bed = Bed::new().declares();
+        bed.with(|world| world.may = false);
+        let ran = bed.ichor(&format!("{words} -o json"));
+        assert_eq!(ran.code, 0, "{ran:?}");
+        assert_eq!(bed.steps(), [PATCH], "{words}");
+        assert!(!bed.asked_git() && bed.approved("m1") && !bed.approved("m2"));
+        let record = record(&ran.out);
+        assert_eq!(record["action"], "approve");
+        assert_eq!(record["pullRequest"], Value::Null);
+        assert_eq!(record["notice"], Value::Null);
+        let patch = bed.api.asked().into_iter().find(|a| a.method == "PATCH");
+        assert!(patch.unwrap().uri.contains("fieldManager=ichor"));
+    }
+}
+
+#[test]
+fn what_is_tracked_becomes_a_request_of_one_line_and_nothing_is_written() {
+    for bed in [Bed::new().declares().argocd(), Bed::new().declares().flux()] {
+        let ran = bed.ichor("approve m1 -o json");
+        assert_eq!(ran.code, 0, "{ran:?}");
+        assert!(!bed.approved("m1"));
+        assert!(bed.steps().iter().all(|step| step.starts_with("git ")));
+        let (diff, title) = bed.request();
+        assert_eq!(
+            diff,
+            [
+                "-  approved: false # m1: wait for the rack",
+                "+  approved: true # m1: wait for the rack"
+            ]
+        );
+        assert_eq!(title, "approve TalosMachine default/m1");
+        let record = record(&ran.out);
+        let keys: Vec<_> = record.as_object().unwrap().keys().cloned().collect();
+        let expected = ["action", "actor", "notice", "object", "pullRequest", "time"];
+        assert_eq!(keys, expected);
+        assert_eq!(record["actor"], "alice");
+        assert_eq!(record["action"], "approve");
+        assert_eq!(
+            record["object"],
+            json!({"kind": "TalosMachine", "namespace": "default", "name": "m1"})
+        );
+        assert_eq!(record["pullRequest"]["branch"], "ichor/approve-m1");
+        assert_eq!(record["pullRequest"]["state"], "open");
+        assert!(
+            record["pullRequest"]["url"]
+                .as_str()
+                .unwrap()
+                .ends_with("/1")
+        );
+        let time = record["time"].as_str().unwrap();
+        assert!(time.len() == 20 && time.ends_with('Z'), "{time}");
+        // Once more: the request that is open is the one that is told of.
+        assert_eq!(bed.ichor("approve m1").code, 0);
+        assert_eq!(bed.requests(), 1);
+    }
+}
+
+#[test]
+fn an_override_is_reviewed_then_written_then_proposed() {
+    for bed in [Bed::new().declares().argocd(), Bed::new().declares().flux()] {
+        let ran = bed.ichor("override approve m1 -o json");
+        assert_eq!(ran.code, 0, "{ran:?}");
+        let steps = bed.steps();
+        assert_eq!(steps[..2], [REVIEW, PATCH]);
+        assert!(steps.len() > 2 && steps[2..].iter().all(|step| step.starts_with("git ")));
+        let review = bed
+            .api
+            .asked()
+            .into_iter()
+            .find(|a| a.uri.contains("accessreviews"));
+        assert_eq!(
+            review.unwrap().body["spec"]["resourceAttributes"],
+            json!({"verb": "override", "group": "ichor.maesh.dev", "resource": "talosmachines", "namespace": "default", "name": "m1"})
+        );
+        assert!(bed.approved("m1"));
+        let (diff, title) = bed.request();
+        assert_eq!(diff.len(), 2);
+        assert_eq!(title, "[override] approve TalosMachine default/m1");
+        let record = record(&ran.out);
+        assert_eq!(record["action"], "approve-override");
+        let notice = record["notice"].as_str().unwrap();
+        assert!(notice.contains("reverts this write"), "{notice}");
+        assert!(bed.patches().is_empty());
+        let body = bed.git.repository(|r| r.pulls[0].body.clone());
+        assert!(
+            body.contains("`alice` has **already written**")
+                && body.contains("`spec.approved`: `false` → `true`")
+                && body.contains("reverts this write"),
+            "{body}"
+        );
+    }
+}
+
+#[test]
+fn where_no_request_is_possible_it_is_refused_and_under_override_written_with_a_patch_left() {
+    let chart = json!({"repoURL": "https://bob:hunter2@charts.example.com", "chart": "machines", "targetRevision": "1.0.0"});
+    let range =
+        json!({"repoURL": "https://git.example.com/a/b", "path": "x", "targetRevision": ">=1.2"});
+    for (source, why) in [
+        (None, "spec.gitops.repository"),
+        (Some(chart), "Helm chart machines"),
+        (Some(range), ">=1.2"),
+    ] {
+        let mut bed = Bed::new().argocd();
+        if let Some(source) = source {
+            bed = bed.declares();
+            bed.with(|world| {
+                let path = "/apis/argoproj.io/v1alpha1/namespaces/argocd/applications/infra";
+                world.objects.get_mut(path).unwrap()["spec"]["source"] = source.clone();
+            });
+        }
+        let ran = bed.ichor("approve m1");
+        assert_eq!(ran.code, 3, "{ran:?}");
+        assert!(bed.steps().is_empty() && !bed.approved("m1"));
+        for said in [why, "--override"] {
+            assert!(ran.err.contains(said), "{}", ran.err);
+        }
+        assert!(
+            ran.out.contains("spec.approved: set to true"),
+            "{}",
+            ran.out
+        );
+
+        let ran = bed.ichor("approve m1 --override");
+        assert_eq!(ran.code, 0, "{ran:?}");
+        assert_eq!(bed.steps(), [REVIEW, PATCH]);
+        assert!(!bed.asked_git() && bed.approved("m1"));
+        assert_eq!(bed.patches().len(), 1);
+        let said = format!("{ran:?}");
+        assert!(said.contains(why) && said.contains("ichor-approve-default-m1.txt"));
+        assert!(!said.contains("hunter2"), "{said}");
+    }
+}
+
+#[test]
+fn what_cannot_be_told_is_refused_and_under_override_written_with_a_patch_left() {
+    let bed = Bed::new().declares().argocd().cannot_tell();
+    let ran = bed.ichor("approve m1");
+    assert_eq!(ran.code, 3, "{ran:?}");
+    assert!(ran.err.contains("argocd-cm"), "{}", ran.err);
+    // Admission lets a holder through whoever manages it, and is not asked.
+    assert_eq!(bed.steps(), [REVIEW]);
+    assert!(!bed.asked_git());
+    bed.log.lock().unwrap().clear();
+    let ran = bed.ichor("approve m1 --override -o yaml");
+    assert_eq!(ran.code, 0, "{ran:?}");
+    assert_eq!(bed.steps(), [REVIEW, PATCH]);
+    assert!(!bed.asked_git() && bed.approved("m1"));
+    let left = bed.patches();
+    assert_eq!(left.len(), 1);
+    assert!(ran.out.contains("action: approve-override"), "{}", ran.out);
+    assert!(ran.out.contains("could not be told"), "{}", ran.out);
+    assert!(
+        ran.out.contains("ichor-approve-default-m1.txt"),
+        "{}",
+        ran.out
+    );
+    let patch = std::fs::read_to_string(&left[0]).unwrap();
+    assert!(patch.contains("spec.approved: set to true"), "{patch}");
+}
+
+#[test]
+fn who_may_not_read_argo_cds_configuration_is_told_by_admission() {
+    let bed = Bed::new().declares().cannot_tell();
+    bed.with(|world| world.may = false);
+    let ran = bed.ichor("approve m1");
+    assert_eq!(ran.code, 0, "{ran:?}");
+    // The question, and then the write.
+    assert_eq!(bed.steps(), [REVIEW, PATCH, PATCH]);
+    assert!(bed.approved("m1") && !bed.asked_git());
+
+    let bed = Bed::new().declares().argocd();
+    bed.with(|world| world.may = false);
+    bed.stand(|asked| {
+        if asked.uri.contains("argocd-cm") {
+            return Some((403, status(403, "Forbidden", "no")));
+        }
+        let denied = "TalosMachine default/m1 is managed by Argo CD Application argocd/infra";
+        (asked.method == "PATCH").then(|| {
+            assert!(asked.uri.contains("dryRun=All"), "{}", asked.uri);
+            (403, refusal(403, "tracked", denied))
+        })
+    });
+    let ran = bed.ichor("approve m1");
+    assert_eq!(ran.code, 3, "{ran:?}");
+    for words in ["Argo CD Application argocd/infra", "ichor-gitops-reader"] {
+        assert!(ran.err.contains(words), "{}", ran.err);
+    }
+    assert!(!bed.approved("m1") && !bed.asked_git());
+}
+
+#[test]
+fn strict_adds_the_document_where_git_has_none() {
+    let bed = Bed::new().declares();
+    bed.cluster(|cluster| cluster["spec"]["approval"] = json!("strict"));
+    bed.with(|world| {
+        let machine = super::bed::machine("m3");
+        world.machines.insert("m3".into(), machine);
+    });
+    let ran = bed.ichor("approve m3");
+    assert_eq!(ran.code, 0, "{ran:?}");
+    assert!(!bed.approved("m3"));
+    let (diff, _) = bed.request();
+    assert!(diff.contains(&"+  approved: true".to_owned()), "{diff:?}");
+    assert!(diff.iter().all(|line| line.starts_with('+')), "{diff:?}");
+    // Rejecting is not what strict is about.
+    assert_eq!(bed.ichor("reject m2").code, 0);
+    assert_eq!(bed.requests(), 1);
+}
+
+#[test]
+fn reject_sets_its_own_field_and_never_takes_an_approval_back() {
+    let bed = Bed::new().declares().argocd();
+    let ran = bed.ichor("override reject m1 -o json");
+    assert_eq!(ran.code, 0, "{ran:?}");
+    assert_eq!(record(&ran.out)["action"], "reject-override");
+    let (diff, _) = bed.request();
+    assert_eq!(diff, ["+  rejected: true"]);
+    bed.with(|world| world.machines.get_mut("m2").unwrap()["spec"]["approved"] = json!(true));
+    let ran = bed.ichor("reject m2 --override");
+    assert_eq!(ran.code, 3, "{ran:?}");
+    assert!(ran.err.contains("kubectl ichor remove m2"), "{}", ran.err);
+    assert!(bed.approved("m2"));
+}
+
+#[test]
+fn approving_a_rejected_machine_takes_the_rejection_back() {
+    let bed = Bed::new();
+    bed.with(|world| world.machines.get_mut("m1").unwrap()["spec"]["rejected"] = json!(true));
+    assert_eq!(bed.ichor("approve m1").code, 0);
+    bed.with(|world| {
+        let spec = &world.machines["m1"]["spec"];
+        assert_eq!(spec["approved"], json!(true));
+        assert_eq!(spec["rejected"], json!(false));
+    });
+}
+
+#[test]
+fn what_is_so_already_is_not_written_again() {
+    let bed = Bed::new().declares().argocd();
+    bed.with(|world| world.machines.get_mut("m1").unwrap()["spec"]["approved"] = json!(true));
+    bed.with(|world| world.may = false);
+    // Written before, by an override whose request could not be opened.
+    let ran = bed.ichor("approve m1 --override -o json");
+    assert_eq!(ran.code, 0, "{ran:?}");
+    assert!(bed.steps().iter().all(|step| step.starts_with("git ")));
+    assert_eq!(record(&ran.out)["action"], "approve");
+    assert!(bed.request().1.starts_with("[override]"));
+}
+
+#[test]
+fn a_dry_run_asks_the_api_server_shows_the_change_and_proposes_nothing() {
+    let bed = Bed::new().declares().argocd();
+    let ran = bed.ichor("approve m1 --override --dry-run=server");
+    assert_eq!(ran.code, 0, "{ran:?}");
+    assert_eq!(bed.steps(), [REVIEW, PATCH]);
+    let asked = bed.api.asked();
+    let patch = asked.iter().find(|a| a.method == "PATCH").unwrap();
+    assert!(patch.uri.contains("dryRun=All"), "{}", patch.uri);
+    assert!(!bed.approved("m1") && bed.requests() == 0);
+    assert!(ran.out.contains("(server dry run)"), "{}", ran.out);
+    assert!(
+        ran.out
+            .contains("+  approved: true # m1: wait for the rack"),
+        "{}",
+        ran.out
+    );
+    let ran = bed.ichor("approve m2 --dry-run=server");
+    assert_eq!(ran.code, 0, "{ran:?}");
+    assert!(ran.out.contains("+  approved: true # m2"), "{}", ran.out);
+    assert_eq!(bed.requests(), 0);
+    assert_eq!(bed.git.repository(|r| r.text("main", FILE)), MACHINES);
+    assert_eq!(bed.ichor("approve m1 --dry-run=client").code, 2);
+}
+
+#[test]
+fn several_names_are_each_done_and_the_first_failure_is_the_exit_code() {
+    let bed = Bed::new();
+    let ran = bed.ichor("approve m9 tm/m1 m2 -o name");
+    assert_eq!(ran.code, 1, "{ran:?}");
+    assert!(bed.approved("m1") && bed.approved("m2"));
+    assert_eq!(
+        ran.out,
+        "talosmachine.ichor.maesh.dev/m1\ntalosmachine.ichor.maesh.dev/m2\n"
+    );
+    assert!(ran.err.contains("TalosMachine m9 not found"), "{}", ran.err);
+}
+
+#[test]
+fn with_as_every_question_and_the_write_are_the_other_persons() {
+    let bed = Bed::new().declares().argocd();
+    let ran = bed.ichor("approve m1 --override --as bob");
+    assert_eq!(ran.code, 0, "{ran:?}");
+    let asked = bed.api.asked();
+    assert!(asked.iter().any(|a| a.uri.contains("accessreviews")));
+    assert!(asked.iter().any(|a| a.method == "PATCH"));
+    for one in asked {
+        let whom = one.headers.get("impersonate-user").cloned();
+        assert_eq!(whom, Some(vec!["bob".to_owned()]), "{}", one.uri);
+    }
+}
+
+#[test]
+fn who_has_no_token_uses_the_clusters_if_that_says_that_it_is_for_this_host() {
+    use base64::Engine as _;
+    let bed = Bed::new().declares().argocd();
+    let approve = || bed.with_variable("GITEA_TOKEN", "", "approve m1");
+    let name = json!({"name": "git"});
+    bed.cluster(|cluster| cluster["spec"]["gitops"]["credentialsSecretRef"] = name);
+    let ran = approve();
+    assert_eq!(ran.code, 1, "{ran:?}");
+    assert!(ran.err.contains("git clone failed"), "{}", ran.err);
+    let token = base64::engine::general_purpose::STANDARD.encode(super::bed::TOKEN);
+    let host = format!("127.0.0.1:{}", bed.git.port);
+    // Whoever writes the TalosCluster names Secrets and hosts: the Secret itself must say both.
+    let (label, says) = ("ichor.maesh.dev/credentials", "ichor.maesh.dev/host");
+    let cases = [
+        (
+            json!({}),
+            "kubectl label secret -n default git ichor.maesh.dev/credentials=git",
+        ),
+        (
+            json!({"labels": {label: "talos"}, "annotations": {says: host}}),
+            "kubectl label secret",
+        ),
+        (
+            json!({"labels": {label: "git"}}),
+            "kubectl annotate secret -n default git ichor.maesh.dev/host=",
+        ),
+        (
+            json!({"labels": {label: "git"}, "annotations": {says: "github.com"}}),
+            "its Secret is for github.com",
+        ),
+        (
+            json!({"labels": {label: "git"}, "annotations": {says: host}}),
+            "",
+        ),
+    ];
+    for (mut metadata, why) in cases {
+        metadata["name"] = json!("git");
+        metadata["namespace"] = json!("default");
+        let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "data": {"token": token}});
+        bed.with(|world| {
+            let path = "/api/v1/namespaces/default/secrets/git".to_owned();
+            world.objects.insert(path, secret);
+        });
+        let ran = approve();
+        assert!(!format!("{ran:?}").contains(&token));
+        if why.is_empty() {
+            assert_eq!(ran.code, 0, "{ran:?}");
+        } else {
+            assert_eq!(ran.code, 1, "{ran:?}");
+            assert!(ran.err.contains(why), "{}", ran.err);
+            let sent = |asked: &ichor_git_hosts::Asked| asked.headers.contains_key("authorization");
+            assert!(!bed.git.asked().iter().any(sent), "the token stays here");
+        }
+    }
+    assert_eq!(bed.requests(), 1);
+}
+
+#[test]
+fn argo_cd_is_looked_for_where_it_is_said_to_be() {
+    let bed = Bed::new().declares().argocd();
+    let ran = bed.with_variable("ICHOR_ARGOCD_NAMESPACE", "elsewhere", "approve m1");
+    assert_eq!(ran.code, 0, "{ran:?}");
+    let asked = bed.api.asked();
+    let there = "/api/v1/namespaces/elsewhere/configmaps/argocd-cm";
+    assert!(asked.iter().any(|a| a.uri == there));
+    assert!(
+        ran.err.contains("Application elsewhere/infra"),
+        "{}",
+        ran.err
+    );
+}

@@ -1,0 +1,10 @@
+//! Integration tests of `kubectl ichor`.
+
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "test helpers")]
+
+mod support;
+
+mod commands;
+mod connection;
+mod docs;
+mod gated;

@@ -1,0 +1,608 @@
+//! TalosConfigPatches: given to one machine after the other, and taken back.
+
+use std::time::Duration;
+
+use ichor_agent::failpoint::POINTS;
+use ichor_api::config_patch::PatchedMachine;
+use ichor_api::{TalosConfigPatch, TalosMachine, names};
+use ichor_talos::ApplyMode;
+use ichor_tests::bed::objects::NAMESPACE;
+use ichor_tests::secrets::MARK;
+use ichor_tests::shared::SharedBed;
+use ichor_tests::sim::{Call, Fault};
+use k8s_openapi::api::core::v1::Secret;
+use kube::Api;
+use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
+use serde_json::{Value, json};
+
+use crate::common;
+use crate::common::patches::{patch, patches, until};
+use crate::common::{Stage, denied, on_stage};
+
+static BED: SharedBed = SharedBed::new(|| {
+    let mut options = common::options();
+    let args = ["--configuration-settle=1s", "--configuration-trial=10s"];
+    options.agent_args.extend(args.map(str::to_owned));
+    options
+});
+
+async fn create(stage: &Stage, patch: &TalosConfigPatch) {
+    create_after(stage, patch, "1s").await;
+}
+
+/// Which is also how long the first machine is watched.
+async fn create_after(stage: &Stage, patch: &TalosConfigPatch, settle: &str) {
+    let settle = json!({"spec": {"configuration": {"settle": settle}}});
+    stage.patch_cluster(settle).await;
+    let created = patches(stage).create(&PostParams::default(), patch).await;
+    created.unwrap();
+}
+
+/// Each machine, as often as it was told to reboot.
+fn rebooted(stage: &Stage) -> Vec<String> {
+    let calls = stage.calls_of("Reboot").into_iter();
+    let mut names: Vec<String> = calls.map(|call| call.node).collect();
+    names.sort();
+    names
+}
+
+async fn delete(stage: &Stage, name: &str) {
+    let deleted = patches(stage).delete(name, &DeleteParams::default()).await;
+    deleted.unwrap();
+}
+
+/// Waits until each of them has `config` again.
+async fn until_as_before(stage: &Stage, names: &[&str], before: &[String]) {
+    stage
+        .wait("all to be as before", async || {
+            for (name, before) in names.iter().zip(before) {
+                let now = stage.machine_of(name).config();
+                if now != *before {
+                    return Err(now);
+                }
+            }
+            Ok(())
+        })
+        .await;
+}
+
+#[test]
+fn a_sysctl_is_live_on_every_worker_and_gone_with_its_patch() {
+    on_stage(&BED, async |stage| {
+        let workers = ["worker-1", "worker-2"];
+        let before = workers.map(|name| stage.machine_of(name).config());
+        let boots = workers.map(|name| stage.machine_of(name).now().boot_id);
+        let text = "machine:\n  sysctls:\n    net.core.somaxconn: \"4096\"\n";
+        create(stage, &patch("somaxconn", "worker", text)).await;
+        let message = until(stage, "somaxconn", "Applied").await;
+        assert!(message.contains("2 machines"), "{message}");
+        for name in workers {
+            let now = stage.machine_of(name).active_config();
+            assert!(now.contains("somaxconn: \"4096\""), "{now}");
+        }
+        assert_eq!(
+            workers.map(|name| stage.machine_of(name).now().boot_id),
+            boots
+        );
+        let given = |stage: &Stage| stage.calls_of("ApplyConfiguration").len();
+        assert_eq!(given(stage), 2);
+
+        delete(stage, "somaxconn").await;
+        until_as_before(stage, &workers, &before).await;
+        assert_eq!(given(stage), 4);
+        stage.until_unlocked().await;
+    });
+}
+
+#[test]
+fn an_argument_of_etcd_waits_for_a_reboot_that_a_person_asks_for() {
+    on_stage(&BED, async |stage| {
+        let text = "cluster:\n  etcd:\n    extraArgs:\n      heartbeat-interval: \"200\"\n";
+        create(stage, &patch("heartbeat", "controlplane", text)).await;
+        let message = until(stage, "heartbeat", "RebootPending").await;
+        assert!(
+            message.contains("kubectl ichor reboot --pending"),
+            "{message}"
+        );
+        assert!(!stage.machine("worker-1").await.waits_for_boot());
+        let ran = stage.kubectl(&["ichor", "reboot", "--pending", "-w"]).await;
+        assert_eq!(ran.code, 0, "{ran:?}");
+        until(stage, "heartbeat", "Applied").await;
+        assert_eq!(rebooted(stage), stage.voters);
+        delete(stage, "heartbeat").await;
+        let waits = async || {
+            let mut all = Vec::new();
+            for name in &stage.voters {
+                all.push(stage.machine(name).await.waits_for_boot());
+            }
+            all.iter()
+                .all(|waits| *waits)
+                .then_some(())
+                .ok_or(format!("{all:?}"))
+        };
+        stage
+            .wait("what was taken back to wait for a boot", waits)
+            .await;
+    });
+}
+
+#[test]
+fn an_argument_is_tried_first_and_one_that_breaks_the_api_server_goes_back_by_itself() {
+    on_stage(&BED, async |stage| {
+        let voters: Vec<&str> = stage.voters.iter().map(String::as_str).collect();
+        let of = |name: &&str| stage.machine_of(name).config();
+        let before: Vec<String> = voters.iter().map(of).collect();
+        let text = |argument: &str| {
+            format!("cluster: {{apiServer: {{extraArgs: {{{argument}: \"1\"}}}}}}")
+        };
+        let wrong = patch("argument", "controlplane", &text("no-such-argument"));
+        create(stage, &wrong).await;
+        let message = until(stage, "argument", "Refused").await;
+        assert!(message.contains("went back to what it had"), "{message}");
+        let tried = trials(stage);
+        assert_eq!(tried.len(), 1, "{tried:?}");
+        for (name, before) in voters.iter().zip(&before) {
+            let machine = stage.machine_of(name);
+            assert_eq!(
+                (&machine.config(), &machine.active_config()),
+                (before, before)
+            );
+        }
+
+        let api = patches(stage);
+        let mut right = api.get("argument").await.unwrap();
+        right.spec.patch = text("max-requests-inflight");
+        let replaced = api
+            .replace("argument", &PostParams::default(), &right)
+            .await;
+        replaced.unwrap();
+        until(stage, "argument", "Applied").await;
+        for name in &voters {
+            let now = stage.machine_of(name).config();
+            assert!(now.contains("max-requests-inflight: \"1\""), "{now}");
+        }
+        delete(stage, "argument").await;
+        until_as_before(stage, &voters, &before).await;
+        stage.until_unlocked().await;
+    });
+}
+
+/// What machines were given to try.
+fn trials(stage: &Stage) -> Vec<Call> {
+    let mut all = stage.calls_of("ApplyConfiguration");
+    all.retain(|call| call.request["mode"] == "TRY");
+    all
+}
+
+/// A document, as a patch takes it.
+fn document(kind: &str, rest: &str) -> String {
+    format!("apiVersion: v1alpha1\nkind: {kind}\n{rest}\n")
+}
+
+#[test]
+fn a_network_that_loses_a_machine_its_names_or_its_time_goes_back_and_a_right_one_stays() {
+    on_stage(&BED, async |stage| {
+        let workers = ["worker-1", "worker-2"];
+        let before = workers.map(|name| stage.machine_of(name).config());
+        let gateway = |name: &str| format!("name: {name}\nroutes: [{{gateway: 203.0.113.1}}]");
+        let wrong = [
+            document("LinkConfig", &gateway("eth0")),
+            document("LinkConfig", &gateway("lost")),
+            document("ResolverConfig", "nameservers: [{address: 203.0.113.53}]"),
+            document("TimeSyncConfig", "ntp: {servers: [time.invalid]}"),
+        ];
+        for (number, text) in wrong.iter().enumerate() {
+            let name = format!("network-{number}");
+            let calls = trials(stage).len();
+            if text.contains("lost") {
+                // Whether it has the configuration, only its silence tells.
+                for name in workers {
+                    let machine = stage.machine_of(name);
+                    machine.answer_after_deadline("ApplyConfiguration");
+                }
+            }
+            create(stage, &patch(&name, "worker", text)).await;
+            let message = until(stage, &name, "Refused").await;
+            assert!(message.contains("went back to what it had"), "{message}");
+            let tried = trials(stage).split_off(calls);
+            assert_eq!(tried.len(), 1, "{tried:?}");
+            assert_eq!(workers.map(|name| stage.machine_of(name).config()), before);
+            for name in workers {
+                stage.machine_of(name).clear_faults();
+            }
+            delete(stage, &name).await;
+            let forgotten = async || {
+                let mut left = Vec::new();
+                for name in workers {
+                    left.extend(stage.machine(name).await.status.unwrap().configuration);
+                }
+                left.is_empty().then_some(()).ok_or(format!("{left:?}"))
+            };
+            stage.wait("it to be forgotten", forgotten).await;
+        }
+
+        let right = document("LinkConfig", "name: eth0\nmtu: 9000");
+        create(stage, &patch("mtu", "worker", &right)).await;
+        until(stage, "mtu", "Applied").await;
+        for name in workers {
+            let now = stage.machine_of(name).config();
+            assert!(now.contains("mtu: 9000"), "{now}");
+        }
+        delete(stage, "mtu").await;
+        until_as_before(stage, &workers, &before).await;
+        stage.until_unlocked().await;
+    });
+}
+
+#[test]
+fn where_the_cluster_says_so_the_agent_reboots_what_waits_for_it() {
+    on_stage(&BED, async |stage| {
+        let text = "cluster: {etcd: {extraArgs: {election-timeout: \"2000\"}}}";
+        create(stage, &patch("election", "controlplane", text)).await;
+        // What a test before this one took back waits for the same boot.
+        until(stage, "election", "RebootPending").await;
+        let automatic = json!({"spec": {"configuration": {"reboots": "Automatic"}}});
+        stage.patch_cluster(automatic).await;
+        until(stage, "election", "Applied").await;
+        assert_eq!(rebooted(stage), stage.voters);
+        delete(stage, "election").await;
+        let again = async || {
+            let all = rebooted(stage);
+            (all.len() == 6).then_some(()).ok_or(format!("{all:?}"))
+        };
+        stage.wait("all to boot without it", again).await;
+    });
+}
+
+#[test]
+fn what_somebody_else_changes_stays_until_it_is_overwritten_and_a_patch_that_says_more_does_nothing()
+ {
+    on_stage(&BED, async |stage| {
+        let worker = stage.machine_of("worker-1");
+        let before = worker.config();
+        let text = "machine: {sysctls: {vm.swappiness: \"10\"}}";
+        create(stage, &patch("swap", "worker", text)).await;
+        until(stage, "swap", "Applied").await;
+        let theirs = worker.config().replace("\"10\"", "\"30\"");
+        worker.reconfigure(theirs.clone(), ApplyMode::Now);
+        let mut more = patches(stage).get("swap").await.unwrap();
+        more.spec.patch = "machine: {sysctls: {vm.swappiness: \"20\"}}".to_owned();
+        patches(stage)
+            .replace("swap", &PostParams::default(), &more)
+            .await
+            .unwrap();
+        let message = until(stage, "swap", "Conflict").await;
+        assert!(
+            message.contains("worker-1: somebody else has changed machine.sysctls[vm.swappiness]"),
+            "{message}"
+        );
+        assert_eq!(worker.config(), theirs);
+        let other = async || {
+            let now = stage.machine_of("worker-2").config();
+            now.contains("\"20\"").then_some(()).ok_or(now)
+        };
+        stage.wait("worker-2 to have it", other).await;
+
+        let seen = stage.kubectl(&["ichor", "config", "diff"]).await;
+        let told = "machine.sysctls[vm.swappiness]: \"20\", and somebody else has set \"30\"";
+        assert!(seen.code == 4 && seen.stdout.contains(told), "{seen:?}");
+        let last = seen.stdout.lines().last().unwrap().trim();
+        let command: Vec<&str> = last.split(' ').skip(1).collect();
+        let ran = stage.kubectl(&command).await;
+        assert_eq!(ran.code, 0, "{ran:?}");
+        until(stage, "swap", "Applied").await;
+
+        // Where one has to wait for the other, a person's yes holds until then.
+        for name in ["worker-1", "worker-2"] {
+            let machine = stage.machine_of(name);
+            machine.reconfigure(machine.config().replace("\"20\"", "\"40\""), ApplyMode::Now);
+        }
+        for name in ["worker-1", "worker-2"] {
+            let conflict = |m: &TalosMachine| m.conflict().map(drop).ok_or_else(String::new);
+            stage.until_machine(name, "be in conflict", conflict).await;
+        }
+        for name in ["worker-1", "worker-2"] {
+            let ran = stage.kubectl(&["ichor", "config", "apply", name]).await;
+            assert_eq!(ran.code, 0, "{ran:?}");
+        }
+        until(stage, "swap", "Applied").await;
+        worker.reconfigure(theirs.clone(), ApplyMode::Now);
+        until(stage, "swap", "Conflict").await;
+        delete(stage, "swap").await;
+        let forgotten = async || {
+            let left = stage
+                .machine("worker-1")
+                .await
+                .status
+                .unwrap()
+                .configuration;
+            left.is_empty().then_some(()).ok_or(format!("{left:?}"))
+        };
+        stage.wait("it to be forgotten", forgotten).await;
+        assert_eq!(worker.config(), theirs);
+        for name in ["worker-1", "worker-2"] {
+            let machine = stage.machine_of(name);
+            machine.reconfigure(before.clone(), ApplyMode::Now);
+        }
+
+        let refused = patches(stage)
+            .create(
+                &PostParams::default(),
+                &patch("token", "worker", "machine: {token: hunter2}"),
+            )
+            .await;
+        let refused = denied(refused);
+        assert!(
+            refused.contains("machine.token") && !refused.contains("hunter2"),
+            "{refused}"
+        );
+        let editor: Api<TalosConfigPatch> =
+            Api::namespaced(stage.bed.client("editor").await.unwrap(), NAMESPACE);
+        let refused = denied(
+            editor
+                .create(&PostParams::default(), &patch("mine", "worker", text))
+                .await,
+        );
+        assert!(refused.contains("talosconfigpatches"), "{refused}");
+    });
+}
+
+#[test]
+fn what_somebody_writes_in_the_very_moment_is_not_lost() {
+    on_stage(&BED, async |stage| {
+        let worker = stage.machine_of("worker-1");
+        let before = worker.config();
+        worker.fault("ApplyConfiguration", Fault::ActLate(Duration::from_secs(1)));
+        let text = "machine: {sysctls: {vm.swappiness: \"10\"}}";
+        let mut ours = patch("swap", "worker", text);
+        ours.spec.target.machines = Some(vec!["worker-1".to_owned()]);
+        ours.spec.target.role = None;
+        create(stage, &ours).await;
+        let sent = async || match stage.calls_of("ApplyConfiguration").len() {
+            0 => Err("nothing is sent yet".to_owned()),
+            _ => Ok(()),
+        };
+        stage.wait("the configuration to be sent", sent).await;
+        let theirs = "---\napiVersion: v1alpha1\nkind: KmsgLogConfig\nname: theirs\n";
+        worker.reconfigure(worker.config() + theirs, ApplyMode::Now);
+        until(stage, "swap", "Applied").await;
+        let has_both = async || {
+            let now = worker.config();
+            let both = now.contains("name: theirs") && now.contains("vm.swappiness: \"10\"");
+            both.then_some(()).ok_or(now)
+        };
+        stage.wait("it to have both", has_both).await;
+        delete(stage, "swap").await;
+        worker.reconfigure(before, ApplyMode::Now);
+        stage.until_unlocked().await;
+    });
+}
+
+#[test]
+fn what_somebody_tries_after_a_boot_is_not_made_to_stay() {
+    on_stage(&BED, async |stage| {
+        let worker = stage.machine_of("worker-1");
+        worker.power_cycle().await;
+        let before = worker.config();
+        let theirs =
+            format!("{before}---\napiVersion: v1alpha1\nkind: KmsgLogConfig\nname: tried\n");
+        worker.reconfigure(theirs, ApplyMode::Try(Duration::from_secs(15)));
+        let text = "machine: {sysctls: {vm.swappiness: \"10\"}}";
+        create(stage, &patch("swap", "worker", text)).await;
+        until(stage, "swap", "Applied").await;
+        let now = worker.config();
+        assert!(
+            now.contains("swappiness: \"10\"") && !now.contains("tried"),
+            "{now}"
+        );
+        delete(stage, "swap").await;
+        until_as_before(stage, &["worker-1"], &[before]).await;
+        stage.until_unlocked().await;
+    });
+}
+
+#[test]
+fn a_volume_counts_once_its_machine_has_it() {
+    on_stage(&BED, async |stage| {
+        let workers = ["worker-1", "worker-2"];
+        let before = workers.map(|name| stage.machine_of(name).config());
+        let volume = |disk| {
+            let provisioning = format!(
+                "name: data\nprovisioning: {{diskSelector: {{match: 'disk.dev_path == \"{disk}\"'}}, minSize: 9GB}}"
+            );
+            patch(
+                "data",
+                "worker",
+                &document("UserVolumeConfig", &provisioning),
+            )
+        };
+        create(stage, &volume("/dev/sdb")).await;
+        let told = async || {
+            let status = patches(stage).get("data").await.unwrap().status;
+            let status = format!("{status:?}");
+            let why = "Talos says of its volume u-data: no disks matched selector for volume";
+            status.contains(why).then_some(()).ok_or(status)
+        };
+        stage.wait("the reason to be told", told).await;
+        let having = workers
+            .iter()
+            .filter(|name| stage.machine_of(name).config().contains("UserVolumeConfig"));
+        assert_eq!(having.count(), 1);
+        let params = PatchParams::apply("test").force();
+        patches(stage)
+            .patch("data", &params, &Patch::Apply(volume("/dev/sda")))
+            .await
+            .unwrap();
+        until(stage, "data", "Applied").await;
+        delete(stage, "data").await;
+        until_as_before(stage, &workers, &before).await;
+        stage.until_unlocked().await;
+    });
+}
+
+#[test]
+fn what_breaks_the_first_machine_reaches_no_second_and_is_taken_back() {
+    on_stage(&BED, async |stage| {
+        let workers = ["worker-1", "worker-2"];
+        let before = workers.map(|name| stage.machine_of(name).config());
+        let text = "machine: {sysctls: {vm.overcommit_memory: \"2\"}}";
+        create_after(stage, &patch("breaks", "worker", text), "5s").await;
+        let given = async || match stage.calls_of("ApplyConfiguration").first() {
+            Some(call) => Ok(call.node.clone()),
+            None => Err("nobody".to_owned()),
+        };
+        let first = stage.wait("the first to have it", given).await;
+        stage.machine_of(&first).cut();
+        let api = patches(stage);
+        stage
+            .wait("the second to wait for it", async || {
+                let status = api.get("breaks").await.map_err(|e| e.to_string())?.status;
+                let machines = status.unwrap_or_default().machines;
+                let waits =
+                    |m: &PatchedMachine| m.name != first && m.message.contains("others come first");
+                let waits = machines.iter().any(waits);
+                waits.then_some(()).ok_or(format!("{machines:?}"))
+            })
+            .await;
+        delete(stage, "breaks").await;
+        stage.machine_of(&first).heal();
+        until_as_before(stage, &workers, &before).await;
+        let given = stage.calls_of("ApplyConfiguration");
+        assert!(given.iter().all(|call| call.node == first), "{given:?}");
+        stage.until_unlocked().await;
+    });
+}
+
+#[test]
+fn what_stands_in_a_secret_reaches_the_machines_and_nobody_else() {
+    on_stage(&BED, async |stage| {
+        let workers = ["worker-1", "worker-2"];
+        let before = workers.map(|name| stage.machine_of(name).config());
+        let secrets: Api<Secret> = Api::namespaced(stage.admin.clone(), NAMESPACE);
+        let service = |key: &str| {
+            let service = format!("name: tailscale\nenvironment: [TS_AUTHKEY={MARK}-{key}]");
+            json!({
+                "apiVersion": "v1", "kind": "Secret",
+                "metadata": {"name": "tailscale", "labels": {names::CREDENTIALS: "configuration"}},
+                "stringData": {"patch": document("ExtensionServiceConfig", &service)},
+            })
+        };
+        let write = async |key: &str| {
+            let params = PatchParams::apply("test").force();
+            let secret = Patch::Apply(service(key));
+            secrets.patch("tailscale", &params, &secret).await.unwrap();
+        };
+        let until_they_have = async |key: &str| {
+            let key = format!("{MARK}-{key}");
+            let all = async || {
+                let has = |name: &&str| stage.machine_of(name).config().contains(&key);
+                let has = workers.iter().filter(|name| has(name)).count();
+                (has == 2).then_some(()).ok_or(format!("{has} have it"))
+            };
+            stage.wait("both to have it", all).await;
+        };
+        let mut from = patch("tailscale", "worker", "");
+        let source = json!({"secretKeyRef": {"name": "tailscale", "key": "patch"}});
+        from.spec.patch_from = serde_json::from_value(source).unwrap();
+        create(stage, &from).await;
+        let why = until(stage, "tailscale", "Unusable").await;
+        assert!(why.contains("create it with key patch and label"), "{why}");
+        write("first").await;
+        until(stage, "tailscale", "Applied").await;
+        until_they_have("first").await;
+        write("second").await;
+        until_they_have("second").await;
+        until(stage, "tailscale", "Applied").await;
+
+        let worker = stage.machine_of("worker-1");
+        let theirs = worker.config().replace("second", "third");
+        worker.reconfigure(theirs, ApplyMode::Now);
+        until(stage, "tailscale", "Conflict").await;
+        let seen = stage.kubectl(&["ichor", "config", "diff"]).await;
+        assert!(
+            seen.stdout.contains("tailscale") && !seen.stdout.contains(MARK),
+            "{seen:?}"
+        );
+        let ran = stage
+            .kubectl(&["ichor", "config", "apply", "worker-1"])
+            .await;
+        assert_eq!(ran.code, 0, "{ran:?}");
+        until_they_have("second").await;
+        until(stage, "tailscale", "Applied").await;
+
+        let record = stage.machine("worker-1").await.status.unwrap();
+        let record: Value = serde_json::from_str(&record.configuration[0].value).unwrap();
+        let sealed = record["sealed"].as_str().unwrap().to_owned();
+        delete(stage, "tailscale").await;
+        until_as_before(stage, &workers, &before).await;
+        let deleted = secrets.delete("tailscale", &DeleteParams::default()).await;
+        deleted.unwrap();
+        // Who shows the agent what it has sealed for another machine gets it back as it is.
+        let copied = format!(
+            "{}---\n{}",
+            before[0],
+            document(
+                "ExtensionServiceConfig",
+                &format!("name: x\nsealed: {sealed}")
+            )
+        );
+        worker.reconfigure(copied.clone(), ApplyMode::Now);
+        create(
+            stage,
+            &patch("any", "worker", "machine: {sysctls: {a.b: \"1\"}}"),
+        )
+        .await;
+        until(stage, "any", "Applied").await;
+        assert!(worker.config().contains(&sealed) && !worker.config().contains(MARK));
+        delete(stage, "any").await;
+        until_as_before(stage, &["worker-1"], &[copied]).await;
+        worker.reconfigure(before[0].clone(), ApplyMode::Now);
+        stage.until_unlocked().await;
+    });
+}
+
+fn killed_at(index: usize, point: &'static str) {
+    on_stage(&BED, async |stage| {
+        println!("-- {point}");
+        let (role, names) = if index.is_multiple_of(2) {
+            (
+                "worker",
+                ["worker-1", "worker-2"].map(str::to_owned).to_vec(),
+            )
+        } else {
+            ("controlplane", stage.voters.to_vec())
+        };
+        let names: Vec<&str> = names.iter().map(String::as_str).collect();
+        let of = |name: &&str| stage.machine_of(name).config();
+        let before: Vec<String> = names.iter().map(of).collect();
+        let agents = stage.bed.agents().unwrap();
+        agents.failpoint(point, None).await.unwrap();
+        agents.wait_ready(1, common::SOON).await.unwrap();
+        let text = "machine: {sysctls: {vm.swappiness: \"10\"}}";
+        create(stage, &patch("killed", role, text)).await;
+        stage.until_stopped(point).await;
+        agents.start_new_pods(None, common::SOON).await.unwrap();
+        until(stage, "killed", "Applied").await;
+        delete(stage, "killed").await;
+        until_as_before(stage, &names, &before).await;
+        stage.until_unlocked().await;
+    });
+}
+
+#[test]
+fn killed_after_the_call_every_machine_has_it_and_gives_it_back() {
+    killed_at(1, "configure-after-call");
+}
+
+#[test]
+#[ignore = "make proof: at every named point it takes minutes"]
+fn killed_at_every_named_point_every_machine_has_it_and_gives_it_back() {
+    let points = POINTS.iter().filter(|p| p.starts_with("configure"));
+    let mut killed = 0;
+    for (index, point) in points.enumerate() {
+        killed_at(index, point);
+        killed_at(index + 1, point);
+        killed += 2;
+    }
+    println!("proof: killed at {killed} points of a patch: 0 failed");
+}

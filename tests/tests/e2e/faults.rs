@@ -1,0 +1,366 @@
+//! The agent killed at every named point between two writes of a removal, plain and
+//! crossed with a fault: it resumes to the same end.
+
+use std::time::Duration;
+
+use ichor_agent::failpoint::POINTS;
+use ichor_api::names;
+use ichor_tests::bed::BedOptions;
+use ichor_tests::bed::objects::{CLUSTER, NAMESPACE};
+use ichor_tests::proxy::faults::{Fault as ApiFault, Matcher};
+use ichor_tests::shared::SharedBed;
+use ichor_tests::sim::Role;
+use ichor_tests::wait;
+use k8s_openapi::api::coordination::v1::Lease;
+use kube::api::{Api, Patch, PatchParams};
+use serde_json::json;
+
+use crate::common;
+use crate::common::{SOON, Stage, on_stage};
+
+/// Other pods wait for the Lease to expire, so it is short here.
+fn options() -> BedOptions {
+    let mut options = common::options();
+    options.agent_args.retain(|a| !a.starts_with("--lease"));
+    options
+        .agent_args
+        .extend(["--lease-duration=8s", "--lease-renew=2s"].map(str::to_owned));
+    options
+}
+
+/// A holder that is no operation of Ichor's.
+const THIEF: &str = "somebody-else";
+
+static BED: SharedBed = SharedBed::new(options);
+
+/// What happens while the agent is dead, or as it comes back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Crossed {
+    /// Nothing else.
+    Plain,
+    /// The API server is unreachable for a while.
+    ApiOutage,
+    /// Writes to the machine are answered 409.
+    Conflict,
+    /// Writes to the machine are applied, and answered 504.
+    AppliedThen504,
+    /// The target's Talos API is silent for a while.
+    ApidSilent,
+    /// etcd's leader is frozen for a while.
+    LeaderGone,
+    /// Somebody else has taken the lock.
+    LockStolen,
+    /// The target is power-cycled.
+    Rebooted,
+}
+
+const FAULTS: [Crossed; 7] = [
+    Crossed::ApiOutage,
+    Crossed::Conflict,
+    Crossed::AppliedThen504,
+    Crossed::ApidSilent,
+    Crossed::LeaderGone,
+    Crossed::LockStolen,
+    Crossed::Rebooted,
+];
+
+/// Who goes on with it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Resumed {
+    BySamePod,
+    ByAnotherPod,
+}
+
+/// Points that a removal of this role passes. Adoption has its own test.
+fn points(role: Role) -> Vec<&'static str> {
+    POINTS
+        .iter()
+        .copied()
+        .filter(|p| *p != "after-finalizer")
+        .filter(|p| {
+            !["taken-back", "reboot", "join", "configure"]
+                .iter()
+                .any(|of| p.starts_with(of))
+        })
+        .filter(|p| role == Role::ControlPlane || !(p.contains("leave") || p.contains("forfeit")))
+        .collect()
+}
+
+async fn until_dead(stage: &Stage, point: &str) {
+    let agents = stage.bed.agents().unwrap();
+    wait::until(SOON, &format!("the agent's death at {point}"), || async {
+        let all = agents.status().await;
+        if all
+            .iter()
+            .filter(|a| !a.replaced)
+            .all(|a| a.state == "Stopped")
+        {
+            Ok(())
+        } else {
+            Err(format!("{all:?}"))
+        }
+    })
+    .await
+    .unwrap_or_else(|error| panic!("{error}"));
+}
+
+async fn begin(stage: &Stage, target: &str, crossed: Crossed) {
+    let faults = stage.bed.proxy().faults();
+    match crossed {
+        Crossed::Plain => {}
+        Crossed::ApiOutage => faults.outage(Duration::from_secs(4)),
+        Crossed::Conflict | Crossed::AppliedThen504 => {
+            let fault = if crossed == Crossed::Conflict {
+                ApiFault::Status {
+                    code: 409,
+                    after: false,
+                }
+            } else {
+                ApiFault::Status {
+                    code: 504,
+                    after: true,
+                }
+            };
+            let writes = format!("/talosmachines/{target}");
+            for method in ["PUT", "PATCH"] {
+                let matcher = Matcher::parse(&format!("{method} {writes}")).unwrap();
+                faults.set(fault, matcher, Some(2));
+            }
+        }
+        Crossed::ApidSilent => stage.machine_of(target).cut(),
+        Crossed::LeaderGone => {
+            let leader = stage.leader().await;
+            if leader != target {
+                stage.machine_of(&leader).etcd_freeze();
+            }
+        }
+        Crossed::LockStolen => {
+            let leases: Api<Lease> = Api::namespaced(stage.admin.clone(), NAMESPACE);
+            let name = names::lease_name(CLUSTER);
+            if leases.get_opt(&name).await.unwrap().is_some() {
+                let stolen = json!({"spec": {"holderIdentity": THIEF}});
+                leases
+                    .patch(&name, &PatchParams::default(), &Patch::Merge(stolen))
+                    .await
+                    .unwrap();
+            }
+        }
+        Crossed::Rebooted => stage.machine_of(target).power_cycle().await,
+    }
+}
+
+async fn end(stage: &Stage, target: &str, crossed: Crossed) {
+    match crossed {
+        Crossed::ApidSilent => {
+            tokio::time::sleep(Duration::from_secs(3)).await;
+            stage.machine_of(target).heal();
+        }
+        Crossed::LeaderGone => {
+            tokio::time::sleep(Duration::from_secs(3)).await;
+            for node in stage.bed.sim().nodes() {
+                node.etcd_thaw();
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Where the removal needed the lock no more, the thief's record stands until it goes.
+async fn thief_lets_go(stage: &Stage) {
+    if stage.lock_holder().await.as_deref() == Some(THIEF) {
+        let leases: Api<Lease> = Api::namespaced(stage.admin.clone(), NAMESPACE);
+        let free = json!({"spec": {"holderIdentity": null}});
+        leases
+            .patch(
+                &names::lease_name(CLUSTER),
+                &PatchParams::default(),
+                &Patch::Merge(free),
+            )
+            .await
+            .unwrap();
+    }
+}
+
+/// One removal: killed at `point`, crossed with a fault, resumed, and what came of it.
+async fn case(stage: &Stage, role: Role, point: &str, crossed: Crossed, resumed: Resumed) {
+    let what = format!("{point}, {crossed:?}, {resumed:?}");
+    println!("-- {role:?}: {what}");
+    let target = if role == Role::ControlPlane {
+        stage.join_spare().await;
+        // Leadership is given up only by a leader.
+        if point == "before-forfeit" {
+            stage.leader().await
+        } else {
+            stage.voters[0].clone()
+        }
+    } else {
+        "worker-2".to_owned()
+    };
+    let agents = stage.bed.agents().unwrap();
+    agents.failpoint(point, None).await.unwrap();
+    agents.wait_ready(1, SOON).await.unwrap();
+    stage.delete(&target).await;
+    until_dead(stage, point).await;
+    begin(stage, &target, crossed).await;
+    match resumed {
+        Resumed::BySamePod => agents.start_again(None).await.unwrap(),
+        Resumed::ByAnotherPod => agents.start_new_pods(None, SOON).await.unwrap(),
+    };
+    end(stage, &target, crossed).await;
+
+    stage.gone(&target).await;
+    if crossed == Crossed::LockStolen {
+        thief_lets_go(stage).await;
+    }
+    stage.until_unlocked().await;
+    let resets: Vec<_> = stage
+        .calls_of("Reset")
+        .into_iter()
+        .filter(|c| c.node == target && c.code == "OK")
+        .collect();
+    // A machine that was power-cycled may need another one: it was not wiped.
+    let allowed = if crossed == Crossed::Rebooted { 2 } else { 1 };
+    assert!(
+        !resets.is_empty() && resets.len() <= allowed,
+        "{what}: {} resets were accepted",
+        resets.len()
+    );
+    for reset in &resets {
+        assert_eq!(reset.request["graceful"], false, "{what}");
+        assert!(
+            !reset.request["system_partitions_to_wipe"]
+                .as_array()
+                .unwrap()
+                .is_empty(),
+            "{what}"
+        );
+    }
+    let removed = stage
+        .calls_of("EtcdLeaveCluster")
+        .into_iter()
+        .chain(stage.calls_of("EtcdRemoveMemberByID"))
+        .filter(|c| c.code == "OK")
+        .count();
+    if role == Role::ControlPlane {
+        assert!(
+            (1..=allowed).contains(&removed),
+            "{what}: {removed} member removals succeeded"
+        );
+        let voters = stage.etcd_voters().await;
+        assert_eq!(voters.len(), 3, "{what}: {voters:?}");
+        assert!(!voters.contains(&target), "{what}: {voters:?}");
+    } else {
+        assert_eq!(removed, 0, "{what}");
+    }
+    assert_eq!(
+        stage.machine_of(&target).now().stage,
+        ichor_talos::Stage::Maintenance,
+        "{what}"
+    );
+}
+
+fn each(role: Role, crossed: Crossed, resumed: Resumed) {
+    for point in points(role) {
+        on_stage(&BED, async |stage| {
+            case(stage, role, point, possible(crossed, role, point), resumed).await;
+        });
+    }
+}
+
+/// `Rebooted` is for machines that are still there to be rebooted, before their reset, and a
+/// worker's removal asks no leader.
+fn possible(fault: Crossed, role: Role, point: &str) -> Crossed {
+    let after_reset = [
+        "reset-after-call",
+        "after-wipe",
+        "after-node",
+        "after-finalizer",
+        "after-release",
+    ];
+    match fault {
+        Crossed::Rebooted if after_reset.iter().any(|p| point.starts_with(p)) => Crossed::ApiOutage,
+        Crossed::LeaderGone if role == Role::Worker => Crossed::Conflict,
+        fault => fault,
+    }
+}
+
+/// Every second one a worker's removal, where that passes the point; every third one is resumed
+/// by the same pod.
+#[test]
+fn killed_at_every_named_point_and_crossed_with_a_fault_it_resumes_to_the_same_end() {
+    let of_workers = points(Role::Worker);
+    for (index, point) in points(Role::ControlPlane).into_iter().enumerate() {
+        let role = if index % 2 == 1 && of_workers.contains(&point) {
+            Role::Worker
+        } else {
+            Role::ControlPlane
+        };
+        let fault = possible(FAULTS[index % FAULTS.len()], role, point);
+        on_stage(&BED, async |stage| {
+            let resumed = match index % 3 {
+                0 => Resumed::BySamePod,
+                _ => Resumed::ByAnotherPod,
+            };
+            case(stage, role, point, fault, resumed).await;
+        });
+    }
+}
+
+#[test]
+fn killed_after_the_finalizer_was_set_it_adopts_the_machine() {
+    on_stage(&BED, async |stage| {
+        stage.join(&stage.spare).await;
+        let agents = stage.bed.agents().unwrap();
+        agents.failpoint("after-finalizer", None).await.unwrap();
+        agents.wait_ready(1, SOON).await.unwrap();
+        stage
+            .patch(&stage.spare, json!({"spec": {"approved": true}}))
+            .await;
+        until_dead(stage, "after-finalizer").await;
+        assert!(stage.machine(&stage.spare).await.has_finalizer());
+        agents.start_again(None).await.unwrap();
+        stage
+            .until_condition(
+                &stage.spare,
+                "Ready",
+                ichor_api::ConditionStatus::True,
+                "Healthy",
+            )
+            .await;
+    });
+}
+
+/// Every point, plain and crossed with every fault; prints how many there were.
+fn whole(role: Role, resumed: Resumed) {
+    for fault in std::iter::once(Crossed::Plain).chain(FAULTS) {
+        each(role, fault, resumed);
+    }
+    let cases = points(role).len() * (FAULTS.len() + 1);
+    println!(
+        "proof: {cases} removals of a {role:?}, killed and crossed with a fault, resumed {resumed:?}: 0 failed"
+    );
+}
+
+#[test]
+#[ignore = "make proof: every point crossed with every fault"]
+fn the_whole_matrix_of_a_control_plane_resumed_by_the_same_pod_ends_the_same() {
+    whole(Role::ControlPlane, Resumed::BySamePod);
+}
+
+#[test]
+#[ignore = "make proof: every point crossed with every fault"]
+fn the_whole_matrix_of_a_control_plane_resumed_by_another_pod_ends_the_same() {
+    whole(Role::ControlPlane, Resumed::ByAnotherPod);
+}
+
+#[test]
+#[ignore = "make proof: every point crossed with every fault"]
+fn the_whole_matrix_of_a_worker_resumed_by_the_same_pod_ends_the_same() {
+    whole(Role::Worker, Resumed::BySamePod);
+}
+
+#[test]
+#[ignore = "make proof: every point crossed with every fault"]
+fn the_whole_matrix_of_a_worker_resumed_by_another_pod_ends_the_same() {
+    whole(Role::Worker, Resumed::ByAnotherPod);
+}

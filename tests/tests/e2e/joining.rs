@@ -1,0 +1,393 @@
+//! Machines in maintenance mode: given their configuration once, and only by who may.
+
+use ichor_agent::failpoint::POINTS;
+use ichor_api::conditions::{JOINING, READY};
+use ichor_api::{ConditionStatus, TalosMachine};
+use ichor_tests::shared::SharedBed;
+use ichor_tests::sim::Fault;
+use kube::Api;
+use kube::api::{Patch, PatchParams};
+use serde_json::json;
+
+use crate::common;
+use crate::common::{Stage, denied, on_stage};
+
+static BED: SharedBed = SharedBed::new(common::options);
+
+/// What the spare shows, which nobody has approved.
+async fn fingerprint(stage: &Stage) -> String {
+    let seen = |m: &TalosMachine| {
+        let status = m.status.as_ref().and_then(|s| s.maintenance.as_ref());
+        status
+            .map(|shown| shown.fingerprint.clone())
+            .ok_or_else(|| "not seen".to_owned())
+    };
+    stage
+        .until_machine(&stage.spare, "be seen in maintenance mode", seen)
+        .await
+}
+
+async fn until_joining(stage: &Stage, reason: &str) -> String {
+    stage
+        .until_machine(&stage.spare, &format!("be Joining/{reason}"), |m| {
+            match m.condition(JOINING) {
+                Some(joining) if joining.reason == reason => Ok(joining.message.clone()),
+                other => Err(format!("{other:?}")),
+            }
+        })
+        .await
+}
+
+async fn until_healthy(stage: &Stage) {
+    stage
+        .until_machine(&stage.spare, "be well", |m| {
+            let ready = m.condition(READY).map(|c| c.reason.clone());
+            let done = ready.as_deref() == Some("Healthy") && m.condition(JOINING).is_none();
+            done.then_some(()).ok_or_else(|| format!("{:?}", m.status))
+        })
+        .await;
+}
+
+fn given(stage: &Stage) -> usize {
+    let calls = stage.calls_of("ApplyConfiguration").into_iter();
+    calls.filter(|call| call.code == "OK").count()
+}
+
+#[test]
+fn a_person_who_sees_the_fingerprint_lets_a_fourth_control_plane_in() {
+    on_stage(&BED, async |stage| {
+        let shown = fingerprint(stage).await;
+        let asked = stage
+            .types(&format!("kubectl ichor approve {}", stage.spare), "y\n", "")
+            .await;
+        assert_eq!(asked.code, 0, "{asked:?}");
+        for part in [shown.as_str(), "/dev/sda", "has joined", "votes"] {
+            assert!(asked.stdout.contains(part), "{part}: {asked:?}");
+        }
+        assert_eq!(stage.etcd_voters().await.len(), 4);
+        assert_eq!(given(stage), 1);
+        until_healthy(stage).await;
+        stage.until_unlocked().await;
+    });
+}
+
+fn is_missed(machine: &TalosMachine) -> Result<(), String> {
+    match machine.condition(READY) {
+        Some(ready) if ready.reason == "NodeUnreachable" => Ok(()),
+        ready => Err(format!("{ready:?}")),
+    }
+}
+
+/// Whether `first` was called before `second`, both only once.
+fn in_order(stage: &Stage, first: &str, second: &str) {
+    let calls = stage.changing_calls();
+    let at = |call: &str| {
+        let at: Vec<usize> = (0..calls.len()).filter(|at| calls[*at] == call).collect();
+        assert_eq!(at.len(), 1, "{call}: {calls:?}");
+        at[0]
+    };
+    assert!(at(first) < at(second), "{calls:?}");
+}
+
+#[test]
+fn one_command_replaces_a_living_control_plane() {
+    on_stage(&BED, async |stage| {
+        fingerprint(stage).await;
+        let (old, new) = (&stage.voters[1], &stage.spare);
+        // One that votes already takes nobody's place.
+        let with = format!("--with={}", stage.voters[0]);
+        let refused = ["ichor", "replace", old, &with, "--yes"];
+        let refused = stage.kubectl(&refused).await;
+        assert_eq!(refused.code, 3, "{refused:?}");
+        assert!(!stage.machine(old).await.is_being_deleted());
+
+        let line = format!("kubectl ichor replace {old} --with {new}");
+        let ran = stage.types(&line, &format!("{old}\ny\n"), "").await;
+        assert_eq!(ran.code, 0, "{ran:?}");
+        stage
+            .until_voters(&[&stage.voters[0], new, &stage.voters[2]])
+            .await;
+        let configured = format!("ApplyConfiguration of {new}");
+        in_order(stage, &configured, &format!("EtcdLeaveCluster of {old}"));
+    });
+}
+
+#[test]
+fn a_dead_control_plane_leaves_etcd_before_the_new_one_joins() {
+    on_stage(&BED, async |stage| {
+        fingerprint(stage).await;
+        let (old, new) = (&stage.voters[1], &stage.spare);
+        stage.machine_of(old).power_off().await;
+        let with = format!("--with={new}");
+        let ran = stage
+            .kubectl(&["ichor", "replace", old, &with, "--yes"])
+            .await;
+        assert_eq!(ran.code, 0, "{ran:?}");
+        for part in [&format!("{new} has joined"), old] {
+            assert!(ran.stdout.contains(part), "{part}: {ran:?}");
+        }
+        stage
+            .until_voters(&[&stage.voters[0], new, &stage.voters[2]])
+            .await;
+        let calls = stage.changing_calls();
+        assert!(calls[0].starts_with("EtcdRemoveMemberByID"), "{calls:?}");
+        assert_eq!(given(stage), 1);
+        // It is still to be wiped, and holds up nobody.
+        stage.until_unlocked().await;
+        stage.machine_of(old).power_on().await;
+        stage.gone(old).await;
+    });
+}
+
+#[test]
+fn without_another_one_the_same_machine_is_wiped_and_joins_again() {
+    on_stage(&BED, async |stage| {
+        let before = stage.machine("worker-1").await;
+        let line = "kubectl ichor replace worker-1";
+        let ran = stage.types(line, "worker-1\ny\n", "").await;
+        assert_eq!(ran.code, 0, "{ran:?}");
+        in_order(stage, "Reset of worker-1", "ApplyConfiguration of worker-1");
+        let now = stage.machine("worker-1").await;
+        assert_ne!(now.metadata.uid, before.metadata.uid);
+        assert_ne!(now.identity().node_id, before.identity().node_id);
+        assert_eq!(
+            now.identity().hardware_uuid,
+            before.identity().hardware_uuid
+        );
+        assert_eq!(now.spec.address, before.spec.address);
+        // The same again, as after a lost connection.
+        let again = ["ichor", "replace", "worker-1", "--yes"];
+        let again = stage.kubectl(&again).await;
+        assert!(again.stdout.contains("nothing is done"), "{again:?}");
+        assert_eq!(stage.calls_of("Reset").len(), 1);
+    });
+}
+
+#[test]
+fn a_join_that_a_power_failure_cuts_off_goes_on_when_the_power_is_back() {
+    on_stage(&BED, async |stage| {
+        fingerprint(stage).await;
+        let node = stage.machine_of(&stage.spare);
+        node.hold_learner(true);
+        let join = json!({"spec": {"approved": true, "join": "Any"}});
+        stage.patch(&stage.spare, join).await;
+        until_joining(stage, "CatchingUp").await;
+        node.power_off().await;
+        until_joining(stage, "Starting").await;
+        // A learner that is off is in nobody's way, and says so.
+        let waits = until_joining(stage, "TakesLong").await;
+        assert!(waits.contains("console"), "{waits}");
+        node.hold_learner(false);
+        node.power_on().await;
+        until_healthy(stage).await;
+        assert_eq!(given(stage), 1);
+        stage.until_unlocked().await;
+    });
+}
+
+#[test]
+fn nothing_is_given_to_who_is_no_talos_machine_nor_to_one_whose_name_etcd_lists() {
+    on_stage(&BED, async |stage| {
+        fingerprint(stage).await;
+        // A server with a certificate, and HTTP/2, and no idea of Talos.
+        let (_, server) = stage.bed.proxy().url().split_once("://").unwrap();
+        let address = stage.machine_of(&stage.spare).address().to_string();
+        let join = json!({"spec": {"approved": true, "join": "Any", "address": server}});
+        stage.patch(&stage.spare, join).await;
+        let told = stage
+            .until_condition(
+                &stage.spare,
+                READY,
+                ConditionStatus::False,
+                "NodeUnreachable",
+            )
+            .await;
+        assert!(told.contains("no Talos machine"), "{told}");
+        let requests = stage.requests();
+        assert!(
+            !requests
+                .iter()
+                .any(|r| r.path.contains("ApplyConfiguration"))
+        );
+
+        // A machine that died, and of which nobody took the member away.
+        let other = &stage.voters[0];
+        stage.unmanage(other).await;
+        stage.machine_of(other).power_off().await;
+        let there = json!({"spec": {"address": address, "nodeName": other}});
+        stage.patch(&stage.spare, there).await;
+        let message = until_joining(stage, "NameTaken").await;
+        assert!(message.contains("talosctl etcd remove-member"), "{message}");
+        assert_eq!(given(stage), 0);
+        stage.until_unlocked().await;
+    });
+}
+
+#[test]
+fn who_lacks_the_verb_approve_hands_nobody_the_keys_and_another_certificate_gets_none() {
+    on_stage(&BED, async |stage| {
+        let shown = fingerprint(stage).await;
+        let editor: Api<TalosMachine> =
+            Api::default_namespaced(stage.bed.client("editor").await.unwrap());
+        for join in ["Any", shown.as_str()] {
+            let patch = Patch::Merge(json!({"spec": {"join": join}}));
+            let refused = denied(
+                editor
+                    .patch(&stage.spare, &PatchParams::default(), &patch)
+                    .await,
+            );
+            assert!(refused.contains("needs-approve"), "{refused}");
+        }
+        let other = format!("{}=", "A".repeat(43));
+        stage
+            .patch(
+                &stage.spare,
+                json!({"spec": {"approved": true, "join": other}}),
+            )
+            .await;
+        let message = until_joining(stage, "FingerprintChanged").await;
+        assert!(message.contains(&shown), "{message}");
+        // Whoever answers at an address that anybody may type is given nothing either.
+        stage
+            .patch(&stage.spare, json!({"spec": {"join": "Any"}}))
+            .await;
+        let patch = Patch::Merge(json!({"spec": {"address": "127.0.0.99"}}));
+        let refused = denied(
+            editor
+                .patch(&stage.spare, &PatchParams::default(), &patch)
+                .await,
+        );
+        assert!(refused.contains("needs-approve"), "{refused}");
+        until_healthy(stage).await;
+        assert_eq!(given(stage), 1);
+    });
+}
+
+/// One control plane replaced by another, while the agent is killed at `point` and a call goes wrong.
+fn replaced_killed_at(index: usize, point: &str, dead: bool, fault: Option<(&str, Fault)>) {
+    on_stage(&BED, async |stage| {
+        println!("-- {point}, dead: {dead}, {fault:?}");
+        fingerprint(stage).await;
+        let (old, new) = (&stage.voters[1], &stage.spare);
+        if dead {
+            stage.machine_of(old).power_off().await;
+            stage.until_machine(old, "be missed", is_missed).await;
+        }
+        if let Some((call, fault)) = fault {
+            for node in stage.bed.sim().nodes() {
+                node.fault(call, fault);
+            }
+        }
+        let agents = stage.bed.agents().unwrap();
+        agents.failpoint(point, None).await.unwrap();
+        agents.wait_ready(1, common::SOON).await.unwrap();
+        let with = format!("--with={new}");
+        let arguments = ["ichor", "replace", old, &with, "--yes"];
+        let (mut ran, ()) = tokio::join!(stage.kubectl(&arguments), async {
+            stage.until_stopped(point).await;
+            if index.is_multiple_of(2) {
+                agents.start_again(None).await.unwrap();
+            } else {
+                agents.start_new_pods(None, common::SOON).await.unwrap();
+            }
+        });
+        // Broken off, the same command goes on.
+        for _ in 0..5 {
+            if ran.code == 0 {
+                break;
+            }
+            println!("{}{}", ran.stdout, ran.stderr);
+            ran = stage.kubectl(&arguments).await;
+        }
+        assert_eq!(ran.code, 0, "{ran:?}");
+        if dead {
+            stage.machine_of(old).power_on().await;
+        }
+        stage.gone(old).await;
+        stage
+            .until_voters(&[&stage.voters[0], new, &stage.voters[2]])
+            .await;
+        assert_eq!(given(stage), 1, "{point}");
+        let resets = stage.calls_of("Reset").into_iter();
+        assert_eq!(resets.filter(|call| call.code == "OK").count(), 1);
+        stage.until_unlocked().await;
+    });
+}
+
+#[test]
+#[ignore = "make proof: at every named point, living and dead, it takes half an hour"]
+fn killed_at_every_named_point_a_control_plane_is_replaced_once() {
+    let faults = [
+        ("Reset", Fault::AnswerLate),
+        ("ApplyConfiguration", Fault::AnswerLate),
+        ("EtcdLeaveCluster", Fault::ServerStopped),
+    ];
+    let mut killed = 0;
+    for (index, point) in POINTS.iter().enumerate() {
+        let other = [
+            "taken-back",
+            "reboot",
+            "configure",
+            "after-finalizer",
+            "before-forfeit",
+        ];
+        if other.iter().any(|other| point.starts_with(other)) && *point != "after-finalizer-cleared"
+        {
+            continue;
+        }
+        // A reset whose answer is lost is never seen to stop the services.
+        let seen = *point == "reset-after-services-stopped";
+        let fault = if seen { 1 } else { index % 3 };
+        replaced_killed_at(index, point, false, None);
+        replaced_killed_at(index, point, false, Some(faults[fault]));
+        killed += 2;
+        // A dead one asks nobody to leave, and waits for its power before the wipe.
+        if point.starts_with("join") || point.starts_with("leave") || *point == "after-acquire" {
+            replaced_killed_at(index, point, true, None);
+            killed += 1;
+        }
+    }
+    println!("proof: {killed} replacements with the agent killed in their middle: 0 failed");
+}
+
+fn killed_at(index: usize, point: &str) {
+    on_stage(&BED, async |stage| {
+        fingerprint(stage).await;
+        let agents = stage.bed.agents().unwrap();
+        agents.failpoint(point, None).await.unwrap();
+        agents.wait_ready(1, common::SOON).await.unwrap();
+        stage
+            .patch(
+                &stage.spare,
+                json!({"spec": {"approved": true, "join": "Any"}}),
+            )
+            .await;
+        stage.until_stopped(point).await;
+        if index.is_multiple_of(2) {
+            agents.start_again(None).await.unwrap();
+        } else {
+            agents.start_new_pods(None, common::SOON).await.unwrap();
+        }
+        until_healthy(stage).await;
+        assert_eq!(given(stage), 1, "{point}");
+        assert_eq!(stage.etcd_voters().await.len(), 4, "{point}");
+        stage.until_unlocked().await;
+    });
+}
+
+#[test]
+fn killed_after_the_call_a_machine_is_given_its_configuration_once() {
+    killed_at(0, "join-after-call");
+}
+
+#[test]
+#[ignore = "make proof: at every named point it takes minutes"]
+fn killed_at_every_named_point_a_machine_joins_once() {
+    let points = POINTS.iter().filter(|p| p.starts_with("join"));
+    let mut killed = 0;
+    for (index, point) in points.enumerate() {
+        killed_at(index, point);
+        killed += 1;
+    }
+    println!("proof: killed at {killed} points of a join: 0 failed");
+}

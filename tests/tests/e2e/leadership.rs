@@ -1,0 +1,234 @@
+//! Two agents, of which one leads: what becomes of leadership that is lost.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use ichor_agent::election::LEASE;
+use ichor_api::conditions::REMOVAL;
+use ichor_api::names;
+use ichor_tests::agents::AgentStatus;
+use ichor_tests::bed::BedOptions;
+use ichor_tests::proxy::faults::{Fault, Matcher};
+use ichor_tests::shared::SharedBed;
+use k8s_openapi::api::coordination::v1::Lease;
+use kube::Api;
+use kube::api::{Patch, PatchParams};
+use serde_json::json;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+use crate::common;
+use crate::common::{SOON, Stage, on_stage};
+
+static BED: SharedBed = SharedBed::new(|| BedOptions {
+    agents: 2,
+    workers: 3,
+    ..common::options()
+});
+
+fn leases(stage: &Stage) -> Api<Lease> {
+    Api::namespaced(stage.admin.clone(), names::AGENT_NAMESPACE)
+}
+
+/// Whether an agent believes that it leads: what its metric says.
+async fn believes(agent: &AgentStatus) -> Result<bool, String> {
+    let text = get(agent.http, "/metrics")
+        .await
+        .map_err(|e| e.to_string())?;
+    match text.lines().find_map(|l| l.strip_prefix("ichor_leader ")) {
+        Some("1") => Ok(true),
+        Some("0") => Ok(false),
+        other => Err(format!("{}: {other:?} in {text}", agent.pod)),
+    }
+}
+
+async fn get(address: SocketAddr, path: &str) -> std::io::Result<String> {
+    let mut stream = tokio::net::TcpStream::connect(address).await?;
+    let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
+    stream.write_all(request.as_bytes()).await?;
+    let mut text = String::new();
+    stream.read_to_string(&mut text).await?;
+    Ok(text)
+}
+
+/// Waits until an agent believes that it leads, or that it does not.
+async fn until_believes(stage: &Stage, agent: &AgentStatus, wanted: bool) {
+    let what = format!("{} to lead: {wanted}", agent.pod);
+    stage
+        .wait(&what, async || match believes(agent).await? {
+            is if is == wanted => Ok(()),
+            is => Err(format!("it leads: {is}")),
+        })
+        .await;
+}
+
+/// The one that leads and the other one, both ready.
+async fn leader_and_other(stage: &Stage) -> (AgentStatus, AgentStatus) {
+    let agents = stage.bed.agents().unwrap();
+    agents.wait_ready(2, SOON).await.unwrap();
+    stage
+        .wait("one of two to lead", async || {
+            let holder = holder(stage).await;
+            let all = agents.status().await;
+            let (mut leads, mut others) = (Vec::new(), Vec::new());
+            for agent in all {
+                if believes(&agent).await? {
+                    leads.push(agent);
+                } else {
+                    others.push(agent);
+                }
+            }
+            match (leads.as_slice(), others.as_slice()) {
+                ([one], [other]) if holder.as_ref() == Some(&one.uid) => {
+                    Ok((one.clone(), other.clone()))
+                }
+                _ => Err(format!("{leads:?} lead, the Lease is held by {holder:?}")),
+            }
+        })
+        .await
+}
+
+async fn holder(stage: &Stage) -> Option<String> {
+    let lease = leases(stage).get_opt(LEASE).await.unwrap()?;
+    lease.spec?.holder_identity
+}
+
+/// The same process as before, neither restarted nor ended by itself.
+async fn is_the_same(stage: &Stage, agent: &AgentStatus) {
+    let now = stage.bed.agents().unwrap().status().await;
+    let now = now.into_iter().find(|a| a.uid == agent.uid).unwrap();
+    assert_eq!(
+        (now.pid, now.restarts, now.crashes),
+        (agent.pid, agent.restarts, agent.crashes),
+        "{now:?}"
+    );
+}
+
+/// Waits until the lock is held for the removal of `name` by this agent.
+async fn until_works(stage: &Stage, agent: &AgentStatus, name: &str) {
+    let machine = stage.machine(name).await.metadata.uid.unwrap();
+    let wanted = format!("removal/TalosMachine/{name}/{machine}@{}", agent.uid);
+    stage
+        .wait(
+            &format!("the lock to be held as {wanted}"),
+            async || match stage.lock_holder().await {
+                Some(holder) if holder == wanted => Ok(()),
+                other => Err(format!("{other:?}")),
+            },
+        )
+        .await;
+}
+
+#[test]
+fn an_agent_that_lost_its_leadership_leads_again() {
+    on_stage(&BED, async |stage| {
+        let (first, second) = leader_and_other(stage).await;
+        stage.blocked_pod("worker-1").await;
+        stage.delete("worker-1").await;
+        stage.stands("worker-1", "DrainFailed").await;
+        until_works(stage, &first, "worker-1").await;
+
+        // Its Lease is another's from now on: it stops, and the other one takes the work over.
+        let taken = json!({"spec": {"holderIdentity": second.uid}});
+        leases(stage)
+            .patch(LEASE, &PatchParams::default(), &Patch::Merge(taken))
+            .await
+            .unwrap();
+        until_believes(stage, &first, false).await;
+        until_believes(stage, &second, true).await;
+        until_works(stage, &second, "worker-1").await;
+        stage
+            .stays("the first one leaves all to the second", async || {
+                match (stage.lock_holder().await, believes(&first).await?) {
+                    (Some(holder), false) if holder.ends_with(&second.uid) => Ok(()),
+                    other => Err(format!("{other:?}")),
+                }
+            })
+            .await;
+
+        // The other one dies: the first leads again, in the same process, and ends the work.
+        let agents = stage.bed.agents().unwrap();
+        agents.kill(Some(&second.pod)).await.unwrap();
+        until_believes(stage, &first, true).await;
+        assert_eq!(holder(stage).await.as_ref(), Some(&first.uid));
+        until_works(stage, &first, "worker-1").await;
+        stage.free("worker-1").await;
+        stage.gone("worker-1").await;
+        assert_eq!(stage.changing_calls(), ["Reset of worker-1"]);
+        is_the_same(stage, &first).await;
+    });
+}
+
+#[test]
+fn a_leader_whose_renewal_is_never_answered_stops_and_leads_again() {
+    on_stage(&BED, async |stage| {
+        let (first, second) = leader_and_other(stage).await;
+        // Its next renewal is on its way for longer than this test runs.
+        stage.bed.proxy().faults().set(
+            Fault::Delay(Duration::from_hours(1)),
+            Matcher::parse(&format!("PATCH /leases/{LEASE}")).unwrap(),
+            Some(u64::from(u8::MAX)),
+        );
+        until_believes(stage, &first, false).await;
+        assert!(!believes(&second).await.unwrap());
+        stage.bed.proxy().faults().clear();
+        leader_and_other(stage).await;
+        stage.delete("worker-1").await;
+        stage.gone("worker-1").await;
+        is_the_same(stage, &first).await;
+        is_the_same(stage, &second).await;
+    });
+}
+
+#[test]
+fn agents_cut_off_for_longer_than_their_lease_stop_and_one_leads_again() {
+    on_stage(&BED, async |stage| {
+        let (first, second) = leader_and_other(stage).await;
+        stage.bed.proxy().faults().outage(Duration::from_mins(10));
+        until_believes(stage, &first, false).await;
+        assert!(!believes(&second).await.unwrap());
+        stage.bed.proxy().faults().clear();
+        leader_and_other(stage).await;
+        stage.delete("worker-1").await;
+        stage.gone("worker-1").await;
+        is_the_same(stage, &first).await;
+        is_the_same(stage, &second).await;
+    });
+}
+
+/// One agent that waits as in production.
+static UNHURRIED: SharedBed = SharedBed::new(|| BedOptions {
+    agent_args: Vec::new(),
+    ..common::options()
+});
+
+#[test]
+#[ignore = "make proof: a minute, with the durations of production"]
+fn a_removal_after_an_outage_that_began_before_the_first_list_begins_within_a_minute() {
+    on_stage(&UNHURRIED, async |stage| {
+        let (agents, faults) = (stage.bed.agents().unwrap(), stage.bed.proxy().faults());
+        agents.kill(None).await.unwrap();
+        let refused = Fault::Status {
+            code: 500,
+            after: false,
+        };
+        let lists = "GET /apis/ichor.maesh.dev/v1alpha1/talosmachines";
+        faults.set(refused, Matcher::parse(lists).unwrap(), None);
+        agents.start_again(None).await.unwrap();
+        agents.wait_ready(1, SOON).await.unwrap();
+        until_believes(stage, &agents.status().await[0], true).await;
+        // Longer than the election's Lease.
+        faults.outage(Duration::from_secs(16));
+        tokio::time::sleep(Duration::from_secs(16)).await;
+        faults.clear();
+        let healthy = std::time::Instant::now();
+        stage.delete("worker-1").await;
+        stage
+            .until_machine("worker-1", "be worked on", |machine| {
+                let begun = machine.condition(REMOVAL);
+                begun.map(|_| ()).ok_or_else(|| "no condition".to_owned())
+            })
+            .await;
+        assert!(healthy.elapsed() < Duration::from_secs(60));
+        stage.gone("worker-1").await;
+    });
+}

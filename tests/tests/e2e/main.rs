@@ -1,0 +1,31 @@
+//! End-to-end tests: a real API server, the agent, the plugin and simulated machines.
+
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "test helpers")]
+#![allow(
+    clippy::duplicate_mod,
+    reason = "the same cases run for Argo CD and Flux"
+)]
+
+#[path = "../common/mod.rs"]
+mod common;
+
+mod bed;
+mod bed_playground;
+mod configuration;
+mod drain;
+mod faults;
+mod identity;
+mod joining;
+mod leadership;
+mod override_argocd;
+mod override_flux;
+mod patches_at_random;
+mod reboot;
+mod removal;
+mod removal_drain;
+mod removal_machine;
+mod removal_talos_1_13;
+mod replacements;
+mod standstills;
+mod teardown;
+mod together;

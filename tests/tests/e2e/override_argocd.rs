@@ -1,0 +1,25 @@
+//! The override where Argo CD owns the objects: a real API server with the shipped webhook
+//! and RBAC, real users, kubectl and the plugin as people use them.
+
+#[path = "overriding/argocd.rs"]
+mod argocd;
+#[path = "overriding/hands.rs"]
+mod hands;
+#[path = "overriding/holders.rs"]
+mod holders;
+#[path = "overriding/plugin.rs"]
+mod plugin;
+#[path = "overriding/policy.rs"]
+mod policy;
+#[path = "overriding/stage.rs"]
+mod stage;
+#[path = "overriding/writes.rs"]
+mod writes;
+
+use ichor_tests::gitops::Manager;
+use ichor_tests::shared::SharedBed;
+
+/// As refusals and notices name it.
+const MANAGER: &str = "Argo CD (Application argocd/infra)";
+
+static BED: SharedBed = SharedBed::new(|| stage::options(Manager::ArgoCd));

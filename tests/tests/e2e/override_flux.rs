@@ -1,0 +1,25 @@
+//! The override where Flux owns the objects: what holds for Argo CD (override.rs), and
+//! what is Flux' own.
+
+#[path = "overriding/flux.rs"]
+mod flux;
+#[path = "overriding/hands.rs"]
+mod hands;
+#[path = "overriding/holders.rs"]
+mod holders;
+#[path = "overriding/outage.rs"]
+mod outage;
+#[path = "overriding/plugin.rs"]
+mod plugin;
+#[path = "overriding/stage.rs"]
+mod stage;
+#[path = "overriding/writes.rs"]
+mod writes;
+
+use ichor_tests::gitops::Manager;
+use ichor_tests::shared::SharedBed;
+
+/// As refusals and notices name it.
+const MANAGER: &str = "Flux (Kustomization flux-system/infra)";
+
+static BED: SharedBed = SharedBed::new(|| stage::options(Manager::Flux));

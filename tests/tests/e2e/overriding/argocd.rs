@@ -1,0 +1,243 @@
+//! What Argo CD's own objects decide, and what happens where they cannot be read.
+
+use ichor_api::TalosMachine;
+use ichor_tests::proxy::faults::{Fault, Matcher};
+use k8s_openapi::api::rbac::v1::{ClusterRole, RoleBinding};
+use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
+use kube::{Api, Client};
+use serde_json::json;
+
+use super::hands::json_of;
+use super::stage::{Stage, on_stage};
+
+/// `argocd-cm` cannot be read for `cause`: nobody else writes, the holder and the exempt
+/// account do.
+async fn cannot_tell(stage: &Stage, cause: &str) {
+    let editor = stage.bed.client("editor").await.unwrap();
+    let refused = stage.until_answered(&editor, 503).await;
+    for part in [
+        "failed to tell who manages TalosMachine",
+        "ConfigMap argocd/argocd-cm",
+        cause,
+    ] {
+        assert!(refused.contains(part), "{part}: {refused}");
+    }
+    let ran = stage
+        .kubectl("editor", &["label", "tm", "m1", "--overwrite", "x=y"])
+        .await;
+    assert_eq!(ran.code, 1, "{ran:?}");
+    assert!(ran.stderr.contains("(ServiceUnavailable)"), "{ran:?}");
+
+    let controller = stage.git().controller().await.unwrap();
+    label(&controller, "exempt").await.unwrap();
+    stage.grant().await;
+    let before = stage.overrides().await.len();
+    label(&editor, "holder").await.unwrap();
+    assert_eq!(stage.new_overrides(before, 1).await.len(), 1);
+    let told = stage.events("m1").await;
+    assert!(
+        told.iter().any(
+            |note| note.contains("could not be told whether the object is tracked")
+                && note.contains(cause)
+        ),
+        "{told:?}"
+    );
+}
+
+async fn label(client: &Client, value: &str) -> kube::Result<TalosMachine> {
+    let api: Api<TalosMachine> = Api::namespaced(client.clone(), "default");
+    let patch = Patch::Merge(json!({"metadata": {"labels": {"x": value}}}));
+    api.patch("m1", &PatchParams::default(), &patch).await
+}
+
+#[test]
+fn without_the_right_to_read_argocd_cm_all_but_holders_and_the_exempt_get_503_and_the_cause() {
+    on_stage(async |stage| {
+        let roles: Api<ClusterRole> = Api::all(stage.admin.clone());
+        let mut role = roles.get("ichor-agent").await.unwrap();
+        let rules = role.rules.as_mut().unwrap();
+        rules.retain(|rule| rule.resources != Some(vec!["configmaps".to_owned()]));
+        roles
+            .replace("ichor-agent", &PostParams::default(), &role)
+            .await
+            .unwrap();
+        cannot_tell(stage, "is forbidden").await;
+    });
+}
+
+#[test]
+fn where_the_api_answers_500_for_argocd_cm_all_but_holders_and_the_exempt_get_503_and_the_cause() {
+    on_stage(async |stage| {
+        let matcher = Matcher::parse("GET /configmaps/argocd-cm").unwrap();
+        let fault = Fault::Status {
+            code: 500,
+            after: false,
+        };
+        stage.bed.proxy().faults().set(fault, matcher, None);
+        cannot_tell(stage, "500").await;
+    });
+}
+
+#[test]
+fn with_the_application_unreadable_to_the_person_the_override_works_and_the_forecast_is_not_told() {
+    on_stage(async |stage| {
+        let bindings: Api<RoleBinding> = Api::namespaced(stage.admin.clone(), "argocd");
+        let shipped = bindings.get("ichor-gitops-reader").await.unwrap();
+        bindings
+            .delete("ichor-gitops-reader", &DeleteParams::default())
+            .await
+            .unwrap();
+        // The ConfigMap stays readable: that Argo CD tracks it is known.
+        let make = [
+            "-n",
+            "argocd",
+            "create",
+            "role",
+            "cm",
+            "--verb=get",
+            "--resource=configmaps",
+        ];
+        let ran = stage.kubectl("admin", &make).await;
+        assert_eq!(ran.code, 0, "{ran:?}");
+        let bind = [
+            "-n",
+            "argocd",
+            "create",
+            "rolebinding",
+            "cm",
+            "--role=cm",
+            "--user=editor",
+        ];
+        let ran = stage.kubectl("admin", &bind).await;
+        assert_eq!(ran.code, 0, "{ran:?}");
+        stage.grant().await;
+        let before = stage.overrides().await.len();
+        let can = [
+            "-n",
+            "argocd",
+            "auth",
+            "can-i",
+            "get",
+            "applications.argoproj.io/infra",
+        ];
+        ichor_tests::wait::until(
+            crate::common::SOON,
+            "the Application to be unreadable",
+            async || {
+                let ran = stage.kubectl("editor", &can).await;
+                if ran.stdout.trim() == "no" {
+                    Ok(())
+                } else {
+                    Err(format!("{ran:?}"))
+                }
+            },
+        )
+        .await
+        .unwrap();
+
+        let ran = stage
+            .ichor("editor", &["approve", "m2", "--override", "-o", "json"])
+            .await;
+        assert_eq!(ran.code, 0, "{ran:?}");
+        let record = json_of(&ran);
+        assert_eq!(record["action"], "approve-override");
+        let notice = record["notice"].as_str().unwrap();
+        assert!(
+            notice.contains("Whether and when Argo CD (Application argocd/infra) reverts this write cannot be told"),
+            "{notice}"
+        );
+        assert_eq!(stage.written("m2").await["spec"]["approved"], true);
+        stage.new_overrides(before, 1).await;
+        // spec.gitops stands in for what the Application would have said.
+        assert_eq!(
+            record["pullRequest"]["url"],
+            json!(stage.git().pulls()[0].url)
+        );
+
+        for kind in ["rolebinding", "role"] {
+            let ran = stage
+                .kubectl("admin", &["-n", "argocd", "delete", kind, "cm"])
+                .await;
+            assert_eq!(ran.code, 0, "{ran:?}");
+        }
+        let mut back = shipped;
+        back.metadata.resource_version = None;
+        back.metadata.uid = None;
+        bindings
+            .create(&PostParams::default(), &back)
+            .await
+            .unwrap();
+    });
+}
+
+#[test]
+fn the_notice_follows_what_the_application_says_of_itself() {
+    on_stage(async |stage| {
+        stage.grant().await;
+        let cases = [
+            (
+                json!({"selfHeal": true}),
+                "reverts this write within seconds",
+            ),
+            (
+                json!({"selfHeal": false}),
+                "reverts this write with the next commit to",
+            ),
+            (
+                json!({"enabled": false}),
+                "is held back: automated sync is switched off",
+            ),
+            (json!(null), "until somebody syncs the Application by hand"),
+        ];
+        for (n, (automated, told)) in cases.into_iter().enumerate() {
+            let patch = json!({"spec": {"syncPolicy": {"automated": automated}}}).to_string();
+            let args = [
+                "-n",
+                "argocd",
+                "patch",
+                "applications.argoproj.io/infra",
+                "--type=merge",
+                "-p",
+                &patch,
+            ];
+            assert_eq!(stage.kubectl("admin", &args).await.code, 0);
+            let ran = stage.ichor("editor", &["override", "check", "tm/m2"]).await;
+            assert_eq!(ran.code, 0, "{ran:?}");
+            assert!(ran.stdout.contains(told), "{told}: {ran:?}");
+            // kubectl alone says the same, of the write that it has just made.
+            let label = format!("x=told-{n}");
+            let write = ["label", "tm", "m2", "--overwrite", &label];
+            let ran = stage.kubectl("editor", &write).await;
+            assert!(ran.stderr.contains(told), "{told}: {ran:?}");
+        }
+        let before = json!({"spec": {"syncPolicy": {"automated": {"prune": true, "enabled": null, "selfHeal": null}}}}).to_string();
+        let args = [
+            "-n",
+            "argocd",
+            "patch",
+            "applications.argoproj.io/infra",
+            "--type=merge",
+            "-p",
+            &before,
+        ];
+        assert_eq!(stage.kubectl("admin", &args).await.code, 0);
+    });
+}
+
+#[test]
+fn a_tracking_id_that_was_copied_from_another_machine_makes_nobody_an_owner() {
+    on_stage(async |stage| {
+        let id = "argocd.argoproj.io/tracking-id=infra:ichor.maesh.dev/TalosMachine:default/m1";
+        for copied in [true, false] {
+            let mark = if copied {
+                id
+            } else {
+                "argocd.argoproj.io/tracking-id-"
+            };
+            let ran = stage
+                .kubectl("editor", &["annotate", "tm", "worker-1", mark])
+                .await;
+            assert_eq!(ran.code, 0, "{ran:?}");
+        }
+    });
+}

@@ -1,0 +1,65 @@
+//! Who writes while every agent is dead.
+
+use std::time::Duration;
+
+use serde_json::json;
+
+use super::stage::on_stage;
+
+#[test]
+fn with_every_agent_dead_git_syncs_a_holder_writes_others_are_refused_and_deletions_wait() {
+    on_stage(async |stage| {
+        let agents = stage.bed.agents().unwrap();
+        let minute = Duration::from_mins(1);
+        agents.stop(None, minute).await.unwrap();
+
+        let label = async |value: &str| {
+            let value = format!("x={value}");
+            let args = ["label", "tm", "m1", "--overwrite", &value];
+            stage.kubectl("editor", &args).await
+        };
+        let nobody_answers = "failed calling webhook \"gate.ichor.maesh.dev\"";
+        let refused = label("editor").await;
+        assert!(
+            refused.code == 1 && refused.stderr.contains(nobody_answers),
+            "{refused:?}"
+        );
+        // What changes nothing is asked of nobody.
+        let nothing = ["patch", "tm", "m1", "--type=merge", "-p", "{}"];
+        let ran = stage.kubectl("editor", &nothing).await;
+        assert_eq!(ran.code, 0, "{ran:?}");
+
+        // The manifest as it is, and a new one. The controller holds no verb.
+        stage.git().sync().await.unwrap();
+        let patch = json!({"apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosConfigPatch",
+            "metadata": {"name": "by-git", "namespace": "default"},
+            "spec": {"clusterRef": {"name": "demo"}, "target": {"role": "worker"}, "patch": "machine: {}"}});
+        let file = "clusters/demo/by-git.yaml";
+        let write = |text: Option<&[u8]>| {
+            stage
+                .git()
+                .host()
+                .repository(|r| r.write("main", file, text));
+        };
+        write(Some(patch.to_string().as_bytes()));
+        stage.git().sync().await.unwrap();
+        let get = ["get", "tcp", "by-git"];
+        assert_eq!(stage.kubectl("viewer", &get).await.code, 0);
+
+        stage.grant().await;
+        let ran = label("holder").await;
+        assert_eq!(ran.code, 0, "{ran:?}");
+        let delete = ["delete", "tcp", "by-git"];
+        let waits = stage.kubectl("admin", &delete).await;
+        assert!(
+            waits.code == 1 && waits.stderr.contains(nobody_answers),
+            "{waits:?}"
+        );
+
+        agents.start_again(None).await.unwrap();
+        agents.wait_ready(1, minute).await.unwrap();
+        write(None);
+        stage.git().sync().await.unwrap();
+        assert_eq!(stage.kubectl("viewer", &get).await.code, 1);
+    });
+}

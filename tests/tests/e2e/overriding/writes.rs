@@ -1,0 +1,342 @@
+//! Plain kubectl: every way to write, without the verb and with it.
+
+use ichor_api::TalosMachine;
+use k8s_openapi::api::rbac::v1::{ClusterRole, PolicyRule};
+use kube::Api;
+use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
+use serde_json::json;
+
+use super::MANAGER;
+use super::stage::{Stage, on_stage};
+use crate::common::Ran;
+
+const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
+
+/// `m1` as somebody has it in a file of their own, with one label set.
+async fn document(stage: &Stage, key: &str, value: &str) -> String {
+    let machine = stage.machines().get("m1").await.unwrap();
+    let mut labels = machine.metadata.labels.unwrap_or_default();
+    labels.insert(key.to_owned(), value.to_owned());
+    let mut annotations = machine.metadata.annotations.unwrap_or_default();
+    annotations.remove(LAST_APPLIED);
+    json!({
+        "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosMachine",
+        "metadata": {"name": "m1", "namespace": "default", "labels": labels,
+            "annotations": annotations, "finalizers": machine.metadata.finalizers},
+        "spec": machine.spec,
+    })
+    .to_string()
+}
+
+/// One write of each kind, by a way of kubectl's, each with another value.
+const WAYS: [(&str, &[&str]); 7] = [
+    ("label", &["label", "tm", "m1", "--overwrite", "x=label"]),
+    (
+        "annotate",
+        &["annotate", "tm", "m1", "--overwrite", "x=annotate"],
+    ),
+    (
+        "patch",
+        &[
+            "patch",
+            "tm",
+            "m1",
+            "--type=merge",
+            "-p",
+            r#"{"metadata":{"labels":{"x":"patch"}}}"#,
+        ],
+    ),
+    ("apply", &["apply", "-f", "-"]),
+    ("server-side apply", &["apply", "--server-side", "-f", "-"]),
+    (
+        "server-side apply by force",
+        &[
+            "apply",
+            "--server-side",
+            "--force-conflicts",
+            "--field-manager=person",
+            "-f",
+            "-",
+        ],
+    ),
+    ("replace", &["replace", "-f", "-"]),
+];
+
+async fn write(stage: &Stage, way: &str, args: &[&str], more: &[&str]) -> Ran {
+    let mut all = args.to_vec();
+    all.extend(more);
+    // Without force only what is nobody else's can be applied.
+    let key = if way == "server-side apply" {
+        "own"
+    } else {
+        "x"
+    };
+    let input = document(stage, key, &value_of(way)).await;
+    stage.kubectl_with("editor", &all, &input).await
+}
+
+fn value_of(way: &str) -> String {
+    way.replace(' ', "-")
+}
+
+#[test]
+fn whoever_lacks_the_verb_is_told_the_manager_and_the_verb_whichever_way_they_write() {
+    on_stage(async |stage| {
+        let before = stage.written("m1").await;
+        let recorded = stage.overrides().await.len();
+        for (way, args) in WAYS {
+            for dry in [&[][..], &["--dry-run=server"]] {
+                let ran = write(stage, way, args, dry).await;
+                assert_eq!(ran.code, 1, "{way} {dry:?}: {ran:?}");
+                for part in [
+                    format!("is managed by {MANAGER}"),
+                    "the verb override on talosmachines m1 in namespace default, which editor does not hold".to_owned(),
+                    "(Forbidden)".to_owned(),
+                ] {
+                    assert!(ran.stderr.contains(&part), "{way} {dry:?}: {part}: {ran:?}");
+                }
+            }
+        }
+        // A file without the finalizer is first of all that: the rule of all machines.
+        let bare = document(stage, "x", "bare").await;
+        let mut bare: serde_json::Value = serde_json::from_str(&bare).unwrap();
+        bare["metadata"]["finalizers"] = json!([]);
+        let ran = stage
+            .kubectl_with("editor", &["replace", "-f", "-"], &bare.to_string())
+            .await;
+        assert!(
+            ran.code == 1 && ran.stderr.contains("finalizer-removal"),
+            "{ran:?}"
+        );
+        assert_eq!(stage.written("m1").await, before);
+        // What Git does not have is anybody's who may edit.
+        let ran = stage
+            .kubectl("editor", &["label", "tm", "worker-1", "--overwrite", "x=y"])
+            .await;
+        assert_eq!(ran.code, 0, "{ran:?}");
+        assert_eq!(stage.overrides().await.len(), recorded);
+    });
+}
+
+#[test]
+fn after_a_rolebinding_each_of_them_passes_and_leaves_an_event_with_the_users_name() {
+    on_stage(async |stage| {
+        stage.grant().await;
+        let before = stage.overrides().await.len();
+        let events = async || {
+            let all = stage.events("m1").await.into_iter();
+            all.filter(|note| note == "update m1 by editor under override")
+                .count()
+        };
+        let noted = events().await;
+        for (count, (way, args)) in WAYS.iter().enumerate() {
+            let ran = write(stage, way, args, &[]).await;
+            assert_eq!(ran.code, 0, "{way}: {ran:?}");
+            let written = stage.written("m1").await.to_string();
+            assert!(
+                written.contains(&format!(r#":"{}""#, value_of(way))),
+                "{way}: {written}"
+            );
+            let new = stage.new_overrides(before, count + 1).await;
+            let told = new.last().unwrap();
+            assert_eq!(
+                (
+                    told.verb.as_str(),
+                    told.kind.as_str(),
+                    told.name.as_str(),
+                    told.user.as_str()
+                ),
+                ("update", "TalosMachine", "m1", "editor"),
+                "{way}"
+            );
+            assert_eq!(new.len(), count + 1, "{way}: {new:?}");
+        }
+        assert_eq!(events().await, noted + WAYS.len());
+        // What never came to be stored crossed nothing.
+        let theirs = document(stage, "x", "conflict").await;
+        let apply = ["apply", "--server-side", "--field-manager=other", "-f", "-"];
+        let ran = stage.kubectl_with("editor", &apply, &theirs).await;
+        assert!(ran.code == 1 && ran.stderr.contains("conflict"), "{ran:?}");
+        let last = ["annotate", "tm", "m1", "--overwrite", "x=last"];
+        assert_eq!(stage.kubectl("editor", &last).await.code, 0);
+        let new = stage.new_overrides(before, WAYS.len() + 1).await;
+        assert_eq!(new.len(), WAYS.len() + 1, "{new:?}");
+    });
+}
+
+#[test]
+fn kubectl_edit_is_judged_and_recorded_like_any_other_way() {
+    on_stage(async |stage| {
+        // The editor that these tests set adds a label below `labels:`.
+        let exempt = stage.git().controller().await.unwrap();
+        let machines: Api<TalosMachine> = Api::namespaced(exempt, "default");
+        let some = Patch::Merge(json!({"metadata": {"labels": {"own": "some"}}}));
+        let params = PatchParams::default();
+        machines.patch("m1", &params, &some).await.unwrap();
+        let edit = ["edit", "tm", "m1"];
+        let refused = stage.kubectl("editor", &edit).await;
+        assert_eq!(refused.code, 1, "{refused:?}");
+        let said = format!("is managed by {MANAGER}");
+        assert!(refused.stderr.contains(&said), "{refused:?}");
+        stage.grant().await;
+        let before = stage.overrides().await.len();
+        let ran = stage.kubectl("editor", &edit).await;
+        assert_eq!(ran.code, 0, "{ran:?}");
+        assert_eq!(stage.written("m1").await["labels"]["x"], "edit");
+        assert_eq!(stage.new_overrides(before, 1).await[0].user, "editor");
+    });
+}
+
+#[test]
+fn a_dry_run_leaves_no_trail() {
+    on_stage(async |stage| {
+        stage.grant().await;
+        let before = stage.overrides().await.len();
+        let stood = stage.written("m1").await;
+        for (way, args) in WAYS {
+            let ran = write(stage, way, args, &["--dry-run=server"]).await;
+            assert_eq!(ran.code, 0, "{way}: {ran:?}");
+        }
+        assert_eq!(stage.written("m1").await, stood);
+        // Nor where the very same is written for real soon afterwards, on another version
+        // of the object: that is one override, and each later write one more.
+        let same = ["annotate", "tm", "m1", "--overwrite", "x=0"];
+        let mut dry = same.to_vec();
+        dry.push("--dry-run=server");
+        assert_eq!(stage.kubectl("editor", &dry).await.code, 0);
+        let exempt = stage.git().controller().await.unwrap();
+        let machines: Api<TalosMachine> = Api::namespaced(exempt, "default");
+        let other = Patch::Merge(json!({"metadata": {"labels": {"own": "other"}}}));
+        let params = PatchParams::default();
+        machines.patch("m1", &params, &other).await.unwrap();
+        for count in 0..10 {
+            // The annotation stays, so that whoever still looks for it finds it.
+            let value = format!("x={count}");
+            let what = if count == 0 { "annotate" } else { "label" };
+            let write = [what, "tm", "m1", "--overwrite", &value];
+            assert_eq!(stage.kubectl("editor", &write).await.code, 0);
+            let new = stage.new_overrides(before, count + 1).await;
+            assert_eq!(new.len(), count + 1, "{new:?}");
+        }
+    });
+}
+
+#[test]
+fn a_holder_deletes_what_git_manages_and_nobody_else_does() {
+    on_stage(async |stage| {
+        // A machine that was never approved: nothing is drained or wiped for it.
+        let git = stage.git();
+        let text = git
+            .host()
+            .repository(|r| r.text("main", ichor_tests::gitops::FILE));
+        let third = text.split("---\n").nth(1).unwrap().replace(
+            "  name: m2",
+            "  annotations: {ichor.maesh.dev/allow-delete: \"true\"}\n  name: m3",
+        );
+        let address = stage.bed.pending().unwrap().address.clone();
+        let third = third.replace(&address, &stage.bed.sim().spare_address().to_string());
+        let file = "clusters/demo/m3.yaml";
+        git.host()
+            .repository(|r| r.write("main", file, Some(third.as_bytes())));
+        git.sync().await.unwrap();
+
+        let delete = ["delete", "tm", "m3", "--timeout=60s"];
+        let dry = ["delete", "tm", "m3", "--dry-run=server"];
+        for args in [&delete[..], &dry] {
+            let refused = stage.kubectl("editor", args).await;
+            assert_eq!(refused.code, 1, "{refused:?}");
+            for part in [
+                format!("is managed by {MANAGER}, so it must be deleted in Git"),
+                "the verb override on talosmachines m3 in namespace default, which editor does not hold".to_owned(),
+            ] {
+                assert!(refused.stderr.contains(&part), "{part}: {refused:?}");
+            }
+        }
+        stage.grant().await;
+        let before = stage.overrides().await.len();
+        let ran = stage.kubectl("editor", &dry).await;
+        assert_eq!(ran.code, 0, "{ran:?}");
+        assert!(stage.machines().get_opt("m3").await.unwrap().is_some());
+        let ran = stage.kubectl("editor", &delete).await;
+        assert_eq!(ran.code, 0, "{ran:?}");
+        let told = stage.new_overrides(before, 1).await;
+        assert_eq!(told.len(), 1, "{told:?}");
+        assert_eq!(
+            (told[0].verb.as_str(), told[0].name.as_str()),
+            ("delete", "m3")
+        );
+        assert!(stage.machines().get_opt("m3").await.unwrap().is_none());
+
+        // Git has it still: the controller makes it again, and lets go of what Git drops.
+        git.sync().await.unwrap();
+        assert!(stage.machines().get_opt("m3").await.unwrap().is_some());
+        git.host().repository(|r| r.write("main", file, None));
+        git.sync().await.unwrap();
+        let gone = stage
+            .kubectl("admin", &["wait", "--for=delete", "tm/m3", "--timeout=60s"])
+            .await;
+        assert_eq!(gone.code, 0, "{gone:?}");
+    });
+}
+
+#[test]
+fn the_status_is_a_matter_of_rbac_alone_and_no_way_round() {
+    on_stage(async |stage| {
+        let editor = stage.bed.client("editor").await.unwrap();
+        let api: Api<TalosMachine> = Api::namespaced(editor, "default");
+        let patch = Patch::Merge(json!({
+            "metadata": {"labels": {"x": "by-status"}}, "spec": {"approved": false},
+            "status": {"nodeName": "m1"},
+        }));
+        let refused = api
+            .patch_status("m1", &PatchParams::default(), &patch)
+            .await;
+        let Err(kube::Error::Api(status)) = refused else {
+            panic!("{refused:?}");
+        };
+        assert_eq!(status.code, 403);
+        assert!(!status.message.contains("webhook"), "{}", status.message);
+
+        // Whom RBAC lets write it the webhook is not asked about.
+        let roles: Api<ClusterRole> = Api::all(stage.admin.clone());
+        let rule = PolicyRule {
+            api_groups: Some(vec!["ichor.maesh.dev".to_owned()]),
+            resources: Some(vec!["talosmachines/status".to_owned()]),
+            verbs: vec!["patch".to_owned()],
+            ..PolicyRule::default()
+        };
+        let role = ClusterRole {
+            metadata: kube::api::ObjectMeta {
+                name: Some("status-writer".to_owned()),
+                ..kube::api::ObjectMeta::default()
+            },
+            rules: Some(vec![rule]),
+            ..ClusterRole::default()
+        };
+        roles.create(&PostParams::default(), &role).await.unwrap();
+        stage
+            .bind("status-writer", "--user=editor", Some("default"))
+            .await;
+        let before = stage.written("m1").await;
+        let recorded = stage.overrides().await.len();
+        ichor_tests::wait::until(
+            crate::common::SOON,
+            "the status to be writable",
+            async || {
+                let written = api
+                    .patch_status("m1", &PatchParams::default(), &patch)
+                    .await;
+                written.map(drop).map_err(|e| e.to_string())
+            },
+        )
+        .await
+        .unwrap();
+        // Nothing but the status went in by that door.
+        assert_eq!(stage.written("m1").await, before);
+        assert_eq!(stage.overrides().await.len(), recorded);
+        roles
+            .delete("status-writer", &DeleteParams::default())
+            .await
+            .unwrap();
+    });
+}

@@ -1,0 +1,436 @@
+//! TalosConfigPatches at random on many machines at once, over a third of them harmful, while somebody else
+//! writes too and the agent is killed: no machine is lost, and whoever wrote a harmful one is told which part.
+
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+
+use ichor_api::machine::{ConfigurationEntry, EntryState};
+use ichor_api::target::MachineTarget;
+use ichor_api::{TalosConfigPatch, TalosMachine};
+use ichor_rules::patch_text::documents;
+use ichor_talos::ApplyMode;
+use ichor_tests::bed::objects::NAMESPACE;
+use ichor_tests::shared::SharedBed;
+use ichor_tests::wait;
+use kube::api::{DeleteParams, ListParams, Patch, PatchParams};
+use kube::{Api, ResourceExt as _};
+use rand::prelude::*;
+use serde_json::{Value, json};
+use tokio::sync::watch;
+
+use End::{Denied, GoesBack, Runs};
+
+use crate::common;
+use crate::common::patches::{patch, patches};
+use crate::common::{Stage, denied, on_stage};
+
+/// Two processors do it all.
+const LIMIT: Duration = Duration::from_secs(1500);
+
+static BED: SharedBed = SharedBed::new(|| {
+    let mut options = common::options();
+    let args = [
+        "--configuration-settle=1s",
+        "--configuration-trial=10s",
+        // Ten that are looked at every second leave no time for anything else.
+        "--observe=5s",
+        "--observe-worker=10s",
+        "--wipe-poll=2s",
+        "--retry=2s",
+    ];
+    options
+        .agent_args
+        .retain(|arg| !arg.starts_with("--observe"));
+    options.agent_args.extend(args.map(str::to_owned));
+    options.workers = 10;
+    options
+});
+
+/// What becomes of a patch.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum End {
+    /// Its machines have it.
+    Runs,
+    /// One tries it, and goes back to what it had.
+    GoesBack,
+    /// Nobody may write it.
+    Denied,
+}
+
+/// `@` is the patch's own name, `#` a number that no other change has. The last two have no name, so that one
+/// machine after the other tries them: few do.
+const ON_WORKERS: [(End, &str, &str); 17] = [
+    (Runs, "", "machine: {sysctls: {net.@: #}}"),
+    (Runs, "", "machine: {sysctls: {net.@: #, vm.#: 1}}"),
+    (Runs, "", "machine: {nodeLabels: {@: a#}}"),
+    (Runs, "", "machine: {certSANs: [@-#.example]}"),
+    (
+        Runs,
+        "",
+        "machine: {kubelet: {extraConfig: {evictionHard: {@: #}}}}",
+    ),
+    (Runs, "", "{kind: LinkConfig, name: @, mtu: #}"),
+    (
+        GoesBack,
+        "LinkConfig @",
+        "{kind: LinkConfig, name: @, mtu: #, routes: [{gateway: 203.0.113.1}]}",
+    ),
+    (
+        GoesBack,
+        "VLANConfig @",
+        "{kind: VLANConfig, name: @, vlanID: #, routes: [{gateway: 203.0.113.1}]}",
+    ),
+    (
+        Denied,
+        "machine.install",
+        "machine: {install: {disk: /dev/#}}",
+    ),
+    (
+        Denied,
+        "VolumeConfig",
+        "{kind: VolumeConfig, name: EPHEMERAL, provisioning: {maxSize: #}}",
+    ),
+    (
+        Denied,
+        "type",
+        "machine: {type: controlplane, sysctls: {vm.#: 1}}",
+    ),
+    (Denied, "token", "machine: {token: #}"),
+    (Denied, "", "[{op: replace, path: /machine/type, value: #}]"),
+    (Denied, "", "#: {{"),
+    (Denied, "", "#"),
+    (
+        GoesBack,
+        "ResolverConfig",
+        "{kind: ResolverConfig, nameservers: [{address: 203.0.113.1}], searchDomains: {domains: [#]}}",
+    ),
+    (
+        GoesBack,
+        "TimeSyncConfig",
+        "{kind: TimeSyncConfig, ntp: {servers: [#.invalid]}}",
+    ),
+];
+
+const ON_CONTROL_PLANES: [(End, &str, &str); 8] = [
+    (Runs, "", "machine: {sysctls: {vm.#: 1}}"),
+    (
+        Runs,
+        "",
+        "cluster: {apiServer: {extraArgs: {max-requests-inflight: #}}}",
+    ),
+    (
+        Runs,
+        "",
+        "cluster: {etcd: {extraArgs: {heartbeat-interval: #}}}",
+    ),
+    (
+        GoesBack,
+        "no-such-argument",
+        "cluster: {apiServer: {extraArgs: {no-such-argument: #}}}",
+    ),
+    (
+        GoesBack,
+        "node-monitor-period",
+        "cluster: {controllerManager: {extraArgs: {node-monitor-period: never#}}}",
+    ),
+    (
+        GoesBack,
+        "LinkConfig @",
+        "{kind: LinkConfig, name: @, mtu: #, routes: [{gateway: 203.0.113.1}]}",
+    ),
+    (
+        Denied,
+        "initial-cluster",
+        "cluster: {etcd: {extraArgs: {initial-cluster: #}}}",
+    ),
+    (Denied, "ca", "cluster: {ca: {crt: #}}"),
+];
+
+/// All machines and patches: so many that ask for their own would keep the API server busy.
+type Seen = (Vec<TalosMachine>, Vec<TalosConfigPatch>);
+
+/// What all share that write.
+struct Run<'s> {
+    seen: watch::Sender<Seen>,
+    stage: &'s Stage,
+    /// So many patches each machine has.
+    each: usize,
+    number: AtomicUsize,
+    /// How many good ones ran, and how many went back all the same: the agent was away, or this machine slow.
+    ran: AtomicUsize,
+    went_back: AtomicUsize,
+}
+
+impl Run<'_> {
+    /// Gives the patches of `machines` one text after the other.
+    async fn write(&self, name: &str, machines: &[String], rounds: usize, random: u64) {
+        let is_worker = machines.len() == 1;
+        let texts: &[_] = if name.ends_with(['1', '6']) {
+            &ON_WORKERS
+        } else if is_worker {
+            &ON_WORKERS[..15]
+        } else {
+            &ON_CONTROL_PLANES
+        };
+        // What is tried together goes back together: there is never more than one of these.
+        let is_tried =
+            |(end, _, text): &&(End, _, &str)| *end != Denied && !text.starts_with("machine:");
+        let (tried, others): (Vec<_>, Vec<_>) = texts.iter().partition(is_tried);
+        let mut random = StdRng::seed_from_u64(random);
+        for _ in 0..rounds {
+            let mut all = vec![*tried.choose(&mut random).unwrap()];
+            all.extend((1..self.each).map(|_| *others.choose(&mut random).unwrap()));
+            let each = all.into_iter().enumerate();
+            let each =
+                each.map(|(at, change)| self.change(format!("{name}-{at}"), machines, change));
+            futures::future::join_all(each).await;
+            if is_worker && random.random_ratio(1, 4) {
+                let machine = self.stage.machine_of(&machines[0]);
+                let theirs = format!(
+                    "---\napiVersion: v1alpha1\nkind: KmsgLogConfig\nname: theirs-{}\n",
+                    random.random::<u32>()
+                );
+                machine.reconfigure(machine.config() + &theirs, ApplyMode::Now);
+            }
+        }
+        for at in 0..self.each {
+            let name = format!("{name}-{at}");
+            let _ = patches(self.stage)
+                .delete(&name, &DeleteParams::default())
+                .await;
+        }
+    }
+
+    /// Gives the patch `name` another text, and waits for what becomes of it.
+    async fn change(
+        &self,
+        name: String,
+        machines: &[String],
+        (end, path, text): &(End, &str, &str),
+    ) {
+        let number = self.number.fetch_add(1, Relaxed);
+        let filled = |text: &str| {
+            text.replace('@', &name)
+                .replace('#', &(1000 + number).to_string())
+        };
+        let text = filled(text);
+        let text = text.replace("{kind", "{apiVersion: v1alpha1, kind");
+        let since = std::time::Instant::now();
+        let mut wanted = patch(&name, "worker", &text);
+        wanted.spec.target = MachineTarget {
+            machines: Some(machines.to_vec()),
+            ..MachineTarget::default()
+        };
+        let written = self.apply(&wanted).await;
+        if *end == Denied && written.is_err() {
+            let why = denied(written);
+            assert!(why.contains(path), "{text}: {why}");
+            return;
+        }
+        let generation = written.unwrap().metadata.generation;
+        let (reason, message) = self.settled(&name, machines, generation).await;
+        println!("{number}: {text}: {reason} after {:?}", since.elapsed());
+        if *end == Denied {
+            // No agent was there to refuse it.
+            assert!(
+                reason == "Unusable" && message.contains(path),
+                "{text}: {reason}: {message}"
+            );
+            // Others that set the same documents wait for that.
+            patches(self.stage)
+                .delete(&name, &DeleteParams::default())
+                .await
+                .unwrap();
+        } else if *end == GoesBack {
+            assert!(
+                reason == "Refused" && message.contains(&filled(path)),
+                "{text}: {reason}: {message}"
+            );
+        } else if reason == "Refused" {
+            assert!(
+                message.contains("went back to what it had"),
+                "{text}: {message}"
+            );
+            self.went_back.fetch_add(1, Relaxed);
+        } else {
+            self.ran.fetch_add(1, Relaxed);
+        }
+    }
+
+    /// Writes it, also while the agent is about to serve admission again.
+    async fn apply(&self, patch: &TalosConfigPatch) -> kube::Result<TalosConfigPatch> {
+        let api = patches(self.stage);
+        let name = patch.metadata.name.as_deref().unwrap();
+        let params = PatchParams::apply("test").force();
+        loop {
+            match api.patch(name, &params, &Patch::Apply(patch)).await {
+                Err(kube::Error::Api(status))
+                    if status.message.contains("failed calling webhook") =>
+                {
+                    tokio::time::sleep(Duration::from_millis(200)).await;
+                }
+                written => return written,
+            }
+        }
+    }
+
+    /// Waits until it has ended on all its machines, and nothing is on its way to one of them.
+    async fn settled(
+        &self,
+        name: &str,
+        machines: &[String],
+        generation: Option<i64>,
+    ) -> (String, String) {
+        let is_open = |machine: &TalosMachine| {
+            let status = machine.status.as_ref();
+            let mut given = status.iter().flat_map(|status| &status.configuration);
+            machines.contains(&machine.name_any()) && given.any(ConfigurationEntry::is_open)
+        };
+        let end = |(all, patches): &Seen| {
+            let patch = patches.iter().find(|patch| patch.name_any() == name)?;
+            let status = patch.status.as_ref()?;
+            let ready = status.conditions.iter().find(|c| c.type_ == "Ready")?;
+            let ends = ["Applied", "RebootPending", "Refused", "Unusable"];
+            let has_ended = status.observed_generation == generation
+                && ends.contains(&ready.reason.as_str())
+                && !all.iter().any(is_open);
+            has_ended.then(|| (ready.reason.clone(), ready.message.clone()))
+        };
+        let mut seen = self.seen.subscribe();
+        let ended = seen.wait_for(|seen| end(seen).is_some());
+        match tokio::time::timeout(LIMIT, ended).await {
+            Ok(seen) => end(&seen.unwrap()).unwrap(),
+            Err(late) => panic!("{name}: {late}\n{}", self.stage.picture().await),
+        }
+    }
+}
+
+/// `each` patches of each worker are changed `rounds` times, and those of the control planes, which keep the others
+/// waiting, more rarely.
+fn at_random(seed: u64, each: usize, rounds: usize) -> usize {
+    let mut count = 0;
+    on_stage(&BED, async |stage| {
+        let settle = json!({"spec": {"configuration": {"settle": "1s"}}});
+        stage.patch_cluster(settle).await;
+        let workers: Vec<String> = (1..=10).map(|number| format!("worker-{number}")).collect();
+        let all: Vec<&String> = workers.iter().chain(&stage.voters).collect();
+        // But for what somebody else has written, of an earlier run too.
+        let config = |name: &&String| {
+            let mut all = documents(&stage.machine_of(name).config()).unwrap();
+            all.retain(|(_, document)| !document.to_string().contains("theirs-"));
+            all
+        };
+        let before: Vec<_> = all.iter().map(config).collect();
+        let run = Run {
+            seen: watch::Sender::default(),
+            stage,
+            each,
+            number: AtomicUsize::new(0),
+            ran: AtomicUsize::new(0),
+            went_back: AtomicUsize::new(0),
+        };
+        let is_over = AtomicBool::new(false);
+        let writers = async {
+            let each = workers.iter().enumerate().map(|(index, worker)| {
+                let seed = seed * 100 + index as u64;
+                run.write(worker, std::slice::from_ref(worker), rounds, seed)
+            });
+            let all = futures::future::join_all(each);
+            tokio::join!(
+                all,
+                run.write("cp", &stage.voters, rounds.div_ceil(10), seed * 100 + 99)
+            );
+            is_over.store(true, Relaxed);
+        };
+        let killer = async {
+            let mut random = StdRng::seed_from_u64(seed);
+            while !is_over.load(Relaxed) {
+                tokio::time::sleep(Duration::from_secs(random.random_range(20..60))).await;
+                let agents = stage.bed.agents().unwrap();
+                agents.start_new_pods(None, common::SOON).await.unwrap();
+            }
+        };
+        let quorum = async {
+            while !is_over.load(Relaxed) {
+                let is_away = |name: &&String| {
+                    stage
+                        .machine_of(name)
+                        .active_config()
+                        .contains("203.0.113.")
+                };
+                let away: Vec<&String> = stage.voters.iter().filter(is_away).collect();
+                assert!(away.len() < 2, "{away:?} are cut off at the same time");
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        };
+        let looks = async {
+            let machines: Api<TalosMachine> = Api::namespaced(stage.admin.clone(), NAMESPACE);
+            let all = ListParams::default();
+            while !is_over.load(Relaxed) {
+                let machines = machines.list(&all).await.unwrap().items;
+                let patches = patches(stage).list(&all).await.unwrap().items;
+                run.seen.send_replace((machines, patches));
+                tokio::time::sleep(Duration::from_secs(2)).await;
+            }
+        };
+        tokio::join!(writers, killer, quorum, looks);
+
+        wait::until(LIMIT, "all to be as before", async || {
+            for (name, before) in all.iter().zip(&before) {
+                let machine = stage.machine(name).await;
+                let own = machine.status.unwrap_or_default().configuration;
+                // It could not be seen in time to be well without it, and says so.
+                let keeps = |document: &Value| {
+                    own.iter().any(|own| {
+                        own.state == EntryState::Failed
+                            && own.patch.is_empty()
+                            && document["kind"] == *own.map
+                            && document["name"] == *own.key
+                    })
+                };
+                let mut now = config(name);
+                now.retain(|(_, document)| !keeps(document));
+                if now != *before {
+                    return Err(format!("{name}: {now:?}"));
+                }
+            }
+            Ok(())
+        })
+        .await
+        .unwrap();
+        let theirs = |name: &&String| stage.machine_of(name).config().matches("theirs-").count();
+        let theirs: usize = all.iter().map(theirs).sum();
+        stage.until_unlocked().await;
+        assert_eq!(stage.etcd_voters().await, stage.voters);
+        let (ran, went_back) = (run.ran.into_inner(), run.went_back.into_inner());
+        count = run.number.into_inner();
+        println!(
+            "{count} changes: {ran} good ones ran, {went_back} went back; {theirs} of somebody else stay"
+        );
+        assert!(
+            ran > 3 * went_back,
+            "{went_back} good ones went back, {ran} did not"
+        );
+    });
+    count
+}
+
+#[test]
+fn two_hundred_patches_at_random_lose_no_machine() {
+    assert!(at_random(1, 10, 2) > 200);
+}
+
+#[test]
+#[ignore = "make proof: 10,000 changes take long"]
+fn ten_thousand_patches_at_random_lose_no_machine() {
+    let mut count = 0;
+    for seed in 2.. {
+        count += at_random(seed, 40, 4);
+        if count >= 10_000 {
+            break;
+        }
+    }
+    println!(
+        "proof: {count} changes of patches, a third of them harmful, the agent killed in between: 0 machines lost"
+    );
+}

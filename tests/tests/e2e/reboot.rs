@@ -1,0 +1,376 @@
+//! Reboots and shutdowns: drained, told once, back before anything else happens.
+
+use std::time::Duration;
+
+use ichor_agent::failpoint::POINTS;
+use ichor_api::operation::OperationPhase;
+use ichor_api::{TalosOperation, names};
+use ichor_tests::bed::objects::{CLUSTER, NAMESPACE};
+use ichor_tests::shared::SharedBed;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Node;
+use kube::Api;
+use kube::api::{DeleteParams, ListParams, PostParams};
+use serde_json::{Value, json};
+
+use crate::common;
+use crate::common::{Stage, on_stage};
+
+static BED: SharedBed = SharedBed::new(|| {
+    let mut options = common::options();
+    options.agent_args.push("--keep-operations=20s".to_owned());
+    options
+});
+
+fn operations(stage: &Stage) -> Api<TalosOperation> {
+    Api::namespaced(stage.admin.clone(), NAMESPACE)
+}
+
+/// Asks for `action` on `machine`; `extra` joins `spec.node`. The operation's name.
+async fn ask(stage: &Stage, machine: &str, action: &str, extra: Value) -> String {
+    let mut node = json!({"machineRef": {"name": machine}, "action": action});
+    for (key, value) in extra.as_object().into_iter().flatten() {
+        node[key] = value.clone();
+    }
+    create(stage, json!({"node": node})).await
+}
+
+/// Creates an operation on the cluster with this in its `spec`; its name.
+async fn create(stage: &Stage, mut spec: Value) -> String {
+    spec["clusterRef"] = json!({"name": CLUSTER});
+    let operation = json!({
+        "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosOperation",
+        "metadata": {"generateName": "op-"}, "spec": spec,
+    });
+    let operation: TalosOperation = serde_json::from_value(operation).unwrap();
+    let (api, params) = (operations(stage), PostParams::default());
+    let created = api.create(&params, &operation).await.unwrap();
+    created.metadata.name.unwrap()
+}
+
+/// Waits until the operation is at `phase` and says `part`; its message.
+async fn until(stage: &Stage, name: &str, phase: OperationPhase, part: &str) -> String {
+    let api = operations(stage);
+    stage
+        .wait(&format!("{name} to be {phase:?}: {part}"), async || {
+            let operation = api.get(name).await.map_err(|e| e.to_string())?;
+            let message = operation.status.clone().unwrap_or_default().message;
+            if operation.phase() == phase && message.contains(part) {
+                Ok(message)
+            } else {
+                Err(format!("{:?}: {message}", operation.phase()))
+            }
+        })
+        .await
+}
+
+/// Whether the Node of `name` takes pods, and has no mark of ours.
+async fn takes_pods(stage: &Stage, name: &str) -> bool {
+    let node = stage.nodes().get(name).await.unwrap();
+    let marked = node.metadata.annotations.unwrap_or_default();
+    node.spec.unwrap().unschedulable != Some(true) && !marked.contains_key(names::CORDONED_BY)
+}
+
+/// Calls that `method` names, by machine, of those that were accepted.
+fn told(stage: &Stage, method: &str) -> Vec<String> {
+    let calls = stage.calls_of(method).into_iter();
+    calls.filter(|c| c.code == "OK").map(|c| c.node).collect()
+}
+
+#[test]
+fn a_worker_is_drained_rebooted_once_and_takes_pods_again() {
+    on_stage(&BED, async |stage| {
+        stage.run(stage.pod("free", "free", "worker-1").await).await;
+        let before = stage.machine_of("worker-1").now().boot_id;
+        let name = ask(stage, "worker-1", "Reboot", json!({})).await;
+        until(stage, &name, OperationPhase::Complete, "it is back").await;
+        assert_ne!(stage.machine_of("worker-1").now().boot_id, before);
+        assert_eq!(stage.pods().get_opt("free").await.unwrap(), None);
+        assert!(takes_pods(stage, "worker-1").await);
+        assert_eq!(told(stage, "Reboot"), ["worker-1"]);
+        stage.until_unlocked().await;
+        let api = operations(stage);
+        let gone = async || match api.get_opt(&name).await {
+            Ok(None) => Ok(()),
+            left => Err(format!("{left:?}")),
+        };
+        stage.wait("the operation to be tidied away", gone).await;
+    });
+}
+
+#[test]
+fn control_planes_reboot_one_after_the_other_and_the_leader_gives_up_its_office_first() {
+    on_stage(&BED, async |stage| {
+        let leader = stage.leader().await;
+        let other = stage.voters.iter().find(|name| **name != leader).unwrap();
+        let first = ask(stage, &leader, "Reboot", json!({})).await;
+        until(stage, &first, OperationPhase::Running, "").await;
+        let second = ask(stage, other, "Reboot", json!({})).await;
+        until(stage, &first, OperationPhase::Complete, "it is back").await;
+        until(stage, &second, OperationPhase::Complete, "it is back").await;
+        let expected = [
+            format!("EtcdForfeitLeadership of {leader}"),
+            format!("Reboot of {leader}"),
+            format!("Reboot of {other}"),
+        ];
+        let mut calls = stage.changing_calls();
+        // Who leads by then is chance.
+        calls.retain(|call| *call != format!("EtcdForfeitLeadership of {other}"));
+        assert_eq!(calls, expected);
+        assert_eq!(stage.etcd_voters().await.len(), 3);
+    });
+}
+
+#[test]
+fn all_of_a_role_reboot_one_at_a_time_and_one_that_is_not_there_is_passed_over() {
+    on_stage(&BED, async |stage| {
+        let asked = stage
+            .kubectl(&["ichor", "reboot", "--role", "controlplane", "-w"])
+            .await;
+        assert_eq!(asked.code, 0, "{asked:?}");
+        let expected = "demo: reboot done (3/3): all are back.";
+        assert_eq!(asked.stdout.lines().last(), Some(expected), "{asked:?}");
+        let mut rebooted = told(stage, "Reboot");
+        rebooted.sort();
+        assert_eq!(rebooted, stage.voters);
+
+        let names = ["nobody", "worker-2"];
+        let target = json!({"reboot": {"target": {"machines": names}}});
+        let name = create(stage, target).await;
+        until(stage, &name, OperationPhase::Failed, "failed: nobody").await;
+        assert_eq!(told(stage, "Reboot").len(), 4);
+        stage.until_unlocked().await;
+    });
+}
+
+#[test]
+fn a_machine_that_was_powered_off_takes_pods_again_when_it_is_back() {
+    on_stage(&BED, async |stage| {
+        let name = ask(stage, "worker-2", "Shutdown", json!({})).await;
+        until(stage, &name, OperationPhase::Complete, "it is off").await;
+        assert!(!takes_pods(stage, "worker-2").await);
+        stage.until_unlocked().await;
+        stage.machine_of("worker-2").power_on().await;
+        stage
+            .wait("worker-2 to take pods again", async || {
+                if takes_pods(stage, "worker-2").await {
+                    Ok(())
+                } else {
+                    Err("cordoned".to_owned())
+                }
+            })
+            .await;
+        assert_eq!(told(stage, "Shutdown"), ["worker-2"]);
+    });
+}
+
+#[test]
+fn no_control_plane_goes_away_while_somebody_else_may_take_another_one_down() {
+    on_stage(&BED, async |stage| {
+        let [one, other, _] = &stage.voters;
+        // As kured and tuppr do before they reboot.
+        let cordoned = stage.kubectl(&["cordon", other]).await;
+        assert_eq!(cordoned.code, 0, "{cordoned:?}");
+        let name = ask(stage, one, "Reboot", json!({})).await;
+        let waits = until(stage, &name, OperationPhase::Pending, "is cordoned").await;
+        assert!(waits.contains(other), "{waits}");
+        assert_eq!(stage.changing_calls(), Vec::<String>::new());
+        assert_eq!(stage.kubectl(&["uncordon", other]).await.code, 0);
+        until(stage, &name, OperationPhase::Complete, "it is back").await;
+
+        stage.join_spare().await;
+        assert_eq!(stage.kubectl(&["cordon", other]).await.code, 0);
+        stage.delete(one).await;
+        let waits = stage.stands(one, "OtherMayLeave").await;
+        assert!(waits.contains(other), "{waits}");
+        assert_eq!(stage.kubectl(&["uncordon", other]).await.code, 0);
+        stage.gone(one).await;
+    });
+}
+
+#[test]
+fn one_that_is_drained_keeps_the_next_waiting_and_taken_back_it_sends_nothing() {
+    on_stage(&BED, async |stage| {
+        stage.blocked_pod("worker-1").await;
+        let name = ask(stage, "worker-1", "Reboot", json!({})).await;
+        until(stage, &name, OperationPhase::Running, "budget-worker-1").await;
+        let next = ask(stage, "worker-2", "Reboot", json!({})).await;
+        let holder = format!("TalosOperation {name}");
+        until(stage, &next, OperationPhase::Pending, &holder).await;
+        let api = operations(stage);
+        api.delete(&name, &DeleteParams::default()).await.unwrap();
+        stage
+            .wait("the operation to be gone", async || {
+                match api.get_opt(&name).await.map_err(|e| e.to_string())? {
+                    None => Ok(()),
+                    Some(left) => Err(format!("{:?}", left.status)),
+                }
+            })
+            .await;
+        assert!(takes_pods(stage, "worker-1").await);
+        until(stage, &next, OperationPhase::Complete, "it is back").await;
+        assert_eq!(stage.changing_calls(), ["Reboot of worker-2"]);
+        stage.until_unlocked().await;
+    });
+}
+
+/// What a machine may be when it comes back, and what is said of it then.
+#[test]
+#[ignore = "make proof: each waits until a person is asked"]
+fn a_machine_that_does_not_come_back_as_it_was_stops_the_rest_until_a_person_says_so() {
+    let mut shown = 0;
+    for case in ["another", "learner", "never", "wiped"] {
+        on_stage(&BED, async |stage| {
+            println!("-- {case}");
+            let [first, second, _] = &stage.voters;
+            let node = stage.machine_of(first);
+            // Before it is told: a reboot is over in no time here.
+            if case == "learner" {
+                node.hold_learner(true);
+            }
+            let target = json!({"reboot": {"target": {"machines": [first, second]}}});
+            let name = create(stage, target).await;
+            let rebooted = async || match told(stage, "Reboot").as_slice() {
+                [] => Err("not told".to_owned()),
+                _ => Ok(()),
+            };
+            stage.wait("the reboot", rebooted).await;
+            let part = match case {
+                "another" => {
+                    node.tell_hardware_uuid(Some("00000000-0000-0000-0000-00000000beef"));
+                    "another machine answers"
+                }
+                "never" => {
+                    node.power_off().await;
+                    "is not back after"
+                }
+                "wiped" => {
+                    node.power_off().await;
+                    node.disk_replaced();
+                    node.power_on().await;
+                    "maintenance mode"
+                }
+                _ => {
+                    let leave = async || {
+                        let left = common::leave_by_hand(stage.bed, first).await;
+                        left.map(drop).map_err(|e| e.to_string())
+                    };
+                    // Its API goes down and comes back meanwhile.
+                    stage.wait("the machine to leave etcd", leave).await;
+                    node.power_cycle().await;
+                    "has no vote yet"
+                }
+            };
+            let message = until(stage, &name, OperationPhase::Paused, part).await;
+            let resume = format!("kubectl ichor resume {name}");
+            assert!(message.contains(&resume), "{message}");
+            assert_eq!(told(stage, "Reboot"), [first.as_str()], "{message}");
+            stage.until_unlocked().await;
+            node.tell_hardware_uuid(None);
+            node.hold_learner(false);
+            let api = operations(stage);
+            api.delete(&name, &DeleteParams::default()).await.unwrap();
+        });
+        shown += 1;
+    }
+    println!("proof: {shown} ways of not coming back, each with its way out: 0 failed");
+}
+
+/// As tuppr's documentation says of itself: it looks whether all Nodes are Ready, cordons one, drains
+/// it, reboots it and waits until it is back; it knows nothing of etcd nor of anybody's lock.
+async fn foreign_tool(
+    stage: &Stage,
+    away: &std::cell::RefCell<Vec<(String, Timestamp, Timestamp)>>,
+) {
+    for name in stage.voters.iter().rev() {
+        let all_ready = async || {
+            let nodes = stage.nodes().list(&ListParams::default()).await.unwrap();
+            let ready = |node: &Node| {
+                let conditions = node.status.as_ref().and_then(|s| s.conditions.as_ref());
+                let mut conditions = conditions.into_iter().flatten();
+                conditions.any(|c| c.type_ == "Ready" && c.status == "True")
+            };
+            nodes
+                .iter()
+                .all(ready)
+                .then_some(())
+                .ok_or_else(String::new)
+        };
+        stage.wait("all Nodes to be Ready", all_ready).await;
+        assert_eq!(stage.kubectl(&["cordon", name]).await.code, 0);
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        let began = Timestamp::now();
+        stage.machine_of(name).power_cycle().await;
+        stage.wait("the Nodes to be back", all_ready).await;
+        away.borrow_mut()
+            .push((name.clone(), began, Timestamp::now()));
+        assert_eq!(stage.kubectl(&["uncordon", name]).await.code, 0);
+    }
+}
+
+#[test]
+fn beside_a_tool_that_reboots_by_its_own_logic_the_second_one_is_never_taken_down_by_us() {
+    on_stage(&BED, async |stage| {
+        let target = json!({"reboot": {"target": {"role": "controlplane"}}});
+        let name = create(stage, target).await;
+        let away = std::cell::RefCell::default();
+        tokio::join!(foreign_tool(stage, &away), async {
+            until(stage, &name, OperationPhase::Complete, "all are back").await;
+        });
+        let calls = stage.calls_of("Reboot");
+        assert_eq!(calls.len(), 3, "{calls:?}");
+        for call in calls {
+            for (other, from, to) in away.borrow().iter() {
+                let was_away = *from <= call.time && call.time <= *to;
+                assert!(
+                    !was_away,
+                    "{} was told to while {other} was away",
+                    call.node
+                );
+            }
+        }
+    });
+}
+
+/// Kills the agent at `point` of a reboot, the `index`th of its kind.
+fn killed_at(index: usize, point: &'static str) {
+    on_stage(&BED, async |stage| {
+        println!("-- {point}");
+        let target = if index.is_multiple_of(2) {
+            stage.voters[index % 3].clone()
+        } else {
+            "worker-1".to_owned()
+        };
+        let agents = stage.bed.agents().unwrap();
+        agents.failpoint(point, None).await.unwrap();
+        agents.wait_ready(1, common::SOON).await.unwrap();
+        let name = ask(stage, &target, "Reboot", json!({})).await;
+        stage.until_stopped(point).await;
+        if index.is_multiple_of(3) {
+            agents.start_again(None).await.unwrap();
+        } else {
+            agents.start_new_pods(None, common::SOON).await.unwrap();
+        }
+        until(stage, &name, OperationPhase::Complete, "it is back").await;
+        assert_eq!(told(stage, "Reboot"), [target.as_str()], "{point}");
+        assert!(takes_pods(stage, &target).await, "{point}");
+        stage.until_unlocked().await;
+    });
+}
+
+#[test]
+fn killed_after_the_call_a_machine_is_rebooted_once_and_the_lock_given_back() {
+    killed_at(4, "reboot-after-call");
+}
+
+#[test]
+#[ignore = "make proof: at every named point it takes minutes"]
+fn killed_at_every_named_point_a_machine_is_rebooted_once_and_takes_pods_again() {
+    let points = POINTS.iter().filter(|p| p.starts_with("reboot"));
+    let mut killed = 0;
+    for (index, point) in points.enumerate() {
+        killed_at(index, point);
+        killed += 1;
+    }
+    println!("proof: killed at {killed} points of a reboot: 0 failed");
+}

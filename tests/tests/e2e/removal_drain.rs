@@ -1,0 +1,18 @@
+//! A removal whose drain takes its time, and people who change their minds meanwhile.
+
+mod blocked;
+mod data;
+mod lock;
+mod mind;
+
+use ichor_tests::bed::BedOptions;
+use ichor_tests::shared::SharedBed;
+
+use crate::common;
+
+static BED: SharedBed = SharedBed::new(|| {
+    let mut options: BedOptions = common::options();
+    // An hour is worth waiting for here.
+    options.agent_args.push("--hold-after=30s".to_owned());
+    options
+});

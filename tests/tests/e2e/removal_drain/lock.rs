@@ -1,0 +1,234 @@
+//! The cluster lock's Lease, as people and other programs may leave it.
+
+use ichor_api::conditions::HEALTHY;
+use ichor_api::{ConditionStatus, names};
+use ichor_tests::bed::objects::{CLUSTER, NAMESPACE};
+use ichor_tests::proxy::faults::{Fault, Matcher};
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::coordination::v1::Lease;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
+use kube::Api;
+use kube::api::{DeleteParams, Patch, PatchParams};
+use serde_json::json;
+
+use super::BED;
+use crate::common::{Stage, on_stage};
+
+fn leases(stage: &Stage) -> Api<Lease> {
+    Api::namespaced(stage.admin.clone(), NAMESPACE)
+}
+
+#[test]
+fn a_lease_deleted_while_held_is_there_again_before_anything_is_sent() {
+    on_stage(&BED, async |stage| {
+        stage.blocked_pod("worker-1").await;
+        stage.delete("worker-1").await;
+        stage.stands("worker-1", "DrainFailed").await;
+        let uid = stage.machine("worker-1").await.metadata.uid.unwrap();
+        let name = names::lease_name(CLUSTER);
+        let before = leases(stage).get(&name).await.unwrap();
+        leases(stage)
+            .delete(&name, &DeleteParams::default())
+            .await
+            .unwrap();
+        stage
+            .wait("another Lease of the same removal", async || {
+                let lease = leases(stage).get_opt(&name).await.unwrap();
+                let lease = lease.ok_or("there is none")?;
+                let holder = lease.spec.and_then(|s| s.holder_identity);
+                let held = holder.as_ref().is_some_and(|h| h.contains(&uid));
+                if held && lease.metadata.uid != before.metadata.uid {
+                    Ok(())
+                } else {
+                    Err(format!("held by {holder:?}"))
+                }
+            })
+            .await;
+        assert_eq!(stage.changing_calls(), [""; 0]);
+        stage.free("worker-1").await;
+        stage.gone("worker-1").await;
+        assert_eq!(stage.changing_calls(), ["Reset of worker-1"]);
+        stage.until_unlocked().await;
+    });
+}
+
+#[test]
+fn a_lease_that_a_person_wrote_is_waited_out_whatever_its_times_say() {
+    on_stage(&BED, async |stage| {
+        // One has expired by the wall clock, the other never will: both are watched alike.
+        for (target, ahead) in [("worker-1", -1), ("worker-2", 24 * 365 * 900)] {
+            let then = Timestamp::now() + SignedDuration::from_hours(ahead);
+            let lease = json!({
+                "apiVersion": "coordination.k8s.io/v1",
+                "kind": "Lease",
+                "spec": {
+                    "holderIdentity": "a person",
+                    "leaseDurationSeconds": 10,
+                    "leaseTransitions": i32::MAX,
+                    "acquireTime": MicroTime(then),
+                    "renewTime": MicroTime(then),
+                },
+            });
+            let params = PatchParams::apply("a-person").force();
+            leases(stage)
+                .patch(&names::lease_name(CLUSTER), &params, &Patch::Apply(&lease))
+                .await
+                .unwrap();
+            stage.delete(target).await;
+            let message = stage.stands(target, "ClusterLockHeld").await;
+            assert!(message.contains("a person"), "{message}");
+            assert_eq!(stage.calls_of("Reset").len(), usize::from(ahead > 0));
+            stage.gone(target).await;
+            assert_eq!(stage.calls_of("Reset").len(), 1 + usize::from(ahead > 0));
+            stage.until_unlocked().await;
+        }
+    });
+}
+
+/// Every write of the cluster's Lease is answered with 500 from here on; reads go through.
+fn no_lease_can_be_written(stage: &Stage) {
+    let matcher = format!("PATCH /leases/{}", names::lease_name(CLUSTER));
+    let fault = Fault::Status {
+        code: 500,
+        after: false,
+    };
+    let faults = stage.bed.proxy().faults();
+    faults.set(fault, Matcher::parse(&matcher).unwrap(), None);
+}
+
+#[test]
+fn a_lease_that_cannot_be_renewed_lets_nothing_be_sent_and_leaves_no_trace_of_it() {
+    on_stage(&BED, async |stage| {
+        stage.blocked_pod("worker-1").await;
+        stage.delete("worker-1").await;
+        stage.stands("worker-1", "DrainFailed").await;
+        no_lease_can_be_written(stage);
+        stage.free("worker-1").await;
+        let message = stage.stands("worker-1", "ClusterLockHeld").await;
+        assert!(message.contains(&names::lease_name(CLUSTER)), "{message}");
+        assert!(message.contains("500"), "{message}");
+
+        // It stands: nothing is written over and over, and nothing says that it was told to wipe.
+        let stood = stage
+            .until_machine("worker-1", "stand unchanged for three looks", {
+                let seen = std::cell::RefCell::new((String::new(), 0));
+                move |m| {
+                    let version = m.metadata.resource_version.clone().unwrap_or_default();
+                    let mut seen = seen.borrow_mut();
+                    let times = if seen.0 == version { seen.1 + 1 } else { 0 };
+                    *seen = (version, times);
+                    if times >= 20 {
+                        Ok(m.clone())
+                    } else {
+                        Err(format!("seen unchanged {times} times"))
+                    }
+                }
+            })
+            .await;
+        let status = stood.status.clone().unwrap();
+        assert_eq!(status.intent, None);
+        let removal = status.removal.unwrap();
+        assert_eq!(removal.wiped, [""; 0]);
+        assert!(
+            removal.steps.iter().all(|s| s.name != "Confirm"),
+            "{removal:?}"
+        );
+        assert_eq!(stage.changing_calls(), [""; 0]);
+
+        // Nothing was sent, so there is a way back still.
+        let cancelled = stage
+            .kubectl(&["ichor", "remove", "worker-1", "--cancel"])
+            .await;
+        assert_eq!(cancelled.code, 0, "{cancelled:?}");
+        stage.bed.proxy().faults().clear();
+        stage.managed_again(&stood).await;
+        stage.until_unlocked().await;
+        stage.until_cordoned("worker-1", false).await;
+        assert_eq!(stage.changing_calls(), [""; 0]);
+    });
+}
+
+#[test]
+fn a_removal_is_taken_back_once_its_lock_can_be_given_back_and_is_not_called_abandoned() {
+    on_stage(&BED, async |stage| {
+        let before = stage.machine("worker-1").await;
+        stage.blocked_pod("worker-1").await;
+        stage.delete("worker-1").await;
+        stage.stands("worker-1", "DrainFailed").await;
+        no_lease_can_be_written(stage);
+        stage
+            .annotate("worker-1", names::CANCEL_REMOVAL, Some("true"))
+            .await;
+        let message = stage.stands("worker-1", "ClusterLockHeld").await;
+        assert!(message.contains("taken back"), "{message}");
+        stage.until_cordoned("worker-1", false).await;
+
+        stage.bed.proxy().faults().clear();
+        stage.managed_again(&before).await;
+        stage.until_unlocked().await;
+        stage
+            .until_cluster(HEALTHY, ConditionStatus::True, "AllHealthy")
+            .await;
+        let status = stage.cluster().await.status.unwrap();
+        assert_eq!(status.abandoned, []);
+        assert_eq!(stage.changing_calls(), [""; 0]);
+    });
+}
+
+#[test]
+fn a_removal_that_cannot_give_its_lock_back_at_its_end_has_ended_all_the_same() {
+    on_stage(&BED, async |stage| {
+        stage.delete("worker-1").await;
+        stage.moves("worker-1", "Confirm").await;
+        no_lease_can_be_written(stage);
+        stage.gone("worker-1").await;
+        assert!(stage.lock_holder().await.is_some());
+        // Everything that looks at the cluster now finds a Lease of an object that is gone.
+        stage
+            .until_cluster(HEALTHY, ConditionStatus::True, "AllHealthy")
+            .await;
+        stage.bed.proxy().faults().clear();
+        stage.until_unlocked().await;
+        let status = stage.cluster().await.status.unwrap();
+        assert_eq!(status.abandoned, []);
+    });
+}
+
+#[test]
+fn nor_is_one_called_abandoned_whose_machine_is_not_there_to_be_asked() {
+    on_stage(&BED, async |stage| {
+        let node = stage.machine_of("worker-1");
+        node.power_off().await;
+        stage.delete("worker-1").await;
+        stage.stands("worker-1", "SkipResetNeeded").await;
+        // Time to act in, between its last look and its last write.
+        let matcher = Matcher::parse("DELETE /nodes/worker-1").unwrap();
+        let pause = Fault::Delay(std::time::Duration::from_secs(3));
+        stage.bed.proxy().faults().set(pause, matcher, None);
+        stage
+            .annotate("worker-1", names::SKIP_RESET, Some("true"))
+            .await;
+        stage.moves("worker-1", "Finish").await;
+        no_lease_can_be_written(stage);
+        stage.gone("worker-1").await;
+        assert!(stage.lock_holder().await.is_some());
+        stage
+            .wait("the machine to be on record", async || {
+                let status = stage.cluster().await.status.unwrap();
+                assert_eq!(status.abandoned, []);
+                let left = status.not_wiped.iter().map(|n| &n.machine);
+                left.eq(["worker-1"])
+                    .then_some(())
+                    .ok_or("not yet".to_owned())
+            })
+            .await;
+        // A look at the cluster after the end, and then the Lease goes.
+        stage
+            .patch_cluster(json!({"metadata": {"annotations": {"look": "again"}}}))
+            .await;
+        stage.bed.proxy().faults().clear();
+        stage.until_unlocked().await;
+        assert_eq!(stage.cluster().await.status.unwrap().abandoned, []);
+        node.power_on().await;
+    });
+}

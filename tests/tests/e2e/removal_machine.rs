@@ -1,0 +1,17 @@
+//! A removal whose machine does not play along: dead, silent, rebooted, configured again.
+
+mod dead;
+mod reset;
+
+use ichor_tests::bed::BedOptions;
+use ichor_tests::shared::SharedBed;
+
+use crate::common;
+
+static BED: SharedBed = SharedBed::new(|| {
+    let mut options: BedOptions = common::options();
+    // A look may take half the time in which a call has to be sent, as by default.
+    let times = ["--wipe-wait=6s", "--etcd-deadline=2s", "--send-within=4s"];
+    options.agent_args.extend(times.map(str::to_owned));
+    options
+});

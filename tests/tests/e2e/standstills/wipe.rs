@@ -1,0 +1,138 @@
+//! Workers that are drained and wiped, and what becomes of them meanwhile.
+
+use std::time::Duration;
+
+use ichor_api::conditions::{
+    BlockedReason as Removal, ClusterReason as Cluster, MachineReadyReason as Machine,
+};
+use ichor_tests::proxy::faults::{Fault, Matcher};
+use ichor_tests::sim::AfterWipe;
+use k8s_openapi::api::apps::v1::Deployment;
+use kube::Api;
+use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
+use serde_json::json;
+
+use super::{Act, Why, command, play};
+use crate::common::{Stage, WORK};
+
+#[test]
+#[ignore = "make proof: it takes two minutes"]
+fn workers_that_go_one_after_the_other() {
+    play(Act::Wipe, async |play| {
+        let stage = play.stage;
+
+        // Off, and let go with its data: until it is there again.
+        let dead = stage.machine_of("worker-4");
+        dead.vanish().await.unwrap();
+        let silent = Why::Machine(Machine::NodeUnreachable);
+        let remove = command(&play.told("worker-4", silent).await);
+        play.run(&remove, "false").await;
+        let consent = Why::Removal(Removal::SkipResetNeeded);
+        play.mend("worker-4", consent).await;
+        play.ended("worker-4", silent).await;
+        dead.power_on().await;
+        let again = Why::Cluster(Cluster::NotWipedSeenAgain);
+        play.mend("worker-4", again).await;
+
+        // Silent, then without a disk.
+        let broken = stage.machine_of("worker-3");
+        broken.slow(Duration::from_mins(5));
+        stage.delete("worker-3").await;
+        let silent = Why::Removal(Removal::NodeUnreachable);
+        play.told("worker-3", silent).await;
+        broken.disk_gone();
+        broken.slow(Duration::ZERO);
+        play.ended("worker-3", silent).await;
+        let empty = Why::Removal(Removal::NoPartitions);
+        let consent = command(&play.told("worker-3", empty).await);
+        broken.power_off().await;
+        play.run(&consent, "false").await;
+        play.ended("worker-3", empty).await;
+        stage.gone("worker-3").await;
+
+        // Its static address is wiped with the rest.
+        let (old, new) = (
+            stage.machine_of("worker-2").address(),
+            stage.bed.sim().spare_address(),
+        );
+        let moves = AfterWipe::At(new);
+        stage.machine_of("worker-2").set_after_wipe(moves);
+        play.delete_blocked("worker-2").await;
+        let lists = Matcher::parse(r"GET /talosmachines(\?|$)").unwrap();
+        let faults = stage.bed.proxy().faults();
+        faults.set(Fault::Delay(Duration::from_secs(6)), lists, None);
+        stage.free("worker-2").await;
+        let slow = Why::Removal(Removal::ReadsTooSlow);
+        play.told("worker-2", slow).await;
+        faults.clear();
+        play.ended("worker-2", slow).await;
+        let editor = format!("sed -i s/{old}/{new}/");
+        let awaited = Why::Removal(Removal::AwaitingWipe);
+        play.edit("worker-2", awaited, &editor).await;
+
+        // The last one. Its platform configures it anew.
+        web(stage).await;
+        stage.delete("worker-1").await;
+        let budget = Why::Removal(Removal::DrainFailed);
+        play.told("worker-1", budget).await;
+        let schedulable = json!({"spec": {"schedulable": "false"}});
+        stage.patch_cluster(schedulable).await;
+        play.mend("worker-1", Why::Removal(Removal::LastWorker))
+            .await;
+        let reset = async || match stage.calls_of("Reset").last() {
+            Some(call) if call.node == "worker-1" => Ok(()),
+            other => Err(format!("{other:?}")),
+        };
+        // Before the reset the agent would see that, and power it off.
+        let configured = async {
+            stage.wait("its reset", reset).await;
+            stage.machine_of("worker-1").set_platform_config(true);
+        };
+        let (scaled, ()) = tokio::join!(play.mend("worker-1", budget), configured);
+        assert_eq!(
+            scaled,
+            format!("kubectl scale deployment/web --replicas=3 -n {WORK}")
+        );
+        play.mend("worker-1", Why::Removal(Removal::Rejoined)).await;
+        let deployments: Api<Deployment> = Api::namespaced(stage.admin.clone(), WORK);
+        let params = DeleteParams::foreground();
+        deployments.delete("web", &params).await.unwrap();
+    });
+}
+
+/// Two pods, one of them on worker-1, and a budget that lets neither go.
+async fn web(stage: &Stage) {
+    for node in ["worker-1", &stage.voters[0]] {
+        let labelled = Patch::Merge(json!({"metadata": {"labels": {"group": "why"}}}));
+        let params = PatchParams::default();
+        stage.nodes().patch(node, &params, &labelled).await.unwrap();
+    }
+    let deployment = json!({
+        "metadata": {"name": "web"},
+        "spec": {
+            "replicas": 2,
+            "selector": {"matchLabels": {"app": "web"}},
+            "template": {
+                "metadata": {"labels": {"app": "web"}},
+                "spec": {
+                    "nodeSelector": {"group": "why"},
+                    "tolerations": [{"operator": "Exists"}],
+                    "terminationGracePeriodSeconds": 0,
+                    "containers": [{"name": "main", "image": "none"}],
+                },
+            },
+        },
+    });
+    let deployment = serde_json::from_value(deployment).unwrap();
+    let deployments: Api<Deployment> = Api::namespaced(stage.admin.clone(), WORK);
+    let params = PostParams::default();
+    deployments.create(&params, &deployment).await.unwrap();
+    let on_worker = async || {
+        let pods = stage.pods().list(&ListParams::default()).await.unwrap();
+        let mut nodes = pods.into_iter().filter_map(|pod| pod.spec?.node_name);
+        let there = nodes.any(|node| node == "worker-1");
+        there.then_some(()).ok_or_else(String::new)
+    };
+    stage.wait("a pod on worker-1", on_worker).await;
+    stage.budget("web", "web", 2).await;
+}

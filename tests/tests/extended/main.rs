@@ -1,0 +1,19 @@
+//! Tests against real third-party programs. Only `make proof` builds and runs them.
+
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "test helpers")]
+#![allow(
+    clippy::duplicate_mod,
+    reason = "the same cases run for Argo CD and Flux"
+)]
+
+#[path = "../common/mod.rs"]
+mod common;
+#[path = "../sim/support.rs"]
+#[allow(dead_code, reason = "shared with the simulator tests")]
+mod support;
+
+mod install;
+mod monitoring;
+mod real_argocd;
+mod real_flux;
+mod real_talos;

@@ -1,0 +1,24 @@
+//! The override against Argo CD and Gitea themselves: what was forecast, and what then
+//! really happens.
+
+#[path = "real_gitops/flow.rs"]
+mod flow;
+#[path = "../e2e/overriding/hands.rs"]
+mod hands;
+#[path = "real_gitops/argocd.rs"]
+mod manager;
+#[path = "real_gitops/scenarios.rs"]
+mod scenarios;
+#[path = "real_gitops/stage.rs"]
+mod stage;
+
+use ichor_tests::gitops::Manager;
+use ichor_tests::shared::SharedBed;
+
+/// As refusals and notices name it.
+const MANAGER: &str = "Argo CD (Application argocd/infra)";
+
+/// As the tally of Gitea's own flow names it.
+const BESIDE: &str = "Gitea, with Argo CD syncing from it";
+
+static BED: SharedBed = SharedBed::new(|| stage::options(Manager::ArgoCd));

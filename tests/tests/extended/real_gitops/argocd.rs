@@ -1,0 +1,516 @@
+//! What Argo CD does with an override, by how the Application is set.
+
+use std::time::Duration;
+
+use ichor_tests::gitops::real::WITNESS;
+use ichor_tests::gitops::{FILE, NAME};
+use ichor_tests::wait::until;
+use jiff::Timestamp;
+use kube::Api;
+use kube::api::{DynamicObject, Patch, PatchParams};
+use serde_json::{Value, json};
+
+use super::scenarios::Scenarios;
+use super::stage::{Stage, on_stage};
+use crate::common::SOON;
+
+const SKIP_RECONCILE: &str = "argocd.argoproj.io/skip-reconcile";
+const REFRESH: &str = "argocd.argoproj.io/refresh";
+const GENERATE_PATHS: &str = "argocd.argoproj.io/manifest-generate-paths";
+
+/// "Within seconds", on a machine that has other work.
+const SECONDS: Duration = Duration::from_secs(30);
+/// "Found within 3 minutes".
+const MINUTES: Duration = Duration::from_mins(3);
+
+fn applications(stage: &Stage) -> Api<DynamicObject> {
+    stage.api("argoproj.io", "v1alpha1", "Application")
+}
+
+async fn application(stage: &Stage, name: &str) -> Value {
+    let application = applications(stage).get(name).await.unwrap();
+    serde_json::to_value(application).unwrap()
+}
+
+async fn patch(stage: &Stage, name: &str, patch: Value) {
+    applications(stage)
+        .patch(name, &PatchParams::default(), &Patch::Merge(&patch))
+        .await
+        .unwrap();
+}
+
+async fn automated(stage: &Stage, automated: Value) {
+    let policy = json!({"spec": {"syncPolicy": {"automated": automated}}});
+    patch(stage, NAME, policy).await;
+}
+
+async fn annotate(stage: &Stage, name: &str, key: &str, value: Option<&str>) {
+    patch(
+        stage,
+        name,
+        json!({"metadata": {"annotations": {key: value}}}),
+    )
+    .await;
+}
+
+/// The sync windows of the project.
+async fn windows(stage: &Stage, windows: Value) {
+    let spec = json!({"spec": {"syncWindows": windows}});
+    stage
+        .api("argoproj.io", "v1alpha1", "AppProject")
+        .patch("default", &PatchParams::default(), &Patch::Merge(&spec))
+        .await
+        .unwrap();
+}
+
+/// Has an Application compared with Git anew, and waits until that was done.
+async fn refreshed(stage: &Stage, name: &str) -> Value {
+    annotate(stage, name, REFRESH, Some("normal")).await;
+    until(SOON, "the refresh to be done", async || {
+        stage.git().check().map_err(|e| e.to_string())?;
+        let now = application(stage, name).await;
+        if now["metadata"]["annotations"][REFRESH].is_null() {
+            Ok(now)
+        } else {
+            Err(now["status"]["conditions"].to_string())
+        }
+    })
+    .await
+    .unwrap()
+}
+
+/// Waits until what Git has at `revision` was synced, all of it.
+async fn until_synced(stage: &Stage, name: &str, revision: &str) {
+    let what = format!("{name} to be synced at {revision}");
+    until(MINUTES, &what, async || {
+        let status = refreshed(stage, name).await["status"].clone();
+        let sync = &status["sync"];
+        if sync["status"] == "Synced"
+            && sync["revision"] == revision
+            && status["operationState"]["phase"] == "Succeeded"
+        {
+            Ok(())
+        } else {
+            let (sync, state) = (sync, &status["operationState"]);
+            Err(format!(
+                "{sync} {} {}",
+                state["message"], status["conditions"]
+            ))
+        }
+    })
+    .await
+    .unwrap();
+}
+
+pub async fn set(stage: &Stage) {
+    annotate(stage, NAME, SKIP_RECONCILE, None).await;
+    annotate(stage, NAME, GENERATE_PATHS, None).await;
+    windows(stage, Value::Null).await;
+    let policy = json!({"automated": {"prune": true, "selfHeal": true, "enabled": null},
+        "syncOptions": null, "retry": null});
+    let spec = json!({"spec": {"syncPolicy": policy, "ignoreDifferences": null}});
+    patch(stage, NAME, spec).await;
+    let head = stage.git().gitea().head().await.unwrap();
+    until_synced(stage, NAME, &head).await;
+    // The last sync is to be one of this commit, with nothing that selfHeal counts: Argo CD
+    // itself leaves the count of earlier scenarios on it.
+    patch(stage, NAME, json!({"status": {"operationState": null}})).await;
+    sync_by_hand(stage, &head).await;
+}
+
+/// Waits for the end of the sync that runs, which goes on for a moment after it has
+/// written; what it came to.
+async fn ended(stage: &Stage) -> Value {
+    until(SOON, "the sync to end", async || {
+        let now = application(stage, NAME).await;
+        let state = &now["status"]["operationState"];
+        if state["phase"] == "Succeeded" && now["operation"].is_null() {
+            Ok(state.clone())
+        } else {
+            Err(state.to_string())
+        }
+    })
+    .await
+    .unwrap()
+}
+
+/// Has the Application synced, as a person would, and waits until that was done.
+async fn sync_by_hand(stage: &Stage, revision: &str) {
+    let now = application(stage, NAME).await;
+    let before = now["status"]["operationState"].clone();
+    // `argocd app sync` hands the Application's options on.
+    let by_hand = json!({"operation": {"initiatedBy": {"username": "somebody"},
+        "sync": {"revision": revision, "syncOptions": now["spec"]["syncPolicy"]["syncOptions"]}}});
+    patch(stage, NAME, by_hand).await;
+    until(SOON, "the sync by hand", async || {
+        let now = application(stage, NAME).await;
+        let state = &now["status"]["operationState"];
+        let by = &state["operation"]["initiatedBy"]["username"];
+        let done = now["operation"].is_null()
+            && state["phase"] == "Succeeded"
+            && state["syncResult"]["revision"] == revision
+            && *by == "somebody"
+            && *state != before;
+        if done { Ok(()) } else { Err(state.to_string()) }
+    })
+    .await
+    .unwrap();
+}
+
+/// Automated sync off, as the notice says.
+pub async fn hold(stage: &Stage) {
+    automated(stage, json!({"enabled": false})).await;
+}
+
+/// And on again once Argo CD has seen `revision`; waits until that is synced.
+pub async fn resume(stage: &Stage, revision: &str) {
+    until(SOON, "the merge to be seen", async || {
+        let seen = refreshed(stage, NAME).await["status"]["sync"]["revision"].clone();
+        if seen == revision {
+            Ok(())
+        } else {
+            Err(seen.to_string())
+        }
+    })
+    .await
+    .unwrap();
+    automated(stage, json!({"enabled": true})).await;
+    until_synced(stage, NAME, revision).await;
+}
+
+/// Waits until a commit that has nothing to do with the machines was synced by the
+/// witness, which the same controller and the same settings of time drive.
+async fn witnessed_commit(stage: &Stage) -> String {
+    let commit = stage.git().unrelated_commit().await.unwrap();
+    until_synced(stage, WITNESS, &commit).await;
+    commit
+}
+
+async fn self_heal(stage: &Stage) {
+    stage.others_are_refused().await;
+    let controller = "system:serviceaccount:argocd:argocd-application-controller";
+    stage.until_holds(controller, &[], "default", false).await;
+    stage.grant().await;
+    let before = stage.overrides().await.len();
+    let approved = stage
+        .approve_told("reverts this write within seconds")
+        .await;
+    stage.until_reverted(&approved, SECONDS).await;
+    // The holder's write is on record, and the controller's is none.
+    stage.new_overrides(before, 1).await;
+    let operation = &ended(stage).await["operation"];
+    assert_eq!(operation["initiatedBy"]["automated"], true, "{operation}");
+    assert_eq!(stage.listed().await["git"], "open");
+    assert_eq!(stage.overrides().await.len(), before + 1);
+}
+
+/// The time in "reverts this write at TIME, unless …".
+fn told_time(notice: &str) -> Option<Timestamp> {
+    let (_, rest) = notice.split_once("reverts this write at ")?;
+    rest.split(',').next()?.parse().ok()
+}
+
+async fn self_heal_backs_off(stage: &Stage) {
+    stage.grant().await;
+    // 0, 2, 6 and 18 s: by the fourth the pause is longer than a command takes.
+    let mut told = None;
+    for _ in 0..4 {
+        let approved = stage.approve().await;
+        told = told_time(&approved.notice);
+        let ahead = told.map_or(0, |at| (at - Timestamp::now()).get_seconds());
+        let limit = SECONDS + Duration::from_secs(ahead.try_into().unwrap_or(0));
+        stage.until_reverted(&approved, limit).await;
+        if let Some(not_before) = told {
+            let early = not_before - Timestamp::now();
+            assert!(early.get_seconds() <= 1, "{early} before {not_before}");
+        }
+        // The next forecast is to see this sync's end.
+        ended(stage).await;
+    }
+    assert!(told.is_some(), "no forecast told a time");
+}
+
+async fn without_self_heal_any_commit(stage: &Stage) {
+    automated(stage, json!({"selfHeal": false})).await;
+    stage.grant().await;
+    let approved = stage
+        .approve_told("reverts this write with the next commit to")
+        .await;
+    let as_of = stage.approved_as_of().await;
+    let seen = refreshed(stage, NAME).await;
+    assert_eq!(seen["status"]["sync"]["status"], "OutOfSync");
+    assert_eq!(stage.approved_as_of().await, as_of);
+
+    let commit = stage.git().unrelated_commit().await.unwrap();
+    stage.until_reverted(&approved, MINUTES).await;
+    assert_eq!(ended(stage).await["syncResult"]["revision"], json!(commit));
+}
+
+/// The same where the latest commit changed nothing of the Application: it was seen, and
+/// there was nothing to sync, so that to Argo CD it is one that was not tried yet.
+async fn without_self_heal_a_commit_that_was_not_synced(stage: &Stage) {
+    automated(stage, json!({"selfHeal": false})).await;
+    let commit = stage.git().unrelated_commit().await.unwrap();
+    until_synced(stage, NAME, &commit).await;
+    let status = application(stage, NAME).await["status"].clone();
+    assert_ne!(
+        status["operationState"]["syncResult"]["revision"],
+        json!(commit)
+    );
+    stage.grant().await;
+    let approved = stage
+        .approve_told("reverts this write within seconds")
+        .await;
+    stage.until_reverted(&approved, SECONDS).await;
+}
+
+async fn generate_paths(stage: &Stage) {
+    automated(stage, json!({"selfHeal": false})).await;
+    annotate(stage, NAME, GENERATE_PATHS, Some(".")).await;
+    refreshed(stage, NAME).await;
+    stage.grant().await;
+    let approved = stage.approve_told("provided that it touches .").await;
+    let as_of = stage.approved_as_of().await;
+    witnessed_commit(stage).await;
+    let seen = refreshed(stage, NAME).await;
+    assert_eq!(seen["status"]["sync"]["status"], "OutOfSync");
+    assert_eq!(stage.approved_as_of().await, as_of);
+
+    let gitea = stage.git().gitea();
+    let text = gitea.text(FILE).await.unwrap();
+    gitea
+        .write(FILE, &format!("{text}# The end.\n"))
+        .await
+        .unwrap();
+    stage.until_reverted(&approved, MINUTES).await;
+}
+
+async fn switched_off(stage: &Stage) {
+    automated(stage, json!({"enabled": false, "selfHeal": true})).await;
+    stage.grant().await;
+    let approved = stage
+        .approve_told("is held back: automated sync is switched off")
+        .await;
+    let as_of = stage.approved_as_of().await;
+    let commit = witnessed_commit(stage).await;
+    let seen = refreshed(stage, NAME).await;
+    assert_eq!(seen["status"]["sync"]["revision"], json!(commit));
+    assert_eq!(seen["status"]["sync"]["status"], "OutOfSync");
+    assert_eq!(stage.approved_as_of().await, as_of);
+
+    automated(stage, json!({"enabled": true})).await;
+    stage.until_reverted(&approved, MINUTES).await;
+}
+
+async fn without_automation(stage: &Stage) {
+    automated(stage, Value::Null).await;
+    stage.grant().await;
+    let approved = stage
+        .approve_told("until somebody syncs the Application by hand")
+        .await;
+    let as_of = stage.approved_as_of().await;
+    let commit = witnessed_commit(stage).await;
+    let seen = refreshed(stage, NAME).await;
+    assert_eq!(seen["status"]["sync"]["revision"], json!(commit));
+    assert_eq!(stage.approved_as_of().await, as_of);
+
+    sync_by_hand(stage, &commit).await;
+    stage.until_reverted(&approved, SECONDS).await;
+}
+
+async fn skip_reconcile(stage: &Stage, value: &str) {
+    annotate(stage, NAME, SKIP_RECONCILE, Some(value)).await;
+    // What was in its queue by then is still done.
+    until(SOON, "the Application to be left alone", async || {
+        annotate(stage, NAME, REFRESH, Some("normal")).await;
+        refreshed(stage, WITNESS).await;
+        let left = application(stage, NAME).await["metadata"]["annotations"][REFRESH].clone();
+        if left == "normal" {
+            Ok(())
+        } else {
+            Err("it was compared once more".to_owned())
+        }
+    })
+    .await
+    .unwrap();
+    stage.grant().await;
+    let approved = stage
+        .approve_told("is held back: annotation argocd.argoproj.io/skip-reconcile")
+        .await;
+    let as_of = stage.approved_as_of().await;
+    // A refresh was asked for and is not done, while the witness follows two commits more.
+    witnessed_commit(stage).await;
+    witnessed_commit(stage).await;
+    let seen = application(stage, NAME).await;
+    assert_eq!(seen["metadata"]["annotations"][REFRESH], "normal");
+    assert_eq!(stage.approved_as_of().await, as_of);
+
+    annotate(stage, NAME, SKIP_RECONCILE, None).await;
+    stage.until_reverted(&approved, MINUTES).await;
+}
+
+async fn sync_window(stage: &Stage) {
+    // One that began two minutes ago and lasts an hour.
+    let began = Timestamp::now() - jiff::SignedDuration::from_mins(2);
+    let schedule = began
+        .to_zoned(jiff::tz::TimeZone::UTC)
+        .strftime("%-M %-H * * *")
+        .to_string();
+    let window =
+        json!([{"kind": "deny", "schedule": schedule, "duration": "1h", "applications": [NAME]}]);
+    windows(stage, window).await;
+    stage.grant().await;
+    let approved = stage
+        .approve_told("its AppProject has sync windows, which may hold that back")
+        .await;
+    let as_of = stage.approved_as_of().await;
+    let commit = witnessed_commit(stage).await;
+    let seen = refreshed(stage, NAME).await;
+    assert_eq!(seen["status"]["sync"]["revision"], json!(commit));
+    assert_eq!(seen["status"]["sync"]["status"], "OutOfSync");
+    assert_eq!(stage.approved_as_of().await, as_of);
+
+    windows(stage, Value::Null).await;
+    stage.until_reverted(&approved, MINUTES).await;
+}
+
+async fn ignored_differences(stage: &Stage) {
+    let ignored = json!([{"group": "ichor.maesh.dev", "kind": "TalosMachine",
+        "jsonPointers": ["/spec/approved"]}]);
+    let spec = json!({"spec": {"ignoreDifferences": ignored,
+        "syncPolicy": {"syncOptions": ["RespectIgnoreDifferences=true"]}}});
+    patch(stage, NAME, spec).await;
+    stage.grant().await;
+    let approved = stage
+        .approve_told("this write stays while its configuration ignores these fields")
+        .await;
+    let as_of = stage.approved_as_of().await;
+    let commit = witnessed_commit(stage).await;
+    until_synced(stage, NAME, &commit).await;
+    // Not even a sync of everything writes them.
+    sync_by_hand(stage, &commit).await;
+    assert_eq!(stage.approved_as_of().await, as_of);
+
+    let spec = json!({"spec": {"ignoreDifferences": null, "syncPolicy": {"syncOptions": null}}});
+    patch(stage, NAME, spec).await;
+    stage.until_reverted(&approved, MINUTES).await;
+}
+
+/// Git holds something that is refused, so that the sync of this commit has failed.
+async fn failed_sync(stage: &Stage) {
+    patch(
+        stage,
+        NAME,
+        json!({"spec": {"syncPolicy": {"retry": {"limit": 0}}}}),
+    )
+    .await;
+    let gitea = stage.git().gitea();
+    let text = gitea.text(FILE).await.unwrap();
+    let refused = text.replacen("  role: worker", "  role: nobody", 1);
+    assert_ne!(refused, text);
+    gitea.write(FILE, &refused).await.unwrap();
+    let commit = gitea.head().await.unwrap();
+    until(MINUTES, "the sync to fail", async || {
+        let status = refreshed(stage, NAME).await["status"].clone();
+        let state = &status["operationState"];
+        if state["phase"] == "Failed" && state["syncResult"]["revision"] == commit {
+            Ok(())
+        } else {
+            Err(state.to_string())
+        }
+    })
+    .await
+    .unwrap();
+    stage.grant().await;
+    let approved = stage.approve().await;
+    for part in [
+        "reverts this write with the next commit to",
+        "its last sync failed, and Argo CD does not try the same commit again by itself",
+    ] {
+        assert!(approved.notice.contains(part), "{}", approved.notice);
+    }
+    let as_of = stage.approved_as_of().await;
+    let seen = refreshed(stage, NAME).await;
+    assert_eq!(seen["status"]["sync"]["status"], "OutOfSync");
+    assert_eq!(stage.approved_as_of().await, as_of);
+
+    gitea.write(FILE, &text).await.unwrap();
+    stage.until_reverted(&approved, MINUTES).await;
+}
+
+async fn merged_before_the_next_commit(stage: &Stage) {
+    automated(stage, json!({"selfHeal": false})).await;
+    stage.grant().await;
+    stage.approve().await;
+    let as_of = stage.approved_as_of().await;
+    let merged = stage.merge().await;
+    until_synced(stage, NAME, &merged).await;
+    assert_eq!(stage.approved_as_of().await, as_of);
+    // And what would have taken it back no longer does.
+    let commit = stage.git().unrelated_commit().await.unwrap();
+    until_synced(stage, NAME, &commit).await;
+    assert_eq!(stage.approved_as_of().await, as_of);
+    assert_eq!(stage.listed().await["git"], "merged");
+}
+
+async fn held_by_hand_and_merged(stage: &Stage) {
+    // As the notice advises, with selfHeal on.
+    hold(stage).await;
+    stage.grant().await;
+    stage.approve().await;
+    let as_of = stage.approved_as_of().await;
+    let merged = stage.merge().await;
+    resume(stage, &merged).await;
+    refreshed(stage, NAME).await;
+    assert_eq!(stage.approved_as_of().await, as_of);
+}
+
+#[test]
+#[ignore = "make proof: Argo CD itself"]
+fn argocd_does_with_an_override_what_was_forecast() {
+    on_stage(async |stage| {
+        let mut all = Scenarios::new(stage, "Argo CD");
+        all.play("selfHeal", self_heal(stage)).await;
+        all.play("selfHeal again and again", self_heal_backs_off(stage))
+            .await;
+        all.play(
+            "no selfHeal, and an unrelated commit",
+            without_self_heal_any_commit(stage),
+        )
+        .await;
+        all.play(
+            "no selfHeal, and a commit before that changed nothing",
+            without_self_heal_a_commit_that_was_not_synced(stage),
+        )
+        .await;
+        all.play(
+            "no selfHeal, and commits by their paths",
+            generate_paths(stage),
+        )
+        .await;
+        all.play("enabled: false", switched_off(stage)).await;
+        all.play("no automated sync", without_automation(stage))
+            .await;
+        all.play("skip-reconcile", skip_reconcile(stage, "true"))
+            .await;
+        // What Argo CD reads as true is more than that word.
+        all.play("skip-reconcile: 1", skip_reconcile(stage, "1"))
+            .await;
+        all.play("sync window", sync_window(stage)).await;
+        all.play("ignored differences", ignored_differences(stage))
+            .await;
+        all.play("selfHeal after a sync that failed", failed_sync(stage))
+            .await;
+        all.play(
+            "no selfHeal, and merged",
+            merged_before_the_next_commit(stage),
+        )
+        .await;
+        all.play(
+            "selfHeal, held by hand, and merged",
+            held_by_hand_and_merged(stage),
+        )
+        .await;
+        all.end();
+    });
+}

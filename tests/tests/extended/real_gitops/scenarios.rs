@@ -1,0 +1,63 @@
+//! Plays scenarios one after another, each from the same beginning, and counts them. One
+//! that fails does not keep the next from being played.
+
+use std::panic::AssertUnwindSafe;
+use std::time::Instant;
+
+use futures::FutureExt as _;
+
+use super::stage::Stage;
+
+pub struct Scenarios<'a> {
+    stage: &'a Stage,
+    of: &'static str,
+    played: usize,
+    failed: Vec<&'static str>,
+}
+
+impl<'a> Scenarios<'a> {
+    pub fn new(stage: &'a Stage, of: &'static str) -> Self {
+        Self {
+            stage,
+            of,
+            played: 0,
+            failed: Vec::new(),
+        }
+    }
+
+    /// Sets the stage and plays one.
+    pub async fn play(&mut self, name: &'static str, scenario: impl Future<Output = ()>) {
+        println!("  {}: {name}", self.of);
+        let began = Instant::now();
+        let whole = async {
+            self.stage.set().await;
+            scenario.await;
+        };
+        let passed = AssertUnwindSafe(whole).catch_unwind().await.is_ok();
+        self.played += 1;
+        if !passed {
+            self.failed.push(name);
+        }
+        println!(
+            "      {}, {:.1} s",
+            if passed { "ok" } else { "FAILED" },
+            began.elapsed().as_secs_f64()
+        );
+    }
+
+    /// Says how many there were, and fails where one has.
+    pub fn end(self) {
+        println!(
+            "proof: {} {} of {}: {} failed",
+            self.played,
+            if self.played == 1 {
+                "scenario"
+            } else {
+                "scenarios"
+            },
+            self.of,
+            self.failed.len()
+        );
+        assert!(self.failed.is_empty(), "{:?}", self.failed);
+    }
+}

@@ -1,0 +1,246 @@
+//! What each scenario begins with: Git as it was at the beginning and synced, nothing held
+//! back, nobody but the administrator with the verb.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ichor_api::TalosMachine;
+use ichor_tests::bed::objects::NAMESPACE;
+use ichor_tests::bed::{Bed, BedOptions};
+use ichor_tests::gitops::real::{ROLE, RealGitOps, gitea::PullRequest};
+use ichor_tests::gitops::{Manager, PENDING, Parts};
+use ichor_tests::wait::until;
+use jiff::Timestamp;
+use k8s_openapi::api::rbac::v1::RoleBinding;
+use kube::api::{ApiResource, DeleteParams, DynamicObject, ListParams, Patch, PatchParams};
+use kube::core::GroupVersionKind;
+use kube::{Api, Client};
+use serde_json::{Value, json};
+
+use super::hands::{MADE_HERE, json_of};
+use super::{BED, manager};
+use crate::common::SOON;
+
+/// One control plane, and what Git has.
+pub fn options(gitops: Manager) -> BedOptions {
+    BedOptions {
+        control_planes: 1,
+        workers: 0,
+        gitops,
+        gitops_parts: Parts::Real,
+        // A build of minutes, or what is missing for it, is to be seen.
+        progress: Arc::new(|line| eprintln!("{line}")),
+        ..crate::common::options()
+    }
+}
+
+pub struct Stage {
+    pub bed: &'static Bed,
+    pub admin: Client,
+}
+
+/// Runs a test on it.
+pub fn on_stage(test: impl AsyncFnOnce(&Stage)) {
+    BED.run(async |bed| {
+        let _one_at_a_time = BED.lock().await;
+        let admin = bed.client("admin").await.unwrap();
+        test(&Stage { bed, admin }).await;
+    });
+}
+
+/// What the holder's `approve --override` came to.
+pub struct Approved {
+    /// When it was done, to the second.
+    pub at: Timestamp,
+    /// The forecast, as it was printed.
+    pub notice: String,
+    /// The page of its pull request.
+    pub pull_request: String,
+}
+
+impl Stage {
+    pub fn git(&self) -> &'static RealGitOps {
+        self.bed.real_gitops().unwrap()
+    }
+
+    /// What no command may print.
+    pub fn git_token(&self) -> &str {
+        self.git().gitea().token()
+    }
+
+    pub async fn set(&self) {
+        self.git().check().unwrap();
+        let all: Api<RoleBinding> = Api::namespaced(self.admin.clone(), NAMESPACE);
+        all.delete_collection(
+            &DeleteParams::default(),
+            &ListParams::default().labels(MADE_HERE),
+        )
+        .await
+        .unwrap();
+        self.until_holds("editor", &[], NAMESPACE, false).await;
+        self.git().reset().await.unwrap();
+        manager::set(self).await;
+        assert!(!self.machine().await.spec.approved);
+    }
+
+    /// The machine that waits for its approval.
+    pub async fn machine(&self) -> TalosMachine {
+        self.machines().get(PENDING).await.unwrap()
+    }
+
+    /// How often the machine's spec has been written; an approval that is still the same
+    /// write was never taken back in between.
+    pub async fn approved_as_of(&self) -> i64 {
+        let machine = self.machine().await;
+        assert!(machine.spec.approved, "it was taken back");
+        machine.metadata.generation.unwrap()
+    }
+
+    /// One of the manager's own objects, in its namespace.
+    pub fn api(&self, group: &str, version: &str, kind: &str) -> Api<DynamicObject> {
+        let namespace = self.git().manager().namespace();
+        let resource = ApiResource::from_gvk(&GroupVersionKind::gvk(group, version, kind));
+        Api::namespaced_with(self.admin.clone(), namespace, &resource)
+    }
+
+    /// The holder approves the machine past Git.
+    pub async fn approve(&self) -> Approved {
+        // The agent or the manager may have written in between, which the plugin says.
+        let ran = until(SOON, "the machine to be left alone", async || {
+            let args = ["approve", PENDING, "--override", "-o", "json"];
+            let ran = self.ichor("editor", &args).await;
+            if ran.code != 0
+                && ran
+                    .stderr
+                    .contains("was changed meanwhile: run the command again")
+            {
+                return Err(ran.stderr);
+            }
+            Ok(ran)
+        })
+        .await
+        .unwrap();
+        assert_eq!(ran.code, 0, "{ran:?}");
+        let record = json_of(&ran);
+        assert_eq!(record["action"], "approve-override", "{ran:?}");
+        assert_eq!(record["actor"], "editor", "{ran:?}");
+        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+        let notice = text(&record["notice"]);
+        println!("      forecast: {notice}");
+        assert!(notice.contains(super::MANAGER), "{notice}");
+        Approved {
+            at: text(&record["time"]).parse().unwrap(),
+            notice,
+            pull_request: text(&record["pullRequest"]["url"]),
+        }
+    }
+
+    /// As [`Self::approve`], where the forecast has these words.
+    pub async fn approve_told(&self, forecast: &str) -> Approved {
+        let approved = self.approve().await;
+        assert!(approved.notice.contains(forecast), "{}", approved.notice);
+        approved
+    }
+
+    /// Waits until the approval is taken back; how long that took.
+    pub async fn until_reverted(&self, approved: &Approved, limit: Duration) -> Duration {
+        until(limit, "the write to be taken back", async || {
+            self.git().check().map_err(|e| e.to_string())?;
+            if self.machine().await.spec.approved {
+                Err("it is as it was written".to_owned())
+            } else {
+                Ok(())
+            }
+        })
+        .await
+        .unwrap();
+        let took = Duration::try_from(Timestamp::now() - approved.at).unwrap_or_default();
+        println!("      taken back after {:.1} s", took.as_secs_f64());
+        took
+    }
+
+    /// The open request that proposes the approval.
+    pub async fn proposal(&self) -> PullRequest {
+        let pulls = self.git().gitea().pulls().await.unwrap();
+        let ours: Vec<_> = pulls
+            .into_iter()
+            .filter(|p| p.state == "open" && p.head.branch == format!("ichor/approve-{PENDING}"))
+            .collect();
+        assert_eq!(ours.len(), 1, "{ours:?}");
+        ours.into_iter().next().unwrap()
+    }
+
+    /// Merges it; the commit that the deployed branch is at then.
+    pub async fn merge(&self) -> String {
+        let pull = self.proposal().await;
+        let gitea = self.git().gitea();
+        gitea.merge(pull.number).await.unwrap();
+        gitea.head().await.unwrap()
+    }
+
+    /// What `override list` says of the latest override.
+    pub async fn listed(&self) -> Value {
+        let ran = self
+            .ichor("editor", &["override", "list", "-o", "json"])
+            .await;
+        assert_eq!(ran.code, 0, "{ran:?}");
+        json_of(&ran)[0].clone()
+    }
+
+    /// An account with the controller's rights and another name.
+    async fn impostor(&self) -> String {
+        let manager = self.git().manager();
+        let namespace = manager.namespace();
+        let name = format!("{}2", manager.account());
+        let account = format!("--serviceaccount={namespace}:{name}");
+        let role = format!("--clusterrole={ROLE}");
+        for args in [
+            &["-n", namespace, "create", "serviceaccount", &name][..],
+            &["create", "clusterrolebinding", &name, &role, &account],
+        ] {
+            let ran = self.kubectl("admin", args).await;
+            assert!(
+                ran.code == 0 || ran.stderr.contains("already exists"),
+                "{ran:?}"
+            );
+        }
+        name
+    }
+
+    /// Nobody but holders and the exempt writes: neither a person without the verb, nor an
+    /// account that has all the rights of the controller and another name.
+    pub async fn others_are_refused(&self) {
+        let ran = self
+            .kubectl("editor", &["label", "tm", PENDING, "--overwrite", "x=y"])
+            .await;
+        assert_eq!(ran.code, 1, "{ran:?}");
+        for part in [super::MANAGER, "override"] {
+            assert!(ran.stderr.contains(part), "{part}: {ran:?}");
+        }
+        let account = self.impostor().await;
+        let client = self
+            .git()
+            .client_of_account(&self.admin, &account)
+            .await
+            .unwrap();
+        let machines: Api<TalosMachine> = Api::namespaced(client, NAMESPACE);
+        let patch = Patch::Merge(json!({"metadata": {"labels": {"x": "y"}}}));
+        let answer = until(
+            SOON,
+            "the account's rights to be known",
+            async || match machines
+                .patch(PENDING, &PatchParams::default(), &patch)
+                .await
+            {
+                Err(kube::Error::Api(status)) if status.message.contains("admission webhook") => {
+                    Ok(status)
+                }
+                other => Err(format!("{other:?}")),
+            },
+        )
+        .await
+        .unwrap();
+        assert_eq!(answer.code, 403, "{answer:?}");
+        assert!(answer.message.contains(super::MANAGER), "{answer:?}");
+    }
+}

@@ -1,0 +1,6 @@
+//! The simulator and the agent against three real Talos control planes: `make real-talos`.
+
+mod agent;
+mod answers;
+mod metal;
+mod sides;

@@ -1,0 +1,183 @@
+//! Generated reviews against an oracle that was written apart from the rules: it sees the
+//! choices that a case was made of, never the JSON that came of them. Deterministic; `SEED`
+//! picks another run.
+
+mod case;
+mod oracle;
+mod world;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use axum::body::Body;
+use http::Request;
+use http_body_util::BodyExt;
+use ichor_webhook::metrics::Metrics;
+use ichor_webhook::paths::Entry;
+use ichor_webhook::users::GITOPS;
+use ichor_webhook::{Judge, Limits, Users, WebhookConfig, router};
+use serde_json::Value;
+use tower::ServiceExt;
+
+use case::{Case, Dice, Holds, Op};
+use oracle::{Answer, Expected};
+use world::World;
+
+/// Every difference from the oracle, in words; and how often each answer was given.
+async fn run(reviews: u64, seed: u64) -> (Vec<String>, BTreeMap<&'static str, u64>) {
+    let world = World::default();
+    let exempt = format!("{GITOPS},pipeline");
+    let users = Users::new("ichor-system", "ichor-agent", "argocd", &exempt);
+    let forever = Duration::from_secs(3600);
+    let config = WebhookConfig {
+        // Nothing hangs here, and no answer may depend on how busy the machine is.
+        limits: Limits {
+            lookup: forever,
+            review: forever,
+            told_within: forever,
+            persisted_within: forever,
+            ..Limits::default()
+        },
+        ..WebhookConfig::new("ichor-system", "ichor-agent-0", users)
+    };
+    let judge = Judge::new(&config, world.client(), Metrics::default());
+    let router = router(judge.clone());
+    let mut dice = Dice::new(seed);
+    let mut differences = Vec::new();
+    let mut answers = BTreeMap::new();
+    for number in 0..reviews {
+        let case = Case::roll(&mut dice);
+        let expected = oracle::expect(&case);
+        world.become_of(&case);
+        let holder = case.person.exempt || case.person.holds != Holds::Not;
+        let entry = match case.op {
+            Op::Create | Op::Update if holder => Entry::Holders,
+            _ => Entry::Gate,
+        };
+        let request = Request::post(entry.path())
+            .header("content-type", "application/json")
+            .body(Body::from(case.review().to_string()))
+            .expect("a request");
+        let response = router.clone().oneshot(request).await.expect("infallible");
+        let body = response.into_body().collect().await.expect("a body");
+        let body: Value = serde_json::from_slice(&body.to_bytes()).expect("JSON");
+        judge.settled().await;
+        *answers.entry(expected.answer.as_str()).or_insert(0) += 1;
+        for note in &expected.events {
+            let kind = if note.contains("could not be told") {
+                "event with a doubt"
+            } else if note.starts_with("its labels name") {
+                "let go of"
+            } else {
+                "event"
+            };
+            *answers.entry(kind).or_insert(0) += 1;
+        }
+        if let Err(difference) = compare(&expected, &body["response"], &world) {
+            differences.push(format!(
+                "review {number} of seed {seed}: {difference}\n{case:#?}"
+            ));
+            if differences.len() == 5 {
+                break;
+            }
+        }
+    }
+    (differences, answers)
+}
+
+fn compare(expected: &Expected, response: &Value, world: &World) -> Result<(), String> {
+    let fail = |what: &str| Err(format!("{what}: expected {expected:?}, got {response:#}"));
+    let message = response["status"]["message"].as_str().unwrap_or_default();
+    let audit = &response["auditAnnotations"];
+    let code = response["status"]["code"].as_u64();
+    match &expected.answer {
+        Answer::Allow => {
+            if response["allowed"] != true {
+                return fail("it is allowed");
+            }
+        }
+        Answer::Tracked(managers) => {
+            let named = |manager: &String| {
+                message.contains(manager.as_str()) && audit["manager"] == **manager
+            };
+            if code != Some(403)
+                || !message.contains("[rule: tracked]")
+                || !managers.iter().any(named)
+            {
+                return fail("it is Git's");
+            }
+        }
+        Answer::CannotTell(lookups) => {
+            if code != Some(503) || !lookups.iter().any(|l| message.contains(l.as_str())) {
+                return fail("it cannot be told");
+            }
+        }
+    }
+    if response["allowed"] == true && response["status"] != Value::Null
+        || response["allowed"] == false && code.is_none()
+    {
+        return fail("one answer");
+    }
+    let rule = audit["rule"].as_str();
+    if expected.rule.is_some() && rule != expected.rule {
+        return fail("the audit log's rule");
+    }
+    let (calls, events, strange) = world.seen();
+    if let Some(strange) = strange {
+        return fail(&strange);
+    }
+    if expected.reads_nothing && calls != 0 {
+        return fail("nothing is read");
+    }
+    let same = events.len() == expected.events.len()
+        && events
+            .iter()
+            .zip(&expected.events)
+            .all(|(event, note)| event.starts_with(note.as_str()));
+    if !same {
+        return fail(&format!("Events {events:?}"));
+    }
+    Ok(())
+}
+
+fn seed() -> u64 {
+    std::env::var("SEED")
+        .ok()
+        .and_then(|seed| seed.parse().ok())
+        .unwrap_or(4)
+}
+
+async fn prove(reviews: u64) {
+    let (differences, answers) = run(reviews, seed()).await;
+    println!(
+        "proof: {reviews} reviews: {} failed; {answers:?}",
+        differences.len()
+    );
+    assert!(differences.is_empty(), "{}", differences.join("\n\n"));
+    // A generator that never comes to an answer proves nothing of it.
+    for answer in [
+        "allow",
+        "let go of",
+        "tracked",
+        "cannot tell",
+        "event",
+        "event with a doubt",
+    ] {
+        let share = answers.get(answer).copied().unwrap_or_default();
+        assert!(
+            share * 200 > reviews,
+            "only {share} of {reviews} are {answer:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn twenty_thousand_reviews_are_answered_as_the_oracle_says() {
+    prove(20_000).await;
+}
+
+#[tokio::test]
+#[ignore = "make proof: a million reviews"]
+async fn a_million_reviews_are_answered_as_the_oracle_says() {
+    prove(1_000_000).await;
+}

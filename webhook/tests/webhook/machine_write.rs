@@ -1,0 +1,327 @@
+//! Creating and changing a TalosMachine.
+
+use serde_json::{Value, json};
+
+use crate::support::*;
+
+async fn create(api: &FakeApi, user: &str, new: &Value) -> Value {
+    api.ask(&review("CREATE", "talosmachines", user, None, Some(new)))
+        .await
+}
+
+async fn update(api: &FakeApi, user: &str, old: &Value, new: &Value) -> Value {
+    api.ask(&review(
+        "UPDATE",
+        "talosmachines",
+        user,
+        Some(old),
+        Some(new),
+    ))
+    .await
+}
+
+fn with(mut object: Value, pointer: &str, value: Value) -> Value {
+    let (parent, key) = pointer.rsplit_once('/').expect("a pointer");
+    object.pointer_mut(parent).expect("the parent")[key] = value;
+    object
+}
+
+fn owned(object: Value) -> Value {
+    with(
+        object,
+        "/metadata/ownerReferences",
+        json!([{"apiVersion": "v1", "kind": "ConfigMap", "name": "gone", "uid": "owner"}]),
+    )
+}
+
+fn new_worker() -> Value {
+    let mut machine = worker("worker-2", 22);
+    machine["metadata"]
+        .as_object_mut()
+        .expect("map")
+        .remove("finalizers");
+    machine.as_object_mut().expect("map").remove("status");
+    machine
+}
+
+#[tokio::test]
+async fn an_address_or_node_name_that_another_machine_has_is_refused() {
+    let api = FakeApi::demo();
+    assert_allowed("its own", &create(&api, EVE, &new_worker()).await);
+    for (spelling, taken_by) in [
+        ("192.0.2.1", "cp-1"),
+        ("192.0.2.1:50000", "cp-1"),
+        ("192.0.2.21", "worker-1"),
+    ] {
+        let new = with(new_worker(), "/spec/address", json!(spelling));
+        let text =
+            format!("spec.address \"{spelling}\" belongs to TalosMachine {taken_by} already");
+        assert_refused(
+            spelling,
+            &create(&api, EVE, &new).await,
+            403,
+            &[&text, "[rule: unique]"],
+        );
+        let corrected = update(&api, EVE, &new_worker(), &new).await;
+        assert_refused(spelling, &corrected, 403, &[&text]);
+    }
+    let other_port = with(new_worker(), "/spec/address", json!("192.0.2.1:50001"));
+    assert_allowed("another port", &create(&api, EVE, &other_port).await);
+
+    api.change_machine("cp-1", |m| m["spec"]["nodeName"] = json!("node-1"));
+    let new = with(new_worker(), "/spec/nodeName", json!("node-1"));
+    let text = "spec.nodeName \"node-1\" belongs to TalosMachine cp-1 already";
+    assert_refused("node name", &create(&api, EVE, &new).await, 403, &[text]);
+    let other_cluster = with(new, "/spec/clusterRef/name", json!("other"));
+    assert_allowed(
+        "in another cluster",
+        &create(&api, EVE, &other_cluster).await,
+    );
+}
+
+#[tokio::test]
+async fn labels_that_a_patch_selects_by_are_changed_by_who_may_write_it() {
+    let api = FakeApi::demo();
+    let mut patch = config_patch("p1");
+    patch["spec"]["target"] = json!({"selector": {"matchLabels": {"zone": "a"}}});
+    api.put(&format!("{PATCHES}/p1"), patch);
+    let labelled = |labels| with(worker("worker-1", 21), "/metadata/labels", labels);
+    let (plain, chosen) = (labelled(json!({})), labelled(json!({"zone": "a"})));
+    let other = labelled(json!({"rack": "7"}));
+    assert_allowed("another label", &update(&api, EVE, &plain, &other).await);
+    for (old, new) in [(&plain, &chosen), (&chosen, &plain)] {
+        let refused = update(&api, EVE, old, new).await;
+        assert_refused("p1", &refused, 403, &["p1", "[rule: selected]"]);
+    }
+    api.grant(EVE, "talosconfigpatches", "p1");
+    assert_allowed("its writer", &update(&api, EVE, &plain, &chosen).await);
+}
+
+#[tokio::test]
+async fn nobody_takes_the_place_of_a_machine_whose_removal_is_taken_back() {
+    let api = FakeApi::demo();
+    let gone = new_worker();
+    let waits = json!([{"name": "worker-2", "uid": "22", "spec": gone["spec"], "identity": {}}]);
+    api.change_cluster(|c| c["status"]["takenBack"] = waits.clone());
+    let renamed = with(gone.clone(), "/metadata/name", json!("other"));
+    let elsewhere = with(gone.clone(), "/spec/clusterRef/name", json!("other"));
+    for (case, new) in [("name", gone), ("address", renamed), ("cluster", elsewhere)] {
+        let refused = create(&api, EVE, &new).await;
+        assert_refused(case, &refused, 403, &["worker-2", "[rule: unique]"]);
+    }
+}
+
+#[tokio::test]
+async fn a_holder_of_override_cannot_take_an_address_either() {
+    let api = FakeApi::demo();
+    let new = with(new_worker(), "/spec/address", json!("192.0.2.1"));
+    assert_refused(
+        "holder",
+        &create(&api, OTTO, &new).await,
+        403,
+        &["[rule: unique]"],
+    );
+}
+
+#[tokio::test]
+async fn a_second_control_plane_is_not_approved_where_one_is_declared() {
+    let pending = with(control_plane("cp-2", 2), "/spec/approved", json!(false));
+    let approved = control_plane("cp-2", 2);
+    let single = || {
+        let api = FakeApi::demo();
+        api.change_cluster(|c| c["spec"]["controlPlane"]["count"] = json!(1));
+        api.remove_machine("cp-2");
+        api.remove_machine("cp-3");
+        api
+    };
+    let api = single();
+    let texts = [
+        "control plane cp-2 is not approved",
+        "count is 1 and cp-1 is approved already (1 now, 2 after)",
+        "[rule: single-control-plane]",
+    ];
+    assert_refused(
+        "approve",
+        &update(&api, EVE, &pending, &approved).await,
+        403,
+        &texts,
+    );
+    assert_refused(
+        "create approved",
+        &create(&api, EVE, &approved).await,
+        403,
+        &texts,
+    );
+    assert_refused(
+        "a holder",
+        &update(&api, OTTO, &pending, &approved).await,
+        403,
+        &texts,
+    );
+    assert_allowed("pending", &create(&api, EVE, &pending).await);
+    assert_allowed("a worker", &create(&api, EVE, &new_worker()).await);
+
+    let api = single();
+    api.change_cluster(|c| c["spec"]["controlPlane"]["count"] = json!(3));
+    assert_allowed(
+        "three declared",
+        &update(&api, EVE, &pending, &approved).await,
+    );
+    let api = single();
+    api.remove_machine("cp-1");
+    api.machine(pending.clone());
+    assert_allowed(
+        "the first one",
+        &update(&api, EVE, &pending, &approved).await,
+    );
+    let api = single();
+    api.remove_cluster();
+    assert_allowed(
+        "no cluster yet",
+        &update(&api, EVE, &pending, &approved).await,
+    );
+}
+
+#[tokio::test]
+async fn the_last_worker_is_not_unapproved_except_under_override() {
+    let old = worker("worker-1", 21);
+    let new = with(old.clone(), "/spec/approved", json!(false));
+    let api = FakeApi::demo();
+    assert_allowed(
+        "control planes take workloads",
+        &update(&api, EVE, &old, &new).await,
+    );
+    api.change_cluster(|c| c["spec"]["schedulable"] = json!("false"));
+    let texts = [
+        "worker-1 is the last worker that runs",
+        "(1 now, 0 after)",
+        "[rule: last-worker]",
+    ];
+    assert_refused("last", &update(&api, EVE, &old, &new).await, 403, &texts);
+    let response = update(&api, OTTO, &old, &new).await;
+    assert_allowed("a holder", &response);
+    assert_eq!(
+        response["auditAnnotations"]["rule"],
+        "override of last-worker"
+    );
+    // The waiver of a removal is none of this.
+    let waived = annotated(old.clone(), &[("allow-last-worker", "true")]);
+    let still = with(waived.clone(), "/spec/approved", json!(false));
+    assert_refused(
+        "annotated",
+        &update(&api, EVE, &waived, &still).await,
+        403,
+        &texts,
+    );
+    // Un-approving one that is being deleted would take it past the rule under the lock.
+    let deleted = being_deleted(old.clone());
+    let given_up = with(deleted.clone(), "/spec/approved", json!(false));
+    assert_refused(
+        "deleted",
+        &update(&api, EVE, &deleted, &given_up).await,
+        403,
+        &texts,
+    );
+    api.machine(worker("worker-2", 22));
+    assert_allowed("two", &update(&api, EVE, &old, &new).await);
+}
+
+#[tokio::test]
+async fn gaining_an_owner_asks_what_a_deletion_would() {
+    let api = FakeApi::demo();
+    let plain = control_plane("cp-1", 1);
+    let gain = async |api: &FakeApi| update(api, EVE, &plain, &owned(plain.clone())).await;
+    assert_allowed("three", &gain(&api).await);
+    api.remove_machine("cp-3");
+    let texts = [
+        "an ownerReference lets the garbage collector delete the object",
+        "would leave 1 of 2 control planes",
+        "[rule: quorum]",
+    ];
+    assert_refused("quorum", &gain(&api).await, 403, &texts);
+    for user in [OTTO, ARGOCD, GARBAGE_COLLECTOR] {
+        let response = update(&api, user, &plain, &owned(plain.clone())).await;
+        assert_refused(user, &response, 403, &texts);
+    }
+    let (deleted, lost) = (being_deleted(plain.clone()), owned(plain.clone()));
+    let again = update(&api, EVE, &deleted, &owned(deleted.clone())).await;
+    assert_allowed("deleted", &again);
+    assert_allowed("losing one", &update(&api, EVE, &lost, &plain).await);
+}
+
+#[tokio::test]
+async fn what_changes_nothing_of_concern_is_not_looked_into() {
+    let api = FakeApi::demo();
+    let plain = control_plane("cp-1", 1);
+    let relabelled = with(plain.clone(), "/metadata/labels", json!({"a": "b"}));
+    assert_allowed("label", &update(&api, ARGOCD, &plain, &relabelled).await);
+    let stripped = with(plain.clone(), "/metadata/finalizers", json!([]));
+    assert_allowed(
+        "agent",
+        &update(&api, AGENT, &plain, &owned(stripped)).await,
+    );
+    assert_allowed(
+        "agent creates",
+        &create(
+            &api,
+            AGENT,
+            &with(new_worker(), "/spec/address", json!("192.0.2.1")),
+        )
+        .await,
+    );
+    assert_eq!(api.calls(), []);
+}
+
+#[tokio::test]
+async fn a_machine_of_a_cluster_that_is_not_there_yet_may_be_created() {
+    let api = FakeApi::demo();
+    api.remove_cluster();
+    assert_allowed(
+        "machine first",
+        &create(&api, EVE, &control_plane("cp-9", 9)).await,
+    );
+    let response = create(&api, EVE, &control_plane("cp-9", 1)).await;
+    assert_refused("still unique", &response, 403, &["[rule: unique]"]);
+}
+
+#[tokio::test]
+async fn what_cannot_be_read_or_understood_is_refused_and_nothing_crashes() {
+    let api = FakeApi::demo();
+    let machine = new_worker();
+    let unknown_role = with(machine.clone(), "/spec/role", json!("gateway"));
+    assert_refused(
+        "role",
+        &create(&api, EVE, &unknown_role).await,
+        400,
+        &["talosmachines worker-2 cannot be judged", "gateway"],
+    );
+    let no_spec = json!({"metadata": {"name": "x"}});
+    assert_refused(
+        "no spec",
+        &create(&api, EVE, &no_spec).await,
+        400,
+        &["spec"],
+    );
+    let odd = with(machine.clone(), "/spec/approved", json!("yes"));
+    assert_refused(
+        "odd",
+        &update(&api, EVE, &machine, &odd).await,
+        400,
+        &["cannot be judged"],
+    );
+    let long = with(machine.clone(), "/metadata/name", json!("x".repeat(300)));
+    assert_allowed("long", &create(&api, EVE, &long).await);
+    let mut nameless = with(machine.clone(), "/metadata/name", Value::Null);
+    nameless["metadata"]["generateName"] = json!("worker-");
+    assert_allowed("generated", &create(&api, EVE, &nameless).await);
+    for part in ["/talosclusters", "/talosmachines"] {
+        api.heal();
+        api.fault(part, Fault::Hang);
+        assert_refused(
+            part,
+            &create(&api, EVE, &machine).await,
+            503,
+            &["cannot tell"],
+        );
+    }
+}

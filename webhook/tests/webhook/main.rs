@@ -1,0 +1,18 @@
+//! Integration tests of the admission webhook.
+
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "test helpers")]
+
+mod support;
+
+mod cluster_and_namespace;
+mod deploy;
+mod generated;
+mod machine_delete;
+mod machine_write;
+mod override_gate;
+mod patches_and_operations;
+mod record;
+mod server;
+mod tls;
+mod tls_folder;
+mod tracked;

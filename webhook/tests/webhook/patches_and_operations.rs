@@ -1,0 +1,355 @@
+//! What a TalosConfigPatch may say, and who may ask for which TalosOperation.
+
+use serde_json::{Value, json};
+
+use crate::support::*;
+
+const PATCH: &str = "talosconfigpatches";
+const OPERATION: &str = "talosoperations";
+
+async fn create(api: &FakeApi, resource: &str, user: &str, new: &Value) -> Value {
+    api.ask(&review("CREATE", resource, user, None, Some(new)))
+        .await
+}
+
+async fn update(api: &FakeApi, resource: &str, old: &Value, new: &Value) -> Value {
+    api.ask(&review("UPDATE", resource, EVE, Some(old), Some(new)))
+        .await
+}
+
+fn saying(patch: &str) -> Value {
+    let mut object = config_patch("p1");
+    object["spec"]["patch"] = json!(patch);
+    object
+}
+
+fn meant_for(target: &Value) -> Value {
+    let mut object = config_patch("p1");
+    object["spec"]["target"] = target.clone();
+    object
+}
+
+#[tokio::test]
+async fn a_patch_that_cannot_be_read_is_refused_with_line_or_pointer() {
+    let api = FakeApi::demo();
+    assert_allowed("good", &create(&api, PATCH, EVE, &config_patch("p1")).await);
+    assert_eq!(api.calls(), [], "nothing need be read for it");
+    for (patch, part) in [
+        ("machine:\n  a: 1\n  a: 2\n", "line 3: it is no YAML"),
+        (
+            "machine: {}\n---\nnonsense\n",
+            "line 3: the document is no mapping",
+        ),
+        (
+            "[{\"op\": \"remove\", \"path\": \"/machine/a\"}, {\"op\": \"add\", \"path\": \"/machine/b\"}]",
+            "a list of operations is not taken",
+        ),
+        (
+            "machine:\n  type: controlplane\n",
+            "does not change /machine/type",
+        ),
+    ] {
+        let bad = saying(patch);
+        for response in [
+            create(&api, PATCH, EVE, &bad).await,
+            create(&api, PATCH, OTTO, &bad).await,
+            update(&api, PATCH, &config_patch("p1"), &bad).await,
+        ] {
+            assert_refused(
+                patch,
+                &response,
+                403,
+                &[
+                    "spec.patch of TalosConfigPatch p1 cannot be used",
+                    part,
+                    "[rule: patch]",
+                ],
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_bad_patch_that_stands_there_can_still_be_labelled_let_go_and_mended() {
+    let api = FakeApi::demo();
+    let bad = saying("nonsense");
+    let labelled = labelled(bad.clone(), &[("a", "b")]);
+    assert_allowed("labelled", &update(&api, PATCH, &bad, &labelled).await);
+    let mut prioritised = bad.clone();
+    prioritised["spec"]["priority"] = json!(7);
+    assert_allowed("priority", &update(&api, PATCH, &bad, &prioritised).await);
+    assert_allowed(
+        "mended",
+        &update(&api, PATCH, &bad, &config_patch("p1")).await,
+    );
+    let gone = review("DELETE", "talosconfigpatches", EVE, Some(&bad), None);
+    assert_allowed("deleted", &api.ask(&gone).await);
+}
+
+#[tokio::test]
+async fn a_patch_is_for_machines_of_its_own_cluster() {
+    let api = FakeApi::demo();
+    let mut stray = worker("stray", 41);
+    stray["spec"]["clusterRef"]["name"] = json!("other");
+    api.machine(stray);
+    let response = create(
+        &api,
+        PATCH,
+        EVE,
+        &meant_for(&json!({"machines": ["cp-1", "worker-1"]})),
+    )
+    .await;
+    assert_allowed("its own", &response);
+    assert_eq!(response["warnings"], Value::Null);
+    let response = create(
+        &api,
+        PATCH,
+        EVE,
+        &meant_for(&json!({"machines": ["cp-1", "later"]})),
+    )
+    .await;
+    assert_allowed("one that comes later", &response);
+    assert_eq!(
+        response["warnings"],
+        json!(["spec.target names TalosMachines that do not exist yet: later"])
+    );
+    let strays = meant_for(&json!({"machines": ["cp-1", "stray"]}));
+    for response in [
+        create(&api, PATCH, OTTO, &strays).await,
+        update(&api, PATCH, &config_patch("p1"), &strays).await,
+    ] {
+        assert_refused(
+            "another's",
+            &response,
+            403,
+            &[
+                "names TalosMachine stray, which belongs to TalosCluster other, not to demo",
+                "[rule: target]",
+            ],
+        );
+    }
+    for target in [json!({}), json!({"role": "worker", "machines": ["cp-1"]})] {
+        let response = create(&api, PATCH, EVE, &meant_for(&target)).await;
+        assert_refused(
+            "not one",
+            &response,
+            403,
+            &["exactly one of role, machines and selector"],
+        );
+    }
+    api.fault("talosmachines", Fault::Status(500));
+    let response = create(&api, PATCH, EVE, &strays).await;
+    assert_refused(
+        "cannot tell",
+        &response,
+        503,
+        &["failed to read talosmachines in default"],
+    );
+}
+
+fn node(action: &str, machine: &str, more: &Value) -> Value {
+    let mut what = json!({"node": {"machineRef": {"name": machine}, "action": action}});
+    for (key, value) in more.as_object().expect("a map") {
+        what["node"][key] = value.clone();
+    }
+    operation("o1", &what)
+}
+
+fn restore() -> Value {
+    operation(
+        "o1",
+        &json!({"etcdRestore": {"machineRef": {"name": "cp-1"}, "source": {"file": "a.db"}}}),
+    )
+}
+
+#[tokio::test]
+async fn what_needs_the_verb_needs_it_on_the_very_object() {
+    let cases: [(&str, Value, &str, &str, &str); 8] = [
+        (
+            "override",
+            node("Reboot", "worker-1", &json!({"override": true})),
+            "talosmachines",
+            "worker-1",
+            "override-gate",
+        ),
+        (
+            "shutdown",
+            node("Shutdown", "worker-1", &json!({"override": true})),
+            "talosmachines",
+            "worker-1",
+            "override-gate",
+        ),
+        (
+            "reason",
+            node("Reboot", "worker-1", &json!({"overrideReason": "disk"})),
+            "talosmachines",
+            "worker-1",
+            "override-gate",
+        ),
+        (
+            "empty reason",
+            node("Reboot", "worker-1", &json!({"overrideReason": ""})),
+            "talosmachines",
+            "worker-1",
+            "override-gate",
+        ),
+        (
+            "old reason",
+            node(
+                "Reboot",
+                "worker-1",
+                &json!({"breakGlassReason": "", "override": false}),
+            ),
+            "talosmachines",
+            "worker-1",
+            "override-gate",
+        ),
+        (
+            "reset",
+            node("Reset", "worker-1", &json!({})),
+            "talosmachines",
+            "worker-1",
+            "reset-gate",
+        ),
+        (
+            "reset of what is not there",
+            node("Reset", "gone", &json!({})),
+            "talosmachines",
+            "gone",
+            "reset-gate",
+        ),
+        (
+            "restore",
+            restore(),
+            "talosclusters",
+            "demo",
+            "restore-gate",
+        ),
+    ];
+    for (case, wanted, resource, name, gate) in cases {
+        let api = FakeApi::demo();
+        let text = format!(
+            "takes the verb override on {resource} {name} in namespace default, which eve does not hold"
+        );
+        let rule = format!("[rule: {gate}]");
+        assert_refused(
+            case,
+            &create(&api, OPERATION, EVE, &wanted).await,
+            403,
+            &[&text, &rule],
+        );
+        // The verb on another object, or on the operation itself, is not the verb on this one.
+        api.grant(EVE, "talosmachines", "cp-3");
+        api.grant(EVE, "talosclusters", "other");
+        api.grant(EVE, "talosoperations", "o1");
+        assert_refused(
+            case,
+            &create(&api, OPERATION, EVE, &wanted).await,
+            403,
+            &[&rule],
+        );
+        api.grant(EVE, resource, name);
+        let response = create(&api, OPERATION, EVE, &wanted).await;
+        assert_allowed(case, &response);
+        assert_eq!(
+            response["auditAnnotations"]["rule"],
+            format!("override of {gate}")
+        );
+        // Exempt from the override path is not exempt here.
+        assert_refused(
+            case,
+            &create(&api, OPERATION, ARGOCD, &wanted).await,
+            403,
+            &[&rule],
+        );
+        assert_allowed("agent", &create(&api, OPERATION, AGENT, &wanted).await);
+        api.fault("subjectaccessreviews", Fault::Status(500));
+        let response = create(&api, OPERATION, OTTO, &wanted).await;
+        let text = format!("whether otto holds the verb override on {resource} {name}");
+        assert_refused(case, &response, 503, &[&text]);
+    }
+}
+
+#[tokio::test]
+async fn what_does_not_need_the_verb_is_not_asked_for_it() {
+    for wanted in [
+        node("Reboot", "worker-1", &json!({})),
+        node("Shutdown", "cp-1", &json!({"override": false})),
+        operation("o1", &json!({"upgrade": {"image": "x:1"}})),
+        operation("o1", &json!({"rollback": {"target": {"role": "worker"}}})),
+        operation(
+            "o1",
+            &json!({"etcdSnapshot": {"destination": {"file": "a.db"}}}),
+        ),
+    ] {
+        let api = FakeApi::demo();
+        assert_allowed("plain", &create(&api, OPERATION, EVE, &wanted).await);
+        assert!(
+            api.calls().iter().all(|call| call.path != REVIEWS),
+            "{wanted}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn nothing_resets_a_control_plane_past_quorum() {
+    let api = FakeApi::demo();
+    let reset = node("Reset", "cp-1", &json!({"override": true}));
+    assert_allowed("three", &create(&api, OPERATION, OTTO, &reset).await);
+    api.remove_machine("cp-3");
+    let response = create(&api, OPERATION, OTTO, &reset).await;
+    assert_refused(
+        "two",
+        &response,
+        403,
+        &["would leave 1 of 2 control planes", "[rule: quorum]"],
+    );
+    // Under a cluster that is gone the agent does nothing to the node.
+    api.remove_cluster();
+    assert_allowed("no cluster", &create(&api, OPERATION, OTTO, &reset).await);
+    let api = FakeApi::demo();
+    for path in ["talosmachines/cp-1", "talosclusters", "talosmachines"] {
+        api.heal();
+        api.fault(path, Fault::Status(500));
+        let response = create(&api, OPERATION, OTTO, &reset).await;
+        assert_refused(path, &response, 503, &["failed to read"]);
+    }
+}
+
+#[tokio::test]
+async fn an_operation_is_for_machines_of_its_own_cluster() {
+    let api = FakeApi::demo();
+    let mut stray = worker("stray", 41);
+    stray["spec"]["clusterRef"]["name"] = json!("other");
+    api.machine(stray);
+    let machine = json!({"name": "stray"});
+    for what in [
+        json!({"node": {"machineRef": machine, "action": "Reboot"}}),
+        json!({"etcdSnapshot": {"machineRef": machine, "destination": {"file": "a.db"}}}),
+        json!({"etcdRestore": {"machineRef": machine, "source": {"file": "a.db"}}}),
+    ] {
+        let response = create(&api, OPERATION, OTTO, &operation("o1", &what)).await;
+        assert_refused(
+            "another's",
+            &response,
+            403,
+            &[
+                "TalosMachine stray belongs to other",
+                "the wrong cluster's lock",
+                "[rule: cluster-mismatch]",
+            ],
+        );
+    }
+    for what in [
+        json!({}),
+        json!({"upgrade": {"image": "x:1"}, "rollback": {"target": {"role": "worker"}}}),
+    ] {
+        let response = create(&api, OPERATION, OTTO, &operation("o1", &what)).await;
+        assert_refused(
+            "not one",
+            &response,
+            403,
+            &["exactly one of", "[rule: one-operation]"],
+        );
+    }
+}

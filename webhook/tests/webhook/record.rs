@@ -1,0 +1,618 @@
+//! What is left behind after a gate was crossed by the verb `override`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ichor_webhook::paths::Entry;
+use ichor_webhook::{Judge, Limits};
+use serde_json::{Value, json};
+
+use crate::support::*;
+
+const EVENTS: &str = "/apis/events.k8s.io/v1/namespaces/default/events/";
+
+fn patient(api: &FakeApi) -> Arc<Judge> {
+    api.judge_within(Limits {
+        persisted_within: Duration::from_secs(30),
+        ..Limits::default()
+    })
+}
+
+fn last_worker() -> (FakeApi, Value) {
+    let api = FakeApi::demo();
+    api.change_cluster(|c| c["spec"]["schedulable"] = json!("false"));
+    let worker = deletable(api.get_machine("worker-1"));
+    (api, worker)
+}
+
+async fn settled(judge: &Arc<Judge>) {
+    tokio::time::timeout(Duration::from_mins(1), judge.settled())
+        .await
+        .expect("the recording ends");
+}
+
+fn delete_in_store(api: &FakeApi) {
+    let now = k8s_openapi::jiff::Timestamp::now().to_string();
+    api.change_machine("worker-1", |m| {
+        m["metadata"]["deletionTimestamp"] = json!(now);
+    });
+}
+
+#[tokio::test]
+async fn a_waived_deletion_is_recorded_for_the_agent_and_for_people() {
+    let (api, worker) = last_worker();
+    let judge = patient(&api);
+    let request = review("DELETE", "talosmachines", OTTO, Some(&worker), None);
+    assert_allowed("waived", &ask(&judge, &request).await);
+    assert_eq!(api.under(EVENTS).len(), 0, "not before it has persisted");
+    delete_in_store(&api);
+    settled(&judge).await;
+
+    let machine = api.get_machine("worker-1");
+    assert_eq!(machine["status"]["removal"]["lastWorkerWaivedBy"], "otto");
+    assert_eq!(
+        machine["status"]["identity"]["clusterUID"], "cluster-uid",
+        "nothing else is touched"
+    );
+    let events = api.under(EVENTS);
+    assert_eq!(events.len(), 1);
+    let event = &events[0];
+    assert_eq!(event["type"], "Warning");
+    assert_eq!(event["reason"], "Override");
+    assert_eq!(event["action"], "delete");
+    assert_eq!(event["note"], "delete worker-1 by otto under override");
+    assert_eq!(event["regarding"]["kind"], "TalosMachine");
+    assert_eq!(event["regarding"]["uid"], "uid-worker-1");
+    assert_eq!(event["reportingController"], "ichor.maesh.dev/webhook");
+    assert_eq!(event["reportingInstance"], "ichor-agent-0");
+    assert!(event["eventTime"].is_string());
+    let entries = api.get_cluster()["status"]["overrides"].clone();
+    assert_eq!(entries.as_array().map(Vec::len), Some(1));
+    for (key, value) in [
+        ("verb", "delete"),
+        ("kind", "TalosMachine"),
+        ("name", "worker-1"),
+        ("user", "otto"),
+    ] {
+        assert_eq!(entries[0][key], value);
+    }
+    assert!(entries[0]["time"].is_string());
+}
+
+#[tokio::test]
+async fn whoever_deletes_a_machine_first_is_named_to_the_agent() {
+    let api = FakeApi::demo();
+    let judge = patient(&api);
+    let worker = deletable(api.get_machine("worker-1"));
+    let request = review("DELETE", "talosmachines", EVE, Some(&worker), None);
+    assert_allowed("first", &ask(&judge, &request).await);
+    delete_in_store(&api);
+    settled(&judge).await;
+    let again = being_deleted(worker);
+    let request = review("DELETE", "talosmachines", OTTO, Some(&again), None);
+    assert_allowed("again", &ask(&judge, &request).await);
+    settled(&judge).await;
+    assert_eq!(
+        api.get_machine("worker-1")["status"]["removal"],
+        json!({"requestedBy": "eve"})
+    );
+    assert_eq!(api.under(EVENTS).len(), 0, "it crossed no gate");
+}
+
+#[tokio::test]
+async fn a_dry_run_is_judged_and_leaves_no_event() {
+    let (api, worker) = last_worker();
+    let judge = patient(&api);
+    let mut request = review("DELETE", "talosmachines", OTTO, Some(&worker), None);
+    request["request"]["dryRun"] = json!(true);
+    assert_allowed("dry", &ask(&judge, &request).await);
+    let mut refused = review("DELETE", "talosmachines", EVE, Some(&worker), None);
+    refused["request"]["dryRun"] = json!(true);
+    assert_refused("dry", &ask(&judge, &refused).await, 403, &["last-worker"]);
+    delete_in_store(&api);
+    settled(&judge).await;
+    assert_eq!(api.under(EVENTS).len(), 0);
+    assert_eq!(
+        api.get_machine("worker-1")["status"]["removal"],
+        Value::Null
+    );
+}
+
+#[tokio::test]
+async fn a_write_that_never_persists_records_nothing() {
+    let (api, worker) = last_worker();
+    let judge = api.judge_within(Limits {
+        persisted_within: Duration::from_millis(200),
+        ..Limits::default()
+    });
+    let request = review("DELETE", "talosmachines", OTTO, Some(&worker), None);
+    assert_allowed("waived", &ask(&judge, &request).await);
+    settled(&judge).await;
+    assert_eq!(api.under(EVENTS).len(), 0);
+    assert_eq!(api.get_cluster()["status"], Value::Null);
+}
+
+#[tokio::test]
+async fn a_review_of_a_deletion_long_past_waives_nothing() {
+    let (api, worker) = last_worker();
+    let judge = api.judge_within(Limits {
+        persisted_within: Duration::from_millis(200),
+        ..Limits::default()
+    });
+    api.change_machine("worker-1", |m| *m = being_deleted(m.clone()));
+    let forged = review("DELETE", "talosmachines", OTTO, Some(&worker), None);
+    ask(&judge, &forged).await;
+    settled(&judge).await;
+    let removal = &api.get_machine("worker-1")["status"]["removal"];
+    assert_eq!(*removal, Value::Null);
+}
+
+#[tokio::test]
+async fn a_waiver_is_not_written_on_a_successor_of_the_same_name() {
+    let (api, worker) = last_worker();
+    let judge = patient(&api);
+    let request = review("DELETE", "talosmachines", OTTO, Some(&worker), None);
+    assert_allowed("waived", &ask(&judge, &request).await);
+    api.change_machine("worker-1", |m| m["metadata"]["uid"] = json!("another"));
+    settled(&judge).await;
+    assert_eq!(
+        api.get_machine("worker-1")["status"]["removal"],
+        Value::Null
+    );
+    assert_eq!(api.under(EVENTS)[0]["regarding"]["uid"], "uid-worker-1");
+}
+
+#[tokio::test]
+async fn an_update_is_recorded_once_it_shows_and_by_its_own_verb() {
+    let (api, _) = last_worker();
+    let judge = patient(&api);
+    let old = api.get_machine("worker-1");
+    let mut new = old.clone();
+    new["spec"]["approved"] = json!(false);
+    let request = review("UPDATE", "talosmachines", OTTO, Some(&old), Some(&new));
+    assert_allowed("waived", &ask(&judge, &request).await);
+    // Somebody else's write is not the one that was admitted.
+    api.change_machine("worker-1", |m| m["metadata"]["labels"] = json!({"a": "b"}));
+    tokio::time::sleep(Duration::from_millis(300)).await;
+    assert_eq!(api.under(EVENTS).len(), 0);
+    api.change_machine("worker-1", |m| m["spec"]["approved"] = json!(false));
+    settled(&judge).await;
+    assert_eq!(
+        api.under(EVENTS)[0]["note"],
+        "update worker-1 by otto under override"
+    );
+    assert_eq!(
+        api.get_machine("worker-1")["status"]["removal"],
+        Value::Null,
+        "no removal was waived"
+    );
+}
+
+#[tokio::test]
+async fn a_stripped_finalizer_is_recorded_though_the_object_is_gone() {
+    let api = FakeApi::demo();
+    let judge = patient(&api);
+    api.machine(being_deleted(control_plane("cp-1", 1)));
+    let old = api.get_machine("cp-1");
+    let mut new = old.clone();
+    new["metadata"]["finalizers"] = json!([]);
+    let request = review("UPDATE", "talosmachines", OTTO, Some(&old), Some(&new));
+    assert_allowed("forced", &ask(&judge, &request).await);
+    api.remove_machine("cp-1");
+    settled(&judge).await;
+    let event = &api.under(EVENTS)[0];
+    assert_eq!(event["note"], "update cp-1 by otto under override");
+    assert_eq!(event["regarding"]["uid"], "uid-cp-1");
+    assert_eq!(api.get_cluster()["status"]["overrides"][0]["name"], "cp-1");
+}
+
+#[tokio::test]
+async fn a_created_object_is_recorded_under_the_uid_it_got() {
+    let api = FakeApi::demo();
+    let judge = patient(&api);
+    let mut new = annotated(worker("worker-2", 22), &[("allow-last-worker", "true")]);
+    new["metadata"].as_object_mut().expect("map").remove("uid");
+    let request = review("CREATE", "talosmachines", OTTO, None, Some(&new));
+    assert_allowed("forced", &ask(&judge, &request).await);
+    let mut stored = new.clone();
+    stored["metadata"]["uid"] = json!("given");
+    api.machine(stored);
+    settled(&judge).await;
+    assert_eq!(api.under(EVENTS)[0]["regarding"]["uid"], "given");
+}
+
+#[tokio::test]
+async fn one_write_that_two_replicas_are_asked_about_is_one_event() {
+    let (api, _) = last_worker();
+    let judge = patient(&api);
+    let old = api.get_machine("worker-1");
+    let mut new = old.clone();
+    new["spec"]["approved"] = json!(false);
+    new["metadata"]["finalizers"] = json!([]);
+    let request = review("UPDATE", "talosmachines", OTTO, Some(&old), Some(&new));
+    assert_allowed("one", &ask(&judge, &request).await);
+    assert_allowed("the other", &ask(&judge, &request).await);
+    api.change_machine("worker-1", |m| {
+        m["spec"]["approved"] = json!(false);
+        m["metadata"]["finalizers"] = json!([]);
+    });
+    settled(&judge).await;
+    assert_eq!(api.under(EVENTS).len(), 1);
+    let list = api.get_cluster()["status"]["overrides"].clone();
+    assert_eq!(list.as_array().map(Vec::len), Some(1));
+}
+
+#[tokio::test]
+async fn a_cluster_remembers_the_last_fifty() {
+    let api = FakeApi::demo();
+    api.remove_machine("worker-1");
+    let entry = |n: usize| json!({"verb": "update", "kind": "TalosMachine", "name": format!("m-{n}"), "user": "x", "time": "2026-01-01T00:00:00Z"});
+    api.change_cluster(|c| c["status"]["overrides"] = (0..50).map(entry).collect());
+    let judge = patient(&api);
+    let old = api.get_cluster();
+    let mut new = old.clone();
+    new["spec"]["schedulable"] = json!("false");
+    let request = review("UPDATE", "talosclusters", OTTO, Some(&old), Some(&new));
+    assert_allowed("waived", &ask(&judge, &request).await);
+    api.change_cluster(|c| c["spec"]["schedulable"] = json!("false"));
+    settled(&judge).await;
+    let list = api.get_cluster()["status"]["overrides"]
+        .as_array()
+        .cloned()
+        .expect("a list");
+    assert_eq!(list.len(), 50);
+    assert_eq!(list[0]["name"], "m-1");
+    assert_eq!(list[49]["name"], "demo");
+    assert_eq!(list[49]["kind"], "TalosCluster");
+}
+
+#[tokio::test]
+async fn a_failing_event_still_leaves_the_agent_its_waiver() {
+    let (api, worker) = last_worker();
+    let judge = patient(&api);
+    api.fault("/events", Fault::Status(403));
+    let request = review("DELETE", "talosmachines", OTTO, Some(&worker), None);
+    assert_allowed("waived", &ask(&judge, &request).await);
+    delete_in_store(&api);
+    settled(&judge).await;
+    assert_eq!(
+        api.get_machine("worker-1")["status"]["removal"]["lastWorkerWaivedBy"],
+        "otto"
+    );
+}
+
+/// A world with Argo CD, and a machine that it manages.
+fn tracked() -> (FakeApi, Value) {
+    let api = FakeApi::demo();
+    api.argocd(&json!({"application.resourceTrackingMethod": "annotation"}));
+    api.machine(tracked_by_argocd(worker("m2", 32), "infra"));
+    api.change_machine("m2", |m| m["spec"]["approved"] = json!(false));
+    let machine = api.get_machine("m2");
+    (api, machine)
+}
+
+fn approved(old: &Value) -> Value {
+    let mut new = old.clone();
+    new["spec"]["approved"] = json!(true);
+    new
+}
+
+#[tokio::test]
+async fn a_holders_write_to_what_git_manages_is_recorded_once_it_shows() {
+    let (api, old) = tracked();
+    let judge = patient(&api);
+    let request = review(
+        "UPDATE",
+        "talosmachines",
+        OTTO,
+        Some(&old),
+        Some(&approved(&old)),
+    );
+    assert_allowed("override", &ask(&judge, &request).await);
+    // Another's write is not this one.
+    api.change_machine("m2", |m| m["metadata"]["labels"] = json!({"a": "b"}));
+    tokio::time::sleep(Duration::from_millis(300)).await;
+    assert_eq!(api.under(EVENTS).len(), 0, "not before it has persisted");
+    api.change_machine("m2", |m| m["spec"]["approved"] = json!(true));
+    settled(&judge).await;
+    let events = api.under(EVENTS);
+    assert_eq!(events.len(), 1);
+    assert_eq!(events[0]["note"], "approve m2 by otto under override");
+    assert_eq!(events[0]["type"], "Warning");
+    assert_eq!(events[0]["reason"], "Override");
+    let entry = &api.get_cluster()["status"]["overrides"][0];
+    for (key, value) in [
+        ("verb", "approve"),
+        ("kind", "TalosMachine"),
+        ("name", "m2"),
+        ("user", "otto"),
+    ] {
+        assert_eq!(entry[key], value);
+    }
+}
+
+#[tokio::test]
+async fn what_crossed_no_gate_or_changed_nothing_leaves_no_event() {
+    let (api, old) = tracked();
+    let judge = patient(&api);
+    let untracked = {
+        let mut machine = old.clone();
+        machine["metadata"]["annotations"] = json!({});
+        machine
+    };
+    let deleted = being_deleted(old.clone());
+    let mut dry = review(
+        "UPDATE",
+        "talosmachines",
+        OTTO,
+        Some(&old),
+        Some(&approved(&old)),
+    );
+    dry["request"]["dryRun"] = json!(true);
+    api.change_machine("m2", |m| m["spec"]["approved"] = json!(true));
+    for (case, request) in [
+        (
+            "nobody manages it",
+            review(
+                "UPDATE",
+                "talosmachines",
+                OTTO,
+                Some(&untracked),
+                Some(&approved(&untracked)),
+            ),
+        ),
+        (
+            "nothing changes",
+            review("UPDATE", "talosmachines", OTTO, Some(&old), Some(&old)),
+        ),
+        (
+            "deleted already",
+            review("DELETE", "talosmachines", OTTO, Some(&deleted), None),
+        ),
+        ("a dry run", dry),
+        (
+            "an exempt name",
+            review(
+                "UPDATE",
+                "talosmachines",
+                ARGOCD,
+                Some(&old),
+                Some(&approved(&old)),
+            ),
+        ),
+    ] {
+        assert_allowed(case, &ask(&judge, &request).await);
+        settled(&judge).await;
+        assert_eq!(api.under(EVENTS).len(), 0, "{case}");
+    }
+    // The same write without any of that is recorded.
+    let request = review(
+        "UPDATE",
+        "talosmachines",
+        OTTO,
+        Some(&old),
+        Some(&approved(&old)),
+    );
+    assert_allowed("override", &ask(&judge, &request).await);
+    settled(&judge).await;
+    assert_eq!(api.under(EVENTS).len(), 1);
+}
+
+#[tokio::test]
+async fn where_tracking_cannot_be_told_the_event_is_written_and_says_so() {
+    for fault in [Fault::Status(500), Fault::Hang] {
+        let (api, old) = tracked();
+        let judge = api.judge_within(Limits {
+            lookup: Duration::from_millis(400),
+            told_within: Duration::from_millis(50),
+            persisted_within: Duration::from_secs(30),
+            ..Limits::default()
+        });
+        api.fault("argocd-cm", fault.clone());
+        let request = review(
+            "UPDATE",
+            "talosmachines",
+            OTTO,
+            Some(&old),
+            Some(&approved(&old)),
+        );
+        assert_allowed("override", &ask(&judge, &request).await);
+        api.change_machine("m2", |m| m["spec"]["approved"] = json!(true));
+        settled(&judge).await;
+        let note = api.under(EVENTS)[0]["note"].clone();
+        let note = note.as_str().expect("a note");
+        assert!(
+            note.starts_with("approve m2 by otto under override; it could not be told whether the object is tracked: failed to read ConfigMap argocd/argocd-cm"),
+            "{fault:?}: {note}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn what_is_told_after_the_answer_decides_whether_there_was_a_gate() {
+    for (tracked_at_all, events) in [(true, 1), (false, 0)] {
+        let (api, mut old) = tracked();
+        if !tracked_at_all {
+            old["metadata"]["annotations"] = json!({});
+        }
+        let judge = api.judge_within(Limits {
+            lookup: Duration::from_mins(1),
+            told_within: Duration::from_millis(10),
+            persisted_within: Duration::from_secs(30),
+            ..Limits::default()
+        });
+        let released = Arc::new(tokio::sync::Notify::new());
+        api.fault("argocd-cm", Fault::Until(released.clone()));
+        let request = review(
+            "UPDATE",
+            "talosmachines",
+            OTTO,
+            Some(&old),
+            Some(&approved(&old)),
+        );
+        let response = ask(&judge, &request).await;
+        assert_allowed("override", &response);
+        assert_eq!(
+            response["auditAnnotations"]["rule"],
+            "override, perhaps of tracked"
+        );
+        api.change_machine("m2", |m| m["spec"]["approved"] = json!(true));
+        released.notify_one();
+        settled(&judge).await;
+        assert_eq!(api.under(EVENTS).len(), events, "{tracked_at_all}");
+    }
+}
+
+#[tokio::test]
+async fn a_managers_own_write_is_no_override_and_its_missing_exemption_is_named_once() {
+    let tenant = "system:serviceaccount:tenants:applier";
+    for (user, manager, reasons) in [
+        (tenant, "kustomize-controller", vec!["ExemptionMissing"]),
+        (tenant, "kubectl-label", vec!["Override"; 3]),
+        // Anybody can give that name.
+        (OTTO, "kustomize-controller", vec!["Override"; 3]),
+    ] {
+        let (api, old) = tracked();
+        let judge = patient(&api);
+        for version in 1..=3 {
+            let mut old = old.clone();
+            old["metadata"]["resourceVersion"] = json!(version.to_string());
+            let mut request = review(
+                "UPDATE",
+                "talosmachines",
+                user,
+                Some(&old),
+                Some(&approved(&old)),
+            );
+            request["request"]["options"] =
+                json!({"kind": "PatchOptions", "fieldManager": manager});
+            assert_allowed(manager, &ask_at(&judge, Entry::Holders, &request).await);
+        }
+        api.change_machine("m2", |m| m["spec"]["approved"] = json!(true));
+        settled(&judge).await;
+        let events = api.under(EVENTS);
+        let told: Vec<&str> = events.iter().filter_map(|e| e["reason"].as_str()).collect();
+        assert_eq!(told, reasons, "{user} {manager}");
+        let overrides = api.get_cluster()["status"]["overrides"].clone();
+        if let [event] = &events[..] {
+            let note = event["note"].as_str().expect("a note");
+            assert!(
+                note.starts_with(&format!("Flux writes as {tenant}, which is not among")),
+                "{note}"
+            );
+            assert!(note.contains("ICHOR_OVERRIDE_EXEMPT_USERS"), "{note}");
+            assert_eq!(event["regarding"]["kind"], "TalosCluster");
+            assert_eq!(overrides, Value::Null);
+        }
+    }
+}
+
+#[tokio::test]
+async fn what_flux_has_let_go_of_is_said_on_the_object_once_and_to_whoever_writes_it() {
+    let api = FakeApi::demo();
+    api.kustomization(
+        "fleet",
+        Some(&["default_other_ichor.maesh.dev_TalosMachine"]),
+    );
+    let old = tracked_by_flux(worker("m1", 31), "fleet");
+    let judge = patient(&api);
+    for user in [EVE, OTTO, EVE] {
+        let request = review(
+            "UPDATE",
+            "talosmachines",
+            user,
+            Some(&old),
+            Some(&approved(&labelled(old.clone(), &[("a", user)]))),
+        );
+        let response = ask(&judge, &request).await;
+        assert_allowed(user, &response);
+        assert!(
+            response["warnings"]
+                .to_string()
+                .contains("does not list it"),
+            "{response}"
+        );
+    }
+    settled(&judge).await;
+    let events = api.under(EVENTS);
+    assert_eq!(events.len(), 1, "{events:?}");
+    assert_eq!(events[0]["reason"], "NotInGit");
+    assert_eq!(events[0]["regarding"]["name"], "m1");
+}
+
+#[tokio::test]
+async fn every_kind_is_recorded_under_its_own_name() {
+    let (api, _) = tracked();
+    let judge = patient(&api);
+    let patch = tracked_by_argocd(config_patch("p1"), "infra");
+    let mut cluster = tracked_by_argocd(api.get_cluster(), "infra");
+    cluster["metadata"]["resourceVersion"] = json!("7");
+    let mut labelled_cluster = cluster.clone();
+    labelled_cluster["metadata"]["labels"]["x"] = json!("y");
+    for request in [
+        // Gone at once: a patch has no finalizer.
+        review("DELETE", "talosconfigpatches", OTTO, Some(&patch), None),
+        review(
+            "UPDATE",
+            "talosclusters",
+            OTTO,
+            Some(&cluster),
+            Some(&labelled_cluster),
+        ),
+    ] {
+        assert_allowed("override", &ask(&judge, &request).await);
+    }
+    api.change_cluster(|c| c["metadata"]["labels"]["x"] = json!("y"));
+    settled(&judge).await;
+    let mut said: Vec<String> = api
+        .under(EVENTS)
+        .iter()
+        .map(|event| {
+            format!(
+                "{} {}: {}",
+                event["regarding"]["kind"].as_str().expect("a kind"),
+                event["regarding"]["uid"].as_str().expect("a uid"),
+                event["note"].as_str().expect("a note")
+            )
+        })
+        .collect();
+    said.sort();
+    assert_eq!(
+        said,
+        [
+            "TalosCluster cluster-uid: update demo by otto under override",
+            "TalosConfigPatch uid-p1: delete p1 by otto under override",
+        ]
+    );
+}
+
+#[tokio::test]
+async fn a_created_operation_is_recorded_and_another_of_its_name_is_not_it() {
+    let reset = operation(
+        "reset-1",
+        &json!({"node": {"machineRef": {"name": "worker-1"}, "action": "Reset"}}),
+    );
+    for (stored_uid, recorded) in [("uid-reset-1", 1), ("another", 0)] {
+        let api = FakeApi::demo();
+        let judge = api.judge_within(Limits {
+            persisted_within: Duration::from_millis(400),
+            ..Limits::default()
+        });
+        let request = review("CREATE", "talosoperations", OTTO, None, Some(&reset));
+        assert_allowed("override", &ask(&judge, &request).await);
+        let mut stored = reset.clone();
+        stored["metadata"]["uid"] = json!(stored_uid);
+        api.put(&format!("{OPERATIONS}/reset-1"), stored);
+        settled(&judge).await;
+        let events = api.under(EVENTS);
+        assert_eq!(events.len(), recorded, "{stored_uid}");
+        if let Some(event) = events.first() {
+            assert_eq!(event["note"], "create reset-1 by otto under override");
+            assert_eq!(event["regarding"]["kind"], "TalosOperation");
+            assert_eq!(
+                api.get_cluster()["status"]["overrides"][0]["kind"],
+                "TalosOperation"
+            );
+        }
+    }
+}

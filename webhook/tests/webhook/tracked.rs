@@ -1,0 +1,608 @@
+//! The gate on what Git manages: who is refused, who passes, in which order,
+//! and what is read for it.
+
+use std::time::Duration;
+
+use ichor_webhook::Limits;
+use serde_json::{Value, json};
+
+use crate::support::*;
+
+/// The three tracked kinds.
+fn kinds() -> [(&'static str, Value); 3] {
+    [
+        ("talosmachines", worker("m1", 31)),
+        ("talosconfigpatches", config_patch("m1")),
+        ("talosclusters", cluster("m1")),
+    ]
+}
+
+fn relabelled(object: &Value) -> Value {
+    labelled(object.clone(), &[("x", "y")])
+}
+
+async fn update(api: &FakeApi, resource: &str, user: &str, old: &Value, new: &Value) -> Value {
+    api.ask(&review("UPDATE", resource, user, Some(old), Some(new)))
+        .await
+}
+
+async fn delete(api: &FakeApi, resource: &str, user: &str, old: &Value) -> Value {
+    api.ask(&review("DELETE", resource, user, Some(old), None))
+        .await
+}
+
+/// Paths that were asked, in order of name.
+fn asked(api: &FakeApi) -> Vec<String> {
+    let mut paths: Vec<String> = api.calls().into_iter().map(|call| call.path).collect();
+    paths.sort();
+    paths
+}
+
+type Mark = fn(Value) -> Value;
+/// A world in which the marks make an object tracked, and by whom.
+type Way = (&'static str, fn(&FakeApi), Mark, &'static str);
+
+fn ways() -> [Way; 7] {
+    [
+        (
+            "annotation",
+            |api| api.argocd(&json!({"application.resourceTrackingMethod": "annotation"})),
+            |o| tracked_by_argocd(o, "infra"),
+            "Argo CD (Application argocd/infra)",
+        ),
+        (
+            "annotation of an Application elsewhere",
+            |api| api.argocd(&json!({"application.resourceTrackingMethod": "annotation+label"})),
+            |o| tracked_by_argocd(o, "teams_infra"),
+            "Argo CD (Application teams/infra)",
+        ),
+        (
+            "label",
+            |api| api.argocd(&json!({"application.resourceTrackingMethod": "label"})),
+            |o| labelled(o, &[("app.kubernetes.io/instance", "infra")]),
+            "Argo CD (Application argocd/infra)",
+        ),
+        (
+            "custom label",
+            |api| {
+                api.argocd(&json!({"application.resourceTrackingMethod": "label", "application.instanceLabelKey": "team/app"}));
+            },
+            |o| labelled(o, &[("team/app", "infra")]),
+            "Argo CD (Application argocd/infra)",
+        ),
+        (
+            "label without a method",
+            |api| {
+                api.argocd(&json!({}));
+                api.application("infra", &json!({}));
+            },
+            |o| labelled(o, &[("app.kubernetes.io/instance", "infra")]),
+            "Argo CD (Application argocd/infra)",
+        ),
+        (
+            "Kustomization",
+            |api| api.kustomization("fleet", None),
+            |o| tracked_by_flux(o, "fleet"),
+            "Flux (Kustomization flux-system/fleet)",
+        ),
+        (
+            "HelmRelease",
+            |api| api.helm_release("talos"),
+            |o| {
+                labelled(
+                    o,
+                    &[
+                        ("helm.toolkit.fluxcd.io/name", "talos"),
+                        ("helm.toolkit.fluxcd.io/namespace", "apps"),
+                    ],
+                )
+            },
+            "Flux (HelmRelease apps/talos)",
+        ),
+    ]
+}
+
+#[tokio::test]
+async fn what_git_manages_is_refused_with_the_manager_and_the_missing_verb() {
+    for (way, world, mark, manager) in ways() {
+        let api = FakeApi::demo();
+        world(&api);
+        for (resource, object) in kinds() {
+            let case = format!("{way}, {resource}");
+            let old = mark(object);
+            let singular = resource
+                .strip_suffix("es")
+                .filter(|s| s.ends_with("patch"))
+                .unwrap_or_else(|| resource.trim_end_matches('s'));
+            let parts = [
+                format!("m1 is managed by {manager}, so it must be "),
+                format!(
+                    "takes the verb override on {resource} m1 in namespace default, which eve does not hold"
+                ),
+                format!("kubectl ichor where {singular}/m1"),
+                "ichor-override-role".to_owned(),
+                "[rule: tracked]".to_owned(),
+            ];
+            let parts: Vec<&str> = parts.iter().map(String::as_str).collect();
+            let updated = update(&api, resource, EVE, &old, &relabelled(&old)).await;
+            assert_refused(&case, &updated, 403, &parts);
+            assert_refused(&case, &updated, 403, &["changed in Git"]);
+            let deleted = delete(&api, resource, EVE, &old).await;
+            assert_refused(&case, &deleted, 403, &parts);
+            assert_refused(&case, &deleted, 403, &["deleted in Git"]);
+            for response in [updated, deleted] {
+                let audit = &response["auditAnnotations"];
+                assert_eq!(
+                    *audit,
+                    json!({"rule": "tracked", "user": "eve", "manager": manager}),
+                    "{case}"
+                );
+            }
+            assert_allowed(
+                &case,
+                &update(&api, resource, OTTO, &old, &relabelled(&old)).await,
+            );
+            assert_allowed(&case, &delete(&api, resource, OTTO, &old).await);
+        }
+    }
+}
+
+#[tokio::test]
+async fn it_is_judged_by_what_is_stored() {
+    let api = FakeApi::demo();
+    api.argocd(&json!({}));
+    for (resource, object) in kinds() {
+        let marked = tracked_by_argocd(object.clone(), "infra");
+        assert_refused(
+            "marks taken off",
+            &update(&api, resource, EVE, &marked, &object).await,
+            403,
+            &["[rule: tracked]"],
+        );
+        let put_on = update(&api, resource, EVE, &object, &marked).await;
+        let mut unnamed = marked.clone();
+        unnamed["metadata"]["name"] = Value::Null;
+        unnamed["metadata"]["labels"] = json!({
+            "kustomize.toolkit.fluxcd.io/name": "fleet",
+            "kustomize.toolkit.fluxcd.io/namespace": "flux-system",
+        });
+        let mut create = review("CREATE", resource, EVE, None, Some(&unnamed));
+        create["request"]["name"] = json!("");
+        for response in [put_on, api.ask(&create).await] {
+            assert_refused("marks put on", &response, 403, &["leave those out"]);
+        }
+        let by_holder = update(&api, resource, OTTO, &object, &marked).await;
+        assert_allowed("marks put on by a holder", &by_holder);
+    }
+}
+
+#[tokio::test]
+async fn near_misses_are_tracked_by_nobody() {
+    let api = FakeApi::demo();
+    api.argocd(&json!({"application.resourceTrackingMethod": "annotation"}));
+    api.kustomization(
+        "fleet",
+        Some(&["default_other_ichor.maesh.dev_TalosMachine"]),
+    );
+    let machine = worker("m1", 31);
+    for (case, old) in [
+        ("nothing", machine.clone()),
+        ("a copied annotation", {
+            let mut copied = tracked_by_argocd(worker("m2", 32), "infra");
+            copied["metadata"]["name"] = json!("m1");
+            copied
+        }),
+        (
+            "a label that does not count",
+            labelled(machine.clone(), &[("app.kubernetes.io/instance", "infra")]),
+        ),
+        (
+            "an inventory without it",
+            tracked_by_flux(machine.clone(), "fleet"),
+        ),
+    ] {
+        assert_allowed(
+            case,
+            &update(&api, "talosmachines", EVE, &old, &relabelled(&old)).await,
+        );
+        assert_allowed(case, &delete(&api, "talosmachines", EVE, &old).await);
+    }
+}
+
+#[tokio::test]
+async fn what_another_clusters_argo_cd_or_flux_applies_is_theirs() {
+    let api = FakeApi::demo();
+    for (old, manager) in [
+        (
+            tracked_by_argocd(worker("m1", 31), "infra"),
+            "Argo CD (Application argocd/infra)",
+        ),
+        (
+            tracked_by_flux(worker("m1", 31), "fleet"),
+            "Flux (Kustomization flux-system/fleet, which is not in this cluster)",
+        ),
+    ] {
+        let response = delete(&api, "talosmachines", EVE, &old).await;
+        assert_refused(manager, &response, 403, &[manager, "[rule: tracked]"]);
+    }
+    // Helm labels with this one too.
+    let old = labelled(worker("m1", 31), &[("app.kubernetes.io/instance", "infra")]);
+    assert_allowed("label", &delete(&api, "talosmachines", EVE, &old).await);
+}
+
+#[tokio::test]
+async fn nobody_keeps_an_operation_in_git() {
+    let api = FakeApi::demo();
+    api.argocd(&json!({}));
+    let old = tracked_by_argocd(
+        operation("o1", &json!({"upgrade": {"image": "x:1"}})),
+        "infra",
+    );
+    assert_allowed(
+        "update",
+        &update(&api, "talosoperations", EVE, &old, &relabelled(&old)).await,
+    );
+    assert_allowed("delete", &delete(&api, "talosoperations", EVE, &old).await);
+    assert_eq!(asked(&api), Vec::<String>::new());
+}
+
+#[tokio::test]
+async fn exempt_names_pass_and_names_near_them_do_not() {
+    let api = FakeApi::demo();
+    api.argocd(&json!({}));
+    let old = tracked_by_argocd(worker("m1", 31), "infra");
+    let account = |namespace: &str, name: &str| format!("system:serviceaccount:{namespace}:{name}");
+    let exempt = [
+        account("argocd", "argocd-application-controller"),
+        account("flux-system", "kustomize-controller"),
+        account("flux-system", "helm-controller"),
+        account("kube-system", "namespace-controller"),
+        account("kube-system", "generic-garbage-collector"),
+        "system:kube-controller-manager".to_owned(),
+    ];
+    for user in &exempt {
+        for response in [
+            update(&api, "talosmachines", user, &old, &relabelled(&old)).await,
+            delete(&api, "talosmachines", user, &old).await,
+        ] {
+            assert_allowed(user, &response);
+            assert_eq!(
+                response["auditAnnotations"]["rule"], "exempt-user",
+                "{user}"
+            );
+        }
+    }
+    assert!(!asked(&api).contains(&ARGOCD_CM.to_owned()));
+    let near = [
+        account("argocd", "argocd-server"),
+        account("argocd", "argocd-applicationset-controller"),
+        account("argocd2", "argocd-application-controller"),
+        account("flux-system", "source-controller"),
+        account("kube-system", "job-controller"),
+        account("default", "ichor-agent"),
+        "system:serviceaccounts:argocd".to_owned(),
+        "system:kube-scheduler".to_owned(),
+    ]
+    .into_iter()
+    .chain(
+        exempt
+            .iter()
+            .flat_map(|user| [format!("{user}2"), format!(" {user}"), user.to_uppercase()]),
+    );
+    for user in near {
+        assert_refused(
+            &user,
+            &update(&api, "talosmachines", &user, &old, &relabelled(&old)).await,
+            403,
+            &["[rule: tracked]", &user],
+        );
+    }
+}
+
+#[tokio::test]
+async fn the_review_speaks_of_the_very_user_and_object() {
+    let api = FakeApi::demo();
+    let old = config_patch("p1");
+    assert_allowed(
+        "untracked",
+        &delete(&api, "talosconfigpatches", EVE, &old).await,
+    );
+    assert_eq!(
+        asked(&api),
+        [ARGOCD_CM, REVIEWS],
+        "one review and what tracking must know"
+    );
+    let review = api
+        .calls()
+        .into_iter()
+        .find(|call| call.path == REVIEWS)
+        .expect("a review");
+    assert_eq!(
+        review.body["spec"],
+        json!({
+            "user": "eve", "uid": "u-1", "groups": ["people", "system:authenticated"],
+            "extra": {"scopes.example/x": ["a", "b"]},
+            "resourceAttributes": {"verb": "override", "group": "ichor.maesh.dev", "version": "v1alpha1",
+                "resource": "talosconfigpatches", "name": "p1", "namespace": "default"},
+        })
+    );
+}
+
+#[tokio::test]
+async fn each_lookup_that_fails_refuses_with_503_and_is_named_and_a_holder_still_passes() {
+    let marked = |mark: Mark| mark(worker("m1", 31));
+    let flux = |o| tracked_by_flux(o, "fleet");
+    let helm = |o| {
+        labelled(
+            o,
+            &[
+                ("helm.toolkit.fluxcd.io/name", "talos"),
+                ("helm.toolkit.fluxcd.io/namespace", "apps"),
+            ],
+        )
+    };
+    let instance = |o| labelled(o, &[("app.kubernetes.io/instance", "infra")]);
+    let cases: [(&str, &str, Value); 4] = [
+        (
+            "configmaps/argocd-cm",
+            "failed to read ConfigMap argocd/argocd-cm",
+            worker("m1", 31),
+        ),
+        (
+            "applications/infra",
+            "failed to read Application argocd/infra",
+            marked(instance),
+        ),
+        (
+            "kustomizations/fleet",
+            "failed to read Kustomization flux-system/fleet",
+            marked(flux),
+        ),
+        (
+            "helmreleases/talos",
+            "failed to read HelmRelease apps/talos",
+            marked(helm),
+        ),
+    ];
+    for (path, text, old) in cases {
+        for fault in [
+            Fault::Status(500),
+            Fault::Status(403),
+            Fault::Status(429),
+            Fault::Hang,
+        ] {
+            let api = FakeApi::demo();
+            api.argocd(&json!({}));
+            api.fault(path, fault.clone());
+            let case = format!("{path}: {fault:?}");
+            for response in [
+                update(&api, "talosmachines", EVE, &old, &relabelled(&old)).await,
+                delete(&api, "talosmachines", EVE, &old).await,
+            ] {
+                assert_refused(
+                    &case,
+                    &response,
+                    503,
+                    &[
+                        "failed to tell who manages TalosMachine m1",
+                        text,
+                        "Nothing was changed",
+                    ],
+                );
+                assert_eq!(response["auditAnnotations"]["rule"], "cannot-tell");
+            }
+            assert_allowed(&case, &delete(&api, "talosmachines", OTTO, &old).await);
+            assert_allowed(&case, &delete(&api, "talosmachines", ARGOCD, &old).await);
+        }
+    }
+    for fault in [Fault::Status(500), Fault::Status(403), Fault::Hang] {
+        let api = FakeApi::demo();
+        api.fault("subjectaccessreviews", fault);
+        for old in [
+            worker("m1", 31),
+            tracked_by_argocd(worker("m1", 31), "infra"),
+        ] {
+            for user in [EVE, OTTO] {
+                let response = delete(&api, "talosmachines", user, &old).await;
+                let text = format!("whether {user} holds the verb override on talosmachines m1");
+                assert_refused("review", &response, 503, &[&text]);
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_broken_argocd_cm_is_no_argocd_cm() {
+    let api = FakeApi::demo();
+    api.argocd(&json!({"application.resourceTrackingMethod": "magic"}));
+    let old = tracked_by_argocd(worker("m1", 31), "infra");
+    assert_refused(
+        "a method that nobody knows",
+        &delete(&api, "talosmachines", EVE, &old).await,
+        503,
+        &["argocd-cm", "magic"],
+    );
+}
+
+#[tokio::test]
+async fn a_holder_waits_for_nothing_that_hangs() {
+    let api = FakeApi::demo();
+    let judge = api.judge_within(Limits {
+        lookup: Duration::from_secs(600),
+        review: Duration::from_secs(600),
+        told_within: Duration::from_millis(20),
+        persisted_within: Duration::from_millis(20),
+        ..Limits::default()
+    });
+    api.fault("argocd-cm", Fault::Hang);
+    let old = tracked_by_argocd(worker("m1", 31), "infra");
+    let request = review("DELETE", "talosmachines", OTTO, Some(&old), None);
+    let answer = tokio::time::timeout(Duration::from_secs(60), ask(&judge, &request))
+        .await
+        .expect("an answer, though the lookup never ends");
+    assert_allowed("holder", &answer);
+    assert_eq!(answer["warnings"], Value::Null);
+    assert_eq!(
+        answer["auditAnnotations"]["rule"],
+        "override, perhaps of tracked"
+    );
+}
+
+#[tokio::test]
+async fn consent_on_what_is_being_deleted_is_anybodys_who_may_edit() {
+    let api = FakeApi::demo();
+    api.argocd(&json!({}));
+    let old = being_deleted(tracked_by_argocd(control_plane("m1", 31), "infra"));
+    let consent = annotated(old.clone(), &[("skip-reset", "true")]);
+    let response = update(&api, "talosmachines", EVE, &old, &consent).await;
+    assert_allowed("consent", &response);
+    assert_eq!(asked(&api), Vec::<String>::new());
+    let more = relabelled(&consent);
+    assert_refused(
+        "consent beside another change",
+        &update(&api, "talosmachines", EVE, &old, &more).await,
+        403,
+        &["[rule: tracked]"],
+    );
+    let alive = tracked_by_argocd(control_plane("m1", 31), "infra");
+    assert_refused(
+        "consent while nothing is being deleted is Git's to give",
+        &update(
+            &api,
+            "talosmachines",
+            EVE,
+            &alive,
+            &deletable(alive.clone()),
+        )
+        .await,
+        403,
+        &["[rule: tracked]"],
+    );
+}
+
+#[tokio::test]
+async fn gaining_an_owner_is_refused_as_the_deletion_that_it_allows() {
+    let api = FakeApi::demo();
+    api.argocd(&json!({}));
+    for (resource, object) in kinds() {
+        let old = tracked_by_argocd(object, "infra");
+        let mut owned = old.clone();
+        owned["metadata"]["ownerReferences"] =
+            json!([{"apiVersion": "v1", "kind": "ConfigMap", "name": "a", "uid": "b"}]);
+        assert_refused(
+            resource,
+            &update(&api, resource, EVE, &old, &owned).await,
+            403,
+            &["must be given an owner in Git", "[rule: tracked]"],
+        );
+        api.application(
+            "infra",
+            &json!({"syncPolicy": {"automated": {"selfHeal": true}}}),
+        );
+        let response = update(&api, resource, OTTO, &old, &owned).await;
+        assert_allowed("holder", &response);
+        let warnings = response["warnings"].to_string();
+        assert!(
+            warnings.contains("from Git"),
+            "the forecast is that of a deletion: {warnings}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_holder_is_warned_of_the_manager_and_of_what_it_will_do() {
+    let api = FakeApi::demo();
+    api.argocd(&json!({}));
+    let old = tracked_by_argocd(worker("m1", 31), "infra");
+    for (spec, part) in [
+        (
+            json!({"syncPolicy": {"automated": {"selfHeal": true}}}),
+            "reverts this write within seconds",
+        ),
+        (json!({}), "this write stays"),
+    ] {
+        api.application("infra", &spec);
+        let response = update(&api, "talosmachines", OTTO, &old, &relabelled(&old)).await;
+        assert_allowed("holder", &response);
+        let warnings: Vec<&str> = response["warnings"]
+            .as_array()
+            .expect("warnings")
+            .iter()
+            .filter_map(Value::as_str)
+            .collect();
+        assert!(
+            warnings[0]
+                .contains("TalosMachine m1 is managed by Argo CD (Application argocd/infra)"),
+            "{warnings:?}"
+        );
+        assert!(warnings[1].contains(part), "{warnings:?}");
+        assert_eq!(
+            response["auditAnnotations"],
+            json!({"rule": "override of tracked", "user": "otto", "manager": "Argo CD (Application argocd/infra)"})
+        );
+    }
+    let plain = worker("m1", 31);
+    let response = update(&api, "talosmachines", OTTO, &plain, &relabelled(&plain)).await;
+    assert_eq!(response["warnings"], Value::Null, "nothing to warn of");
+    assert_eq!(
+        response["auditAnnotations"],
+        json!({"user": "otto"}),
+        "no gate was crossed"
+    );
+    api.fault("argocd-cm", Fault::Status(500));
+    let response = update(&api, "talosmachines", OTTO, &old, &relabelled(&old)).await;
+    let warnings = response["warnings"].to_string();
+    assert!(
+        warnings.contains("could not be told who manages TalosMachine m1"),
+        "{warnings}"
+    );
+}
+
+/// What a verb of kubectl arrives as, and what comes of it for one who does not hold the
+/// verb, on a tracked object: None is admitted.
+#[tokio::test]
+async fn every_verb_on_the_object_and_on_its_status() {
+    let api = FakeApi::demo();
+    api.argocd(&json!({}));
+    let named = |mut request: Value, name: &str| {
+        request["request"]["name"] = json!(name);
+        request
+    };
+    for (resource, object) in kinds() {
+        let old = tracked_by_argocd(object, "infra");
+        let new = relabelled(&old);
+        let create = review("CREATE", resource, EVE, None, Some(&new));
+        let written = review("UPDATE", resource, EVE, Some(&old), Some(&new));
+        let deleted = review("DELETE", resource, EVE, Some(&old), None);
+        // A collection is deleted one by one, and its request names none.
+        let one_of_many = named(deleted.clone(), "");
+        let dry = {
+            let mut request = written.clone();
+            request["request"]["dryRun"] = json!(true);
+            request
+        };
+        let matrix = [
+            ("create, or apply to what is not there", create),
+            ("update, patch, or apply to what is there", written),
+            ("delete", deleted),
+            ("deletecollection", one_of_many),
+            ("patch, dry run", dry),
+        ];
+        for (verb, request) in matrix {
+            let case = format!("{verb} {resource}");
+            let response = api.ask(&request).await;
+            assert_refused(
+                &case,
+                &response,
+                403,
+                &["Argo CD (Application argocd/infra)"],
+            );
+            // What may be written to a status is RBAC's to say: nobody but the agent.
+            let mut status = request.clone();
+            status["request"]["subResource"] = json!("status");
+            let response = api.ask(&status).await;
+            assert_allowed(&format!("{case}/status"), &response);
+            assert_eq!(response["auditAnnotations"]["rule"], "subresource");
+        }
+    }
+}
