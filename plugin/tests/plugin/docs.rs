@@ -18,7 +18,7 @@ const TYPING: [&str; 2] = [
 ];
 
 /// What no test types as it stands there.
-const NOT_TYPED: [(&str, &str); 6] = [
+const NOT_TYPED: [(&str, &str); 9] = [
     (
         "kubectl krew install --manifest-url",
         "install.rs lets krew install it from files",
@@ -28,6 +28,9 @@ const NOT_TYPED: [(&str, &str); 6] = [
         "install.rs installs the chart from a file",
     ),
     ("skopeo copy", "takes a registry"),
+    ("sed 's|ghcr.io/maesh-dev|REGISTRY|'", "requires a registry"),
+    ("git tag v", "publishes a release"),
+    ("cosign verify", "requires a published image"),
     (
         "kubectl --context admin -n flux-system",
         "overriding/flux.rs suspends it",

@@ -1,4 +1,4 @@
-//! `docs/field-reports.md` tells the truth: every report has its row, and every test
+//! `tests/field-reports.md` tells the truth: every report has its row, and every test
 //! that it names exists.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,7 +23,7 @@ fn root() -> PathBuf {
 }
 
 fn page() -> String {
-    std::fs::read_to_string(root().join("docs/field-reports.md")).unwrap()
+    std::fs::read_to_string(root().join("tests/field-reports.md")).unwrap()
 }
 
 /// Rows by ID: the cells after it.

@@ -1,5 +1,5 @@
 //! The faults that the rules alone decide, one test each, named by what they prove.
-//! Field reports (`docs/field-reports.md`) point here by these names.
+//! Field reports (`tests/field-reports.md`) point here by these names.
 
 // Each test binary uses its own part of these.
 
