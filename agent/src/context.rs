@@ -33,7 +33,7 @@ pub struct Context(Arc<Inner>);
 
 /// What [`Context`] derefs to.
 pub struct Inner {
-    /// The cluster that the agent runs in. No retries: see `ichor_rules::connect`.
+    /// The cluster that the agent runs in. Writes are never retried: see `ichor_rules::connect`.
     pub client: Client,
     /// Direct reads of the same.
     pub reader: DirectReader,

@@ -1,8 +1,10 @@
 //! The one way that every part connects to the API server.
 //!
 //! kube's own constructors leave Nagle's algorithm on (some 40 ms on every fresh
-//! connection) and retry 429, 503 and 504 by themselves, where a 429 is a budget's
-//! answer and a 503 the webhook's. Here neither happens unasked.
+//! connection) and retry 429, 503 and 504 for every request. Here only reads are retried: the
+//! 429 of an eviction is a PodDisruptionBudget's decision, and a repeated write may apply twice.
+
+mod retry;
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -30,6 +32,13 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(65);
 /// before that; anything else stands still for good, on a connection that looks alive.
 const SILENT_FOR: Duration = Duration::from_secs(300);
 
+/// A server that loses power does not reset its connections. The kernel probes an idle
+/// connection at this interval, so that a watch on a dead server fails and is reopened.
+const PROBE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The number of unacknowledged probes that ends a connection.
+const PROBES: u32 = 3;
+
 /// Who asks, in the API server's audit log; a `User-Agent` in the config goes before it.
 const AGENT: &str = concat!("ichor/", env!("CARGO_PKG_VERSION"));
 
@@ -50,8 +59,7 @@ impl From<kube::Error> for ConnectError {
     }
 }
 
-/// A client from `config`, without Nagle's delay and without retries: a 429 is a
-/// budget's answer, a 503 the webhook's, and a repeated write may be a second one.
+/// A client from `config`, without Nagle's delay, that retries only throttled reads.
 /// A request that is not answered within 65 s ends with an error: what a dead server took
 /// in must not keep a controller waiting for ever.
 ///
@@ -65,7 +73,12 @@ pub fn client(mut config: Config) -> Result<Client, ConnectError> {
     let mut http = HttpConnector::new();
     http.set_nodelay(true);
     http.enforce_http(false);
-    http.set_keepalive(Some(Duration::from_secs(30)));
+    http.set_keepalive(Some(PROBE_INTERVAL));
+    http.set_keepalive_interval(Some(PROBE_INTERVAL));
+    http.set_keepalive_retries(Some(PROBES));
+    // The kernel sends no probes while a request is unacknowledged.
+    #[cfg(target_os = "linux")]
+    http.set_tcp_user_timeout(Some(PROBE_INTERVAL * (PROBES + 1)));
     http.set_connect_timeout(config.connect_timeout);
     match config.proxy_url.clone() {
         None => stack(config, http),
@@ -96,6 +109,7 @@ where
         .map_response(|answer: Response<Incoming>| answer.map(Unbroken::new))
         .timeout(ANSWER_WITHIN)
         .map_err(BoxError::from)
+        .retry(retry::ThrottledReads::default())
         .service(http);
     Ok(Client::new(service, namespace))
 }
