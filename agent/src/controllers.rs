@@ -15,7 +15,7 @@ use futures::stream::BoxStream;
 use futures::{FutureExt, Stream, StreamExt};
 use ichor_api::machine::TalosMachineStatus;
 use ichor_api::{TalosCluster, TalosMachine};
-use ichor_lock::LeaseKey;
+use ichor_lock::{DisruptiveLock, Handover, LeaseKey};
 use kube::api::{Api, DynamicObject};
 use kube::core::{DeserializeGuard, PartialObjectMeta};
 use kube::runtime::controller::{self, Action, Config, Controller};
@@ -173,7 +173,7 @@ where
 /// by itself ends the term: an agent that leads works.
 pub(crate) async fn drive<K: kube::Resource<DynamicType = ()>, T>(
     ctx: &Context,
-    passes: impl Stream<Item = Result<T, controller::Error<PassError, watcher::Error>>>,
+    passes: impl Stream<Item = Result<(ObjectRef<K>, T), controller::Error<PassError, watcher::Error>>>,
 ) {
     let kind = K::kind(&());
     passes
@@ -184,8 +184,9 @@ pub(crate) async fn drive<K: kube::Resource<DynamicType = ()>, T>(
             Err(error @ controller::Error::RunnerError(_)) => {
                 tracing::error!(%kind, %error, "the controller has failed");
             }
+            Ok((object, _)) => tracing::debug!(name = object.name, %kind, "reconciled"),
             // Of a pass that broke off `on_error` tells.
-            _ => {}
+            Err(_) => {}
         })
         .await;
     if !ctx.stopping.is_cancelled() {
@@ -311,11 +312,24 @@ async fn watch_locks(ctx: Context) {
 pub async fn hand_over(ctx: &Context) {
     let each = ctx.memories().await.into_iter().map(async |memory| {
         let lock = memory.lock().await.lock.take();
-        if let Some(lock) = lock
-            && let Err(error) = lock.hand_over().await
+        if let Some(handover) = lock.map(DisruptiveLock::into_handover)
+            && let Err(error) = handover.attempt().await
         {
-            tracing::warn!(error = %error, "failed to hand a cluster lock over; it expires by itself");
+            tracing::warn!(error = %error, "failed to hand over a cluster lock; retrying in the background");
+            let retries = retry_handover(handover, ctx.settings.election_renew);
+            tokio::spawn(tokio::time::timeout(ctx.settings.return_wait, retries));
         }
     });
     future::join_all(each).await;
+}
+
+/// A term usually ends because the API server is unavailable. Without a later handover, the next
+/// leader would wait for the lock to expire, and a configuration trial would time out meanwhile.
+async fn retry_handover(handover: Handover, interval: Duration) {
+    loop {
+        tokio::time::sleep(interval).await;
+        if handover.attempt().await.is_ok() {
+            return;
+        }
+    }
 }

@@ -45,6 +45,24 @@ pub enum RenewError {
     Store(#[from] LeaseError),
 }
 
+/// Builds the write that ends a hold.
+type Ending = fn(&LeaseRecord, &Tenure, &str, &Durations) -> LeaseWrite;
+
+/// A lock that is no longer renewed and issues no permits. It can only be passed to the next leader.
+pub struct Handover(Arc<Hold>);
+
+impl Handover {
+    /// Leaves the lock to whichever agent leads next, which resumes the operation at once.
+    /// Safe to repeat: a Lease that anybody has acquired meanwhile is left unchanged.
+    ///
+    /// # Errors
+    /// [`LeaseError`]: the Lease may still name this instance.
+    pub async fn attempt(&self) -> Result<(), LeaseError> {
+        let mut record = self.0.record.lock().await;
+        self.0.end(&mut record, protocol::hand_over).await
+    }
+}
+
 /// The hold itself, shared by the guard and its renewing task.
 pub(crate) struct Hold {
     process: Arc<Process>,
@@ -144,6 +162,31 @@ impl Hold {
             }
         }
         Err(RenewError::Store(last))
+    }
+
+    /// Writes `ending`, unless the Lease has been acquired again since this hold began.
+    async fn end(&self, record: &mut LeaseRecord, ending: Ending) -> Result<(), LeaseError> {
+        let (store, limit) = (&*self.store, self.process.durations.answer);
+        let mut last = LeaseError::Conflict;
+        for _ in 0..TRIES {
+            if let Err(lost) = protocol::still_held(Some(record), &self.tenure) {
+                info!(lease = %store.key(), holder = %self.tenure.holder, reason = %lost, "cluster lock was gone already");
+                return Ok(());
+            }
+            let write = ending(record, &self.tenure, &self.nonce(), &self.process.durations);
+            match store_call::write(store, Some(record), &write, limit).await? {
+                Written::Stored(stored) => {
+                    info!(lease = %store.key(), holder = %self.tenure.holder, now = stored.held_by(), "cluster lock given back");
+                    return Ok(());
+                }
+                Written::Not(None, _) => return Ok(()),
+                Written::Not(Some(seen), error) => {
+                    *record = seen;
+                    last = error;
+                }
+            }
+        }
+        Err(last)
     }
 
     /// Renews until the lock is lost.
@@ -284,45 +327,23 @@ impl DisruptiveLock {
     /// # Errors
     /// [`LeaseError`]: the Lease may still name this instance; another waits for its expiry.
     pub async fn hand_over(self) -> Result<(), LeaseError> {
-        self.end(protocol::hand_over).await
+        self.into_handover().attempt().await
+    }
+
+    /// Stops renewing the lock, for a [handover](Self::hand_over) that may have to be repeated.
+    #[must_use]
+    pub fn into_handover(self) -> Handover {
+        Handover(Arc::clone(&self.hold))
     }
 
     /// Writes the last word on this hold, lost or not: a frozen holder that was not overtaken need
     /// not let others wait, and one that was is refused by the resourceVersion.
-    async fn end(
-        self,
-        ending: fn(&LeaseRecord, &Tenure, &str, &Durations) -> LeaseWrite,
-    ) -> Result<(), LeaseError> {
+    async fn end(self, ending: Ending) -> Result<(), LeaseError> {
         let hold = &*self.hold;
-        let (store, limit) = (&*hold.store, hold.process.durations.answer);
         // A renewal under way ends first; none begins after.
         let mut record = hold.record.lock().await;
         self.renewer.abort();
-        let mut last = LeaseError::Conflict;
-        for _ in 0..TRIES {
-            if let Err(lost) = protocol::still_held(Some(&record), &hold.tenure) {
-                info!(lease = %store.key(), holder = %hold.tenure.holder, reason = %lost, "cluster lock was gone already");
-                return Ok(());
-            }
-            let write = ending(
-                &record,
-                &hold.tenure,
-                &hold.nonce(),
-                &hold.process.durations,
-            );
-            match store_call::write(store, Some(&record), &write, limit).await? {
-                Written::Stored(stored) => {
-                    info!(lease = %store.key(), holder = %hold.tenure.holder, now = stored.held_by(), "cluster lock given back");
-                    return Ok(());
-                }
-                Written::Not(None, _) => return Ok(()),
-                Written::Not(Some(seen), error) => {
-                    *record = seen;
-                    last = error;
-                }
-            }
-        }
-        Err(last)
+        hold.end(&mut record, ending).await
     }
 
     pub(crate) fn now(&self) -> Duration {

@@ -34,7 +34,7 @@ pub use abandoned::clear_abandoned;
 pub use acquire::{AcquireError, acquire_disruptive};
 pub use clock::{BootClock, Clock};
 pub use durations::{Durations, DurationsError};
-pub use guard::{DisruptiveLock, RenewError};
+pub use guard::{DisruptiveLock, Handover, RenewError};
 pub use lease::{LeaseError, LeaseKey, LeaseRecord, LeaseStore, LeaseWrite, annotations};
 pub use manager::LockManager;
 pub use operation::{HANDED_OVER, Holder, Operation};
