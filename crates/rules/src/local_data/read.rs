@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
 
-use super::stores::{STORES, Store};
+use super::stores::{Placement, STORES, Store};
 use super::{Here, Kept, Seen, claim_of, is_anywhere, only_on, use_of};
 use crate::reader::{DirectReader, ReadError};
 
@@ -94,14 +94,26 @@ impl Reads<'_> {
                 return Ok(Vec::new());
             }
         };
-        let mut disks = Vec::new();
-        if store == Store::Ceph {
-            for cluster in &found {
-                let namespace = cluster["metadata"]["namespace"].as_str();
-                disks.extend_from_slice(self.pods_in(namespace.unwrap_or_default()).await?);
+        let mut placement = Placement::default();
+        match store {
+            Store::Ceph => {
+                for cluster in &found {
+                    let namespace = cluster["metadata"]["namespace"].as_str();
+                    let pods = self.pods_in(namespace.unwrap_or_default()).await?;
+                    placement.pods.extend_from_slice(pods);
+                }
             }
+            Store::Longhorn => {
+                let nodes = self.reader.list_all::<Node>().await.map(Some);
+                let Some(nodes) = self.allowed(nodes, "nodes")? else {
+                    return Ok(Vec::new());
+                };
+                let ready = nodes.into_iter().filter(is_ready);
+                placement.ready_nodes = ready.filter_map(|node| node.metadata.name).collect();
+            }
+            Store::Mayastor => {}
         }
-        let mut kept = store.kept(volumes, &found, &disks, here);
+        let mut kept = store.kept(volumes, &found, &placement, here);
         for kept in &mut kept {
             if let Some((namespace, claim)) = kept.claim.split_once('/') {
                 kept.pods = use_of(self.pods_in(namespace).await?, claim, here).0;
@@ -133,6 +145,14 @@ impl Reads<'_> {
             read => read,
         }
     }
+}
+
+fn is_ready(node: &Node) -> bool {
+    let mut conditions = node
+        .status
+        .iter()
+        .flat_map(|s| s.conditions.iter().flatten());
+    conditions.any(|c| c.type_ == "Ready" && c.status == "True")
 }
 
 fn not_allowed(what: &str) -> String {

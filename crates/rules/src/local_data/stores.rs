@@ -1,11 +1,15 @@
 //! What replicated stores tell of their copies in their own resources. Only the fields that
-//! are needed are looked at, and one that is missing says nothing.
+//! are needed are looked at, and a missing or stale status never counts as safe.
 
+mod ceph;
+
+use std::collections::BTreeSet;
+
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
-use kube::ResourceExt as _;
 use serde_json::Value;
 
-use super::{HOSTNAME, Here, Kept, claim_of};
+use super::{Here, Kept, claim_of};
 use crate::reader::ForeignKind;
 
 /// A store that keeps copies of a volume on several machines.
@@ -18,10 +22,14 @@ pub(super) enum Store {
 
 pub(super) const STORES: [Store; 3] = [Store::Longhorn, Store::Ceph, Store::Mayastor];
 
-/// What Ceph says when some data has fewer copies than it should, or none that answers.
-const CEPH_DEGRADED: &str = "PG_DEGRADED";
-/// The same where it is worse than one machine being away.
-const CEPH_LOST: [&str; 3] = ["PG_AVAILABILITY", "OBJECT_UNFOUND", "POOL_NO_REDUNDANCY"];
+/// The Kubernetes objects that a store's own resources are compared with.
+#[derive(Default)]
+pub(super) struct Placement {
+    /// Rook's pods, which show where Ceph's disks and monitors are.
+    pub pods: Vec<Pod>,
+    /// The Nodes on which a Longhorn replica is usable.
+    pub ready_nodes: BTreeSet<String>,
+}
 
 impl Store {
     /// Whether `volume` is one of its own. (Rook puts its operator's namespace before Ceph's
@@ -52,23 +60,24 @@ impl Store {
         }
     }
 
-    /// What this Node alone keeps of `volumes`, which the store made. `found`: its objects;
-    /// `pods`: Ceph's own, which tell where its disks are.
+    /// What this Node alone keeps of `volumes`, which the store made. `found`: its objects.
     pub(super) fn kept(
         self,
         volumes: &[&PersistentVolume],
         found: &[Value],
-        pods: &[Pod],
+        placement: &Placement,
         here: &Here,
     ) -> Vec<Kept> {
         match self {
             Self::Longhorn => volumes
                 .iter()
-                .filter_map(|volume| longhorn(volume, found, here))
+                .filter_map(|volume| longhorn(volume, found, &placement.ready_nodes, here))
                 .collect(),
             Self::Ceph => found
                 .iter()
-                .filter_map(|cluster| ceph(cluster, pods, here))
+                .filter_map(|cluster| {
+                    ceph::at_risk(cluster, &placement.pods, here, Timestamp::now())
+                })
                 .collect(),
             Self::Mayastor => mayastor(volumes, found, here),
         }
@@ -89,13 +98,20 @@ fn full_name(object: &Value) -> String {
 }
 
 /// A volume of which a replica here holds data, and none elsewhere is healthy.
-fn longhorn(volume: &PersistentVolume, replicas: &[Value], here: &Here) -> Option<Kept> {
+fn longhorn(
+    volume: &PersistentVolume,
+    replicas: &[Value],
+    ready_nodes: &BTreeSet<String>,
+    here: &Here,
+) -> Option<Kept> {
     let handle = &volume.spec.as_ref()?.csi.as_ref()?.volume_handle;
     let (namespace, claim) = claim_of(volume)?;
-    let (ours, others): (Vec<_>, Vec<_>) = replicas
+    let (ours, mut others): (Vec<_>, Vec<_>) = replicas
         .iter()
         .filter(|r| text(r, "/spec/volumeName") == handle)
         .partition(|r| text(r, "/spec/nodeID") == here.name);
+    // Longhorn marks a detached volume's replica as failed only at the next attach.
+    others.retain(|r| ready_nodes.contains(text(r, "/spec/nodeID")));
     // `healthyAt` is cleared while a replica is built anew, `failedAt` set while it is stale.
     let built = |r: &&Value| !text(r, "/spec/healthyAt").is_empty();
     let failed = |r: &&Value| !text(r, "/spec/failedAt").is_empty();
@@ -107,7 +123,7 @@ fn longhorn(volume: &PersistentVolume, replicas: &[Value], here: &Here) -> Optio
     }
     let copying = others
         .iter()
-        .find(|r| !built(r) && !failed(r) && !leaves(r) && !text(r, "/spec/nodeID").is_empty());
+        .find(|r| !built(r) && !failed(r) && !leaves(r));
     Some(Kept {
         claim: format!("{namespace}/{claim}"),
         what: match copying {
@@ -122,75 +138,28 @@ fn longhorn(volume: &PersistentVolume, replicas: &[Value], here: &Here) -> Optio
     })
 }
 
-/// A Ceph cluster that has disks here and says that copies are missing. Its volumes are spread
-/// over all its disks, so it is named as a whole.
-fn ceph(cluster: &Value, pods: &[Pod], here: &Here) -> Option<Kept> {
-    let namespace = text(cluster, "/metadata/namespace");
-    let disks = |runs: bool| {
-        pods.iter()
-            .filter(|pod| pod.metadata.namespace.as_deref() == Some(namespace))
-            .filter(|pod| {
-                pod.labels()
-                    .get("app")
-                    .is_some_and(|app| app == "rook-ceph-osd")
-            })
-            .filter_map(|pod| pod.spec.as_ref())
-            .filter(|spec| {
-                if let Some(node) = &spec.node_name {
-                    return runs && *node == here.name;
-                }
-                // Once evicted it waits for its machine to take it back.
-                let host = spec.node_selector.as_ref().and_then(|s| s.get(HOSTNAME));
-                !runs && host.is_some() && host == here.labels.get(HOSTNAME)
-            })
-            .count()
-    };
-    let (running, evicted) = (disks(true), disks(false));
-    if running + evicted == 0 {
-        return None;
-    }
-    let kept = |what: &str, copying| Kept {
-        claim: full_name(cluster),
-        what: format!("Ceph, with {} of its disks here, {what}", running + evicted),
-        pods: Vec::new(),
-        copying,
-    };
-    if cluster.pointer("/status/ceph/health").is_none() {
-        return Some(kept("does not tell how it is", true));
-    }
-    let details = cluster.pointer("/status/ceph/details")?.as_object()?;
-    // Without this machine's disks it is degraded, and that says nothing of the others.
-    let mut causes: Vec<&str> = CEPH_LOST.to_vec();
-    if running > 0 {
-        causes.push(CEPH_DEGRADED);
-    }
-    causes.retain(|cause| details.contains_key(*cause));
-    let message = text(details.get(*causes.first()?)?, "/message");
-    let what = format!("reports {}: {message}", causes.join(", "));
-    Some(kept(&what, !causes.contains(&"POOL_NO_REDUNDANCY")))
-}
-
 /// Mayastor does not tell Kubernetes where replicas are, only which pools are used: a volume
 /// of one replica may lie in the pool here, and any, while another pool is not online.
 fn mayastor(volumes: &[&PersistentVolume], pools: &[Value], here: &Here) -> Vec<Kept> {
+    // An unreachable pool reports `used: 0`.
     let used = |pool: &&Value| {
-        text(pool, "/spec/node") == here.name
-            && pool.pointer("/status/used").and_then(Value::as_u64) > Some(0)
+        let is_empty = pool_status(pool) == "Online" && pool["status"]["used"] == 0;
+        text(pool, "/spec/node") == here.name && !is_empty
     };
     let Some(pool) = pools.iter().find(used) else {
         return Vec::new();
     };
     let name = full_name(pool);
-    let offline = pools.iter().find(|other| {
-        let status = text(other, "/status/pool_status");
-        text(other, "/spec/node") != here.name && !matches!(status, "" | "Online")
-    });
+    let offline = pools
+        .iter()
+        .find(|other| text(other, "/spec/node") != here.name && pool_status(other) != "Online");
     let mut kept: Vec<Kept> = volumes
         .iter()
         .filter(|volume| {
             let csi = volume.spec.as_ref().and_then(|s| s.csi.as_ref());
             let attributes = csi.and_then(|c| c.volume_attributes.as_ref());
-            attributes.and_then(|a| a.get("repl")).map(String::as_str) == Some("1")
+            let replicas = attributes.and_then(|a| a.get("repl")?.parse::<u8>().ok());
+            replicas.unwrap_or(1) <= 1
         })
         .filter_map(|volume| claim_of(volume))
         .map(|(namespace, claim)| Kept {
@@ -205,7 +174,7 @@ fn mayastor(volumes: &[&PersistentVolume], pools: &[Value], here: &Here) -> Vec<
             what: format!(
                 "a DiskPool of Mayastor whose replicas may be the last: DiskPool {} is {}",
                 full_name(offline),
-                text(offline, "/status/pool_status")
+                pool_status(offline)
             ),
             claim: name,
             pods: Vec::new(),
@@ -213,4 +182,8 @@ fn mayastor(volumes: &[&PersistentVolume], pools: &[Value], here: &Here) -> Vec<
         });
     }
     kept
+}
+
+fn pool_status(pool: &Value) -> &str {
+    pool["status"]["pool_status"].as_str().unwrap_or("Unknown")
 }

@@ -8,6 +8,7 @@ use ichor_api::conditions::BlockedReason;
 use ichor_rules::local_data::{Seen, cannot_tell, local_data, read};
 use ichor_rules::reader::ReadError;
 use ichor_rules::{DirectReader, Verdict};
+use jiff::{SignedDuration, Timestamp};
 use kube::Client;
 use kube::client::Body;
 use serde_json::{Value, json};
@@ -15,6 +16,7 @@ use serde_json::{Value, json};
 const VOLUMES: &str = "/api/v1/persistentvolumes";
 const PODS: &str = "/api/v1/namespaces/work/pods";
 const NODE: &str = "/api/v1/nodes/worker-1";
+const NODES: &str = "/api/v1/nodes";
 const REPLICAS: &str = "/apis/longhorn.io/v1beta2/replicas";
 const CEPH: &str = "/apis/ceph.rook.io/v1/cephclusters";
 const POOLS: &str = "/apis/openebs.io/v1beta2/diskpools";
@@ -30,6 +32,10 @@ impl World {
             "topology.kubernetes.io/zone": "fsn1"}}});
         Self(BTreeMap::new())
             .with(NODE, node)
+            .with(
+                NODES,
+                json!([{"metadata": {"name": "worker-2"}, "status": ready("True")}]),
+            )
             .with(VOLUMES, json!(volumes))
             .with(PODS, json!([]))
     }
@@ -72,6 +78,10 @@ impl World {
         assert_eq!(seen.unseen, [""; 0]);
         seen.kept.into_iter().map(|kept| kept.claim).collect()
     }
+}
+
+fn ready(status: &str) -> Value {
+    json!({"conditions": [{"type": "Ready", "status": status}]})
 }
 
 fn answer(at: Option<&Value>, query: &str) -> (u16, Vec<u8>) {
@@ -304,7 +314,8 @@ fn ceph_is_asked_whether_copies_are_missing_where_the_machine_has_disks_of_it() 
     let check = |disk: Value, cause: &str| {
         let details = json!({cause: {"severity": "HEALTH_WARN", "message": "12 pgs"}});
         let cluster = json!({"metadata": {"namespace": "rook-ceph", "name": "rook"},
-            "status": {"ceph": {"health": "HEALTH_WARN", "details": details}}});
+            "status": {"ceph": {"health": "HEALTH_WARN", "details": details,
+                "lastChecked": Timestamp::now().to_string()}}});
         let world = World::new(&[csi("db", "rook-ceph.rbd.csi.ceph.com", &[])])
             .with(CEPH, json!([cluster]))
             .with("/api/v1/namespaces/rook-ceph/pods", json!([disk]));
@@ -406,4 +417,110 @@ fn it_takes_one_call_without_volumes_and_one_for_each_thousand() {
     let (seen, calls) = World::new(&volumes).read();
     assert_eq!(seen.unwrap(), Seen::default());
     assert_eq!(calls, [VOLUMES, VOLUMES, VOLUMES, NODE]);
+}
+
+/// A Rook pod of `app` on `node`, with the Ready condition `status`.
+fn rook_pod(app: &str, node: &str, status: &str) -> Value {
+    json!({"metadata": {"namespace": "rook-ceph", "labels": {"app": format!("rook-ceph-{app}")}},
+        "spec": {"containers": [], "nodeName": node}, "status": ready(status)})
+}
+
+fn ceph_status(minutes_old: i64) -> Value {
+    let checked = Timestamp::now() - SignedDuration::from_mins(minutes_old);
+    json!({"health": "HEALTH_OK", "lastChecked": checked.to_string()})
+}
+
+fn ceph_blocks(spec: Value, status: Value, pods: &[Value]) -> bool {
+    let cluster = json!({"metadata": {"namespace": "rook-ceph", "name": "rook"},
+        "spec": spec, "status": {"ceph": status}});
+    let world = World::new(&[csi("db", "rook-ceph.rbd.csi.ceph.com", &[])])
+        .with(CEPH, json!([cluster]))
+        .with("/api/v1/namespaces/rook-ceph/pods", json!(pods));
+    world.kept() == ["rook-ceph/rook"]
+}
+
+#[test]
+fn an_unknown_or_stale_ceph_status_blocks() {
+    let osd = [rook_pod("osd", "worker-1", "True")];
+    assert!(!ceph_blocks(json!({}), ceph_status(1), &osd));
+    let mut unreachable = ceph_status(1);
+    unreachable["health"] = json!("HEALTH_ERR");
+    assert!(ceph_blocks(json!({}), unreachable.clone(), &osd));
+    unreachable["details"] = json!({"error": {"message": "timed out"}});
+    assert!(ceph_blocks(json!({}), unreachable, &osd));
+    assert!(ceph_blocks(json!({}), json!({"health": "HEALTH_OK"}), &osd));
+    assert!(ceph_blocks(json!({}), ceph_status(10), &osd));
+    let rarely = json!({"healthCheck": {"daemonHealth": {"status": {"interval": "10m"}}}});
+    assert!(!ceph_blocks(rarely, ceph_status(10), &osd));
+}
+
+#[test]
+fn a_ceph_monitor_blocks_unless_the_others_are_a_majority() {
+    let blocks = |count: u64, others: &[&str]| {
+        let mut pods = vec![rook_pod("mon", "worker-1", "True")];
+        pods.extend(
+            others
+                .iter()
+                .map(|status| rook_pod("mon", "elsewhere", status)),
+        );
+        ceph_blocks(json!({"mon": {"count": count}}), ceph_status(1), &pods)
+    };
+    assert!(blocks(1, &[]));
+    assert!(blocks(3, &["True", "False"]));
+    assert!(blocks(5, &["True", "True"]));
+    assert!(!blocks(3, &["True", "True"]));
+}
+
+fn mayastor_keeps(attributes: Value, here: Value, other: Value) -> Vec<String> {
+    let pool = |node: &str, status: Value| json!({"metadata": {"namespace": "openebs", "name": node}, "spec": {"node": node}, "status": status});
+    let mut volume = csi("db", "io.openebs.csi-mayastor", &[]);
+    volume["spec"]["csi"]["volumeAttributes"] = attributes;
+    World::new(&[volume])
+        .with("/api/v1/namespaces/openebs/pods", json!([]))
+        .with(
+            POOLS,
+            json!([pool("worker-1", here), pool("worker-2", other)]),
+        )
+        .kept()
+}
+
+fn online() -> Value {
+    json!({"used": 9, "pool_status": "Online"})
+}
+
+#[test]
+fn an_unreachable_mayastor_pool_is_neither_empty_nor_online() {
+    for unknown in [
+        json!({"used": 0, "pool_status": "Unknown"}),
+        json!({"used": 0}),
+        Value::Null,
+    ] {
+        assert_eq!(
+            mayastor_keeps(json!({"repl": "1"}), unknown.clone(), online()),
+            ["work/db"]
+        );
+        assert_eq!(
+            mayastor_keeps(json!({"repl": "2"}), online(), unknown),
+            ["openebs/worker-1"]
+        );
+    }
+}
+
+#[test]
+fn a_mayastor_volume_has_one_replica_by_default() {
+    assert_eq!(mayastor_keeps(json!({}), online(), online()), ["work/db"]);
+}
+
+#[test]
+fn a_longhorn_replica_counts_only_on_a_ready_node() {
+    let replicas = ["worker-1", "worker-2"]
+        .map(|node| json!({"spec": {"volumeName": "db", "nodeID": node, "healthyAt": "x"}}));
+    let world = |nodes: Value| {
+        let world = World::new(&[csi("db", "driver.longhorn.io", &[])]);
+        world.with(REPLICAS, json!(replicas)).with(NODES, nodes)
+    };
+    assert_eq!(world(json!([])).kept(), ["work/db"]);
+    let unready = json!([{"metadata": {"name": "worker-2"}, "status": ready("Unknown")}]);
+    assert_eq!(world(unready).kept(), ["work/db"]);
+    assert_eq!(world(403.into()).seen().unseen.len(), 1);
 }

@@ -1,0 +1,129 @@
+//! Whether wiping a machine endangers a Rook-Ceph cluster. Volumes are spread over all of its
+//! disks, so the cluster is reported as a whole.
+
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt as _;
+use serde_json::Value;
+
+use super::{full_name, text};
+use crate::local_data::{HOSTNAME, Here, Kept};
+
+const NO_REDUNDANCY: &str = "POOL_NO_REDUNDANCY";
+
+/// The status is stale after this time, or after three of Rook's check intervals if that is longer.
+const MAX_AGE: SignedDuration = SignedDuration::from_mins(5);
+
+/// The risk to `cluster`, a CephCluster, if there is one.
+pub(super) fn at_risk(cluster: &Value, pods: &[Pod], here: &Here, now: Timestamp) -> Option<Kept> {
+    let risk = |what: String, recovers: bool| Kept {
+        claim: full_name(cluster),
+        what,
+        pods: Vec::new(),
+        copying: recovers,
+    };
+    let monitors = daemons(cluster, pods, "rook-ceph-mon");
+    if monitors
+        .iter()
+        .any(|pod| belongs_to(pod, here) && !has_claim(pod))
+    {
+        let declared = cluster["spec"]["mon"]["count"]
+            .as_u64()
+            .and_then(|n| n.try_into().ok());
+        let total = monitors.len().max(declared.unwrap_or(0));
+        let left = monitors
+            .iter()
+            .filter(|pod| !belongs_to(pod, here) && is_ready(pod))
+            .count();
+        if left <= total / 2 {
+            let what = format!(
+                "Ceph would lose quorum: {left} of {total} monitors are Ready on other Nodes"
+            );
+            return Some(risk(what, total > 2));
+        }
+    }
+
+    let mut osds = daemons(cluster, pods, "rook-ceph-osd");
+    osds.retain(|pod| belongs_to(pod, here));
+    if osds.is_empty() {
+        return None;
+    }
+    if let Some(cause) = why_unknown(cluster, now) {
+        return Some(risk(
+            format!("Ceph has disks here, and its health is unknown: {cause}"),
+            true,
+        ));
+    }
+    let mut causes = vec!["PG_AVAILABILITY", "OBJECT_UNFOUND", NO_REDUNDANCY];
+    // After the drain, Ceph is degraded because of this machine's own disks.
+    if osds.iter().any(|pod| node_of(pod).is_some()) {
+        causes.push("PG_DEGRADED");
+    }
+    let details = &cluster["status"]["ceph"]["details"];
+    causes.retain(|cause| details.get(cause).is_some());
+    let message = text(&details[causes.first()?], "/message");
+    let what = format!(
+        "Ceph has disks here and reports {}: {message}",
+        causes.join(", ")
+    );
+    Some(risk(what, !causes.contains(&NO_REDUNDANCY)))
+}
+
+fn why_unknown(cluster: &Value, now: Timestamp) -> Option<&'static str> {
+    let status = &cluster["status"]["ceph"];
+    if status["details"].get("error").is_some() {
+        return Some("Rook cannot reach Ceph");
+    }
+    if status["health"] != "HEALTH_OK" && !status["details"].is_object() {
+        return Some("Rook reports no health checks");
+    }
+    let interval = text(cluster, "/spec/healthCheck/daemonHealth/status/interval");
+    let max_age = interval.parse().map_or(MAX_AGE, |i: SignedDuration| {
+        i.saturating_mul(3).max(MAX_AGE)
+    });
+    let checked = text(status, "/lastChecked").parse();
+    let is_current = checked.is_ok_and(|at| now.duration_since(at) <= max_age);
+    (!is_current).then_some("Rook has not updated its status recently")
+}
+
+/// The pods of one kind of daemon, without those that a reboot has terminated.
+fn daemons<'p>(cluster: &Value, pods: &'p [Pod], app: &str) -> Vec<&'p Pod> {
+    let is_daemon = |pod: &&Pod| {
+        let phase = pod.status.as_ref().and_then(|s| s.phase.as_deref());
+        pod.metadata.namespace.as_deref() == Some(text(cluster, "/metadata/namespace"))
+            && pod.labels().get("app").is_some_and(|label| label == app)
+            && !pod.labels().contains_key("mon_canary")
+            && !matches!(phase, Some("Failed" | "Succeeded"))
+    };
+    pods.iter().filter(is_daemon).collect()
+}
+
+fn node_of(pod: &Pod) -> Option<&String> {
+    pod.spec.as_ref()?.node_name.as_ref()
+}
+
+/// Whether the pod runs on the machine, or was evicted and can run nowhere else.
+fn belongs_to(pod: &Pod, here: &Here) -> bool {
+    if let Some(node) = node_of(pod) {
+        return *node == here.name;
+    }
+    let selected = pod
+        .spec
+        .as_ref()
+        .and_then(|s| s.node_selector.as_ref()?.get(HOSTNAME));
+    selected == Some(here.labels.get(HOSTNAME).unwrap_or(&here.name))
+}
+
+/// A daemon with a PersistentVolumeClaim keeps its data there, and that volume is checked separately.
+fn has_claim(pod: &Pod) -> bool {
+    crate::drain::claims_of(pod).next().is_some()
+}
+
+fn is_ready(pod: &Pod) -> bool {
+    let mut conditions = pod
+        .status
+        .iter()
+        .flat_map(|s| s.conditions.iter().flatten());
+    pod.metadata.deletion_timestamp.is_none()
+        && conditions.any(|c| c.type_ == "Ready" && c.status == "True")
+}
