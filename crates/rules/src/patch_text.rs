@@ -4,11 +4,13 @@
 //!
 //! Messages name lines, keys and pointers, never values: a patch may hold a secret.
 
+pub mod limits;
+
 use serde_json::{Map, Value};
 use serde_saphyr::Spanned;
 
-/// Deeper than any machine configuration; shallow enough for every parser's stack.
-const DEPTH: usize = 100;
+use self::limits::{DEPTH, Limit};
+
 /// What Talos' v1alpha1 document has at its top.
 const SECTIONS: [&str; 5] = ["version", "debug", "persist", "machine", "cluster"];
 
@@ -23,6 +25,9 @@ pub enum PatchError {
         /// What the parser says.
         cause: String,
     },
+    /// The patch is too large to process.
+    #[error(transparent)]
+    Exceeds(#[from] Limit),
     /// Nothing but blanks and comments.
     #[error("it says nothing")]
     Empty,
@@ -76,6 +81,7 @@ pub fn documents(text: &str) -> Result<Vec<(u64, Value)>, PatchError> {
 /// # Errors
 /// What is wrong with it first.
 pub fn check(text: &str) -> Result<Vec<(u64, Value)>, PatchError> {
+    limits::check(text)?;
     let said = documents(text)?;
     if said.is_empty() {
         return Err(PatchError::Empty);
@@ -255,7 +261,8 @@ mod tests {
             let list = vec![previous; 10].join(", ");
             writeln!(bomb, "a{n}: &a{n} [{list}]").expect("a string");
         }
-        assert!(said(&bomb).contains("it is no YAML"), "{}", said(&bomb));
+        assert_eq!(check(&bomb), Err(Limit::Values.into()));
+        assert_eq!(check(&"- ".repeat(10_000)), Err(Limit::Depth.into()));
         assert!(said(&"[".repeat(10_000)).contains("it is no YAML"));
     }
 }

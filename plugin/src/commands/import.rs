@@ -1,10 +1,14 @@
 //! `kubectl ichor config import FILE...`: patches that were written for talosctl or talhelper, as
 //! TalosConfigPatches.
 
+use std::fs::File;
+use std::io::Read as _;
 use std::path::Path;
 
 use ichor_api::MachineRole::{self, ControlPlane, Worker};
+use ichor_api::config_patch::PATCH_LIMIT;
 use ichor_rules::configuration::{Entries, patch, read};
+use ichor_rules::patch_text::limits::{self, Limit};
 use ichor_rules::patch_text::{PatchError, documents};
 use ichor_rules::yaml;
 use serde_json::{Value, json};
@@ -66,6 +70,7 @@ pub fn run(args: &ImportArgs, io: &mut Io<'_>) -> Result<u8, Error> {
     for found in &found {
         let (mut entries, refused) = match read(&found.text) {
             Ok(read) => read,
+            Err(PatchError::Exceeds(limit)) => return Err(exceeds(&found.name, limit)),
             Err(why) => (Entries::new(), vec![why]),
         };
         left.extend(refused.iter().map(|why| match why {
@@ -86,7 +91,12 @@ pub fn run(args: &ImportArgs, io: &mut Io<'_>) -> Result<u8, Error> {
             is_plain
         });
         for role in &found.roles {
-            all.extend(imported(found, *role, &entries, &cluster, &all));
+            if let Some(one) = imported(found, *role, &entries, &cluster, &all) {
+                // Written without its aliases, the patch may be longer than its source.
+                let text = one.manifest["spec"]["patch"].as_str().unwrap_or_default();
+                limits::check(text).map_err(|limit| exceeds(&found.name, limit))?;
+                all.push(one);
+            }
         }
     }
     let manifests: Vec<String> = all
@@ -213,10 +223,28 @@ fn text_of(file: &Path) -> Result<String, Error> {
     } else {
         file
     };
-    std::fs::read_to_string(file).map_err(|error| Error::Failed {
-        what: format!("failed to read {}: {error}", file.display()),
+    let name = file.display().to_string();
+    let unreadable = |error: &dyn std::error::Error| Error::Failed {
+        what: format!("failed to read {name}: {error}"),
         next: String::new(),
-    })
+    };
+    let mut bytes = Vec::new();
+    File::open(file)
+        .and_then(|file| file.take(PATCH_LIMIT as u64 + 1).read_to_end(&mut bytes))
+        .map_err(|error| unreadable(&error))?;
+    if bytes.len() > PATCH_LIMIT {
+        return Err(exceeds(&name, Limit::Size));
+    }
+    let text = String::from_utf8(bytes).map_err(|error| unreadable(&error))?;
+    limits::check(&text).map_err(|limit| exceeds(&name, limit))?;
+    Ok(text)
+}
+
+fn exceeds(name: &str, limit: Limit) -> Error {
+    Error::Failed {
+        what: format!("cannot import {name}: {limit}"),
+        next: String::new(),
+    }
 }
 
 /// A file's name as that of an object.
@@ -233,5 +261,16 @@ fn name_of(file: &Path) -> String {
     match name.trim_matches('-') {
         "" => "imported".to_owned(),
         name => name.to_owned(),
+    }
+}
+
+#[cfg(all(test, unix))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn endless_input_is_refused() {
+        let error = text_of(Path::new("/dev/zero")).unwrap_err().to_string();
+        assert!(error.contains(&Limit::Size.to_string()), "{error}");
     }
 }

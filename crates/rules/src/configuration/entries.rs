@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use ichor_api::MachineRole;
-use ichor_api::config_patch::PATCH_LIMIT;
 use serde_json::{Map, Value};
 
 use super::documents;
 use super::settings::{Effect, SETTINGS, Setting};
+use crate::patch_text::limits::{ENTRIES, Limit};
 use crate::patch_text::{self, PatchError};
 use crate::yaml::{self, File};
 
@@ -24,9 +24,6 @@ fn refused(path: &str, why: &str) -> PatchError {
         problem: why.to_owned(),
     }
 }
-
-/// More than anybody needs; each is on record in every machine's status.
-const LIMIT: usize = 100;
 
 /// What `patch` sets.
 ///
@@ -50,9 +47,6 @@ pub(super) fn read_as(
     patch: &str,
     is_secret: bool,
 ) -> Result<(Entries, Vec<PatchError>), PatchError> {
-    if patch.len() > PATCH_LIMIT {
-        return Err(refused("the patch", "it is longer than 262144 bytes"));
-    }
     let documents = patch_text::check(patch)?;
     let file = File::read(patch).filter(|file| file.heads().len() == documents.len());
     let file = file.ok_or_else(|| refused("the patch", "say it in plain YAML"))?;
@@ -126,9 +120,8 @@ pub(super) fn read_as(
         };
         reader.read(&document);
     }
-    if found.len() > LIMIT {
-        let why = format!("it sets {} entries, and {LIMIT} are the most", found.len());
-        errors.push(refused("the patch", &why));
+    if found.len() > ENTRIES {
+        return Err(Limit::Entries.into());
     }
     Ok((found, errors))
 }

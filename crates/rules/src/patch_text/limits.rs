@@ -1,0 +1,169 @@
+//! Limits on a patch, checked without expanding its YAML aliases.
+
+use std::collections::HashMap;
+
+use granit_parser::{Event, Parser};
+use ichor_api::config_patch::PATCH_LIMIT;
+
+/// Deeper than any machine configuration, and shallow enough for every parser's stack.
+pub(super) const DEPTH: usize = 100;
+const VALUES: usize = 50_000;
+const ALIASES: usize = 1_000;
+/// Each entry is recorded in the status of every machine that the patch reaches.
+pub(crate) const ENTRIES: usize = 100;
+
+/// A limit that a patch exceeds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Limit {
+    /// The length of the text.
+    #[error(
+        "the patch exceeds the size limit of {PATCH_LIMIT} bytes. Split it into several patches"
+    )]
+    Size,
+    /// The length of all keys and values, with aliases expanded.
+    #[error(
+        "the patch exceeds the expanded size limit of {PATCH_LIMIT} bytes. Use fewer YAML aliases"
+    )]
+    ExpandedSize,
+    /// The number of keys and values, with aliases expanded.
+    #[error(
+        "the patch exceeds the limit of {VALUES} keys and values, counting expanded YAML aliases"
+    )]
+    Values,
+    /// The nesting depth, with aliases expanded.
+    #[error("the patch exceeds the depth limit of {DEPTH} levels")]
+    Depth,
+    /// The number of aliases.
+    #[error("the patch exceeds the limit of {ALIASES} YAML aliases")]
+    Aliases,
+    /// The number of settings and documents.
+    #[error("the patch exceeds the limit of {ENTRIES} entries. Split it into several patches")]
+    Entries,
+}
+
+/// The size of a YAML node, with its aliases expanded.
+#[derive(Clone, Copy, Default)]
+struct Extent {
+    bytes: usize,
+    values: usize,
+    depth: usize,
+}
+
+impl Extent {
+    const COLLECTION: Self = Self {
+        bytes: 0,
+        values: 1,
+        depth: 1,
+    };
+
+    fn add(&mut self, child: Self) {
+        self.bytes += child.bytes;
+        self.values += child.values;
+        self.depth = self.depth.max(child.depth + 1);
+    }
+}
+
+/// Checks `text` up to its first syntax error, which the caller's own parser reports.
+pub fn check(text: &str) -> Result<(), Limit> {
+    if text.len() > PATCH_LIMIT {
+        return Err(Limit::Size);
+    }
+    let mut anchors: HashMap<usize, Extent> = HashMap::new();
+    let mut open: Vec<(usize, Extent)> = Vec::new();
+    let (mut total, mut aliases) = (Extent::default(), 0);
+    let text = text.trim_start_matches('\u{feff}');
+    for (event, _) in Parser::new_from_str(text).map_while(Result::ok) {
+        let complete = match event {
+            Event::SequenceStart(_, anchor, _) | Event::MappingStart(_, anchor, _) => {
+                total.add(Extent::COLLECTION);
+                open.push((anchor, Extent::COLLECTION));
+                None
+            }
+            Event::SequenceEnd | Event::MappingEnd => open.pop(),
+            Event::Scalar(value, _, anchor, _) => {
+                let scalar = Extent {
+                    bytes: value.len(),
+                    values: 1,
+                    depth: 0,
+                };
+                total.add(scalar);
+                Some((anchor, scalar))
+            }
+            Event::Alias(anchor) => {
+                aliases += 1;
+                // An alias inside its own anchor is infinitely deep.
+                let target = *anchors.get(&anchor).ok_or(Limit::Depth)?;
+                total.add(target);
+                Some((anchor, target))
+            }
+            _ => continue,
+        };
+        let mut depth = open.len();
+        if let Some((anchor, node)) = complete {
+            depth += node.depth;
+            anchors.insert(anchor, node);
+            if let Some((_, parent)) = open.last_mut() {
+                parent.add(node);
+            }
+        }
+        for (is_exceeded, limit) in [
+            (depth > DEPTH, Limit::Depth),
+            (aliases > ALIASES, Limit::Aliases),
+            (total.values > VALUES, Limit::Values),
+            (total.bytes > PATCH_LIMIT, Limit::ExpandedSize),
+        ] {
+            if is_exceeded {
+                return Err(limit);
+            }
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Anchors `first`, then adds levels that each hold 30 aliases of the level before.
+    fn nested(first: &str, levels: usize, wrap: fn(String) -> String) -> String {
+        let level = |n: usize| {
+            let aliases = vec![format!("*a{}", n - 1); 30].join(", ");
+            format!("a{n}: &a{n} {}", wrap(format!("[{aliases}]")))
+        };
+        let levels: Vec<_> = (1..=levels).map(level).collect();
+        format!("a0: &a0 {first}\n{}\n", levels.join("\n"))
+    }
+
+    #[test]
+    fn each_limit_is_reported_by_name() {
+        let long = nested(&"x".repeat(2000), 3, |list| list);
+        let deep = |inner: &str| format!("{}{inner}{}", "[".repeat(60), "]".repeat(60));
+        for (text, limit) in [
+            ("#".repeat(PATCH_LIMIT + 1), Limit::Size),
+            (format!("\u{feff}---\n{long}"), Limit::ExpandedSize),
+            (format!("{long}]: invalid"), Limit::ExpandedSize),
+            (long, Limit::ExpandedSize),
+            (
+                nested("{k: v}", 4, |list| format!("{{<<: {list}}}")),
+                Limit::Values,
+            ),
+            (
+                format!("a: &a {}\nb: {}", deep("x"), deep("*a")),
+                Limit::Depth,
+            ),
+            ("a: &a [*a]".to_owned(), Limit::Depth),
+            (
+                format!("- &a x\n{}", "- *a\n".repeat(ALIASES + 1)),
+                Limit::Aliases,
+            ),
+        ] {
+            assert_eq!(check(&text), Err(limit));
+        }
+    }
+
+    #[test]
+    fn large_values_and_moderate_aliases_are_accepted() {
+        assert_eq!(check(&"x".repeat(PATCH_LIMIT)), Ok(()));
+        assert_eq!(check(&nested("{k: v}", 2, |list| list)), Ok(()));
+    }
+}
