@@ -23,6 +23,8 @@ pub const OVERRIDE_GATE: &str = "override-gate";
 pub const RESET_GATE: &str = "reset-gate";
 /// The gate before a restore.
 pub const RESTORE_GATE: &str = "restore-gate";
+/// The gate before an upgrade or a rollback.
+pub const UPGRADE_GATE: &str = "upgrade-gate";
 
 /// Judges a write to a TalosOperation.
 pub async fn judge(judge: &Judge, request: &Request) -> Result<Admitted, Refusal> {
@@ -93,6 +95,9 @@ async fn create(judge: &Judge, request: &Request) -> Result<Admitted, Refusal> {
     } else if spec.etcd_restore.is_some() {
         let why = "a restore loses what was written since its snapshot";
         Some((RESTORE_GATE, "talosclusters", cluster, why))
+    } else if spec.upgrade.is_some() || spec.rollback.is_some() {
+        let why = "an installer image runs as root on the machines";
+        Some((UPGRADE_GATE, "talosclusters", cluster, why))
     } else {
         None
     };

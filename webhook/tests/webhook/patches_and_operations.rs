@@ -225,6 +225,20 @@ async fn what_needs_the_verb_needs_it_on_the_very_object() {
             "demo",
             "restore-gate",
         ),
+        (
+            "upgrade",
+            operation("o1", &json!({"upgrade": {"image": "x:1"}})),
+            "talosclusters",
+            "demo",
+            "upgrade-gate",
+        ),
+        (
+            "rollback",
+            operation("o1", &json!({"rollback": {"target": {"role": "worker"}}})),
+            "talosclusters",
+            "demo",
+            "upgrade-gate",
+        ),
     ];
     for (case, wanted, resource, name, gate) in cases {
         let api = FakeApi::demo();
@@ -275,8 +289,6 @@ async fn what_does_not_need_the_verb_is_not_asked_for_it() {
     for wanted in [
         node("Reboot", "worker-1", &json!({})),
         node("Shutdown", "cp-1", &json!({"override": false})),
-        operation("o1", &json!({"upgrade": {"image": "x:1"}})),
-        operation("o1", &json!({"rollback": {"target": {"role": "worker"}}})),
         operation(
             "o1",
             &json!({"etcdSnapshot": {"destination": {"file": "a.db"}}}),
