@@ -128,6 +128,37 @@ pub async fn joined(ctx: &Context, machine: &TalosMachine) {
     record(ctx, machine.object_ref(&()), said).await;
 }
 
+/// Records why the agent reverted a configuration trial.
+pub async fn trial_reverted(ctx: &Context, machine: &TalosMachine, cause: &str) {
+    let uid = machine.metadata.uid.as_deref().unwrap_or_default();
+    let event = Said {
+        name: format!("ichor-reverted.{uid}.{}", Timestamp::now().as_second()),
+        type_: "Warning",
+        action: "Configure",
+        reason: "TrialReverted",
+        note: &format!("configuration reverted because the machine stayed unhealthy: {cause}"),
+    };
+    record(ctx, machine.object_ref(&()), event).await;
+}
+
+/// Warns that `operation` is about to stop the API server that the agent depends on.
+pub async fn api_downtime(
+    ctx: &Context,
+    machine: &TalosMachine,
+    operation: &TalosOperation,
+    note: &str,
+) {
+    let uid = operation.metadata.uid.as_deref().unwrap_or_default();
+    let event = Said {
+        name: format!("ichor-downtime.{uid}"),
+        type_: "Warning",
+        action: operation.spec.operation().unwrap_or_default(),
+        reason: "APIDowntime",
+        note,
+    };
+    record(ctx, machine.object_ref(&()), event).await;
+}
+
 /// Tells on `machine` how an operation on it ended.
 pub async fn operation_ended(
     ctx: &Context,

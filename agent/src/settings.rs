@@ -45,9 +45,12 @@ macro_rules! settings {
                         (&mut self.reset_deadline, 5),
                         (&mut self.forfeit_deadline, 3),
                         (&mut self.leave_deadline, 10),
+                        (&mut self.configuration_health, 2),
+                        (&mut self.standby_wait, 30),
                     ] {
                         *field = (*field).max(Duration::from_secs(floor));
                     }
+                    self.wipe_poll = self.wipe_poll.max(Duration::from_millis(100));
                 }
                 self
             }
@@ -126,8 +129,12 @@ settings! {
     configuration_settle: "120s",
     /// How long the first machine that has a new entry is watched before the others are given it.
     configuration_watch: "60s",
-    /// After how long a machine goes back from what it tries, unless it was well for half of that without a break.
-    configuration_trial: "180s",
+    /// Time after which Talos reverts a configuration trial. The agent reverts it earlier if the machine is unhealthy for half of this time.
+    configuration_trial: "360s",
+    /// How long a machine must be continuously healthy before its trial is kept; at most a third of --configuration-trial.
+    configuration_health: "60s",
+    /// How long a drain waits for the standby replica of the agent to become Ready on another Node.
+    standby_wait: "120s",
     /// How long an operation that `kubectl ichor` made is kept after its end.
     keep_operations: "168h",
     /// How long a teardown finishes removals that are past their leave.

@@ -20,8 +20,9 @@ use kube::core::PartialObjectMeta;
 use serde_json::Value;
 
 use super::next::Snapshot;
+use super::trial::{Verdict, assess};
 use super::turn::{ahead, runs_elsewhere, told};
-use super::{operation, waits_for};
+use super::{REVERT_STEP, operation, waits_for};
 use crate::context::Context;
 use crate::etcd::{self, Observation};
 use crate::operation::GatherError;
@@ -39,6 +40,8 @@ pub(super) struct Gathered {
     pub machine: TalosMachine,
     /// The connection over which the machine was looked at, and the configuration that it boots with.
     pub talos: Option<(TalosClient, String)>,
+    /// Whether the plan reverts a failing trial.
+    pub reverts: bool,
     /// Whether the plan has the machine's secrets sealed.
     pub is_sealed: bool,
     /// Whether its patches say more, which failed on another machine.
@@ -145,9 +148,9 @@ pub(super) async fn gather(
     } else {
         Ok(None)
     };
-    let (mut blocked, mut base) = (None, None);
+    let (mut blocked, mut base, mut before_trial) = (None, None, None);
     let mut is_ill = true;
-    let (plan, well) = match (&target, &talos) {
+    let (mut plan, well) = match (&target, &talos) {
         (TargetFact::Answers(answer), Some(talos))
             if recorded.node_id.as_ref() == Some(&answer.node_id) =>
         {
@@ -177,6 +180,7 @@ pub(super) async fn gather(
                         blocked = Some("it runs with another configuration than it would boot with: somebody tries or has staged a change. This goes on by itself when that is over, with its next boot at the latest".to_owned());
                     }
                     base = Some(persistent);
+                    before_trial = Some(text.clone());
                     let recorded = &status.configuration;
                     let mut plan = plan(recorded, &wanted, &active, &text, &answer.boot_id);
                     let ours = memory.overwritten.as_ref().map(|(ours, _)| ours);
@@ -240,13 +244,25 @@ pub(super) async fn gather(
             (Err(why.clone()), Err(why))
         }
     };
-    if let (Some(sent), Ok(plan)) = (&status.intent, &plan) {
-        let (trial, answer) = (
-            ctx.settings.configuration_trial,
-            ctx.settings.reset_deadline,
-        );
-        let still_tries = Timestamp::now() < sent.deadline.0 + trial.saturating_sub(answer);
-        memory.untried |= still_tries && !plan.arrived;
+    let tries = plan.as_ref().is_ok_and(|plan| plan.trial == Trial::Runs);
+    let healthy = tries.then_some(well.is_ok());
+    let verdict = assess(&mut memory.lasting, &ctx.settings, healthy, ctx.clock.now());
+    let reverts = verdict == Some(Verdict::Revert);
+    if let Ok(plan) = &mut plan {
+        if reverts {
+            // The entries stay `Tried` until the machine is healthy again, as when Talos reverts them.
+            plan.entries.clone_from(&status.configuration);
+            (plan.trial, plan.text) = (Trial::Over, before_trial);
+        }
+        match &status.intent {
+            Some(sent) if sent.step == REVERT_STEP => plan.arrived = plan.trial == Trial::None,
+            Some(sent) => {
+                let trial = ctx.settings.configuration_trial;
+                let ends = sent.deadline.0 + trial.saturating_sub(ctx.settings.reset_deadline);
+                memory.untried |= Timestamp::now() < ends && !plan.arrived;
+            }
+            None => {}
+        }
     }
     let mut given = on_record(&machine).iter();
     let given = given.any(ConfigurationEntry::is_open);
@@ -298,15 +314,6 @@ pub(super) async fn gather(
     let had = memory.lasting.note(&Lasting::Configured, given, now);
     let watch = ctx.settings.configuration_watch.min(settle);
     let watched = watch.saturating_sub(had.unwrap_or_default());
-    let tries = plan.as_ref().is_ok_and(|plan| plan.trial == Trial::Runs);
-    // Without a break: a program that ends again and again runs for a moment each time.
-    let is_well = tries && ill.is_none();
-    let tried = memory.lasting.note(&Lasting::Tries, is_well, now);
-    let mut on_record = status.configuration.iter();
-    let on_record = on_record.any(|own| own.state == EntryState::Tried);
-    let seen = memory.lasting.note(&Lasting::Trial, on_record, now);
-    let saw_trial =
-        memory.gave_trial || seen.unwrap_or_default() >= ctx.settings.configuration_trial / 2;
     let own = operation(key).to_string();
     let ours = status
         .intent
@@ -330,17 +337,16 @@ pub(super) async fn gather(
                 waited.unwrap_or_default()
             },
             patience: ctx.settings.return_wait,
-            saw_trial,
-            watched: match tried {
-                // A Node counts as Ready for most of a minute after it was last heard of.
-                Some(tried) => (ctx.settings.configuration_trial / 2).saturating_sub(tried),
-                None if known => Duration::ZERO,
-                None => watched,
+            watched: match verdict {
+                Some(Verdict::KeepIn(left)) => left,
+                _ if known => Duration::ZERO,
+                _ => watched,
             },
         },
         is_kept_from_it: wanted != configuration::wanted(&patches, &machine),
         machine,
         talos: talos.zip(base),
+        reverts,
         is_sealed: matches!(seal, Ok(Some(_))),
         settles_in: Some(settles_in).filter(|left| !left.is_zero()),
     })

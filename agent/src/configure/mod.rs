@@ -4,6 +4,7 @@
 mod gather;
 mod next;
 mod send;
+mod trial;
 mod turn;
 
 use std::time::Duration;
@@ -28,15 +29,18 @@ use self::next::Step;
 use self::send::Configure;
 use self::turn::{ahead, told};
 use crate::context::Context;
-use crate::failpoint;
 use crate::operation::engine::{self, Unsent};
 use crate::operation::memory::Memory;
 use crate::operation::{GatherError, Outcome, PassError, lock};
 use crate::removal::Key;
 use crate::status::write;
+use crate::{events, failpoint};
 
 /// What the intent of a configuration is called.
 const STEP: &str = "Configure";
+
+/// The intent of a call that reverts a failing trial.
+const REVERT_STEP: &str = "RevertTrial";
 
 fn operation(key: &Key) -> Operation {
     Operation {
@@ -50,9 +54,7 @@ fn is_due(ctx: &Context, machine: &TalosMachine) -> Option<Result<(), String>> {
     let patches = ctx.patches()?;
     let status = machine.status.clone().unwrap_or_default();
     let told = machine.condition(CONFIG_APPLIED);
-    let intent = status.intent.as_ref();
-    let is_open = status.configuration.iter().any(ConfigurationEntry::is_open)
-        || intent.is_some_and(|intent| intent.step == STEP);
+    let is_open = is_in_progress(machine);
     if !is_managed(machine) {
         return None;
     }
@@ -73,6 +75,25 @@ fn is_due(ctx: &Context, machine: &TalosMachine) -> Option<Result<(), String>> {
         || told.is_some_and(|told| told.status != ConditionStatus::True)
         || (!status.configuration.is_empty() && is_its_turn(ctx, machine));
     is_due.then_some(Ok(()))
+}
+
+/// Whether a change has been sent to `machine`, which has not been confirmed healthy since.
+fn is_in_progress(machine: &TalosMachine) -> bool {
+    let intent = machine.status.as_ref().and_then(|s| s.intent.as_ref());
+    on_record(machine).iter().any(ConfigurationEntry::is_open)
+        || intent.is_some_and(|intent| intent.step == STEP)
+}
+
+/// Whether the lock must outlast a failed pass, because the control plane may be restarting.
+async fn keeps_lock(ctx: &Context, key: &Key, machine: &TalosMachine) -> bool {
+    if !machine.is_control_plane() {
+        return false;
+    }
+    // The pass may have sent a change since `machine` was read.
+    match ctx.reader.get(&key.namespace, &key.name).await {
+        Ok(current) => current.as_ref().is_some_and(is_in_progress),
+        Err(_) => true,
+    }
 }
 
 fn lock_of(machine: &TalosMachine) -> LeaseKey {
@@ -140,22 +161,31 @@ pub async fn run(
     match ended {
         Ok(Outcome::Again) => Ok(Some(Duration::ZERO)),
         Ok(Outcome::After(wait)) => Ok(Some(wait)),
-        ended => {
-            // A pass that broke off after its last write comes back for nothing else.
-            if let Some(memory) = ctx.remembered(&key.uid).await {
-                let mut memory = memory.lock().await;
-                let is_ours = |lock: &DisruptiveLock| lock.operation().same(&operation(key));
-                if memory.lock.as_ref().is_some_and(is_ours) {
-                    release(ctx, key, &mut memory).await;
-                }
+        Ok(Outcome::Gone) => {
+            release_if_held(ctx, key).await;
+            Ok(None)
+        }
+        // Their kind is gone, and the machines keep what they run.
+        Err(PassError::Gather(GatherError::Read(error))) if error.is_undefined() => {
+            release_if_held(ctx, key).await;
+            Ok(Some(ctx.settings.return_wait))
+        }
+        Err(error) => {
+            if !keeps_lock(ctx, key, machine).await {
+                release_if_held(ctx, key).await;
             }
-            match ended {
-                // Their kind is gone, and the machines keep what they run.
-                Err(PassError::Gather(GatherError::Read(error))) if error.is_undefined() => {
-                    Ok(Some(ctx.settings.return_wait))
-                }
-                ended => ended.map(|_| None),
-            }
+            Err(error)
+        }
+    }
+}
+
+/// Releases the lock if this process holds it to configure the machine.
+async fn release_if_held(ctx: &Context, key: &Key) {
+    if let Some(memory) = ctx.remembered(&key.uid).await {
+        let mut memory = memory.lock().await;
+        let is_ours = |lock: &DisruptiveLock| lock.operation().same(&operation(key));
+        if memory.lock.as_ref().is_some_and(is_ours) {
+            release(ctx, key, &mut memory).await;
         }
     }
 }
@@ -229,7 +259,9 @@ async fn perform(
                 memory.accepted = None;
                 let plan = gathered.snapshot.plan.as_ref();
                 let is_trial = plan.is_ok_and(|plan| plan.effect == Effect::Tried);
-                memory.gave_trial |= is_trial;
+                if let (true, Err(cause)) = (gathered.reverts, &gathered.snapshot.well) {
+                    events::trial_reverted(ctx, &now.machine, cause).await;
+                }
                 // It was well with it before, and could not keep it in time.
                 memory.was_late &= is_trial;
                 let is_done = memory.overwritten.is_none() && !memory.was_late;
@@ -247,7 +279,9 @@ async fn perform(
                     memory.refused = Some((text, ctx.clock.now(), why));
                     return Ok(Outcome::Again);
                 }
-                release(ctx, key, memory).await;
+                if !keeps_lock(ctx, key, machine).await {
+                    release(ctx, key, memory).await;
+                }
                 tracing::warn!(machine = key.name, why, "its configuration was not sent");
                 Ok(Outcome::After(ctx.settings.retry))
             }
@@ -260,7 +294,8 @@ async fn perform(
             let untried = std::mem::take(&mut memory.untried) || memory.never_sent.is_some();
             let is_lost = !accepted && untried && !plan.is_ok_and(|plan| plan.arrived);
             write(&ctx.client, machine, |status| {
-                status.intent = None;
+                let intent = status.intent.take();
+                let is_lost = is_lost && intent.is_some_and(|intent| intent.step == STEP);
                 for own in &mut status.configuration {
                     // It never got there, and is tried once more.
                     if is_lost && own.state == EntryState::Tried {
@@ -283,8 +318,8 @@ async fn perform(
                 let lock = lock::acquire(ctx, &key.cluster, &operation(key), false).await;
                 memory.lock = lock.ok();
             }
-            tokio::time::sleep(ctx.settings.wipe_poll).await;
-            Ok(Outcome::Again)
+            // Return to the controller, which keeps the machine's `Ready` condition current.
+            Ok(Outcome::After(ctx.settings.wipe_poll))
         }
         Step::Stand(reason, message) => {
             say(ctx, machine, reason, &message).await?;

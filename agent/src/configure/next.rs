@@ -29,8 +29,6 @@ pub struct Snapshot {
     /// How long it has not been well since it was given something, and how long it may be.
     pub waited: Duration,
     pub patience: Duration,
-    /// Whether this process has seen enough of what it tried to say that it failed.
-    pub saw_trial: bool,
     /// For how long it is still watched: the first machine that has an entry, and each that tries one.
     pub watched: Duration,
 }
@@ -76,7 +74,10 @@ pub fn next(s: &Snapshot) -> Step {
     };
     // An unsettled call comes first: the lock is nobody else's until then.
     if let Some((intent, ours)) = &s.intent {
-        let over = intent.settle_due && !intent.sender_may_live;
+        // A trial can cut off its own sender, whose pod then lives on as the standby. Waiting for that
+        // pod would never end, and a trial that arrives late reverts automatically.
+        let is_trial = s.recorded.iter().any(|own| own.state == EntryState::Tried);
+        let over = intent.settle_due && (is_trial || !intent.sender_may_live);
         return if !ours {
             let why = "another operation's call to this machine is not settled yet; this goes on by itself when it is";
             Step::Stand(Reason::Waiting, why.to_owned())
@@ -145,11 +146,8 @@ pub fn next(s: &Snapshot) -> Step {
         let mut entries = s.recorded.clone();
         for own in &mut entries {
             if went_back(own) {
-                own.state = if s.saw_trial {
-                    EntryState::Failed
-                } else {
-                    EntryState::Sending
-                };
+                // Even if no agent saw the trial: the change itself may have stopped the agents.
+                own.state = EntryState::Failed;
             }
         }
         return Step::Record(entries);
@@ -233,7 +231,6 @@ mod tests {
             well: Ok(()),
             waited: Duration::ZERO,
             patience: Duration::from_secs(900),
-            saw_trial: true,
             watched: Duration::ZERO,
         }
     }
@@ -313,14 +310,37 @@ mod tests {
         };
         assert!(matches!(next(&back(ill)), Step::Wait(_)));
         let failed = vec![entry(EntryState::Failed)];
-        assert_eq!(next(&back(tries.clone())), Step::Record(failed));
-        // Of an agent that has only just begun nobody knows whether it was well.
-        let new = Snapshot {
-            saw_trial: false,
-            ..tries
+        assert_eq!(next(&back(tries)), Step::Record(failed));
+    }
+
+    #[test]
+    fn only_a_trial_is_settled_while_its_sender_is_still_running() {
+        let intent = IntentFacts {
+            call: crate::operation::facts::IntentCall::Other,
+            member_id: None,
+            node_id: None,
+            boot_id: None,
+            never_sent: false,
+            accepted: false,
+            locked: false,
+            seen_stopping: false,
+            reboots: false,
+            settle_due: true,
+            sender_may_live: true,
         };
-        let again = vec![entry(EntryState::Sending)];
-        assert_eq!(next(&back(new)), Step::Record(again));
+        let step = |state| {
+            next(&Snapshot {
+                recorded: vec![entry(state)],
+                intent: Some((intent.clone(), true)),
+                plan: Ok(Plan {
+                    arrived: false,
+                    ..lacks().plan.unwrap()
+                }),
+                ..lacks()
+            })
+        };
+        assert_eq!(step(EntryState::Tried), Step::Settle);
+        assert!(matches!(step(EntryState::Sending), Step::Wait(_)));
     }
 
     #[test]

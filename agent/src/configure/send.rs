@@ -9,7 +9,7 @@ use ichor_talos::{ApplyMode, CallError, TalosClient};
 
 use super::gather::{Gathered, gather};
 use super::next::{Step, next};
-use super::{STEP, TALOS_REFUSED, operation, perform, tries};
+use super::{REVERT_STEP, STEP, TALOS_REFUSED, operation, perform, tries};
 use crate::context::Context;
 use crate::operation::engine::{Looked, Pass, Procedure, Unsent};
 use crate::operation::intent::new_intent;
@@ -77,9 +77,10 @@ impl Procedure for Configure<'_> {
         Some(&gathered.machine)
     }
 
-    fn intent(&self, ctx: &Context, lock: &DisruptiveLock, _: &Gathered, (): &()) -> Intent {
+    fn intent(&self, ctx: &Context, lock: &DisruptiveLock, gathered: &Gathered, (): &()) -> Intent {
         let within = ctx.settings.reset_deadline;
-        new_intent(ctx, lock, &self.operation(), STEP, within, None)
+        let step = if gathered.reverts { REVERT_STEP } else { STEP };
+        new_intent(ctx, lock, &self.operation(), step, within, None)
     }
 
     /// What stood there before is on record before it changes.

@@ -161,6 +161,7 @@ pub async fn run<P: Procedure>(ctx: &Context, procedure: &P) -> Result<Outcome, 
                 ctx.metrics.locks_lost.inc();
             }
             memory.drained = false;
+            memory.standby_awaited = None;
             memory.forfeit_tried = false;
         }
         let gathered = match known.take() {

@@ -23,8 +23,10 @@ pub enum Lasting {
     Configured,
     /// It tries one, and is well.
     Tries,
-    /// It is on record as trying one.
+    /// The machine is running a configuration trial.
     Trial,
+    /// The machine is unhealthy during a configuration trial.
+    TrialUnhealthy,
 }
 
 /// One removal, as this process has seen it.
@@ -73,8 +75,8 @@ pub struct Memory {
     pub overwritten: Option<(String, String)>,
     /// Whether the machine was seen without a configuration whose answer was lost, when it would still have tried it.
     pub untried: bool,
-    /// Whether this process has given it something to try.
-    pub gave_trial: bool,
+    /// When the drain began to wait for the standby replica on another Node.
+    pub standby_awaited: Option<Duration>,
     /// Whether it tries again what could not be kept in time.
     pub was_late: bool,
     /// Whether the machine's name servers answered it before it was given what they may be lost by.
@@ -109,7 +111,7 @@ impl Memory {
             refused: None,
             overwritten: None,
             untried: false,
-            gave_trial: false,
+            standby_awaited: None,
             was_late: false,
             finds_names: true,
             continued: None,

@@ -101,7 +101,7 @@ pub(super) const SETTINGS: [Setting; 58] = [
         "config.kubeReserved",
         Texts,
     ),
-    unmoved("machine.kubelet.extraMounts", Effect::Live, Items),
+    unmoved("machine.kubelet.extraMounts", Effect::Tried, Items),
     unmoved("machine.kernel.modules", Effect::Live, Items),
     unmoved("machine.certSANs", Effect::Live, Hosts),
     tried(
@@ -190,8 +190,10 @@ const fn live(path: &'static str, kind: &'static str, map: &'static str, holds: 
     }
 }
 
+/// A kubelet that does not start takes the admission webhook on its Node out of service, so that the
+/// patch could not be deleted. Its settings are therefore applied on trial.
 const fn kubelet(path: &'static str, map: &'static str, holds: Holds) -> Setting {
-    live(path, "KubeletConfig", map, holds)
+    tried(path, "KubeletConfig", map, holds)
 }
 
 const fn tried(path: &'static str, kind: &'static str, map: &'static str, holds: Holds) -> Setting {
