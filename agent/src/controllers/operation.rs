@@ -1,13 +1,14 @@
-//! The TalosOperation controller: reboots and shutdowns are done, all else is recorded.
+//! The TalosOperation controller: runs reboots and shutdowns, and fails all other types.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use ichor_api::common::set_condition;
+use ichor_api::common::find_condition;
 use ichor_api::conditions::PROGRESSING;
-use ichor_api::operation::NodeAction;
-use ichor_api::{ConditionStatus, TalosOperation, names};
+use ichor_api::operation::{NodeAction, OperationPhase};
+use ichor_api::{TalosOperation, names};
 use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::{Api, DeleteParams, Preconditions};
 use kube::runtime::controller::Controller;
 
@@ -17,27 +18,46 @@ use crate::operation::{Outcome, PassError};
 use crate::status::write;
 use crate::{finalizers, reboot};
 
-/// Said of what nobody carries out: a person would wait for it.
-const DECLINED: &str = "this release of Ichor reboots, shuts down and removes machines, so nothing is done and nothing will be. Do it yourself (talosctl), and delete this object. A reset is a removal, and then a new TalosMachine";
+/// The reason with which every release marks an operation that it does not run.
+const NOT_ACTED_ON: &str = "NotActedOn";
 
-async fn decline(ctx: &Context, operation: &TalosOperation) -> Result<Option<Duration>, PassError> {
+/// Why the operation must never start, if it must not.
+fn why_declined(operation: &TalosOperation) -> Option<&'static str> {
+    let node = operation.spec.node.as_ref();
+    if node.map_or(operation.spec.reboot.is_none(), |n| {
+        n.action == NodeAction::Reset
+    }) {
+        return Some(
+            "the operation was not run, because this release of Ichor does not support its type. Use talosctl instead",
+        );
+    }
+    let progressing = find_condition(&operation.status.as_ref()?.conditions, PROGRESSING)?;
+    (progressing.reason == NOT_ACTED_ON).then_some(
+        "the operation was not run, because an earlier release of Ichor declined it. Create a new operation if it is still needed",
+    )
+}
+
+/// Fails the operation, so that no later release starts it.
+async fn decline(
+    ctx: &Context,
+    operation: &TalosOperation,
+    message: &str,
+) -> Result<Option<Duration>, PassError> {
     let generation = operation.metadata.generation;
     let written = write(&ctx.client, operation, |status| {
-        let (all, now) = (&mut status.conditions, Timestamp::now());
-        let no = ConditionStatus::False;
-        set_condition(
-            all,
-            PROGRESSING,
-            no,
-            "NotActedOn",
-            DECLINED,
+        reboot::describe(
+            status,
             generation,
-            now,
+            OperationPhase::Failed,
+            NOT_ACTED_ON,
+            message,
         );
+        status.operation = operation.spec.operation().map(str::to_owned);
+        status.finished_at = Some(Time(Timestamp::now()));
     });
     match written.await {
         Err(error) if !crate::errors::is_not_found(&error) => Err(error.into()),
-        _ => Ok(None),
+        _ => Ok(Some(ctx.settings.retry)),
     }
 }
 
@@ -45,11 +65,8 @@ async fn reconcile(
     operation: Arc<TalosOperation>,
     ctx: Arc<Context>,
 ) -> Result<Option<Duration>, PassError> {
-    let node = operation.spec.node.as_ref();
-    if node.map_or(operation.spec.reboot.is_none(), |n| {
-        n.action == NodeAction::Reset
-    }) {
-        return decline(&ctx, &operation).await;
+    if let Some(message) = why_declined(&operation).filter(|_| !operation.phase().is_over()) {
+        return decline(&ctx, &operation, message).await;
     }
     let meta = &operation.metadata;
     let uid = meta.uid.clone().unwrap_or_default();

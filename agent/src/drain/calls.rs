@@ -8,7 +8,7 @@ use kube::api::{Api, ListParams};
 use kube::{Client, Resource};
 use serde::de::DeserializeOwned;
 
-use super::DrainError;
+use super::{DrainError, DrainLimits};
 
 /// Objects per page of a list.
 const PAGE: u32 = 500;
@@ -40,6 +40,20 @@ pub(super) async fn node(
 ) -> Result<Option<Node>, DrainError> {
     let nodes: Api<Node> = Api::all(client.clone());
     bounded(|| format!("read Node {name}"), limit, nodes.get_opt(name)).await
+}
+
+/// Whether `name` is the cluster's only Node, so that evicted pods could not run elsewhere.
+pub async fn is_only_node(
+    client: &Client,
+    name: &str,
+    limits: &DrainLimits,
+) -> Result<bool, DrainError> {
+    let nodes: Api<Node> = Api::all(client.clone());
+    let params = ListParams::default().limit(2);
+    let page = bounded(|| "list Nodes".to_owned(), limits.read, nodes.list(&params)).await?;
+    let is_complete = page.metadata.continue_.is_none_or(|token| token.is_empty());
+    Ok(is_complete
+        && matches!(&page.items[..], [only] if only.metadata.name.as_deref() == Some(name)))
 }
 
 /// A whole list, page by page, and the resourceVersion that it was read at.

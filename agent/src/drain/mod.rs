@@ -39,6 +39,7 @@ use ichor_api::machine::DrainStatus;
 use ichor_rules::drain::SelectorError;
 use k8s_openapi::jiff::Timestamp;
 
+pub use calls::is_only_node;
 pub use cordon::{Uncordon, uncordon};
 pub use event::{announce_blocked, blocked_note};
 pub use pass::{delete_agent_pod, pass};

@@ -11,6 +11,7 @@ use k8s_openapi::api::core::v1::Pod;
 use super::deadline;
 use super::facts::{Answer, IntentCall, IntentFacts};
 use super::memory::Memory;
+use super::own_pods::has_terminated;
 use crate::context::Context;
 
 /// What tells one intent from another.
@@ -100,7 +101,7 @@ pub(crate) async fn intent_facts(
     }))
 }
 
-/// Whether the pod that sent a call still exists.
+/// Whether the pod that sent a call may still be running.
 async fn sender_lives(ctx: &Context, pod_uid: &str) -> Result<bool, ReadError> {
     let pods = ctx
         .reader
@@ -108,5 +109,5 @@ async fn sender_lives(ctx: &Context, pod_uid: &str) -> Result<bool, ReadError> {
         .await?;
     Ok(pods
         .iter()
-        .any(|p| p.metadata.uid.as_deref() == Some(pod_uid)))
+        .any(|p| p.metadata.uid.as_deref() == Some(pod_uid) && !has_terminated(p)))
 }

@@ -5,6 +5,8 @@ pub mod facts;
 pub mod intent;
 pub mod lock;
 pub mod memory;
+pub(crate) mod own_pods;
+pub(crate) mod peers;
 pub mod probe;
 
 use std::time::Duration;

@@ -3,10 +3,8 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use futures::future::join_all;
-use ichor_api::{TalosMachine, names};
+use ichor_api::TalosMachine;
 use ichor_rules::DirectReader;
-use ichor_rules::count::counts_as_approved;
 use ichor_talos::config::TalosConfig;
 use ichor_talos::maintenance::{self, Maintenance, ProbeError};
 use ichor_talos::{CallError, TalosClient};
@@ -251,45 +249,6 @@ pub(crate) async fn node_fact(
             }
         }
     }
-}
-
-/// The control planes beside `name` that somebody else may be about to reboot, in words. One that
-/// does not answer is etcd's affair.
-pub(crate) async fn leaving(
-    ctx: &Context,
-    client: &Client,
-    config: &TalosConfig,
-    machines: &[TalosMachine],
-    name: &str,
-) -> Vec<String> {
-    let reader = DirectReader::new(client.clone());
-    let deadline = ctx.settings.etcd_deadline;
-    let others = machines
-        .iter()
-        .filter(|m| counts_as_approved(m) && !m.is_being_deleted())
-        .filter(|m| m.metadata.name.as_deref() != Some(name));
-    let each = others.map(async |machine| {
-        let name = machine.metadata.name.as_deref().unwrap_or_default();
-        let node_name = node_name(machine, None)?;
-        let options = etcd::options(deadline);
-        let talos = TalosClient::connect_with(config, &machine.spec.address, options);
-        let (node, answer) = tokio::join!(reader.get_cluster::<Node>(&node_name), async {
-            who(&talos.ok()?, false, deadline).await.ok()
-        });
-        if let Some(answer) = answer.filter(|answer| !answer.running) {
-            return Some(format!("{name} is at stage {}", answer.stage));
-        }
-        let node = match node {
-            Ok(node) => node?,
-            Err(error) => return Some(format!("the Node of {name} cannot be read ({error})")),
-        };
-        let by_us = node.metadata.annotations.as_ref();
-        let by_us = by_us.is_some_and(|a| a.contains_key(names::CORDONED_BY));
-        let cordoned = node.spec.and_then(|s| s.unschedulable) == Some(true);
-        (cordoned && !by_us)
-            .then(|| format!("{name} is cordoned (if for nothing: kubectl uncordon {node_name})"))
-    });
-    join_all(each).await.into_iter().flatten().collect()
 }
 
 #[cfg(test)]

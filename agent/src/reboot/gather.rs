@@ -15,6 +15,7 @@ use ichor_talos::TalosClient;
 use ichor_talos::config::TalosConfig;
 use kube::Client;
 
+use super::expiry::has_expired;
 use super::next::{Limits, Seen, Snapshot};
 use crate::context::Context;
 use crate::etcd::{self, Observation};
@@ -22,7 +23,8 @@ use crate::operation::GatherError;
 use crate::operation::facts::{DrainFact, NodeFact, TargetFact};
 use crate::operation::intent::intent_facts;
 use crate::operation::memory::{Lasting, Memory};
-use crate::operation::probe::{complete, leaving, look, node_fact, node_name};
+use crate::operation::peers::leaving;
+use crate::operation::probe::{complete, look, node_fact, node_name};
 use crate::owner::{self, Owner};
 use crate::removal::checks::duplicate_cluster;
 use crate::removal::gather::ever_listed;
@@ -41,6 +43,8 @@ pub(super) struct Gathered {
     pub kubernetes: Option<Client>,
     /// Name of that Node.
     pub node: Option<String>,
+    /// Whether the machine is etcd's only voter.
+    pub is_sole_voter: bool,
 }
 
 /// Reads everything for one pass of the operation that was `seen`.
@@ -137,6 +141,7 @@ pub(super) async fn gather(
             talos: None,
             kubernetes: None,
             node: None,
+            is_sole_voter: false,
         });
     };
 
@@ -154,7 +159,8 @@ pub(super) async fn gather(
             let config = config.as_ref().filter(|_| found.is_control_plane())?;
             let known = with_taken_back(of, &machines);
             let deadline = ctx.settings.etcd_deadline;
-            let others = Some(snapshot.machine.as_str());
+            // The other control planes provide the member list, if there are any.
+            let others = (etcd::asked(&known).len() > 1).then_some(snapshot.machine.as_str());
             Some(etcd::observe(config, &known, ever_listed(Some(of)), others, deadline).await)
         },
         async {
@@ -178,6 +184,18 @@ pub(super) async fn gather(
     };
     snapshot.node_ready = node_ready(&node, &target);
     snapshot.seen = judge(found, target, &node);
+    if let (None, Seen::Machine(_), Some(talos)) = (&snapshot.left_boot, &snapshot.seen, &talos) {
+        match has_expired(&operation, talos).await {
+            Ok(false) => {}
+            Ok(true) => {
+                snapshot.impossible.get_or_insert(format!(
+                    "the request expired without being sent, because {} has booted since. Repeat the command if it is still needed",
+                    snapshot.machine
+                ));
+            }
+            Err(error) => snapshot.seen = Seen::Silent(error.to_string()),
+        }
+    }
     if found.is_control_plane() {
         snapshot.member = member(&snapshot.machine, observation.as_ref());
     }
@@ -210,8 +228,10 @@ pub(super) async fn gather(
         let removal = machines.iter().find(|other| waits_for_lock(other));
         snapshot.removal_waits = removal.and_then(|other| other.metadata.name.clone());
     }
+    let members = observation.as_ref().and_then(Observation::members);
     Ok(Gathered {
         snapshot,
+        is_sole_voter: members.is_some_and(|members| members.voters().count() == 1),
         node: match node {
             NodeFact::Present { name, .. } | NodeFact::Missing { name } => Some(name),
             NodeFact::NotAsked | NodeFact::Unknown { .. } => node_name(found, None),

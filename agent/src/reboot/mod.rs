@@ -1,5 +1,7 @@
 //! Rebooting a machine, or powering it off: drained, told once, and back before the next one goes.
 
+mod downtime;
+mod expiry;
 mod gather;
 pub mod next;
 mod send;
@@ -29,8 +31,9 @@ use crate::operation::engine::{self, Unsent};
 use crate::operation::facts::{Answer, DrainFact, TargetFact};
 use crate::operation::lock;
 use crate::operation::memory::Memory;
+use crate::operation::own_pods::{OwnPods, own_pods};
 use crate::operation::probe::{look, node_fact};
-use crate::removal::drain_step::{OwnPods, limits, own_namespace, own_pods};
+use crate::removal::drain_step::{limits, own_namespace};
 use crate::removal::send::forfeit;
 use crate::status::write;
 use crate::{events, failpoint, finalizers};
@@ -143,12 +146,15 @@ async fn perform(
         Step::Drain => Box::pin(drain(ctx, memory, gathered)).await,
         Step::Forfeit => {
             memory.forfeit_tried = true;
-            if let (Some(lock), Some(client)) = (&memory.lock, &gathered.talos) {
+            if let (Some(lock), Some(client)) = (&memory.lock, &gathered.talos)
+                && !gathered.is_sole_voter
+            {
                 forfeit(ctx, lock, client).await;
             }
             Ok(Outcome::Again)
         }
         Step::Send => {
+            downtime::announce(ctx, gathered).await?;
             let this = Reboot(&gathered.operation);
             match engine::send(ctx, &this, memory, gathered, &()).await? {
                 Ok((now, Some(()))) => match &now.snapshot.seen {
@@ -248,13 +254,19 @@ async fn left(
     boot_id: &str,
 ) -> Result<Outcome, PassError> {
     // First here: without the intent nothing else would tell that it was sent.
-    let (running, told) = (
-        OperationPhase::Running,
-        "the machine was told to; waiting for it",
-    );
-    record(ctx, &gathered.operation, running, "Sent", told, |machine| {
-        machine.boot_id = Some(boot_id.to_owned());
-    })
+    let message = downtime::notice(ctx, gathered)
+        .unwrap_or_else(|| "request sent; waiting for the machine".to_owned());
+    let running = OperationPhase::Running;
+    record(
+        ctx,
+        &gathered.operation,
+        running,
+        "Sent",
+        &message,
+        |machine| {
+            machine.boot_id = Some(boot_id.to_owned());
+        },
+    )
     .await?;
     failpoint::hit("reboot-after-left");
     settled(ctx, memory, gathered).await?;
@@ -408,7 +420,8 @@ fn resume(operation: &TalosOperation) -> String {
     format!("To go on: kubectl ichor resume {name} -n {namespace}")
 }
 
-fn describe(
+/// Sets the operation's phase, message and conditions.
+pub(crate) fn describe(
     status: &mut TalosOperationStatus,
     generation: Option<i64>,
     phase: OperationPhase,
@@ -457,6 +470,9 @@ async fn drain(
     else {
         return Ok(Outcome::After(ctx.settings.retry));
     };
+    if drain::is_only_node(client, node, &limits(ctx)).await? {
+        return skip_drain(memory, gathered).await;
+    }
     let looked = ctx.clock.now();
     let began = *memory.drain_started.get_or_insert(looked);
     let options = cluster.drain_options(machine);
@@ -502,14 +518,10 @@ async fn drain(
                 continue;
             }
             DrainOutcome::OnlyAgentPods { pods } => {
-                return Ok(match own_pods(ctx, client, lock, node, &pods).await? {
+                return Ok(match own_pods(ctx, client, memory, node, &pods).await? {
                     OwnPods::Leaving => Outcome::Again,
                     OwnPods::HandingOver => Outcome::After(ctx.settings.retry),
-                    // It goes with the machine, and goes on from there when both are back.
-                    OwnPods::Alone(_) => {
-                        memory.drained = true;
-                        Outcome::Again
-                    }
+                    OwnPods::Alone(_) => skip_drain(memory, gathered).await?,
                 });
             }
             DrainOutcome::Blocked { message } | DrainOutcome::Refused { message } => {
@@ -531,6 +543,15 @@ async fn drain(
             Outcome::After(pass.again.max(Duration::from_secs(1)))
         });
     }
+}
+
+/// Continues with pods that have nowhere else to run. The Node must be schedulable: a reboot
+/// terminates its pods, and if the agent's replacement stayed Pending, nothing would uncordon it.
+async fn skip_drain(memory: &mut Memory, gathered: &Gathered) -> Result<Outcome, PassError> {
+    undo_cordon(gathered).await?;
+    memory.drain = DrainFact::Open;
+    memory.drained = true;
+    Ok(Outcome::Again)
 }
 
 /// Waits, with the lock held, for what the machine does: its API is asked, the API server is not.

@@ -3,21 +3,20 @@
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use ichor_api::TalosCluster;
 use ichor_api::conditions::{BlockedReason, REMOVAL, RemovalStep};
-use ichor_api::{TalosCluster, names};
-use ichor_lock::DisruptiveLock;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Pod;
 
 use super::facts::{DrainFact, NodeFact, TargetFact};
 use super::gather::{Gathered, Key};
 use super::perform::answering;
 use super::waiting::drain_key;
 use crate::context::Context;
-use crate::drain::{self, AgentPod, DrainLimits, DrainOutcome, DrainPass, DrainRequest};
+use crate::drain::{self, DrainLimits, DrainOutcome, DrainPass, DrainRequest};
 use crate::failpoint;
 use crate::operation::engine::Pass;
 use crate::operation::memory::Memory;
+use crate::operation::own_pods::{OwnPods, own_pods};
 use crate::operation::probe::node_name;
 use crate::operation::{GatherError, Outcome, PassError};
 use crate::status::{begin, finish, moving, standing, write};
@@ -138,7 +137,7 @@ pub(super) async fn drain(
                     .map(Into::into);
             }
             DrainOutcome::OnlyAgentPods { pods } => {
-                let message = match own_pods(ctx, client, lock, &name, pods).await? {
+                let message = match own_pods(ctx, client, memory, &name, pods).await? {
                     OwnPods::Leaving => return Ok(Outcome::Again.into()),
                     OwnPods::HandingOver => {
                         memory.drain = DrainFact::Open;
@@ -375,68 +374,4 @@ async fn done(
     }
     // What was read before so short a drain still tells what comes next, and that looks again.
     Ok(Pass::Continue(Box::new(gathered.with_machine(written))))
-}
-
-/// What becomes of the agent's own pods, the last ones on a Node that is drained.
-pub(crate) enum OwnPods {
-    /// They are being deleted from here, another Node.
-    Leaving,
-    /// Another replica takes over, and deletes the one that runs this.
-    HandingOver,
-    /// There is none to take over, in words.
-    Alone(String),
-}
-
-pub(crate) async fn own_pods(
-    ctx: &Context,
-    client: &kube::Client,
-    lock: &DisruptiveLock,
-    node: &str,
-    pods: &[AgentPod],
-) -> Result<OwnPods, PassError> {
-    if !pods.iter().any(|p| p.uid == ctx.instance.pod_uid) {
-        for pod in pods {
-            drain::delete_agent_pod(lock, client, pod, &limits(ctx)).await?;
-        }
-        tokio::time::sleep(Duration::from_secs(1)).await;
-        return Ok(OwnPods::Leaving);
-    }
-    let others = ctx
-        .reader
-        .list::<Pod>(&ctx.instance.pod_namespace, None)
-        .await
-        .map_err(GatherError::from)?;
-    let ready_elsewhere = others.iter().any(|p| {
-        let is_agent = p
-            .metadata
-            .labels
-            .as_ref()
-            .and_then(|l| l.get("app.kubernetes.io/name"))
-            .is_some_and(|n| n == names::AGENT_APP);
-        let elsewhere = p
-            .spec
-            .as_ref()
-            .and_then(|s| s.node_name.as_deref())
-            .is_some_and(|n| n != node);
-        let ready = p
-            .status
-            .as_ref()
-            .and_then(|s| s.conditions.as_ref())
-            .is_some_and(|c| c.iter().any(|c| c.type_ == "Ready" && c.status == "True"));
-        is_agent && elsewhere && ready && p.metadata.deletion_timestamp.is_none()
-    });
-    if ready_elsewhere {
-        tracing::info!(
-            node,
-            "the agent runs on the Node that is drained: handing over to another replica"
-        );
-        ctx.step_down.notify_one();
-        return Ok(OwnPods::HandingOver);
-    }
-    Ok(OwnPods::Alone(format!(
-        "the agent itself runs on Node {node} (pod {}), and no other replica is Ready on another Node to take over. Scale the Deployment {} in {} up, or let a replica run elsewhere",
-        ctx.instance.pod_name,
-        names::AGENT_APP,
-        ctx.instance.pod_namespace
-    )))
 }

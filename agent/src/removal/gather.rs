@@ -28,7 +28,8 @@ use crate::etcd;
 use crate::operation::GatherError;
 use crate::operation::intent::intent_facts;
 use crate::operation::memory::{Lasting, Memory};
-use crate::operation::probe::{complete, leaving, look, node_fact};
+use crate::operation::peers::leaving;
+use crate::operation::probe::{complete, look, node_fact};
 use crate::owner;
 
 /// One pass' facts, and what the performer needs to act on them.

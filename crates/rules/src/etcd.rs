@@ -573,8 +573,8 @@ fn no_list(endpoints: &[(String, String)], no_leader_for_long: bool) -> Check {
         BlockedReason::EtcdUnreachable,
         None,
         format!(
-            "etcd has no leader that answers, so nothing is removed ({asked}). \
-             See whether these Talos APIs can be reached and etcd runs there; this goes on by itself then"
+            "etcd has no leader that answers ({asked}). \
+             Check that these Talos APIs are reachable and that etcd is running; the operation then continues automatically"
         ),
     )
 }

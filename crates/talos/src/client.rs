@@ -350,6 +350,18 @@ impl TalosClient {
         }
     }
 
+    /// The time since the machine booted, which does not depend on its wall clock. Needs `os:admin`.
+    pub async fn uptime(&self) -> Result<Duration, CallError> {
+        let content = self.read_file("/proc/uptime").await?;
+        let content = String::from_utf8_lossy(&content);
+        let seconds = content
+            .split_whitespace()
+            .next()
+            .and_then(|s| s.parse().ok());
+        let uptime = seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+        uptime.ok_or_else(|| self.odd("Read", "/proc/uptime does not start with a number"))
+    }
+
     /// A small file of the node, whole. Needs `os:admin`.
     async fn read_file(&self, path: &str) -> Result<Vec<u8>, CallError> {
         let request = machine::ReadRequest {
