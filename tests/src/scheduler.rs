@@ -13,9 +13,10 @@ use k8s_openapi::api::core::v1::{
     Binding, Node, ObjectReference, PersistentVolume, PersistentVolumeClaim, Pod, Taint, Toleration,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kube::api::PostParams;
+use kube::api::{Patch, PatchParams, PostParams};
 use kube::runtime::reflector::Store;
 use kube::{Api, Client, ResourceExt as _};
+use serde_json::json;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::wait::bounded;
@@ -60,7 +61,10 @@ pub fn start(
                     .filter(|node| volumes.iter().all(|volume| reaches(node, volume)))
                     .collect();
                 let node = placement(pod).or_else(|| choose(pod, &reachable, &all, &bound));
-                let Some(node) = node else { continue };
+                let Some(node) = node else {
+                    report_unschedulable(&client, pod).await;
+                    continue;
+                };
                 match bounded(Duration::from_secs(2), bind(&client, pod, &node)).await {
                     Ok(()) => {
                         bound.insert(uid, node);
@@ -72,6 +76,25 @@ pub fn start(
             }
         }
     }))
+}
+
+/// Sets the condition by which kube-scheduler reports that no Node fits.
+async fn report_unschedulable(client: &Client, pod: &Pod) {
+    if pod.status.as_ref().is_some_and(|s| s.conditions.is_some()) {
+        return;
+    }
+    let api: Api<Pod> = Api::namespaced(client.clone(), &pod.namespace().unwrap_or_default());
+    let condition = json!({"type": "PodScheduled", "status": "False", "reason": "Unschedulable"});
+    let patch = Patch::Strategic(json!({"status": {"conditions": [condition]}}));
+    let (name, params) = (pod.name_any(), PatchParams::default());
+    if let Err(error) = bounded(
+        Duration::from_secs(2),
+        api.patch_status(&name, &params, &patch),
+    )
+    .await
+    {
+        tracing::debug!(name, error, "failed to report an unschedulable pod");
+    }
 }
 
 fn node_of(pod: &Pod) -> Option<&str> {

@@ -410,6 +410,12 @@ impl Shared {
                 self.end(pod, replicas.get_mut(&uid)).await;
                 continue;
             }
+            if crate::kubelet::has_failed(pod) {
+                if let Some(mut replica) = replicas.remove(&uid) {
+                    let _ = replica.kill().await;
+                }
+                continue;
+            }
             let replica = replicas
                 .entry(uid)
                 .or_insert_with(|| Replica::new(pod, node));
@@ -506,7 +512,9 @@ impl Shared {
         {
             let mut replicas = self.replicas.lock().await;
             for replica in replicas.values_mut() {
-                let ready = answers.get(&replica.http).copied().unwrap_or(false);
+                // Kubernetes removes the pods of a Node that is not Ready from their Services.
+                let ready = answers.get(&replica.http).copied().unwrap_or(false)
+                    && !self.kubelets.has_crashed(&replica.node);
                 if replica.note_readiness(ready) && !replica.replaced {
                     changed.push((replica.name.clone(), replica.ready, replica.restarts));
                 }

@@ -43,7 +43,7 @@ pub(super) struct Replica {
     pub seen: bool,
     pub http: SocketAddr,
     pub webhook: u16,
-    node: String,
+    pub node: String,
     args: Vec<String>,
     env: Vec<(String, String)>,
     launched: bool,
@@ -105,6 +105,12 @@ impl Replica {
             .env_remove("KUBECONFIG")
             .envs(self.env.clone())
             .env_remove("ICHOR_FAILPOINT");
+        // Tests count the reconciles in the log.
+        let level = std::env::var("ICHOR_LOG").unwrap_or_else(|_| "info".to_owned());
+        command.env(
+            "ICHOR_LOG",
+            format!("{level},ichor_agent::controllers=debug"),
+        );
         if let Some(point) = &self.failpoint {
             command.env("ICHOR_FAILPOINT", point);
         }

@@ -26,9 +26,18 @@ pub(super) fn follow(
     AbortOnDropHandle::new(tokio::spawn(async move {
         let mut states = node.state();
         let mut boot = None;
+        let mut shutdowns = 0;
         loop {
             let state = states.borrow_and_update().clone();
-            if state.in_cluster && boot.as_ref() != Some(&state.boot_id) {
+            if shutdowns != state.graceful_shutdowns {
+                shutdowns = state.graceful_shutdowns;
+                kubelets.shut_down(&state.name).await;
+            }
+            if state.in_cluster && state.kubelet_crashes {
+                kubelets.crash(&state.name);
+                // The kubelet registers again when its configuration is fixed.
+                boot = Some(String::new());
+            } else if state.in_cluster && boot.as_ref() != Some(&state.boot_id) {
                 let identity = NodeIdentity {
                     name: state.name.clone(),
                     role: match state.role {

@@ -24,7 +24,7 @@ use crate::error::{BedError, Result};
 use crate::wait::until;
 
 pub use node::{NodeIdentity, NodeRole};
-pub(crate) use pods::{finish, report};
+pub(crate) use pods::{finish, has_failed, report};
 
 /// Annotation on a pod: `"false"` keeps it from becoming ready.
 pub const READY: &str = "ichor-bed/ready";
@@ -61,10 +61,13 @@ pub struct Kubelets {
     _tasks: Vec<AbortOnDropHandle<()>>,
 }
 
+/// The task that renews a Node's Lease; `None` while the kubelet crashes.
+type Heartbeat = Option<AbortOnDropHandle<()>>;
+
 struct Shared {
     client: Client,
     options: KubeletOptions,
-    running: Mutex<HashMap<String, AbortOnDropHandle<()>>>,
+    running: Mutex<HashMap<String, Heartbeat>>,
     work: pods::Work,
 }
 
@@ -73,7 +76,7 @@ impl Shared {
         self.running().contains_key(node)
     }
 
-    fn running(&self) -> std::sync::MutexGuard<'_, HashMap<String, AbortOnDropHandle<()>>> {
+    fn running(&self) -> std::sync::MutexGuard<'_, HashMap<String, Heartbeat>> {
         self.running.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -172,13 +175,33 @@ impl Kubelets {
         ));
         self.shared
             .running()
-            .insert(name, AbortOnDropHandle::new(task));
+            .insert(name, Some(AbortOnDropHandle::new(task)));
         Ok(())
     }
 
     /// Stops the kubelet of a node, as when its power goes: nothing is said any more.
     pub fn stop(&self, name: &str) {
         self.shared.running().remove(name);
+    }
+
+    /// Stops the heartbeats of a node whose pods keep running.
+    pub fn crash(&self, name: &str) {
+        self.shared.running().insert(name.to_owned(), None);
+    }
+
+    /// Whether the node's kubelet has [crashed](Self::crash).
+    pub fn has_crashed(&self, name: &str) -> bool {
+        matches!(self.shared.running().get(name), Some(None))
+    }
+
+    /// Stops the kubelet as a graceful node shutdown does: its pods fail and never restart.
+    pub async fn shut_down(&self, name: &str) {
+        self.stop(name);
+        for pod in self.pods.state() {
+            if pod.spec.as_ref().and_then(|s| s.node_name.as_deref()) == Some(name) {
+                pods::terminate(&self.shared.client, &pod).await;
+            }
+        }
     }
 
     /// Stops the kubelet of a machine that is being wiped, and says so on its Node: Kubernetes

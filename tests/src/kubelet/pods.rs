@@ -106,6 +106,31 @@ pub(crate) async fn finish(api: &Api<Pod>, name: &str, uid: &str) -> Result<(), 
     }
 }
 
+/// Marks a pod as terminated by a node shutdown. Static pods are exempt, because they restart.
+pub(super) async fn terminate(client: &Client, pod: &Pod) {
+    if pod
+        .annotations()
+        .contains_key("kubernetes.io/config.mirror")
+    {
+        return;
+    }
+    let api: Api<Pod> = Api::namespaced(client.clone(), &pod.namespace().unwrap_or_default());
+    let patch = Patch::Strategic(json!({"status": {
+        "phase": "Failed",
+        "reason": "Terminated",
+        "conditions": [{"type": "Ready", "status": "False"}],
+    }}));
+    let (name, params) = (pod.name_any(), PatchParams::default());
+    if let Err(error) = bounded(LIMIT, api.patch_status(&name, &params, &patch)).await {
+        tracing::debug!(name, error, "failed to mark the pod as terminated");
+    }
+}
+
+/// Whether the pod is in phase `Failed`, which is final.
+pub(crate) fn has_failed(pod: &Pod) -> bool {
+    pod.status.as_ref().and_then(|s| s.phase.as_deref()) == Some("Failed")
+}
+
 fn wants_ready(pod: &Pod) -> bool {
     pod.annotations().get(READY).is_none_or(|v| v != "false")
 }
@@ -138,6 +163,9 @@ pub(crate) async fn report(
     ready: bool,
     restarts: i32,
 ) -> Result<(), kube::Error> {
+    if has_failed(pod) {
+        return Ok(());
+    }
     let patch = Patch::Strategic(status(pod, ready, restarts));
     api.patch_status(&pod.name_any(), &PatchParams::default(), &patch)
         .await

@@ -206,6 +206,10 @@ pub enum ApiAction {
         /// For how many seconds.
         seconds: u64,
     },
+    /// Drop all packets of the open connections, as when an API server loses power.
+    PowerLoss,
+    /// Respond with 429 to the next list of each Ichor resource, as after a restart.
+    Restarted,
     /// Fair weather.
     Clear,
     /// Count the requests that went through, or (-o json) list them.

@@ -55,6 +55,14 @@ fn api(bed: &Bed, action: ApiAction) -> Result<String> {
             faults.outage(Duration::from_secs(seconds));
             Ok(String::new())
         }
+        ApiAction::PowerLoss => {
+            faults.power_loss();
+            Ok(String::new())
+        }
+        ApiAction::Restarted => {
+            faults.restarted();
+            Ok(String::new())
+        }
         ApiAction::Clear => {
             faults.clear();
             Ok(String::new())

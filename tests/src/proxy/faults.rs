@@ -101,6 +101,7 @@ pub(super) struct Plan {
 pub struct Faults {
     rules: Mutex<Vec<Rule>>,
     outage: watch::Sender<Option<Instant>>,
+    power_loss: watch::Sender<()>,
 }
 
 impl Default for Faults {
@@ -108,6 +109,7 @@ impl Default for Faults {
         Self {
             rules: Mutex::default(),
             outage: watch::Sender::new(None),
+            power_loss: watch::Sender::new(()),
         }
     }
 }
@@ -126,6 +128,35 @@ impl Faults {
     /// Cuts every connection, watches too, and takes no other for `time`.
     pub fn outage(&self, time: Duration) {
         self.outage.send_replace(Some(Instant::now() + time));
+    }
+
+    /// Drops all packets of the open connections, as when the API server behind them loses power.
+    /// New connections reach another API server.
+    pub fn power_loss(&self) {
+        self.power_loss.send_replace(());
+    }
+
+    /// Waits for the next [`power_loss`](Self::power_loss).
+    pub(super) async fn power_is_lost(&self) {
+        let _ = self.power_loss.subscribe().changed().await;
+    }
+
+    /// Responds with 429 to the next list of each of Ichor's resources, as a restarted API server does.
+    pub fn restarted(&self) {
+        for resource in ["clusters", "machines", "operations", "configpatches"] {
+            let lists = Matcher {
+                method: Some(Method::GET),
+                path: Regex::new(&format!(r"/talos{resource}(\?|$)")).ok(),
+            };
+            self.set(
+                Fault::Status {
+                    code: 429,
+                    after: false,
+                },
+                lists,
+                Some(1),
+            );
+        }
     }
 
     /// Fair weather again.

@@ -22,6 +22,7 @@ use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use socket2::{SockRef, Socket};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::task::AbortOnDropHandle;
@@ -90,7 +91,7 @@ impl ApiProxy {
     }
 
     /// Its weather.
-    pub fn faults(&self) -> &Faults {
+    pub fn faults(&self) -> &Arc<Faults> {
         &self.faults
     }
 
@@ -149,6 +150,10 @@ async fn accept(listener: TcpListener, acceptor: TlsAcceptor, shared: Arc<Shared
 async fn serve(stream: TcpStream, acceptor: TlsAcceptor, shared: Arc<Shared>) {
     let _ = stream.set_nodelay(true);
     let faults = Arc::clone(&shared.faults);
+    // A second descriptor keeps the connection open after a power loss.
+    let Ok(socket) = SockRef::from(&stream).try_clone() else {
+        return;
+    };
     let connection = async {
         let Ok(stream) = acceptor.accept(stream).await else {
             return;
@@ -162,7 +167,19 @@ async fn serve(stream: TcpStream, acceptor: TlsAcceptor, shared: Arc<Shared>) {
     tokio::select! {
         () = connection => {}
         () = faults.outage_begins() => {}
+        () = faults.power_is_lost() => drop_packets(socket).await,
     }
+}
+
+/// Keeps the kernel from acknowledging anything on `socket`, including keep-alive probes.
+async fn drop_packets(socket: Socket) {
+    // The BPF program `ret #0` accepts no packet.
+    #[cfg(target_os = "linux")]
+    if let Err(error) = socket.attach_filter(&[socket2::SockFilter::new(0x06, 0, 0, 0)]) {
+        tracing::error!(%error, "failed to drop the packets of a connection");
+    }
+    tokio::time::sleep(std::time::Duration::from_mins(10)).await;
+    drop(socket);
 }
 
 /// What becomes of one request. An error closes the connection without an answer.

@@ -26,6 +26,7 @@ mod certs;
 mod etcd;
 mod etcd_service;
 mod events;
+mod kubelet;
 mod network;
 mod node;
 mod options;

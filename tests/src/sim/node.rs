@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ichor_talos::ApplyMode;
 use ichor_talos::proto::{machine, specs};
@@ -20,7 +20,7 @@ use super::etcd::Member;
 use super::etcd_service::{EtcdService, Start};
 use super::events::{EventBus, Payload};
 use super::options::{TalosVersion, Timings};
-use super::{Shared, TALOS_PORT, lock, network, static_pods, wire};
+use super::{Shared, TALOS_PORT, kubelet, lock, network, static_pods, wire};
 use crate::error::{BedError, Result};
 use crate::wait;
 
@@ -53,6 +53,10 @@ pub struct NodeState {
     pub configured: bool,
     /// Its kubelet runs and can reach the API server.
     pub in_cluster: bool,
+    /// The kubelet exits because of its configuration. Running pods are unaffected.
+    pub kubelet_crashes: bool,
+    /// How often a reboot or shutdown has terminated the machine's pods.
+    pub graceful_shutdowns: u32,
     /// The kernel's ID of this boot.
     pub boot_id: String,
     /// Talos' ID of this installation; none without a configuration.
@@ -113,6 +117,7 @@ pub(super) struct Inner {
     pub(super) powered: bool,
     pub(super) boot_id: String,
     pub(super) boot_time: u64,
+    pub(super) booted: Instant,
     pub(super) stage: specs::MachineStage,
     pub(super) ready: bool,
     pub(super) kubelet: bool,
@@ -127,8 +132,8 @@ pub(super) struct Inner {
     pub(super) cut_off: bool,
     /// Ends when it no longer goes back by itself from what it tries.
     pub(super) trial: CancellationToken,
-    /// What it ran with when its static pods were last looked at, and those that had ended.
-    pub(super) pods: (String, Vec<&'static str>),
+    pub(super) kubelet_crashes: bool,
+    pub(super) graceful_shutdowns: u32,
     pub(super) events: EventBus,
     pub(super) slow: Duration,
     pub(super) platform_config: bool,
@@ -160,6 +165,7 @@ pub struct Node {
     pub hardware_uuid: String,
     pub(super) inner: Mutex<Inner>,
     pub(super) etcd: Arc<EtcdService>,
+    pub(super) static_pods: Mutex<static_pods::StaticPods>,
     pub(super) cut: watch::Sender<bool>,
     /// HTTP/2 pings that its API got.
     pub(super) pings: Arc<AtomicUsize>,
@@ -184,6 +190,7 @@ impl Node {
             powered: false,
             boot_id: String::new(),
             boot_time: 0,
+            booted: Instant::now(),
             stage: specs::MachineStage::Unknown,
             ready: false,
             kubelet: false,
@@ -200,7 +207,8 @@ impl Node {
             is_written: false,
             cut_off: false,
             trial: CancellationToken::new(),
-            pods: Default::default(),
+            kubelet_crashes: false,
+            graceful_shutdowns: 0,
             events: EventBus::default(),
             slow: Duration::ZERO,
             platform_config: false,
@@ -224,6 +232,8 @@ impl Node {
             stage: ichor_talos::Stage::Unknown,
             configured: plan.configured,
             in_cluster: false,
+            kubelet_crashes: false,
+            graceful_shutdowns: 0,
             boot_id: String::new(),
             node_id: inner.disk.node_id.clone(),
         };
@@ -234,6 +244,7 @@ impl Node {
             hardware_uuid,
             inner: Mutex::new(inner),
             etcd,
+            static_pods: Mutex::default(),
             cut: watch::Sender::new(false),
             pings: Arc::default(),
             power: tokio::sync::Mutex::new(()),
@@ -312,6 +323,8 @@ impl Node {
                 stage: ichor_talos::Stage::from(i32::from(inner.stage)),
                 configured,
                 in_cluster: inner.powered && configured && inner.kubelet && !self.is_cut(),
+                kubelet_crashes: inner.kubelet_crashes,
+                graceful_shutdowns: inner.graceful_shutdowns,
                 boot_id: inner.boot_id.clone(),
                 node_id: inner.disk.node_id.clone(),
             }
@@ -650,8 +663,11 @@ impl Node {
         });
     }
 
-    /// Its line is as the configuration has it that it runs with.
+    /// Puts the active configuration into effect: static pods, kubelet and network.
     pub(super) fn rewire(&self) {
+        self.sync_static_pods();
+        let crashes = kubelet::crashes(&self.active_config());
+        self.update(|inner| inner.kubelet_crashes = crashes);
         let is_cut_off = network::is_cut_off(&self.active_config());
         let was = self.update(|inner| std::mem::replace(&mut inner.cut_off, is_cut_off));
         match (was, is_cut_off) {
@@ -659,20 +675,6 @@ impl Node {
             (true, false) => self.heal(),
             _ => {}
         }
-    }
-
-    /// The programs of its control plane that do not run with the arguments that they have.
-    pub(super) fn ended_pods(&self) -> Vec<&'static str> {
-        let config = self.active_config();
-        let known = super::lock(&self.inner).pods.clone();
-        if self.role == Role::Worker || known.0 == config {
-            return known.1;
-        }
-        let etcd = self.cluster().map(|cluster| cluster.options.etcd.clone());
-        let folder = etcd.as_ref().and_then(|etcd| etcd.parent());
-        let ended = folder.map_or_else(Vec::new, |folder| static_pods::ended(&config, folder));
-        super::lock(&self.inner).pods = (config, ended.clone());
-        ended
     }
 
     pub(super) async fn joined(&self) -> Result<(), String> {

@@ -55,6 +55,8 @@ pub struct Timings {
     pub etcd_restart: Duration,
     /// How long a sequence that takes over waits for the one before (1 min).
     pub takeover: Duration,
+    /// From a change of a static pod's arguments until the pod is ready again (90 s).
+    pub static_pod_restart: Duration,
 }
 
 impl Default for Timings {
@@ -69,6 +71,7 @@ impl Default for Timings {
             etcd_check: Duration::from_millis(250),
             etcd_restart: Duration::from_secs(1),
             takeover: Duration::from_secs(10),
+            static_pod_restart: Duration::from_millis(1500),
         }
     }
 }

@@ -102,6 +102,7 @@ impl Node {
             inner.active = None;
             inner.is_written = false;
             inner.boot_time = now_seconds();
+            inner.booted = std::time::Instant::now();
             inner.stage = MachineStage::Booting;
             inner.ready = false;
             inner.reset_signal = false;
@@ -248,6 +249,14 @@ impl Node {
             }
             node.go_down(orderly).await;
             node.boot();
+        });
+    }
+
+    /// The kubelet's graceful node shutdown, which leaves the machine's pods in phase `Failed`.
+    fn stop_kubelet_gracefully(&self) {
+        self.update(|inner| {
+            inner.kubelet = false;
+            inner.graceful_shutdowns += 1;
         });
     }
 
@@ -455,7 +464,7 @@ impl Node {
         run.tolerant("cleanup", "stopAllPods", async { Ok(()) })
             .await?;
         run.tolerant("stopEverything", "stopAllServices", async {
-            node.update(|inner| inner.kubelet = false);
+            node.stop_kubelet_gracefully();
             node.etcd.stop(true, State::Finished).await;
             Ok(())
         })
@@ -483,7 +492,7 @@ impl Node {
         run.tolerant("cleanup", "stopAllPods", async { Ok(()) })
             .await?;
         run.tolerant("stopEverything", "stopAllServices", async {
-            node.update(|inner| inner.kubelet = false);
+            node.stop_kubelet_gracefully();
             node.etcd.stop(true, State::Finished).await;
             Ok(())
         })

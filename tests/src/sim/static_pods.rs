@@ -1,43 +1,124 @@
-//! Whether a control plane's programs run with the arguments that its configuration gives them.
+//! A control plane's static pods: they restart when their arguments change, and crash with invalid ones.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::time::Instant;
 
 use ichor_rules::patch_text::documents;
 
-/// Where each has its arguments: below `cluster`, or in a document of its own.
+use super::lock;
+use super::node::Node;
+
+const API_SERVER: &str = "kube-apiserver";
+
+/// Each program, with the location of its arguments before Talos 1.14 and its document since.
 const COMPONENTS: [(&str, &str, &str); 2] = [
-    ("apiServer", "KubeAPIServerConfig", "kube-apiserver"),
+    (API_SERVER, "/cluster/apiServer", "KubeAPIServerConfig"),
     (
-        "controllerManager",
-        "KubeControllerManagerConfig",
         "kube-controller-manager",
+        "/cluster/controllerManager",
+        "KubeControllerManagerConfig",
     ),
 ];
 
-/// The programs that end at once, by the word of those in `folder`.
-pub(super) fn ended(config: &str, folder: &Path) -> Vec<&'static str> {
-    let documents = documents(config).unwrap_or_default();
-    let ends = |(field, kind, program): &(&str, &str, &str)| {
-        let arguments = documents.iter().find_map(|(_, document)| {
-            let own = document["kind"] == *kind;
-            let map = if own {
-                document
+/// The state of the static pods, in the order of [`COMPONENTS`].
+#[derive(Debug, Default)]
+pub(super) struct StaticPods {
+    pods: [StaticPod; 2],
+    api_server_held: bool,
+}
+
+#[derive(Debug, Default)]
+struct StaticPod {
+    arguments: Vec<(String, String)>,
+    crashes: bool,
+    /// When the pod stops, and when it is ready again.
+    restart: Option<(Instant, Instant)>,
+}
+
+impl StaticPod {
+    fn is_ready(&self, now: Instant) -> bool {
+        self.restart
+            .is_none_or(|(stops, ready)| now < stops || (now >= ready && !self.crashes))
+    }
+}
+
+impl Node {
+    /// Restarts the pods whose arguments differ from the active configuration.
+    pub(super) fn sync_static_pods(&self) {
+        let Some(cluster) = self.cluster() else {
+            return;
+        };
+        let mut state = lock(&self.static_pods);
+        let config = self.active_config();
+        for (pod, (program, path, kind)) in state.pods.iter_mut().zip(COMPONENTS) {
+            let arguments = extra_args(&config, path, kind);
+            if arguments == pod.arguments {
+                continue;
+            }
+            let crashes = !accepts(&cluster.options.etcd.with_file_name(program), &arguments);
+            let (now, takes) = (Instant::now(), self.timings().static_pod_restart);
+            // The old pod keeps running until the kubelet notices the change.
+            let stops = if pod.is_ready(now) {
+                now + takes / 8
             } else {
-                &document["cluster"][field]
+                now
             };
-            map["extraArgs"].as_object().filter(|map| !map.is_empty())
-        });
-        arguments.is_some_and(|arguments| {
-            let value = |(name, value): (&String, &serde_json::Value)| {
-                format!("--{name}={}", value.as_str().unwrap_or_default())
+            *pod = StaticPod {
+                arguments,
+                crashes,
+                restart: Some((stops, now + takes)),
             };
-            let mut command = Command::new(folder.join(program));
-            command.args(arguments.iter().map(value)).arg("--help");
-            let output = command.stdout(Stdio::null()).stderr(Stdio::null()).status();
-            !output.is_ok_and(|status| status.success())
+        }
+    }
+
+    /// The programs whose pods are not ready.
+    pub(super) fn unready_pods(&self) -> Vec<&'static str> {
+        let (state, now) = (lock(&self.static_pods), Instant::now());
+        let all = state.pods.iter().zip(COMPONENTS);
+        all.filter_map(|(pod, (program, ..))| {
+            let is_held = program == API_SERVER && state.api_server_held;
+            (is_held || !pod.is_ready(now)).then_some(program)
         })
-    };
-    let ended = COMPONENTS.iter().filter(|component| ends(component));
-    ended.map(|(.., program)| *program).collect()
+        .collect()
+    }
+
+    /// Whether the machine's API server accepts requests.
+    pub fn serves_api(&self) -> bool {
+        self.is_control_plane()
+            && self.now().in_cluster
+            && !self.unready_pods().contains(&API_SERVER)
+    }
+
+    /// Keeps the machine's API server from becoming ready while `hold` is set.
+    pub fn hold_api_server(&self, hold: bool) {
+        lock(&self.static_pods).api_server_held = hold;
+    }
+}
+
+/// The `extraArgs` at the JSON pointer `path`, or in the document of `kind`.
+pub(super) fn extra_args(config: &str, path: &str, kind: &str) -> Vec<(String, String)> {
+    let documents = documents(config).unwrap_or_default();
+    let maps = documents.iter().filter_map(|(_, document)| {
+        let path = if document["kind"] == kind { "" } else { path };
+        document.pointer(path)?["extraArgs"].as_object()
+    });
+    maps.flatten()
+        .map(|(name, value)| (name.clone(), value.as_str().unwrap_or_default().to_owned()))
+        .collect()
+}
+
+/// Asks the real program whether it can parse `arguments`.
+fn accepts(program: &Path, arguments: &[(String, String)]) -> bool {
+    let mut command = Command::new(program);
+    command.args(
+        arguments
+            .iter()
+            .map(|(name, value)| format!("--{name}={value}")),
+    );
+    command
+        .arg("--help")
+        .stdout(Stdio::null())
+        .stderr(Stdio::null());
+    arguments.is_empty() || command.status().is_ok_and(|status| status.success())
 }

@@ -169,7 +169,10 @@ fn resources(caller: &Caller, namespace: &str, kind: &str) -> Result<Vec<Resourc
                 let is = if runs { "healthy" } else { "running" };
                 lacks("services", format!("etcd not {is}"));
             }
-            for program in node.ended_pods() {
+            if node.now().kubelet_crashes {
+                lacks("services", "kubelet not healthy".to_owned());
+            }
+            for program in node.unready_pods() {
                 let pod = format!("kube-system/{program}-{}", node.name);
                 lacks("staticPods", format!("{pod} not ready"));
             }

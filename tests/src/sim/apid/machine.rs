@@ -165,13 +165,17 @@ impl MachineService for Apid {
             &request,
             written,
             |caller| async move {
-                if path != "/proc/sys/kernel/random/boot_id" {
-                    return Err(Status::unknown(format!(
-                        "stat {path}: no such file or directory"
-                    )));
-                }
-                let boot_id = lock(&caller.node.inner).boot_id.clone();
-                Ok(chunks(format!("{boot_id}\n").as_bytes()))
+                let inner = lock(&caller.node.inner);
+                let content = match path.as_str() {
+                    "/proc/sys/kernel/random/boot_id" => inner.boot_id.clone(),
+                    "/proc/uptime" => format!("{:.2} 0.00", inner.booted.elapsed().as_secs_f64()),
+                    _ => {
+                        return Err(Status::unknown(format!(
+                            "stat {path}: no such file or directory"
+                        )));
+                    }
+                };
+                Ok(chunks(format!("{content}\n").as_bytes()))
             },
         )
         .await
