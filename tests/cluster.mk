@@ -1,14 +1,41 @@
-# What of it runs real Talos nodes. Where none can run it says why, and fails only with
-# ICHOR_REAL_TALOS=1.
-REAL_TALOS := $(shell sed -n 's/^fn \([a-z0-9_]*\)() {/\1/p' tests/tests/extended/real_talos/{answers,agent}.rs)
-real-talos: control-plane
-	$(PROGRAMS)
-	$(TESTS) --test extended --no-run
-	@$(MAKE) --no-print-directory --keep-going PROOF_OF='--test extended' $(REAL_TALOS:%=proof-%); failed=$$?; \
-	grep -h 'proof: ' $(REAL_TALOS:%=target/proof/%.log); exit $$failed
+# The tests that run real Talos nodes. They need root, and keep their logs in target/lab.
 
-# By hand, some 20 minutes: a machine in an emulator, which also wipes itself and comes back.
-real-talos-metal: control-plane
+.PHONY: lab lab-release cluster cluster-test real-talos real-talos-metal
+
+# How many clusters `make cluster-test` runs at a time.
+CLUSTER_JOBS ?= 3
+# An existing archive from `make image`. By default, the image is built.
+CLUSTER_IMAGE ?=
+# The number of control planes for `make cluster`.
+CLUSTER_NODES ?= 3
+
+LAB := $(CURDIR)/target/lab
+LAB_TESTS := $(WITH_PROGRAMS) $(TESTS) --test extended -- --ignored --nocapture --test-threads=1
+WITH_CLUSTER := ICHOR_KUBERNETES="$$(tests/go/build-cluster.sh)" ICHOR_RELEASE="$(LAB)/release"
+
+# Checks the host before anything is built.
+lab:
+	@tests/go/talos/enter.sh
+
+lab-release: lab
+	@tests/go/build-cluster.sh > /dev/null
+	@tests/go/build-talos.sh > /dev/null
 	$(PROGRAMS)
-	image=$$(tests/go/build-talos-metal.sh) && ICHOR_REAL_TALOS=1 ICHOR_TALOS_METAL=$$image \
-		$(TESTS) --test extended -- --ignored --nocapture a_real_machine
+	PATH="$$(tests/go/build-cluster.sh)/bin:$$PATH" tests/go/talos/release.sh "$(LAB)/release" $(CLUSTER_IMAGE)
+
+cluster: lab-release
+	$(WITH_CLUSTER) target/debug/cluster $(CLUSTER_NODES)
+
+cluster-test: lab-release
+	@rm -rf "$(LAB)"/cluster-*
+	$(WITH_CLUSTER) $(TESTS) --test extended -- --ignored --nocapture --test-threads=$(CLUSTER_JOBS) cluster::$(FILTER) $(REPORT)
+	@grep -h '^proof: ' "$(LAB)"/cluster-*/transcript.txt | sed 's/^proof://'
+
+# `make lint` skips the packages that import Talos, because it would have to compile Talos.
+real-talos: lab programs
+	cd tests/go/talos && CGO_ENABLED=0 go vet -trimpath -tags tcell_minimal,grpcnotrace ./lab ./talosctl
+	$(LAB_TESTS) real_talos::$(FILTER) --skip real_talos::metal:: $(REPORT)
+
+# A machine in an emulator, which can also reboot and wipe itself. Not part of `make proof`.
+real-talos-metal: lab programs
+	image=$$(tests/go/build-talos-metal.sh) && ICHOR_TALOS_METAL=$$image $(LAB_TESTS) real_talos::metal::$(FILTER) $(REPORT)

@@ -12,13 +12,14 @@ say() { printf '%s\n' "$*" >&2; }
 die() { say "error: $*"; exit 1; }
 
 # One folder per content of the module files, the programs and this script, as in build.sh.
-dir=$cache/talos/$(cat "$here/build-talos.sh" "$here"/talos/go.{mod,sum} "$here"/talos/{node,lab}/*.go | sha256sum | cut -c1-16)
+dir=$cache/talos/$(cat "$here/build-talos.sh" "$here"/talos/go.{mod,sum} "$here"/talos/{node,lab,talosctl}/*.go | sha256sum | cut -c1-16)
 if [ -e "$dir/complete" ]; then printf '%s\n' "$dir"; exit 0; fi
 
 command -v go >/dev/null || die "go is not installed (1.26 or newer)"
 command -v gcc >/dev/null || die "gcc is not installed: a part of runc is C"
 mkdir -p "$dir"
 exec 9>"$dir/.lock"; flock 9
+if [ -e "$dir/complete" ]; then printf '%s\n' "$dir"; exit 0; fi
 say "the Talos nodes for the tests are not built yet: about 10 minutes on two cores, once; they are kept in $dir"
 cd "$here/talos"
 
@@ -29,10 +30,14 @@ build() {
   say "  ${*##*/} built in $((SECONDS - started)) s"
 }
 build tcell_minimal,grpcnotrace github.com/siderolabs/talos/internal/app/machined
-build no_btrfs,no_cri github.com/containerd/containerd/v2/cmd/{containerd,containerd-shim-runc-v2}
+# containerd's CRI plugin does not compile with the cri-api version that Talos requires.
+cp go.mod "$dir/containerd.mod"; cp go.sum "$dir/containerd.sum"
+go mod edit -replace k8s.io/cri-api=k8s.io/cri-api@v0.36.3 "$dir/containerd.mod"
+GOFLAGS="-mod=mod -modfile=$dir/containerd.mod" build no_btrfs github.com/containerd/containerd/v2/cmd/{containerd,containerd-shim-runc-v2}
 build "" go.etcd.io/etcd/server/v3
 build "" github.com/siderolabs/discovery-service/cmd/discovery-service
 build "" ./node ./lab
+build tcell_minimal,grpcnotrace ./talosctl
 mv "$dir/server" "$dir/etcd"
 # By itself: it does not compile with the eBPF library that the others want.
 CGO_ENABLED=1 GOBIN=$dir go install -trimpath -tags netgo,osusergo -ldflags "-s -w -extldflags -static" \

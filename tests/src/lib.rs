@@ -7,6 +7,7 @@
 pub mod agents;
 pub mod assets;
 pub mod bed;
+pub mod cluster;
 pub mod controlplane;
 pub mod docs;
 pub mod egress;

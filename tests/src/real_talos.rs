@@ -3,8 +3,9 @@
 //!
 //! Node `cp-1` answers at 10.77.0.11, and with a hardware UUID at 10.77.0.21; and so on to 8.
 
+mod isolation;
+
 use std::collections::BTreeMap;
-use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,48 +16,25 @@ use jiff::Timestamp;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio_util::task::AbortOnDropHandle;
 
+pub use self::isolation::{isolated, isolated_test};
+use crate::assets::workspace_root;
 use crate::bed::NodeInfo;
 use crate::error::{BedError, Result};
 use crate::kubelet::{Kubelets, NodeIdentity, NodeRole};
 use crate::process::{Process, Supervisor};
 use crate::wait::until;
 
-/// Set to anything, it makes a test fail that finds no place for real nodes.
-pub const WANTED: &str = "ICHOR_REAL_TALOS";
-
 const REGISTRY: &str = "10.77.0.1:5000";
 const DISCOVERY: &str = "10.77.0.1:3000";
 const MOST: usize = 8;
 
-/// Runs this test program again, with the same arguments, where real nodes can live; the
-/// first line of a test. False: there is no such place here, and it was said what is missing.
-///
-/// # Panics
-///
-/// Where that is a failure because [`WANTED`] is set.
-#[allow(clippy::panic, clippy::print_stdout)] // It is the way in which a test fails, and speaks.
-pub fn enter() -> bool {
-    if std::env::var_os("ICHOR_TALOS").is_some() {
-        return true;
-    }
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("go/talos/enter.sh");
-    let missing = match Command::new(&script).output() {
-        Ok(output) if output.status.success() => {
-            let mut again = Command::new(&script);
-            if let Ok(program) = std::env::current_exe() {
-                again.arg(program);
-            }
-            again.args(std::env::args_os().skip(1)).exec().to_string()
-        }
-        Ok(output) => String::from_utf8_lossy(&output.stdout).trim().to_owned(),
-        Err(error) => error.to_string(),
-    };
-    assert!(
-        std::env::var_os(WANTED).is_none(),
-        "no real Talos nodes can run here: {missing}"
-    );
-    println!("proof: real Talos nodes: skipped, none can run here: {missing}");
-    false
+/// What the nodes need to run Kubernetes.
+#[derive(Debug)]
+pub(crate) struct Kubernetes {
+    /// The output of `tests/go/build-cluster.sh`.
+    pub files: PathBuf,
+    /// The output of `tests/go/talos/release.sh`.
+    pub release: PathBuf,
 }
 
 /// The nodes. Dropping it ends them.
@@ -64,6 +42,7 @@ pub struct RealTalos {
     dir: PathBuf,
     programs: PathBuf,
     cgroup: String,
+    kubernetes: Option<Kubernetes>,
     supervisor: Arc<Supervisor>,
     running: Mutex<BTreeMap<usize, Process>>,
     around: Mutex<Vec<Process>>,
@@ -77,11 +56,16 @@ impl std::fmt::Debug for RealTalos {
 }
 
 impl RealTalos {
-    /// Starts `count` control planes and waits until all vote. Only after [`enter`].
+    /// Starts `count` control planes and waits until all vote. Call it within [`isolated`].
     pub async fn start(count: usize) -> Result<Arc<Self>> {
-        let variable = |name: &str| {
-            std::env::var(name).map_err(|_| BedError::Refused(format!("{name} is not set")))
-        };
+        Self::start_with(count, None).await
+    }
+
+    /// Like [`start`](Self::start). Without `kubernetes`, the kubelets are stubs.
+    pub(crate) async fn start_with(
+        count: usize,
+        kubernetes: Option<Kubernetes>,
+    ) -> Result<Arc<Self>> {
         let dir = std::env::temp_dir().join("nodes");
         let supervisor = Supervisor::new(&dir, &[])?;
         let nodes = Arc::new(Self {
@@ -90,18 +74,28 @@ impl RealTalos {
             running: Mutex::default(),
             around: Mutex::default(),
             stopped: Mutex::default(),
+            kubernetes,
             supervisor,
             dir,
         });
-        let addresses = (1..=MOST).flat_map(|node| [address(node), shimmed(node)]);
         let mut serve = nodes.lab("serve");
+        let mut addresses: Vec<_> = (1..=MOST).map(address).collect();
+        if let Some(Kubernetes { files, release }) = &nodes.kubernetes {
+            serve
+                .arg("-kubernetes")
+                .arg(files)
+                .arg("-release")
+                .arg(release);
+        } else {
+            addresses.extend((1..=MOST).map(shimmed));
+        }
         serve.arg(REGISTRY).arg(DISCOVERY).args(addresses);
         nodes.keep("lab", serve)?;
         let mut discovery = Command::new(nodes.programs.join("discovery-service"));
         discovery.args(["-addr", DISCOVERY, "-landing-addr", "", "-metrics-addr", ""]);
         discovery.arg("-snapshots-enabled=false");
         nodes.keep("discovery", discovery)?;
-        until(Duration::from_mins(1), "a talosconfig", async || {
+        until(Duration::from_mins(3), "a talosconfig", async || {
             nodes.client(1).map_err(|e| e.to_string())
         })
         .await?;
@@ -127,8 +121,13 @@ impl RealTalos {
         command
     }
 
+    /// The directory with each node's files and with `logs`.
+    pub(crate) fn dir(&self) -> &Path {
+        &self.dir
+    }
+
     /// Something that runs beside the nodes.
-    fn keep(&self, name: &str, command: Command) -> Result<()> {
+    pub(crate) fn keep(&self, name: &str, command: Command) -> Result<()> {
         let process = self.supervisor.spawn(name, command)?;
         lock(&self.around).push(process);
         Ok(())
@@ -171,12 +170,43 @@ impl RealTalos {
             root = self.programs.join("root").display(),
         ))
         .await?;
-        let mut command = Command::new(self.programs.join("node"));
+        if let Some(kubernetes) = &self.kubernetes {
+            // The root's files are hard links into the cache, so they must not be overwritten.
+            let mut copy = Command::new("cp");
+            copy.args(["-a", "--remove-destination"]);
+            copy.arg(kubernetes.files.join("overlay/.")).arg(&dir);
+            run(copy).await?;
+        }
+        // The clock and the kernel modules are the host's.
+        let mut command = Command::new("setpriv");
+        command.args(["--bounding-set", "-sys_time,-sys_module"]);
+        command.arg(self.programs.join("node"));
         command.arg(&name).arg(&dir).arg(&name);
         command.arg(format!("{}-{name}", self.cgroup));
         let process = self.supervisor.spawn(&name, command)?;
+        let pid = process.id();
         lock(&self.running).insert(node, process);
+        if self.kubernetes.is_some() {
+            let mut network = self.with_tools("timeout")?;
+            network
+                .arg("3m")
+                .arg(workspace_root().join("tests/go/talos/pod-network.sh"));
+            network.args([node.to_string(), pid.to_string()]);
+            run(network).await?;
+        }
         Ok(())
+    }
+
+    /// A command that finds `nft`, if the nodes run Kubernetes.
+    fn with_tools(&self, program: &str) -> Result<Command> {
+        let mut command = Command::new(program);
+        if let Some(Kubernetes { files, .. }) = &self.kubernetes {
+            command.env(
+                "PATH",
+                format!("{}/bin:{}", files.display(), variable("PATH")?),
+            );
+        }
+        Ok(command)
     }
 
     /// Starts a node as a machine of its own, in an emulator, from what
@@ -220,12 +250,13 @@ impl RealTalos {
 
     /// Takes a node's power away.
     pub async fn power_off(&self, node: usize) -> Result<()> {
+        // Disconnect first, or the kernel would close the node's connections cleanly.
+        shell(&format!("ip link del v{node}")).await?;
         let process = lock(&self.running).remove(&node);
         if let Some(process) = process {
             process.kill().await?;
         }
-        // With the namespace its line would go a moment later.
-        shell(&format!("ip link del v{node}; ip netns del {}", name(node))).await
+        shell(&format!("ip netns del {}", name(node))).await
     }
 
     /// Gives a node that waits for it its configuration.
@@ -238,7 +269,7 @@ impl RealTalos {
     /// Waits until etcd has so many voters that have started, and nobody else.
     pub async fn voters(&self, count: usize) -> Result<()> {
         let what = format!("{count} voters");
-        until(Duration::from_mins(2), &what, async || {
+        until(Duration::from_mins(5), &what, async || {
             let client = self.client(1).map_err(|e| e.to_string())?;
             let members = client
                 .etcd_members(false)
@@ -295,6 +326,26 @@ impl RealTalos {
         shim.arg(format!("{}:50000", address(node))).arg(uuid(node));
         self.keep(&format!("shim-{node}"), shim)?;
         Ok(ip)
+    }
+
+    /// Makes a configured Kubernetes node report a hardware UUID at its own address, until it is
+    /// powered off. Ichor removes no machine without one.
+    pub async fn add_uuid(&self, node: usize) -> Result<()> {
+        let (name, ip) = (name(node), address(node));
+        let mut shim = Command::new("ip");
+        shim.args(["netns", "exec", &name])
+            .arg(self.programs.join("lab"))
+            .arg("shim")
+            .arg(&self.dir);
+        shim.args([format!("{ip}:50002"), format!("{ip}:50000"), uuid(node)]);
+        self.keep(&format!("shim-{node}"), shim)?;
+        // Only pods use the shim; the test and the other nodes reach Talos directly.
+        let mut redirect = self.with_tools("ip")?;
+        redirect.args(["netns", "exec", &name, "nft"]).arg(format!(
+            "add chain ip pods shim {{ type nat hook prerouting priority -101; }}; \
+             add rule ip pods shim ip saddr 10.244.0.0/16 ip daddr {ip} tcp dport 50000 dnat to {ip}:50002"
+        ));
+        run(redirect).await
     }
 
     /// As a TalosMachine declares it.
@@ -354,6 +405,15 @@ impl RealTalos {
             }
         }))
     }
+}
+
+/// An environment variable that the make target or `enter.sh` sets.
+pub(crate) fn variable(name: &str) -> Result<String> {
+    std::env::var(name).map_err(|_| {
+        BedError::Refused(format!(
+            "{name} is not set; use the targets in tests/cluster.mk"
+        ))
+    })
 }
 
 /// Where a node's API answers.

@@ -2,17 +2,16 @@
 # enter.sh PROGRAM [ARG…]: runs it where real Talos nodes can live: in network, mount and
 # process namespaces of its own, which end with it and take along all that it started. So
 # several can run beside each other, and the machine's own network is not touched.
-# Without PROGRAM: says in a line what is missing here, and fails; else says nothing.
-missing() { echo "$*"; exit 1; }
-[ "$(id -u)" = 0 ] || missing "this is not root"
+# It fails with the name of any missing prerequisite. Without PROGRAM, it only checks them.
+# If ICHOR_LAB_LOGS names a directory, the logs are copied there at the end.
+missing() { echo "error: cannot run real Talos nodes: $*" >&2; exit 1; }
+[ "$(id -u)" = 0 ] || missing "root is required"
 for program in ip unshare setpriv; do command -v $program >/dev/null || missing "$program is not installed"; done
 tree=$(awk '$3 == "cgroup2" {print $2; exit}' /proc/self/mounts)
 [ -n "$tree" ] || missing "no cgroup2 is mounted"
-if [ $# = 0 ]; then
-  unshare --net --mount --pid --uts --ipc --cgroup --fork --kill-child --mount-proc ip link add v0 type veth peer name v1 2>/dev/null ||
-    missing "namespaces, mounts or veth devices are refused"
-  exit 0
-fi
+unshare --net --mount --pid --uts --ipc --cgroup --fork --kill-child --mount-proc ip link add v0 type veth peer name v1 2>/dev/null ||
+  missing "namespaces, mounts or veth devices are refused"
+[ $# != 0 ] || exit 0
 # What is not built yet comes over the network, which there is not in there.
 ICHOR_TALOS=$("$(dirname "$0")/../build-talos.sh") || exit 1
 TMPDIR=$(mktemp -d)
@@ -24,12 +23,20 @@ end() {
     compgen -G "$ICHOR_CGROUP*" >/dev/null || break
     sleep 0.1
   done
+  if [ -n "${ICHOR_LAB_LOGS:-}" ]; then
+    (cd "$TMPDIR/nodes" && cp -r logs/. "$ICHOR_LAB_LOGS" && cp -r --parents cp-*/var/log/*.log "$ICHOR_LAB_LOGS") 2>/dev/null
+  fi
   rm -rf "$TMPDIR"
 }
 trap end EXIT
 trap 'kill -KILL $!' INT TERM HUP
-setpriv --pdeathsig KILL unshare --net --mount --pid --fork --kill-child --mount-proc bash -c '
-  mount -t tmpfs run /run; ip link set lo up
-  ip link add br0 type bridge; ip addr add 10.77.0.1/24 dev br0; ip link set br0 up
-  "$@"; exit $?' enter "$@" &
+(
+  # The host's PID of a process in the lab's network namespace, for nsenter.
+  export ICHOR_LAB_PID=$BASHPID
+  exec setpriv --pdeathsig KILL unshare --net --mount --pid --fork --kill-child --mount-proc bash -c '
+    mount -t tmpfs run /run; ip link set lo up
+    # Without a fixed address, the bridge changes it when a node is added or removed.
+    ip link add br0 address 02:00:00:77:01:00 type bridge; ip addr add 10.77.0.1/24 dev br0; ip link set br0 up
+    "$@"; exit $?' enter "$@"
+) &
 wait $!

@@ -2,26 +2,18 @@
 package main
 
 import (
-	"archive/tar"
 	"bytes"
+	"cmp"
 	"context"
+	"flag"
 	"fmt"
-	"io"
 	"log"
-	"net"
 	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
 	"time"
 
-	"github.com/google/go-containerregistry/pkg/name"
-	"github.com/google/go-containerregistry/pkg/registry"
-	v1 "github.com/google/go-containerregistry/pkg/v1"
-	"github.com/google/go-containerregistry/pkg/v1/empty"
-	"github.com/google/go-containerregistry/pkg/v1/mutate"
-	"github.com/google/go-containerregistry/pkg/v1/remote"
-	"github.com/google/go-containerregistry/pkg/v1/tarball"
 	"github.com/siderolabs/talos/pkg/machinery/api/machine"
 	"github.com/siderolabs/talos/pkg/machinery/client"
 	"github.com/siderolabs/talos/pkg/machinery/config"
@@ -41,7 +33,7 @@ func main() {
 	log.SetFlags(log.Ltime)
 	switch args := os.Args[2:]; os.Args[1] {
 	case "serve":
-		serve(args[0], args[1], args[2], args[3:])
+		serve(args[0], args[1:])
 	case "join":
 		join(args[0], args[1], args[2])
 	case "bootstrap":
@@ -75,8 +67,9 @@ func until(what string, done func(context.Context) error) {
 	log.Fatalf("waited in vain for %s: %v", what, err)
 }
 
-// generated writes one configuration for control planes, and a talosconfig.
-func generated(dir, mirror, discovery string, ips []string) {
+// generated writes a control plane configuration and a talosconfig. An empty version means that
+// the nodes do not run Kubernetes.
+func generated(dir, mirror, discovery, endpoint, version string, ips []string) {
 	contract := config.TalosVersionCurrent
 	bundle, err := secrets.NewBundle(secrets.NewFixedClock(time.Now().Add(-time.Hour)), contract)
 	must(err)
@@ -84,15 +77,19 @@ func generated(dir, mirror, discovery string, ips []string) {
 		generate.WithVersionContract(contract), generate.WithSecretsBundle(bundle),
 		generate.WithEndpointList(ips), generate.WithAdditionalSubjectAltNames(ips),
 		generate.WithClusterDiscovery(true), generate.WithSkipUnattendedInstallConfig(true),
+		generate.WithAllowSchedulingOnControlPlanes(version != ""),
 	}
 	for _, image := range []string{constants.EtcdImage, constants.KubeletImage} {
 		host, _, _ := strings.Cut(image, "/")
 		options = append(options, generate.WithRegistryMirror(host, "http://"+mirror))
 	}
-	input, err := generate.NewInput("lab", "https://"+ips[0]+":6443", constants.DefaultKubernetesVersion, options...)
+	input, err := generate.NewInput("lab", "https://"+endpoint+":6443", cmp.Or(version, constants.DefaultKubernetesVersion), options...)
 	must(err)
 	made, err := input.Config(role.TypeControlPlane)
 	must(err)
+	if version != "" {
+		made = adaptKubernetes(made)
+	}
 	text, err := made.Bytes()
 	must(err)
 	// Talos would wait for a time server.
@@ -118,44 +115,27 @@ func join(dir, hostname, ip string) {
 	})
 }
 
-// serve is a registry in memory with the two images that a node pulls, each made of one static program.
-// DIR/talosconfig is there when all is.
-func serve(dir, address, discovery string, ips []string) {
-	listener, err := net.Listen("tcp", address)
-	must(err)
-	blobs := registry.New(registry.Logger(log.New(io.Discard, "", 0)))
-	go func() {
-		must(http.Serve(listener, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			// A pull that the bootstrap interrupts goes on where it was, with a range that this registry refuses: it gets all of it again.
-			r.Header.Del("Range")
-			blobs.ServeHTTP(w, r)
-		})))
-	}()
-	self, err := os.Executable()
-	must(err)
-	for program, image := range map[string]string{
-		"etcd":    constants.EtcdImage + ":" + constants.DefaultEtcdVersion,
-		"kubelet": constants.KubeletImage + ":v" + constants.DefaultKubernetesVersion,
-	} {
-		text, err := os.ReadFile(filepath.Join(filepath.Dir(self), program))
-		must(err)
-		var packed bytes.Buffer
-		out := tar.NewWriter(&packed)
-		must(out.WriteHeader(&tar.Header{Name: "usr/local/bin/" + program, Typeflag: tar.TypeReg, Mode: 0o755, Size: int64(len(text))}))
-		_, err = out.Write(text)
-		must(err)
-		must(out.Close())
-		layer, err := tarball.LayerFromOpener(func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(packed.Bytes())), nil })
-		must(err)
-		made, err := mutate.Config(empty.Image, v1.Config{Entrypoint: []string{"/usr/local/bin/" + program}})
-		must(err)
-		made, err = mutate.AppendLayers(made, layer)
-		must(err)
-		_, path, _ := strings.Cut(image, "/")
-		target, err := name.ParseReference(address+"/"+path, name.Insecure)
-		must(err)
-		must(remote.Write(target, made))
+// serve runs the services that the nodes depend on, and writes DIR/talosconfig once they are ready.
+//
+//	lab serve DIR [-kubernetes DIR -release DIR] REGISTRY DISCOVERY NODE...
+func serve(dir string, args []string) {
+	kubernetes := flag.String("kubernetes", "", "output of build-cluster.sh; without it, the kubelet is a stub")
+	release := flag.String("release", "", "output of release.sh, served at /release/")
+	must(flag.CommandLine.Parse(args))
+	address, discovery, ips := flag.Arg(0), flag.Arg(1), flag.Args()[2:]
+
+	images := startMirror(address)
+	images.pushProgram(constants.EtcdImage+":"+constants.DefaultEtcdVersion, "etcd")
+	endpoint, version := ips[0], ""
+	if *kubernetes == "" {
+		images.pushProgram(constants.KubeletImage+":v"+constants.DefaultKubernetesVersion, "kubelet")
+	} else {
+		version = images.pushKubernetes(*kubernetes)
+		images.pushArchive(filepath.Join(*release, "image.tar"))
+		http.Handle("/release/", http.StripPrefix("/release/", http.FileServer(http.Dir(*release))))
+		endpoint, _, _ = strings.Cut(address, ":")
+		go balance(endpoint, ips)
 	}
-	generated(dir, address, discovery, ips)
+	generated(dir, address, discovery, endpoint, version, ips)
 	select {}
 }

@@ -7,8 +7,6 @@
 package main
 
 import (
-	"bytes"
-	"encoding/json"
 	"fmt"
 	"io/fs"
 	"log"
@@ -32,12 +30,7 @@ func main() {
 	runtime.LockOSThread()
 	switch filepath.Base(os.Args[0]) {
 	case "runc":
-		for i, arg := range os.Args[:len(os.Args)-1] {
-			if arg == "--bundle" {
-				relax(os.Args[i+1] + "/config.json")
-			}
-		}
-		must(unix.Exec("/usr/bin/runc.real", os.Args, os.Environ()))
+		runc()
 	case "kubelet":
 		must(http.ListenAndServe("127.0.0.1:10248", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("ok")) })))
 	case "inside":
@@ -158,27 +151,4 @@ func inside(dir, name string) {
 	must(unix.Unmount("/mnt", unix.MNT_DETACH))
 	env := []string{"PLATFORM=container", "TALOSSKU=2CPU-2048RAM", "PATH=/usr/local/bin:/usr/bin:/bin", "HOME=/"}
 	must(fmt.Errorf("failed to become machined: %w", unix.Exec("/sbin/init", []string{"/sbin/init"}, env)))
-}
-
-// relax takes out of a container's description what needs CAP_SYS_RESOURCE or a runc with libseccomp.
-func relax(file string) {
-	data, err := os.ReadFile(file)
-	if err != nil {
-		return // runc says what is wrong
-	}
-	var spec map[string]any
-	numbers := json.NewDecoder(bytes.NewReader(data))
-	numbers.UseNumber()
-	if numbers.Decode(&spec) != nil {
-		return
-	}
-	if process, ok := spec["process"].(map[string]any); ok {
-		delete(process, "oomScoreAdj")
-	}
-	if linux, ok := spec["linux"].(map[string]any); ok {
-		delete(linux, "seccomp")
-	}
-	if data, err = json.Marshal(spec); err == nil {
-		_ = os.WriteFile(file, data, 0o644)
-	}
 }

@@ -18,11 +18,7 @@ use crate::support::{Gate, SOON};
 #[test]
 #[ignore = "make proof: needs root, and builds Talos"]
 fn the_agent_removes_a_real_control_plane_as_far_as_a_container_goes() {
-    if real_talos::enter() {
-        let runtime = tokio::runtime::Runtime::new().unwrap();
-        runtime.block_on(play());
-        println!("proof: the agent against 4 real Talos nodes: passed");
-    }
+    real_talos::isolated_test(play).unwrap();
 }
 
 async fn play() {
@@ -156,6 +152,7 @@ async fn play() {
     println!("{}", ran.stdout);
     assert_eq!(ran.code, 0, "{ran:?}");
     real.voters(3).await.unwrap();
+    println!("proof: the agent against 4 real Talos nodes: passed");
 }
 
 /// A patch reaches the machines' own configuration, now and for the next boot, and leaves nothing behind.

@@ -169,10 +169,7 @@ impl Tally {
 #[test]
 #[ignore = "make proof: needs root, and builds Talos"]
 fn the_simulator_answers_as_real_nodes_do() {
-    if real_talos::enter() {
-        let runtime = tokio::runtime::Runtime::new().unwrap();
-        runtime.block_on(hold_them());
-    }
+    real_talos::isolated_test(hold_them).unwrap();
 }
 
 async fn hold_them() {

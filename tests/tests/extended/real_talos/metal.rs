@@ -1,5 +1,6 @@
-//! A whole removal of a real machine, which runs in an emulator: `make real-talos-metal`.
+//! Reboot, wipe and removal of a real machine in an emulator: `make real-talos-metal`.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -8,6 +9,8 @@ use ichor_api::conditions::READY;
 use ichor_talos::maintenance;
 use ichor_tests::bed::{Bed, BedOptions};
 use ichor_tests::real_talos::{self, RealTalos};
+use k8s_openapi::api::core::v1::Node;
+use kube::Api;
 use serde_json::json;
 
 use super::agent::tried;
@@ -19,10 +22,7 @@ const LATE: Duration = Duration::from_mins(20);
 #[test]
 #[ignore = "by hand: make real-talos-metal"]
 fn a_real_machine_is_removed_whole_and_so_it_is_where_the_agent_dies_meanwhile() {
-    if real_talos::enter() {
-        let runtime = tokio::runtime::Runtime::new().unwrap();
-        runtime.block_on(play());
-    }
+    real_talos::isolated_test(play).unwrap();
 }
 
 /// A machine in the emulator, and so many control planes in containers that are looked after already.
@@ -48,10 +48,7 @@ async fn beside(containers: usize) -> (Arc<RealTalos>, Stage) {
 #[test]
 #[ignore = "by hand: make real-talos-metal"]
 fn a_real_machine_goes_back_from_a_network_that_cuts_it_off() {
-    if real_talos::enter() {
-        let runtime = tokio::runtime::Runtime::new().unwrap();
-        runtime.block_on(lose_and_find());
-    }
+    real_talos::isolated_test(lose_and_find).unwrap();
 }
 
 async fn lose_and_find() {
@@ -69,6 +66,33 @@ async fn lose_and_find() {
     println!("cp-4 went back from a route that cut it off");
     tried(&stage, "cp-4", &format!("{link}mtu: 1400"), "Applied").await;
     println!("cp-4 kept an MTU, and gave it back");
+}
+
+/// The machine is drained, boots again with the same etcd member, and is uncordoned.
+async fn reboot(real: &RealTalos, stage: &Stage) {
+    let boot_id = async || real.client(4).unwrap().boot_id().await.unwrap();
+    let members = async || {
+        let members = real.client(4).unwrap().etcd_members(true).await.unwrap();
+        members
+            .iter()
+            .map(|member| member.id)
+            .collect::<BTreeSet<_>>()
+    };
+    let (old_boot_id, old_members) = (boot_id().await, members().await);
+    stage
+        .run(stage.pod("evicted", "evicted", "cp-4").await)
+        .await;
+    let ran = stage.kubectl(&["ichor", "reboot", "cp-4", "-w"]).await;
+    println!("{}", ran.stdout);
+    assert_eq!(ran.code, 0, "{ran:?}");
+    assert_ne!(boot_id().await, old_boot_id);
+    assert_eq!(members().await, old_members);
+    assert_eq!(stage.pods().get_opt("evicted").await.unwrap(), None);
+    let node = Api::<Node>::all(stage.admin.clone())
+        .get("cp-4")
+        .await
+        .unwrap();
+    assert_ne!(node.spec.unwrap().unschedulable, Some(true));
 }
 
 async fn play() {
@@ -102,6 +126,8 @@ async fn play() {
     assert!(uuid.is_some());
     say("cp-4 is in maintenance");
     joins().await;
+    reboot(&real, &stage).await;
+    say("cp-4 has rebooted");
     let node_id = stage.machine("cp-4").await.identity().node_id;
     let ran = stage.kubectl(&["ichor", "replace", "cp-4", "--yes"]).await;
     println!("{}", ran.stdout);

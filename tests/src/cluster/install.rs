@@ -1,0 +1,55 @@
+//! Installs Ichor with the commands in the README.
+
+use super::{Cluster, MINUTE};
+use crate::docs;
+use crate::error::{BedError, Result};
+
+const PUBLISHED: &str = "https://github.com/maesh-dev/ichor/releases/latest/download/";
+const LOCAL: &str = "http://10.77.0.1:5000/release/";
+
+impl Cluster {
+    /// Runs the README's install commands, and those that `init` prints, without pausing between
+    /// them. Only the release URL differs. Returns the output of `doctor`.
+    pub async fn install(&self) -> Result<String> {
+        // krew clones its index even to install from a URL.
+        self.terminal
+            .run("git init -q krew-index; mkdir krew-index/plugins; cd krew-index; touch plugins/.keep; git add .; \
+                  git -c user.name=lab -c user.email=lab@localhost commit -qm 'Create the index'")
+            .await?;
+        let commands = docs::section("README.md", "Install");
+        let mut doctor = None;
+        for command in commands.map_err(|e| BedError::file("README.md", e))? {
+            let output = self
+                .terminal
+                .run(&command.replace(PUBLISHED, LOCAL))
+                .await?;
+            if command.starts_with("kubectl ichor init") {
+                self.terminal.run(&credential_commands(&output)).await?;
+            } else if command.starts_with("kubectl ichor doctor") {
+                doctor = Some(output);
+            }
+        }
+        doctor.ok_or_else(|| BedError::Refused("the README does not run doctor".to_owned()))
+    }
+
+    /// Enables Talos API access for another namespace, so that `init` uses a Talos ServiceAccount.
+    /// The file `controlplane.yaml` is not updated.
+    pub async fn enable_talos_api_access(&self, nodes: &str) -> Result<()> {
+        let patch = "{apiVersion: v1alpha1, kind: KubeTalosAPIAccessConfig, allowedRoles: [os:reader], allowedKubernetesNamespaces: [kube-system]}";
+        let wait = format!(
+            "kubectl wait crd/serviceaccounts.talos.dev --timeout={:?}",
+            3 * MINUTE
+        );
+        let script = format!(
+            "talosctl -n {nodes} patch machineconfig --patch '{patch}'; {wait} --for=create; {wait} --for=condition=Established"
+        );
+        self.terminal.run(&script).await.map(drop)
+    }
+}
+
+/// The first indented block in the output of `init`.
+fn credential_commands(output: &str) -> String {
+    let lines = output.lines().skip_while(|line| !line.starts_with("  "));
+    let commands: Vec<_> = lines.map_while(|line| line.strip_prefix("  ")).collect();
+    commands.join("\n")
+}
