@@ -11,10 +11,13 @@ mod common;
 
 mod bed;
 mod bed_playground;
+mod bench;
 mod configuration;
+mod consent;
 mod drain;
 mod faults;
 mod identity;
+mod in_cluster;
 mod joining;
 mod leadership;
 mod override_argocd;

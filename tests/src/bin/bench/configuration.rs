@@ -7,18 +7,16 @@ use ichor_rules::configuration::{Said, plan, wanted};
 use ichor_tests::error::{BedError, Result};
 use serde_json::json;
 
+use crate::Size;
 use crate::table::Row;
-
-const MACHINES: usize = 1000;
-const PATCHES: usize = 50;
 
 fn read<T: serde::de::DeserializeOwned>(object: serde_json::Value) -> Result<T> {
     serde_json::from_value(object).map_err(|e| BedError::Refused(e.to_string()))
 }
 
 /// Patches for all workers.
-pub fn patches() -> Result<Vec<TalosConfigPatch>> {
-    let each = (0..PATCHES).map(|at| {
+pub fn patches(count: usize) -> Result<Vec<TalosConfigPatch>> {
+    let each = (0..count).map(|at| {
         read(json!({
             "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosConfigPatch",
             "metadata": {"name": format!("patch-{at}")},
@@ -32,8 +30,9 @@ pub fn patches() -> Result<Vec<TalosConfigPatch>> {
 }
 
 /// Measures.
-pub fn run() -> Result<Vec<Row>> {
-    let patches = patches()?;
+pub fn run(size: Size) -> Result<Vec<Row>> {
+    let (machines, count) = size.choose((1000, 50), (2, 2));
+    let patches = patches(count)?;
     let machine: TalosMachine = read(json!({
         "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosMachine",
         "metadata": {"name": "worker-1"},
@@ -49,7 +48,7 @@ pub fn run() -> Result<Vec<Row>> {
 
     let began = Instant::now();
     let said: Vec<Said> = patches.into_iter().map(Said::by).collect();
-    for _ in 0..MACHINES {
+    for _ in 0..machines {
         let needs = plan(
             &first.entries,
             &wanted(&said, &machine),
@@ -62,7 +61,7 @@ pub fn run() -> Result<Vec<Row>> {
         }
     }
     Ok(vec![Row {
-        what: format!("what {MACHINES} machines need of {PATCHES} patches"),
+        what: format!("what {machines} machines need of {count} patches"),
         unit: "s",
         peer: None,
         ours: began.elapsed().as_secs_f64(),

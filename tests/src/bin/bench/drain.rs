@@ -49,6 +49,17 @@ pub struct Options {
     runs: u8,
 }
 
+impl Options {
+    /// Reduces the workload to two pods under one budget.
+    pub fn tiny(&self) -> Self {
+        Self {
+            pods: 2,
+            budgets: vec![1],
+            ..self.clone()
+        }
+    }
+}
+
 impl Default for Options {
     fn default() -> Self {
         Self {

@@ -20,12 +20,38 @@ use clap::{Parser, Subcommand};
 struct Cli {
     #[command(subcommand)]
     what: What,
+    /// How much to measure.
+    #[arg(long, global = true, value_enum, default_value_t = Size::Full)]
+    size: Size,
+}
+
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+enum Size {
+    /// The sizes that the goals refer to.
+    Full,
+    /// Only checks that the benchmark works. The results are not meaningful.
+    Tiny,
+}
+
+impl Size {
+    fn choose<T>(self, full: T, tiny: T) -> T {
+        match self {
+            Self::Full => full,
+            Self::Tiny => tiny,
+        }
+    }
 }
 
 #[derive(Debug, Subcommand)]
 enum What {
     /// Everything, with its defaults.
     All,
+    #[command(flatten)]
+    One(Part),
+}
+
+#[derive(Debug, Subcommand)]
+enum Part {
     /// Emptying a node of many ready pods, against `kubectl drain`.
     Drain(drain::Options),
     /// The cluster at a glance, against `kubectl get` of the same objects.
@@ -42,15 +68,30 @@ enum What {
     Webhook,
 }
 
-async fn all() -> ichor_tests::Result<Vec<table::Row>> {
-    let mut rows = drain::run(&drain::Options::default()).await?;
-    rows.extend(status::run().await?);
-    rows.extend(propose::run().await?);
-    rows.extend(configuration::run()?);
-    rows.extend(removal::run().await?);
-    rows.extend(removal::idle().await?);
-    rows.extend(webhook::run().await?);
-    Ok(rows)
+impl Part {
+    fn all() -> Vec<Self> {
+        vec![
+            Self::Drain(drain::Options::default()),
+            Self::Status,
+            Self::Propose,
+            Self::Configuration,
+            Self::Removal,
+            Self::Idle,
+            Self::Webhook,
+        ]
+    }
+
+    async fn run(&self, size: Size) -> ichor_tests::Result<Vec<table::Row>> {
+        match self {
+            Self::Drain(options) => drain::run(&size.choose(options.clone(), options.tiny())).await,
+            Self::Status => status::run(size).await,
+            Self::Propose => propose::run(size).await,
+            Self::Configuration => configuration::run(size),
+            Self::Removal => removal::run(size).await,
+            Self::Idle => removal::idle(size).await,
+            Self::Webhook => webhook::run(size).await,
+        }
+    }
 }
 
 #[tokio::main]
@@ -59,24 +100,20 @@ async fn main() -> ExitCode {
         .with_env_filter(tracing_subscriber::EnvFilter::from_default_env())
         .with_writer(std::io::stderr)
         .init();
-    let rows = match Cli::parse().what {
-        What::All => all().await,
-        What::Drain(options) => drain::run(&options).await,
-        What::Status => status::run().await,
-        What::Propose => propose::run().await,
-        What::Configuration => configuration::run(),
-        What::Removal => removal::run().await,
-        What::Idle => removal::idle().await,
-        What::Webhook => webhook::run().await,
+    let cli = Cli::parse();
+    let parts = match cli.what {
+        What::All => Part::all(),
+        What::One(part) => vec![part],
     };
-    match rows {
-        Ok(rows) => {
-            print!("{}", table::render(&rows));
-            ExitCode::SUCCESS
-        }
-        Err(error) => {
-            eprintln!("bench: {error}");
-            ExitCode::FAILURE
+    let mut code = ExitCode::SUCCESS;
+    for part in parts {
+        match part.run(cli.size).await {
+            Ok(rows) => println!("{}", table::render(&rows)),
+            Err(error) => {
+                eprintln!("error: benchmark {part:?} failed: {error}");
+                code = ExitCode::FAILURE;
+            }
         }
     }
+    code
 }

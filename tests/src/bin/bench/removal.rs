@@ -16,6 +16,7 @@ use k8s_openapi::jiff::Timestamp;
 use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams};
 use serde_json::json;
 
+use crate::Size;
 use crate::status::fill;
 use crate::table::Row;
 
@@ -26,9 +27,9 @@ fn refused(error: kube::Error) -> BedError {
 }
 
 /// Measures, and says on stderr what is being done.
-pub async fn run() -> Result<Vec<Row>> {
+pub async fn run(size: Size) -> Result<Vec<Row>> {
     let mut rows = Vec::new();
-    for machines in [7, 1000] {
+    for machines in size.choose(vec![7, 1000], vec![7]) {
         let bed = Bed::start(BedOptions {
             progress: Arc::new(|line| eprintln!("{line}")),
             ..BedOptions::default()
@@ -234,20 +235,21 @@ async fn quiet(bed: &Bed) -> Result<()> {
 }
 
 /// The agent with 500 machines, 50 patches and nothing to do.
-pub async fn idle() -> Result<Vec<Row>> {
+pub async fn idle(size: Size) -> Result<Vec<Row>> {
+    let (machines, count, seconds) = size.choose((500, 50, 45), (7, 2, 1));
     let bed = Bed::start(BedOptions {
         progress: Arc::new(|line| eprintln!("{line}")),
         ..BedOptions::default()
     })
     .await?;
-    fill(&bed, 6, 500).await?;
+    fill(&bed, 6, machines).await?;
     let patches: Api<TalosConfigPatch> = Api::namespaced(bed.client("admin").await?, "default");
-    for patch in crate::configuration::patches()? {
+    for patch in crate::configuration::patches(count)? {
         let made = patches.create(&PostParams::default(), &patch).await;
         made.map_err(refused)?;
     }
-    eprintln!("the agent idles with 500 machines and 50 patches");
-    tokio::time::sleep(Duration::from_secs(45)).await;
+    eprintln!("the agent idles with {machines} machines and {count} patches");
+    tokio::time::sleep(Duration::from_secs(seconds)).await;
     let pids = bed.agents()?.status().await;
     let mut rows = Vec::new();
     for agent in pids {
@@ -261,7 +263,9 @@ pub async fn idle() -> Result<Vec<Row>> {
             .and_then(|n| n.parse::<f64>().ok());
         if let Some(kilobytes) = kilobytes {
             rows.push(Row {
-                what: "agent idle with 500 machines and 50 patches: resident memory".to_owned(),
+                what: format!(
+                    "agent idle with {machines} machines and {count} patches: resident memory"
+                ),
                 unit: "MB",
                 peer: None,
                 ours: kilobytes / 1024.0,

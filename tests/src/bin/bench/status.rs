@@ -11,6 +11,7 @@ use ichor_tests::error::{BedError, Result};
 use kube::api::{Api, PostParams};
 use serde_json::json;
 
+use crate::Size;
 use crate::command::measure;
 use crate::table::Row;
 
@@ -29,7 +30,7 @@ pub async fn fill(bed: &Bed, have: usize, total: usize) -> Result<()> {
             "spec": {
                 "clusterRef": {"name": "demo"},
                 "role": "worker",
-                "address": format!("192.0.{}.{}", n / 250, n % 250 + 1),
+                "address": format!("127.0.{}.{}", 2 + n / 250, n % 250 + 1),
             },
         }))
         .map_err(|e| BedError::Refused(e.to_string()))?;
@@ -45,7 +46,7 @@ pub async fn fill(bed: &Bed, have: usize, total: usize) -> Result<()> {
 }
 
 /// Measures, and says on stderr what is being done.
-pub async fn run() -> Result<Vec<Row>> {
+pub async fn run(size: Size) -> Result<Vec<Row>> {
     let plugin = own_program("kubectl-ichor", &[], Some("KUBECTL_ICHOR"), |line| {
         eprintln!("{line}");
     })
@@ -61,7 +62,8 @@ pub async fn run() -> Result<Vec<Row>> {
     let env = [("KUBECONFIG", kubeconfig.as_str())];
     let mut rows = Vec::new();
     let mut have = 3;
-    for (machines, wanted) in SIZES {
+    let runs = size.choose(10, 1);
+    for &(machines, wanted) in size.choose(&SIZES[..], &[(4, 1.0)]) {
         eprintln!("status of {machines} machines");
         fill(&bed, have, machines).await?;
         have = machines;
@@ -69,9 +71,9 @@ pub async fn run() -> Result<Vec<Row>> {
             bed.control_plane().kubectl(),
             &["get", "tm,tcl", "-o", "wide"],
             &env,
-            10,
+            runs,
         )?;
-        let ichor = measure(&plugin, &["status"], &env, 10)?;
+        let ichor = measure(&plugin, &["status"], &env, runs)?;
         rows.push(Row {
             what: format!("status of {machines} machines: time"),
             unit: "s",

@@ -18,30 +18,30 @@ use kube::client::Body;
 use serde_json::{Value, json};
 use tower::ServiceExt as _;
 
+use crate::Size;
 use crate::command::measure;
 use crate::table::Row;
 
 const PATH: &str = "/validate";
-const REVIEWS: usize = 20_000;
-const RUNS: usize = 20;
 
 fn refused(error: impl std::fmt::Display) -> BedError {
     BedError::Refused(error.to_string())
 }
 
 /// Measures, and says on stderr what is being done.
-pub async fn run() -> Result<Vec<Row>> {
-    eprintln!("{REVIEWS} reviews of each kind, on one core");
-    let mut rows = tokio::task::spawn_blocking(|| {
+pub async fn run(size: Size) -> Result<Vec<Row>> {
+    let (count, runs) = size.choose((20_000, 20), (10, 1));
+    eprintln!("{count} reviews of each kind, on one core");
+    let mut rows = tokio::task::spawn_blocking(move || {
         tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
             .map_err(refused)?
-            .block_on(reviews())
+            .block_on(reviews(count))
     })
     .await
     .map_err(refused)??;
-    rows.extend(through_the_api_server().await?);
+    rows.extend(through_the_api_server(runs).await?);
     Ok(rows)
 }
 
@@ -58,6 +58,11 @@ fn stand_in() -> Client {
             (
                 200,
                 json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "argocd-cm"}, "data": {"application.resourceTrackingMethod": "annotation"}}),
+            )
+        } else if path.ends_with("/talosconfigpatches") {
+            (
+                200,
+                json!({"apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosConfigPatchList", "metadata": {}, "items": []}),
             )
         } else {
             (
@@ -94,7 +99,7 @@ fn review(user: &str) -> String {
     .to_string()
 }
 
-async fn reviews() -> Result<Vec<Row>> {
+async fn reviews(count: usize) -> Result<Vec<Row>> {
     let users = Users::new("ichor-system", "ichor-agent", "argocd", GITOPS);
     let config = WebhookConfig::new("ichor-system", "ichor-agent-0", users);
     let judge = Judge::new(&config, stand_in(), Metrics::default());
@@ -108,8 +113,8 @@ async fn reviews() -> Result<Vec<Row>> {
         ),
     ] {
         let body = review(user);
-        let mut times = Vec::with_capacity(REVIEWS);
-        for _ in 0..REVIEWS {
+        let mut times = Vec::with_capacity(count);
+        for _ in 0..count {
             let request = Request::post(PATH)
                 .header("content-type", "application/json")
                 .body(axum::body::Body::from(body.clone()))
@@ -129,9 +134,9 @@ async fn reviews() -> Result<Vec<Row>> {
         }
         let spent: Duration = times.iter().sum();
         times.sort_unstable();
-        let p99 = times.get(REVIEWS * 99 / 100).copied().unwrap_or_default();
+        let p99 = times.get(count * 99 / 100).copied().unwrap_or_default();
         #[allow(clippy::cast_precision_loss)] // a figure for people
-        let rate = REVIEWS as f64 / spent.as_secs_f64();
+        let rate = count as f64 / spent.as_secs_f64();
         rows.push(Row {
             what: format!("webhook, {what}: reviews per second, one core"),
             unit: "/s",
@@ -150,7 +155,7 @@ async fn reviews() -> Result<Vec<Row>> {
     Ok(rows)
 }
 
-async fn through_the_api_server() -> Result<Vec<Row>> {
+async fn through_the_api_server(runs: usize) -> Result<Vec<Row>> {
     let plugin = own_program("kubectl-ichor", &[], Some("KUBECTL_ICHOR"), |line| {
         eprintln!("{line}");
     })
@@ -168,13 +173,13 @@ async fn through_the_api_server() -> Result<Vec<Row>> {
 
     eprintln!("override check, beside kubectl auth can-i");
     let verb = ["auth", "can-i", "override", "talosmachines.ichor.maesh.dev"];
-    let can_i = measure(kubectl, &verb, &env, RUNS)?;
-    let check = measure(&plugin, &["override", "check"], &env, RUNS)?;
+    let can_i = measure(kubectl, &verb, &env, runs)?;
+    let check = measure(&plugin, &["override", "check"], &env, runs)?;
 
     eprintln!("kubectl patch, with the webhook and without");
     let patch = || -> Result<f64> {
         let mut fastest = f64::INFINITY;
-        for run in 0..RUNS {
+        for run in 0..runs {
             let label = format!(r#"{{"metadata":{{"labels":{{"bench":"{run}"}}}}}}"#);
             let args = [
                 "--context",
