@@ -144,14 +144,19 @@ impl Supervisor {
             exit,
         })
     }
+
+    /// Kills all children and removes the temporary directories.
+    pub(crate) fn clean_up(&self) {
+        if let Ok(mut reaper) = self.reaper.lock() {
+            drop(reaper.stdin.take());
+            let _ = reaper.wait();
+        }
+    }
 }
 
 impl Drop for Supervisor {
     fn drop(&mut self) {
-        if let Ok(reaper) = self.reaper.get_mut() {
-            drop(reaper.stdin.take());
-            let _ = reaper.wait();
-        }
+        self.clean_up();
     }
 }
 

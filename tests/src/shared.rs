@@ -1,86 +1,145 @@
-//! One bed for all tests of a binary.
+//! Test beds that the tests of one process share.
+//!
+//! A test has exclusive use of its bed until its thread ends. At most `ICHOR_BEDS` beds (default
+//! 3) run at a time. Start the binary with more threads than tests, so that all tests queue at
+//! once: each bed then starts only once and runs its tests in the order of their names.
 
+mod pool;
+
+use std::cell::RefCell;
+use std::io::Write as _;
 use std::sync::LazyLock;
+use std::time::{Duration, Instant};
 
 use tokio::runtime::Runtime;
-use tokio::sync::OnceCell;
 
 use crate::bed::{Bed, BedOptions};
+use pool::{Group, Lease, Pool};
 
-/// A bed that is put up by the first test that asks for it, on a runtime that outlives
-/// each of them. It goes with the process.
-///
-/// Tests share it, so each uses names of its own, and one that changes the weather holds
-/// [`lock`](Self::lock) meanwhile.
+static POOL: LazyLock<Pool<Running>> = LazyLock::new(|| {
+    let size = std::env::var("ICHOR_BEDS").ok();
+    Pool::new(size.and_then(|size| size.parse().ok()).unwrap_or(3).max(1))
+});
+
+/// How long a test waits for the harness to start the other test threads.
+const GATHER: Duration = Duration::from_millis(500);
+
+thread_local! {
+    static TURN: RefCell<Option<Turn>> = const { RefCell::new(None) };
+}
+
+/// A bed that starts on first use, and stops when it is idle and another bed needs its slot.
 pub struct SharedBed {
-    runtime: LazyLock<Runtime>,
-    bed: OnceCell<Bed>,
     options: fn() -> BedOptions,
-    weather: tokio::sync::Mutex<()>,
+    slow: bool,
 }
 
 impl SharedBed {
-    /// A bed of these options, to be kept in a `static`.
+    /// Declares a bed. Tests that use the same `static` share it.
     pub const fn new(options: fn() -> BedOptions) -> Self {
         Self {
-            runtime: LazyLock::new(runtime),
-            bed: OnceCell::const_new(),
             options,
-            weather: tokio::sync::Mutex::const_new(()),
+            slow: false,
         }
     }
 
-    /// Runs a test on the bed.
-    ///
-    /// # Panics
-    ///
-    /// Where the bed cannot be put up, and where the test does.
-    #[allow(clippy::panic)] // It is the way in which a test fails.
+    /// Declares a bed whose tests take minutes. It starts before the others.
+    pub const fn slow(options: fn() -> BedOptions) -> Self {
+        Self {
+            options,
+            slow: true,
+        }
+    }
+
+    /// Runs a test on the bed. If the test panics, the next test gets a new bed.
     pub fn run<T>(&'static self, test: impl AsyncFnOnce(&'static Bed) -> T) -> T {
-        let body = async {
-            let bed = self
-                .bed
-                .get_or_try_init(|| Bed::start((self.options)()))
-                .await;
-            match bed {
-                Ok(bed) => test(bed).await,
-                Err(error) => panic!("the bed could not be put up: {error}"),
-            }
-        };
-        self.runtime.block_on(body)
-    }
-
-    /// Held by a test while it changes the weather at the API server, which others would
-    /// notice. It is fair again when the test ends, however it ends.
-    pub async fn lock(&'static self) -> Weather {
-        Weather {
-            _alone: self.weather.lock().await,
-            bed: &self.bed,
-        }
-    }
-}
-
-/// The right to change the weather of a [`SharedBed`].
-pub struct Weather {
-    _alone: tokio::sync::MutexGuard<'static, ()>,
-    bed: &'static OnceCell<Bed>,
-}
-
-impl Drop for Weather {
-    fn drop(&mut self) {
-        if let Some(bed) = self.bed.get() {
+        let mut turn = Turn::take(Some(Group {
+            id: std::ptr::from_ref(self).addr(),
+            slow: self.slow,
+        }));
+        let running = turn.lease.resource.take();
+        let running = running.unwrap_or_else(|| Running::start((self.options)()));
+        let bed = running.bed.0;
+        let result = running.runtime.block_on(async {
+            let result = test(bed).await;
             bed.proxy().faults().clear();
+            result
+        });
+        turn.lease.resource = Some(running);
+        TURN.set(Some(turn));
+        result
+    }
+}
+
+/// Waits for a free slot and holds it until the test ends. For tests that start their own bed.
+pub fn reserve_slot() {
+    TURN.set(Some(Turn::take(None)));
+}
+
+/// One test's use of a slot. Its duration is appended to the file `ICHOR_TEST_TIMES`.
+struct Turn {
+    lease: Lease<'static, Running>,
+    test: String,
+    started: Instant,
+}
+
+impl Turn {
+    fn take(group: Option<Group>) -> Self {
+        let held = TURN.take().filter(|turn| turn.lease.group() == group);
+        held.unwrap_or_else(|| {
+            let test = std::thread::current().name().unwrap_or("").to_owned();
+            let ticket = POOL.enqueue(group, &test);
+            std::thread::sleep(GATHER);
+            Self {
+                lease: POOL.wait(&ticket),
+                test,
+                started: Instant::now(),
+            }
+        })
+    }
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        let Some(path) = std::env::var_os("ICHOR_TEST_TIMES") else {
+            return;
+        };
+        let seconds = self.started.elapsed().as_secs_f64();
+        let line = format!("{seconds:7.1} s  {}\n", self.test);
+        let file = std::fs::File::options()
+            .create(true)
+            .append(true)
+            .open(path);
+        if let Err(error) = file.and_then(|mut file| file.write_all(line.as_bytes())) {
+            eprintln!("failed to record the duration of {}: {error}", self.test);
         }
     }
 }
 
-#[allow(clippy::panic)] // There is no test without a runtime.
-fn runtime() -> Runtime {
-    let built = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build();
-    match built {
-        Ok(runtime) => runtime,
-        Err(error) => panic!("no runtime for the bed: {error}"),
+struct Running {
+    // Dropped first, so that no task restarts a process during cleanup.
+    runtime: Runtime,
+    bed: Leaked,
+}
+
+impl Running {
+    #[allow(clippy::panic, reason = "fails the calling test")]
+    fn start(options: BedOptions) -> Self {
+        let runtime = Runtime::new().unwrap_or_else(|e| panic!("failed to start a runtime: {e}"));
+        let bed = runtime.block_on(Bed::start(options));
+        let bed = bed.unwrap_or_else(|e| panic!("failed to start the test bed: {e}"));
+        Self {
+            runtime,
+            bed: Leaked(Box::leak(Box::new(bed))),
+        }
+    }
+}
+
+/// Tests borrow a bed for `'static`, so its memory is never freed. Its processes and files are.
+struct Leaked(&'static Bed);
+
+impl Drop for Leaked {
+    fn drop(&mut self) {
+        self.0.clean_up();
     }
 }

@@ -1,5 +1,6 @@
 //! Everything together: control plane, nodes, kubelets, proxy, the cluster `demo`, agents.
 
+mod api_service;
 mod nodes;
 pub mod objects;
 mod options;
@@ -280,6 +281,9 @@ impl Bed {
         }
         if let Some((real, _)) = &self.options.real {
             self.tasks.push(real.follow(Arc::clone(&self.kubelets)));
+        } else if self.options.agent_placement == AgentPlacement::Nodes {
+            let (nodes, faults) = (self.sim.nodes().to_vec(), Arc::clone(self.proxy.faults()));
+            self.tasks.push(api_service::follow(nodes, faults));
         }
         for node in &self.nodes {
             self.kubelets
@@ -558,6 +562,11 @@ impl Bed {
         command
     }
 
+    /// Kills all processes and removes the temporary directories.
+    pub(crate) fn clean_up(&self) {
+        self.supervisor.clean_up();
+    }
+
     /// Ends everything in order and waits for it.
     pub async fn stop(mut self) -> Result<()> {
         if let Some(agents) = self.agents.take()
@@ -619,8 +628,10 @@ fn temporary(prefix: &str) -> Result<PathBuf> {
 /// Copies a program: what a later build does to the original changes nothing here.
 pub(crate) fn copy_program(from: &Path, to: &Path) -> Result<()> {
     let _ = fs::remove_file(to);
-    fs::copy(from, to)
-        .map(drop)
+    // Builds replace the file instead of writing to it, so a link is as good as a copy.
+    fs::canonicalize(from)
+        .and_then(|from| fs::hard_link(from, to))
+        .or_else(|_| fs::copy(from, to).map(drop))
         .map_err(|e| BedError::file(from, e))
 }
 

@@ -24,13 +24,13 @@ pub struct Ran {
 
 /// Where `kubectl` finds the plugin, and a shell both.
 pub fn path(bed: &Bed) -> std::ffi::OsString {
-    // Beside this test binary's folder: `kubectl ichor` finds the plugin there.
-    let own = std::env::current_exe().unwrap();
+    // Without the variable, use the plugin that cargo built with this test binary.
+    let built = std::env::current_exe()
+        .unwrap()
+        .with_file_name("../kubectl-ichor");
+    let plugin = std::env::var_os("KUBECTL_ICHOR").map_or(built, Into::into);
     let kubectl = bed.kubectl();
-    let programs = [
-        own.ancestors().nth(2),
-        Path::new(kubectl.get_program()).parent(),
-    ];
+    let programs = [plugin.parent(), Path::new(kubectl.get_program()).parent()];
     let path = std::env::var_os("PATH").unwrap_or_default();
     let programs = programs.into_iter().flatten().map(Path::to_owned);
     std::env::join_paths(programs.chain(std::env::split_paths(&path))).unwrap()

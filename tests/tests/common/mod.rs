@@ -1,6 +1,6 @@
 //! The stage of the end-to-end tests: a whole bed, and hands for a person's part in it.
 //!
-//! The tests of one binary share a bed and run one after another. Each begins on the same
+//! Tests that share a bed run one after another. Each begins on the same
 //! stage: three approved control planes that vote, one in maintenance with an unapproved
 //! TalosMachine, the workers approved, nothing cordoned, the lock free. Which machine is the
 //! one in maintenance differs from test to test: a removed machine is the next one's spare.
@@ -10,12 +10,15 @@
 #![allow(clippy::panic, reason = "a test that cannot go on fails there")]
 
 mod hands;
+mod history;
 mod objects;
 pub mod patches;
 mod pods;
+mod reconciles;
 mod restore;
 mod waits;
 
+use std::path::Path;
 use std::time::Duration;
 
 use ichor_api::{TalosCluster, TalosMachine, names};
@@ -30,6 +33,7 @@ use kube::{Api, Client};
 use serde_json::json;
 
 pub use hands::{Ran, leave as leave_by_hand, path, reset as reset_by_hand};
+pub use history::Histories;
 pub use objects::denied;
 pub use pods::WORK;
 
@@ -60,19 +64,23 @@ pub fn options() -> BedOptions {
         "--election-duration=10s",
         "--election-renew=2s",
         "--observe=2s",
+        "--wipe-poll=100ms",
     ];
+    let test = std::thread::current().name().unwrap().replace("::", "-");
     BedOptions {
         agent_args: args.map(str::to_owned).to_vec(),
         // Kept where somebody wants to look at the logs afterwards.
-        state: std::env::var_os("ICHOR_BED_STATE").map(Into::into),
+        state: std::env::var_os("ICHOR_BED_STATE").map(|dir| Path::new(&dir).join(test)),
         ..BedOptions::default()
     }
 }
 
+/// The bed for all tests that need no special options.
+pub static BED: SharedBed = SharedBed::slow(options);
+
 /// Runs a test on the stage.
 pub fn on_stage(shared: &'static SharedBed, test: impl AsyncFnOnce(&Stage)) {
     shared.run(async |bed| {
-        let _one_at_a_time = shared.lock().await;
         let stage = Stage::set(bed).await;
         test(&stage).await;
         stage.tells_no_secret().await;
@@ -90,6 +98,7 @@ pub struct Stage {
     pub spare: String,
     /// How long a wait may last.
     pub patience: Duration,
+    pub history: Histories,
     calls_before: usize,
     requests_before: usize,
 }
@@ -100,6 +109,7 @@ impl Stage {
         let (voters, spare) = restore::restore(bed, &admin).await;
         Self {
             bed,
+            history: Histories::record(&admin).await,
             admin,
             voters,
             spare,
@@ -115,12 +125,22 @@ impl Stage {
         pods::clear(bed, &admin).await;
         Self {
             bed,
+            history: Histories::record(&admin).await,
             admin,
             voters: ["cp-1", "cp-2", "cp-3"].map(str::to_owned),
             spare: "cp-4".to_owned(),
             patience: SOON,
             calls_before: 0,
             requests_before: 0,
+        }
+    }
+
+    /// On a bed that is not restored between tests, because it has another shape.
+    pub async fn unrestored(bed: &'static Bed) -> Self {
+        Self {
+            calls_before: bed.sim().calls().len(),
+            requests_before: bed.proxy().log().len(),
+            ..Self::of_real_nodes(bed).await
         }
     }
 

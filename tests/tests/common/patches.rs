@@ -22,16 +22,13 @@ pub fn patch(name: &str, role: &str, text: &str) -> TalosConfigPatch {
 
 /// Waits until the patch is `Ready` for `reason`.
 pub async fn until(stage: &Stage, name: &str, reason: &str) -> String {
-    let api = patches(stage);
-    stage
-        .wait(&format!("{name} to be {reason}"), async || {
-            let patch = api.get(name).await.map_err(|e| e.to_string())?;
-            let status = patch.status.unwrap_or_default();
-            let ready = status.conditions.iter().find(|c| c.type_ == "Ready");
-            match ready {
-                Some(ready) if ready.reason == reason => Ok(ready.message.clone()),
-                _ => Err(format!("{status:?}")),
-            }
-        })
-        .await
+    let check = |patch: &TalosConfigPatch| {
+        let mut conditions = patch.status.iter().flat_map(|status| &status.conditions);
+        match conditions.find(|c| c.type_ == "Ready") {
+            Some(ready) if ready.reason == reason => Ok(ready.message.clone()),
+            _ => Err(format!("{:?}", patch.status)),
+        }
+    };
+    let what = format!("{name} to be {reason}");
+    stage.history.patches.until(stage, name, &what, check).await
 }

@@ -4,7 +4,8 @@ use std::fmt::Write as _;
 
 use ichor_api::common::{Condition, find_condition};
 use ichor_api::conditions::{READY, REMOVAL};
-use ichor_api::{ConditionStatus, TalosClusterStatus, TalosMachine, names};
+use ichor_api::{ConditionStatus, TalosCluster, TalosClusterStatus, TalosMachine, names};
+use ichor_tests::bed::objects::CLUSTER;
 use ichor_tests::wait::until;
 use jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt as _;
@@ -37,15 +38,8 @@ impl Stage {
         what: &str,
         holds: impl Fn(&TalosMachine) -> Result<T, String>,
     ) -> T {
-        let api = self.machines();
-        self.wait(&format!("{name} to {what}"), async || {
-            match api.get_opt(name).await {
-                Ok(Some(machine)) => holds(&machine),
-                Ok(None) => Err("its TalosMachine is gone".to_owned()),
-                Err(error) => Err(error.to_string()),
-            }
-        })
-        .await
+        let what = format!("{name} to {what}");
+        self.history.machines.until(self, name, &what, holds).await
     }
 
     /// Waits until the removal of `name` stands still for `reason`; its message.
@@ -69,10 +63,20 @@ impl Stage {
         .await
     }
 
-    /// Waits until the removal of `name` moves at `step`.
+    /// Waits until the removal of `name` has reached `step`, even if it has moved on since.
     pub async fn moves(&self, name: &str, step: &str) -> String {
-        self.until_condition(name, REMOVAL, ConditionStatus::True, step)
-            .await
+        self.removal_was(name, ConditionStatus::True, step).await
+    }
+
+    /// Waits until the removal of `name` has been blocked for `reason`, even if only briefly.
+    pub async fn stood(&self, name: &str, reason: &str) -> String {
+        self.removal_was(name, ConditionStatus::False, reason).await
+    }
+
+    async fn removal_was(&self, name: &str, status: ConditionStatus, reason: &str) -> String {
+        let what = format!("{name} to have been {REMOVAL}={}/{reason}", status.as_str());
+        let check = |m: &TalosMachine| match_condition(m.condition(REMOVAL), status, reason);
+        self.history.machines.ever(self, name, &what, check).await
     }
 
     /// Waits until a condition of a machine has this status and reason; its message.
@@ -97,15 +101,15 @@ impl Stage {
         status: ConditionStatus,
         reason: &str,
     ) -> String {
-        let api = self.clusters();
-        let name = ichor_tests::bed::objects::CLUSTER;
         let what = format!("the cluster to be {type_}={}/{reason}", status.as_str());
-        self.wait(&what, async || {
-            let cluster = api.get(name).await.map_err(|e| e.to_string())?;
-            let conditions = cluster.status.unwrap_or_default().conditions;
-            match_condition(find_condition(&conditions, type_), status, reason)
-        })
-        .await
+        let check = |cluster: &TalosCluster| {
+            let conditions = cluster.status.as_ref().map_or(&[][..], |s| &s.conditions);
+            match_condition(find_condition(conditions, type_), status, reason)
+        };
+        self.history
+            .clusters
+            .until(self, CLUSTER, &what, check)
+            .await
     }
 
     /// Waits until the TalosMachine is gone.
@@ -228,18 +232,6 @@ impl Stage {
         .await;
     }
 
-    /// Holds that `holds` stays so over several of the agent's looks.
-    ///
-    /// The only waits of a fixed length: that nothing happens cannot be seen any sooner.
-    pub async fn stays(&self, what: &str, holds: impl AsyncFn() -> Result<(), String>) {
-        for _ in 0..8 {
-            if let Err(error) = holds().await {
-                panic!("{what}: {error}\n{}", self.picture().await);
-            }
-            tokio::time::sleep(std::time::Duration::from_millis(250)).await;
-        }
-    }
-
     /// How everything stands, for a failed test.
     pub async fn picture(&self) -> String {
         let mut text = String::new();
@@ -272,7 +264,7 @@ impl Stage {
                 "{} {}\n{}",
                 agent.pod,
                 agent.state,
-                ichor_tests::process::log_tail(&log, 40)
+                super::reconciles::log_tail(&log, 40)
             );
         }
         text

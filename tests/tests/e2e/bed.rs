@@ -334,7 +334,6 @@ fn a_pod_without_a_node_gets_one() {
 #[test]
 fn a_dropped_answer_leaves_the_write_applied() {
     BED.run(async |bed| {
-        let _weather = BED.lock().await;
         let proxied: Api<ConfigMap> =
             Api::namespaced(bed.proxied_client().await.unwrap(), "default");
         let direct: Api<ConfigMap> = Api::namespaced(bed.client("admin").await.unwrap(), "default");
@@ -361,7 +360,6 @@ fn a_dropped_answer_leaves_the_write_applied() {
 #[test]
 fn a_status_stands_in_for_the_write_or_comes_after_it() {
     BED.run(async |bed| {
-        let _weather = BED.lock().await;
         let proxied: Api<ConfigMap> =
             Api::namespaced(bed.proxied_client().await.unwrap(), "default");
         let direct: Api<ConfigMap> = Api::namespaced(bed.client("admin").await.unwrap(), "default");
@@ -389,7 +387,6 @@ fn a_status_stands_in_for_the_write_or_comes_after_it() {
 #[test]
 fn a_delayed_write_arrives_after_its_sender_has_given_up() {
     BED.run(async |bed| {
-        let _weather = BED.lock().await;
         let proxied: Api<ConfigMap> =
             Api::namespaced(bed.proxied_client().await.unwrap(), "default");
         let direct: Api<ConfigMap> = Api::namespaced(bed.client("admin").await.unwrap(), "default");
@@ -417,7 +414,6 @@ fn a_delayed_write_arrives_after_its_sender_has_given_up() {
 #[test]
 fn an_outage_cuts_watches_and_ends() {
     BED.run(async |bed| {
-        let _weather = BED.lock().await;
         let proxied: Api<ConfigMap> =
             Api::namespaced(bed.proxied_client().await.unwrap(), "default");
         let watch = kube::api::WatchParams::default();

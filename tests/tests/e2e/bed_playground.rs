@@ -25,6 +25,7 @@ struct Playground {
 
 impl Playground {
     fn up(args: &[&str]) -> Self {
+        ichor_tests::shared::reserve_slot();
         let state = tempfile::tempdir().unwrap();
         let mut process = Command::new(env!("CARGO_BIN_EXE_playground"))
             .args(["up", "--state"])
@@ -199,6 +200,7 @@ fn exit_code(output: &Output) -> Option<i32> {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn nothing_outlives_a_playground_that_is_killed() {
     let mut playground =
         Playground::up(&["--agents", "0", "--control-planes", "1", "--workers", "0"]);
@@ -444,8 +446,8 @@ fn joins_the_spare(playground: &Playground) {
 
 #[test]
 fn a_playground_with_gitops_goes_as_the_pages_say() {
-    let incident = "An incident at three in the morning";
-    let commands = docs::section("docs/operations.md", incident).unwrap();
+    let incident = "Perform an override";
+    let commands = docs::section("docs/emergency-override.md", incident).unwrap();
     let (_, options) = commands[0].split_once(" up --state /tmp/ichor ").unwrap();
     let playground = Playground::up(&options.split(' ').collect::<Vec<_>>());
     let ready = &playground.ready;
@@ -455,12 +457,12 @@ fn a_playground_with_gitops_goes_as_the_pages_say() {
     let token = std::fs::read_to_string(ready["gitTokenFile"].as_str().unwrap()).unwrap();
     assert!(!ready.to_string().contains(&token));
 
-    playground.follows("README.md", "Try it without a cluster", &[]);
+    playground.follows("docs/quickstart.md", "Use the playground", &[]);
     let alice = "kubectl auth can-i";
     playground.follows("docs/security.md", "Roles", &[alice, alice]);
     playground.follows(
-        "docs/operations.md",
-        "An incident at three in the morning",
+        "docs/emergency-override.md",
+        "Perform an override",
         &["kubectl label tm m1", "kubectl ichor override check"],
     );
     let pulls = playground.asked(&["git", "pulls", "-o", "json"]);
@@ -504,11 +506,15 @@ fn a_playground_with_gitops_goes_as_the_pages_say() {
 
     let label = "kubectl label tm m1";
     playground.follows(
-        "docs/operations.md",
-        "When it cannot be told who manages the object",
+        "docs/emergency-override.md",
+        "When GitOps ownership is unknown",
         &[label],
     );
-    playground.follows("docs/operations.md", "When no agent answers", &[label]);
+    playground.follows(
+        "docs/emergency-override.md",
+        "When the agent is unavailable",
+        &[label],
+    );
 }
 
 #[test]

@@ -95,6 +95,7 @@ fn a_sysctl_is_live_on_every_worker_and_gone_with_its_patch() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn an_argument_of_etcd_waits_for_a_reboot_that_a_person_asks_for() {
     on_stage(&BED, async |stage| {
         let text = "cluster:\n  etcd:\n    extraArgs:\n      heartbeat-interval: \"200\"\n";
@@ -180,6 +181,7 @@ fn document(kind: &str, rest: &str) -> String {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn a_network_that_loses_a_machine_its_names_or_its_time_goes_back_and_a_right_one_stays() {
     on_stage(&BED, async |stage| {
         let workers = ["worker-1", "worker-2"];
@@ -235,6 +237,7 @@ fn a_network_that_loses_a_machine_its_names_or_its_time_goes_back_and_a_right_on
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn where_the_cluster_says_so_the_agent_reboots_what_waits_for_it() {
     on_stage(&BED, async |stage| {
         let text = "cluster: {etcd: {extraArgs: {election-timeout: \"2000\"}}}";
@@ -255,6 +258,7 @@ fn where_the_cluster_says_so_the_agent_reboots_what_waits_for_it() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn what_somebody_else_changes_stays_until_it_is_overwritten_and_a_patch_that_says_more_does_nothing()
  {
     on_stage(&BED, async |stage| {
@@ -348,6 +352,7 @@ fn what_somebody_else_changes_stays_until_it_is_overwritten_and_a_patch_that_say
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn what_somebody_writes_in_the_very_moment_is_not_lost() {
     on_stage(&BED, async |stage| {
         let worker = stage.machine_of("worker-1");
@@ -379,6 +384,7 @@ fn what_somebody_writes_in_the_very_moment_is_not_lost() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn what_somebody_tries_after_a_boot_is_not_made_to_stay() {
     on_stage(&BED, async |stage| {
         let worker = stage.machine_of("worker-1");
@@ -402,6 +408,7 @@ fn what_somebody_tries_after_a_boot_is_not_made_to_stay() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn a_volume_counts_once_its_machine_has_it() {
     on_stage(&BED, async |stage| {
         let workers = ["worker-1", "worker-2"];

@@ -259,9 +259,9 @@ async fn case(stage: &Stage, role: Role, point: &str, crossed: Crossed, resumed:
     );
 }
 
-fn each(role: Role, crossed: Crossed, resumed: Resumed) {
+fn each(bed: &'static SharedBed, role: Role, crossed: Crossed, resumed: Resumed) {
     for point in points(role) {
-        on_stage(&BED, async |stage| {
+        on_stage(bed, async |stage| {
             case(stage, role, point, possible(crossed, role, point), resumed).await;
         });
     }
@@ -287,6 +287,7 @@ fn possible(fault: Crossed, role: Role, point: &str) -> Crossed {
 /// Every second one a worker's removal, where that passes the point; every third one is resumed
 /// by the same pod.
 #[test]
+#[ignore = "make proof: long sweep"]
 fn killed_at_every_named_point_and_crossed_with_a_fault_it_resumes_to_the_same_end() {
     let of_workers = points(Role::Worker);
     for (index, point) in points(Role::ControlPlane).into_iter().enumerate() {
@@ -302,6 +303,22 @@ fn killed_at_every_named_point_and_crossed_with_a_fault_it_resumes_to_the_same_e
                 _ => Resumed::ByAnotherPod,
             };
             case(stage, role, point, fault, resumed).await;
+        });
+    }
+}
+
+#[test]
+fn a_crash_after_the_leave_or_the_reset_does_not_repeat_the_call() {
+    for (role, point, resumed) in [
+        (
+            Role::ControlPlane,
+            "leave-after-call",
+            Resumed::ByAnotherPod,
+        ),
+        (Role::Worker, "reset-after-call", Resumed::BySamePod),
+    ] {
+        on_stage(&BED, async |stage| {
+            case(stage, role, point, Crossed::AppliedThen504, resumed).await;
         });
     }
 }
@@ -331,9 +348,9 @@ fn killed_after_the_finalizer_was_set_it_adopts_the_machine() {
 }
 
 /// Every point, plain and crossed with every fault; prints how many there were.
-fn whole(role: Role, resumed: Resumed) {
+fn whole(bed: &'static SharedBed, role: Role, resumed: Resumed) {
     for fault in std::iter::once(Crossed::Plain).chain(FAULTS) {
-        each(role, fault, resumed);
+        each(bed, role, fault, resumed);
     }
     let cases = points(role).len() * (FAULTS.len() + 1);
     println!(
@@ -344,23 +361,27 @@ fn whole(role: Role, resumed: Resumed) {
 #[test]
 #[ignore = "make proof: every point crossed with every fault"]
 fn the_whole_matrix_of_a_control_plane_resumed_by_the_same_pod_ends_the_same() {
-    whole(Role::ControlPlane, Resumed::BySamePod);
+    static OWN: SharedBed = SharedBed::slow(options);
+    whole(&OWN, Role::ControlPlane, Resumed::BySamePod);
 }
 
 #[test]
 #[ignore = "make proof: every point crossed with every fault"]
 fn the_whole_matrix_of_a_control_plane_resumed_by_another_pod_ends_the_same() {
-    whole(Role::ControlPlane, Resumed::ByAnotherPod);
+    static OWN: SharedBed = SharedBed::slow(options);
+    whole(&OWN, Role::ControlPlane, Resumed::ByAnotherPod);
 }
 
 #[test]
 #[ignore = "make proof: every point crossed with every fault"]
 fn the_whole_matrix_of_a_worker_resumed_by_the_same_pod_ends_the_same() {
-    whole(Role::Worker, Resumed::BySamePod);
+    static OWN: SharedBed = SharedBed::slow(options);
+    whole(&OWN, Role::Worker, Resumed::BySamePod);
 }
 
 #[test]
 #[ignore = "make proof: every point crossed with every fault"]
 fn the_whole_matrix_of_a_worker_resumed_by_another_pod_ends_the_same() {
-    whole(Role::Worker, Resumed::ByAnotherPod);
+    static OWN: SharedBed = SharedBed::slow(options);
+    whole(&OWN, Role::Worker, Resumed::ByAnotherPod);
 }

@@ -7,8 +7,4 @@ mod members;
 mod objects;
 mod who;
 
-use ichor_tests::shared::SharedBed;
-
-use crate::common;
-
-static BED: SharedBed = SharedBed::new(common::options);
+use crate::common::BED;

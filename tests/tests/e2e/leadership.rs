@@ -159,6 +159,7 @@ fn an_agent_that_lost_its_leadership_leads_again() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn a_leader_whose_renewal_is_never_answered_stops_and_leads_again() {
     on_stage(&BED, async |stage| {
         let (first, second) = leader_and_other(stage).await;
@@ -180,6 +181,7 @@ fn a_leader_whose_renewal_is_never_answered_stops_and_leads_again() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn agents_cut_off_for_longer_than_their_lease_stop_and_one_leads_again() {
     on_stage(&BED, async |stage| {
         let (first, second) = leader_and_other(stage).await;

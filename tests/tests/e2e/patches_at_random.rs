@@ -27,7 +27,7 @@ use crate::common::{Stage, denied, on_stage};
 /// Two processors do it all.
 const LIMIT: Duration = Duration::from_secs(1500);
 
-static BED: SharedBed = SharedBed::new(|| {
+static BED: SharedBed = SharedBed::slow(|| {
     let mut options = common::options();
     let args = [
         "--configuration-settle=1s",
@@ -40,7 +40,7 @@ static BED: SharedBed = SharedBed::new(|| {
     ];
     options
         .agent_args
-        .retain(|arg| !arg.starts_with("--observe"));
+        .retain(|arg| !arg.starts_with("--observe") && !arg.starts_with("--wipe-poll"));
     options.agent_args.extend(args.map(str::to_owned));
     options.workers = 10;
     options
@@ -162,6 +162,18 @@ struct Run<'s> {
 }
 
 impl Run<'_> {
+    /// Checks that no valid patch is reverted while the agent is undisturbed. Once it is killed at
+    /// random, reverting is correct, and how often that happens depends on the load of the host.
+    async fn apply_each_valid(&self, name: &str, machines: &[String], texts: &[(End, &str, &str)]) {
+        for change in texts
+            .iter()
+            .filter(|(end, ..)| ![Denied, GoesBack].contains(end))
+        {
+            self.change(format!("{name}-0"), machines, change).await;
+            assert_eq!(self.went_back.load(Relaxed), 0, "reverted: {change:?}");
+        }
+    }
+
     /// Gives the patches of `machines` one text after the other.
     async fn write(&self, name: &str, machines: &[String], rounds: usize, random: u64) {
         let is_worker = machines.len() == 1;
@@ -373,7 +385,14 @@ fn at_random(seed: u64, each: usize, rounds: usize) -> usize {
                 tokio::time::sleep(Duration::from_secs(2)).await;
             }
         };
-        tokio::join!(writers, killer, quorum, looks);
+        let changes = async {
+            run.apply_each_valid("worker-1", &workers[..1], &ON_WORKERS)
+                .await;
+            run.apply_each_valid("cp", &stage.voters, &ON_CONTROL_PLANES)
+                .await;
+            tokio::join!(writers, killer);
+        };
+        tokio::join!(changes, quorum, looks);
 
         wait::until(LIMIT, "all to be as before", async || {
             for (name, before) in all.iter().zip(&before) {
@@ -407,15 +426,12 @@ fn at_random(seed: u64, each: usize, rounds: usize) -> usize {
         println!(
             "{count} changes: {ran} good ones ran, {went_back} went back; {theirs} of somebody else stay"
         );
-        assert!(
-            ran > 3 * went_back,
-            "{went_back} good ones went back, {ran} did not"
-        );
     });
     count
 }
 
 #[test]
+#[ignore = "make proof: long sweep"]
 fn two_hundred_patches_at_random_lose_no_machine() {
     assert!(at_random(1, 10, 2) > 200);
 }

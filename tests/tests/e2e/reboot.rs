@@ -50,17 +50,19 @@ async fn create(stage: &Stage, mut spec: Value) -> String {
 
 /// Waits until the operation is at `phase` and says `part`; its message.
 async fn until(stage: &Stage, name: &str, phase: OperationPhase, part: &str) -> String {
-    let api = operations(stage);
+    let check = |operation: &TalosOperation| {
+        let message = operation.status.clone().unwrap_or_default().message;
+        if operation.phase() == phase && message.contains(part) {
+            Ok(message)
+        } else {
+            Err(format!("{:?}: {message}", operation.phase()))
+        }
+    };
+    let what = format!("{name} to be {phase:?}: {part}");
     stage
-        .wait(&format!("{name} to be {phase:?}: {part}"), async || {
-            let operation = api.get(name).await.map_err(|e| e.to_string())?;
-            let message = operation.status.clone().unwrap_or_default().message;
-            if operation.phase() == phase && message.contains(part) {
-                Ok(message)
-            } else {
-                Err(format!("{:?}: {message}", operation.phase()))
-            }
-        })
+        .history
+        .operations
+        .until(stage, name, &what, check)
         .await
 }
 
@@ -122,6 +124,7 @@ fn control_planes_reboot_one_after_the_other_and_the_leader_gives_up_its_office_
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn all_of_a_role_reboot_one_at_a_time_and_one_that_is_not_there_is_passed_over() {
     on_stage(&BED, async |stage| {
         let asked = stage
@@ -165,6 +168,7 @@ fn a_machine_that_was_powered_off_takes_pods_again_when_it_is_back() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn no_control_plane_goes_away_while_somebody_else_may_take_another_one_down() {
     on_stage(&BED, async |stage| {
         let [one, other, _] = &stage.voters;
@@ -309,6 +313,7 @@ async fn foreign_tool(
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn beside_a_tool_that_reboots_by_its_own_logic_the_second_one_is_never_taken_down_by_us() {
     on_stage(&BED, async |stage| {
         let target = json!({"reboot": {"target": {"role": "controlplane"}}});

@@ -3,8 +3,4 @@
 mod order;
 mod refusals;
 
-use ichor_tests::shared::SharedBed;
-
-use crate::common;
-
-static BED: SharedBed = SharedBed::new(common::options);
+use crate::common::BED;

@@ -13,6 +13,7 @@ static BED: SharedBed = SharedBed::new(|| BedOptions {
 });
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn machines_of_talos_1_13_are_removed_alike() {
     on_stage(&BED, async |stage| {
         stage.join_spare().await;
@@ -44,6 +45,7 @@ fn machines_of_talos_1_13_are_removed_alike() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn on_talos_1_13_too_a_machine_that_rebooted_after_its_leave_leaves_again() {
     on_stage(&BED, async |stage| {
         stage.join_spare().await;

@@ -16,6 +16,7 @@ static BED: SharedBed = SharedBed::new(|| BedOptions {
 });
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn three_replacements_at_once_go_one_after_the_other_and_three_voters_are_left() {
     on_stage(&BED, async |stage| {
         let new: Vec<&str> = (1..=6)

@@ -5,8 +5,4 @@ mod cluster;
 mod namespace;
 mod replaced;
 
-use ichor_tests::shared::SharedBed;
-
-use crate::common;
-
-static BED: SharedBed = SharedBed::new(common::options);
+use crate::common::BED;

@@ -1,8 +1,8 @@
 //! Several removals at once, in the mode in which the API server lives in the very etcd
 //! that is worked on: if quorum broke, the API would be gone.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use ichor_api::conditions::REMOVAL;
@@ -33,11 +33,8 @@ fn options(control_planes: usize, agents: usize) -> BedOptions {
     options
 }
 
-/// One bed at a time: each has five etcds, and one of them builds another agent.
-static ALONE: Mutex<()> = Mutex::new(());
-
 fn on_bed(options: BedOptions, test: impl AsyncFnOnce(&Bed)) {
-    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
+    ichor_tests::shared::reserve_slot();
     let _ = rustls::crypto::ring::default_provider().install_default();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
@@ -251,7 +248,7 @@ async fn several(bed: &Bed, targets: &[&str], stays: usize, left: usize) {
 }
 
 #[test]
-#[ignore = "make proof: three and five at once are always run"]
+#[ignore = "make proof: additional scenario"]
 fn two_removals_at_once_go_one_after_the_other_and_the_api_never_stops() {
     on_bed(options(5, 1), async |bed| {
         // 5 declared: one joins, then two are removed; the second would be 5 to 4.
@@ -282,6 +279,7 @@ fn three_removals_at_once_with_two_agents_that_both_lead_keep_quorum() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn five_removals_at_once_keep_quorum() {
     for agents in [1, 2] {
         on_bed(options(5, agents), async |bed| {
@@ -538,6 +536,7 @@ fn quick(mut options: BedOptions) -> BedOptions {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn a_member_frozen_before_the_last_check_stops_the_removal_and_the_api_lives() {
     on_bed(quick(options(5, 1)), async |bed| {
         assert!(

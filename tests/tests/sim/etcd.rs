@@ -115,13 +115,13 @@ async fn without_a_leader_no_members_are_listed_and_a_leave_fails_at_once() {
             "{refused:?}"
         );
     }
-    let asked = Instant::now();
     let left = client
         .leave_etcd(sim.gate.permit().await, CALL)
         .await
         .unwrap_err();
     assert!(left.nothing_done(), "{left:?}");
-    assert!(asked.elapsed() < Duration::from_secs(5));
+    // A call that waited for a leader would end with a timeout instead.
+    assert!(format!("{left:?}").contains("no leader"), "{left:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

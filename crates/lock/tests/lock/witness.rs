@@ -34,6 +34,7 @@ fn words(source: &str) -> Vec<&str> {
 }
 
 #[test]
+#[ignore = "make proof: trybuild compiles the dependencies again"]
 fn no_way_round_the_lock_compiles_and_its_twin_does() {
     let build = trybuild::TestCases::new();
     for case in cases() {

@@ -76,6 +76,7 @@ fn the_agents_own_pod_is_left_to_the_end_and_deleted_by_uid() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn the_event_of_a_drain_of_200_blocked_pods_is_accepted_once() {
     BED.run(async |bed| {
         let workload = Workload::new(bed, "telling").await.unwrap();

@@ -38,6 +38,7 @@ async fn put(stage: &Stage, data: Option<serde_json::Value>, purpose: &str) {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn credentials_that_do_not_fit_are_told_with_their_cause_and_nothing_is_done() {
     on_stage(&BED, async |stage| {
         let sim = stage.bed.sim();

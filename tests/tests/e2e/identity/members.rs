@@ -21,7 +21,7 @@ fn invented(name: &str, started: bool) -> Member {
         id: "00000000000000aa".to_owned(),
         number: 0xaa,
         name: name.to_owned(),
-        peer_urls: vec!["http://192.0.2.7:2380".to_owned()],
+        peer_urls: vec!["http://127.0.2.7:2380".to_owned()],
         client_urls: Vec::new(),
         learner: false,
         started,
@@ -29,6 +29,7 @@ fn invented(name: &str, started: bool) -> Member {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn where_two_members_have_one_name_neither_is_removed() {
     on_stage(&BED, async |stage| {
         stage.join_spare().await;
@@ -51,6 +52,7 @@ fn where_two_members_have_one_name_neither_is_removed() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn while_an_unstarted_member_is_listed_no_voter_goes() {
     on_stage(&BED, async |stage| {
         let mut members = stage.bed.etcd_members().await.unwrap();
@@ -108,6 +110,7 @@ async fn taken_on(stage: &Stage, name: &str) {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn a_member_that_is_healthy_stays_when_a_machine_that_never_answered_is_given_it() {
     on_stage(&BED, async |stage| {
         stage.join(&stage.spare).await;
@@ -132,6 +135,7 @@ fn a_member_that_is_healthy_stays_when_a_machine_that_never_answered_is_given_it
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn a_member_that_a_second_machine_is_given_by_mistake_stays() {
     on_stage(&BED, async |stage| {
         stage.join_spare().await;

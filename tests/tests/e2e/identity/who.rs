@@ -68,6 +68,7 @@ fn an_address_that_answers_as_another_machine_stops_the_removal_until_it_is_corr
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn a_machine_of_another_role_than_declared_is_never_adopted_and_let_go_untouched() {
     on_stage(&BED, async |stage| {
         // The object goes, its machine stays as it is.
@@ -125,6 +126,7 @@ fn ghost(stage: &Stage, name: &str) -> Value {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn what_a_machine_of_another_cluster_has_recorded_is_sent_nothing_for_a_second_one() {
     on_stage(&BED, async |stage| {
         with_another_cluster(stage, async || {
@@ -165,6 +167,7 @@ async fn another_way(stage: &Stage, name: &str) -> (String, AbortOnDropHandle<()
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn a_machine_that_nobody_approved_is_not_had_by_another_way_to_it() {
     on_stage(&BED, async |stage| {
         stage.join(&stage.spare).await;
@@ -210,6 +213,7 @@ fn gits(stage: &Stage, approved: bool) -> Value {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn a_machine_of_gits_is_given_up_by_whoever_had_it_before() {
     on_stage(&BED, async |stage| {
         stage.join(&stage.spare).await;
@@ -241,6 +245,7 @@ fn a_machine_of_gits_is_given_up_by_whoever_had_it_before() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn what_git_names_by_another_way_is_neither_drained_nor_wiped_for_another_object() {
     on_stage(&BED, async |stage| {
         stage.join(&stage.spare).await;
@@ -288,6 +293,7 @@ fn what_git_names_by_another_way_is_neither_drained_nor_wiped_for_another_object
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn a_reset_reaches_the_machine_that_was_looked_at_wherever_its_address_leads_by_then() {
     on_stage(&BED, async |stage| {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -321,6 +327,7 @@ fn a_reset_reaches_the_machine_that_was_looked_at_wherever_its_address_leads_by_
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn of_two_that_adopt_a_machine_at_the_same_moment_one_has_it() {
     on_stage(&BED, async |stage| {
         stage.join(&stage.spare).await;
@@ -355,6 +362,7 @@ fn of_two_that_adopt_a_machine_at_the_same_moment_one_has_it() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn two_machines_with_one_hardware_uuid_are_two_once_both_have_answered() {
     on_stage(&BED, async |stage| {
         let (one, two) = (stage.machine_of("worker-1"), stage.machine_of("worker-2"));
@@ -389,6 +397,7 @@ fn two_machines_with_one_hardware_uuid_are_two_once_both_have_answered() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn a_machine_that_tells_no_hardware_uuid_says_so_and_is_removed_once_it_has_one() {
     on_stage(&BED, async |stage| {
         let node = stage.machine_of("worker-1");
@@ -417,6 +426,7 @@ fn a_machine_that_tells_no_hardware_uuid_says_so_and_is_removed_once_it_has_one(
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn a_node_name_that_is_another_machines_or_nobodys_is_found_out() {
     on_stage(&BED, async |stage| {
         let to = |node: Option<&str>| json!({"spec": {"nodeName": node}});

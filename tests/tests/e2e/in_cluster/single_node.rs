@@ -13,7 +13,7 @@ use super::{
 use crate::common::Stage;
 use crate::common::patches::until;
 
-static BED: SharedBed = SharedBed::new(|| {
+static BED: SharedBed = SharedBed::slow(|| {
     let mut options = all_purpose(1);
     // As on real Talos, the restart outlasts the agent's leadership.
     options.timings.static_pod_restart = Duration::from_secs(12);

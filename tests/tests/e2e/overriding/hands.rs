@@ -62,11 +62,7 @@ impl Stage {
     async fn run(&self, first: &[&str], args: &[&str], input: Option<&str>) -> Ran {
         use tokio::io::AsyncWriteExt as _;
         let mut command = self.bed.kubectl();
-        // Beside this test binary's folder: `kubectl ichor` finds the plugin there.
-        let own = std::env::current_exe().unwrap();
-        let mut path = own.ancestors().nth(2).unwrap().as_os_str().to_owned();
-        path.push(":");
-        path.push(std::env::var_os("PATH").unwrap_or_default());
+        let path = crate::common::path(self.bed);
         command.env("PATH", path).current_dir(self.bed.state());
         // For `kubectl edit`: a person who sets the label. What it keeps of an edit that was
         // refused goes with the bed.

@@ -42,7 +42,6 @@ pub struct Stage {
 /// Runs a test on it.
 pub fn on_stage(test: impl AsyncFnOnce(&Stage)) {
     BED.run(async |bed| {
-        let _one_at_a_time = BED.lock().await;
         let admin = bed.client("admin").await.unwrap();
         let stage = Stage { bed, admin };
         stage.set().await;

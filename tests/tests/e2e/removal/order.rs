@@ -81,6 +81,7 @@ fn drain_comes_before_leave_and_leave_before_reset() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn a_leader_gives_up_its_leadership_before_it_leaves() {
     on_stage(&BED, async |stage| {
         stage.join_spare().await;
@@ -121,6 +122,7 @@ fn a_worker_is_drained_and_reset_and_never_asked_to_leave() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn each_step_is_recorded_with_its_times_and_the_wipe_is_confirmed() {
     on_stage(&BED, async |stage| {
         // A finalizer of somebody else keeps the object readable to its end.

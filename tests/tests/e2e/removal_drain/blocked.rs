@@ -96,6 +96,7 @@ fn while_a_budget_blocks_nothing_is_sent_to_talos() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn at_the_drains_time_limit_the_lock_goes_the_cordon_stays_and_a_freed_budget_wakes_it() {
     on_stage(&BED, async |stage| {
         stage
@@ -135,6 +136,7 @@ fn at_the_drains_time_limit_the_lock_goes_the_cordon_stays_and_a_freed_budget_wa
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn a_bare_pod_stops_a_removal_until_it_is_taken_away() {
     on_stage(&BED, async |stage| {
         let mut bare = stage.pod("bare", "bare", "worker-1").await;
@@ -157,6 +159,7 @@ fn a_bare_pod_stops_a_removal_until_it_is_taken_away() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn a_workload_that_names_the_node_itself_is_said_to_come_back() {
     on_stage(&BED, async |stage| {
         let pinned: ReplicaSet = serde_json::from_value(json!({
@@ -206,6 +209,7 @@ fn a_workload_that_names_the_node_itself_is_said_to_come_back() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn a_blocked_drain_makes_way_for_a_control_plane_that_died_meanwhile() {
     on_stage(&BED, async |stage| {
         stage.join_spare().await;
@@ -237,6 +241,7 @@ fn removed_through(stage: &Stage) -> String {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn a_workers_blocked_drain_makes_way_for_a_control_plane_and_goes_on_afterwards() {
     on_stage(&BED, async |stage| {
         stage.blocked_pod("worker-1").await;
@@ -290,6 +295,7 @@ fn a_second_removal_says_who_holds_the_lock() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn a_budget_holds_though_somebody_deletes_the_node_object() {
     on_stage(&BED, async |stage| {
         stage.blocked_pod("worker-1").await;

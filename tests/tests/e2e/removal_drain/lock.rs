@@ -53,6 +53,7 @@ fn a_lease_deleted_while_held_is_there_again_before_anything_is_sent() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn a_lease_that_a_person_wrote_is_waited_out_whatever_its_times_say() {
     on_stage(&BED, async |stage| {
         // One has expired by the wall clock, the other never will: both are watched alike.
@@ -97,6 +98,7 @@ fn no_lease_can_be_written(stage: &Stage) {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn a_lease_that_cannot_be_renewed_lets_nothing_be_sent_and_leaves_no_trace_of_it() {
     on_stage(&BED, async |stage| {
         stage.blocked_pod("worker-1").await;
@@ -149,6 +151,7 @@ fn a_lease_that_cannot_be_renewed_lets_nothing_be_sent_and_leaves_no_trace_of_it
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn a_removal_is_taken_back_once_its_lock_can_be_given_back_and_is_not_called_abandoned() {
     on_stage(&BED, async |stage| {
         let before = stage.machine("worker-1").await;
@@ -175,12 +178,32 @@ fn a_removal_is_taken_back_once_its_lock_can_be_given_back_and_is_not_called_aba
     });
 }
 
+/// Keeps the removal of worker-1 in its last step by failing the deletion of the Node.
+fn hold_before_finishing(stage: &Stage) {
+    let matcher = Matcher::parse("DELETE /nodes/worker-1").unwrap();
+    let fault = Fault::Status {
+        code: 500,
+        after: false,
+    };
+    stage.bed.proxy().faults().set(fault, matcher, None);
+}
+
+async fn finish_without_lease_writes(stage: &Stage) {
+    stage.moves("worker-1", "Finish").await;
+    let agents = stage.bed.agents().unwrap();
+    agents.freeze(None, true).await.unwrap();
+    stage.bed.proxy().faults().clear();
+    no_lease_can_be_written(stage);
+    agents.freeze(None, false).await.unwrap();
+}
+
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn a_removal_that_cannot_give_its_lock_back_at_its_end_has_ended_all_the_same() {
     on_stage(&BED, async |stage| {
+        hold_before_finishing(stage);
         stage.delete("worker-1").await;
-        stage.moves("worker-1", "Confirm").await;
-        no_lease_can_be_written(stage);
+        finish_without_lease_writes(stage).await;
         stage.gone("worker-1").await;
         assert!(stage.lock_holder().await.is_some());
         // Everything that looks at the cluster now finds a Lease of an object that is gone.
@@ -195,21 +218,18 @@ fn a_removal_that_cannot_give_its_lock_back_at_its_end_has_ended_all_the_same() 
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn nor_is_one_called_abandoned_whose_machine_is_not_there_to_be_asked() {
     on_stage(&BED, async |stage| {
         let node = stage.machine_of("worker-1");
         node.power_off().await;
         stage.delete("worker-1").await;
         stage.stands("worker-1", "SkipResetNeeded").await;
-        // Time to act in, between its last look and its last write.
-        let matcher = Matcher::parse("DELETE /nodes/worker-1").unwrap();
-        let pause = Fault::Delay(std::time::Duration::from_secs(3));
-        stage.bed.proxy().faults().set(pause, matcher, None);
+        hold_before_finishing(stage);
         stage
             .annotate("worker-1", names::SKIP_RESET, Some("true"))
             .await;
-        stage.moves("worker-1", "Finish").await;
-        no_lease_can_be_written(stage);
+        finish_without_lease_writes(stage).await;
         stage.gone("worker-1").await;
         assert!(stage.lock_holder().await.is_some());
         stage

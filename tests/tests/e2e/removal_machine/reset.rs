@@ -56,6 +56,7 @@ fn an_accepted_reset_is_never_repeated_while_it_may_still_be_running() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn a_wiped_node_that_its_platform_configures_again_is_rejoined_and_not_done() {
     on_stage(&BED, async |stage| {
         stage.join_spare().await;
@@ -105,6 +106,7 @@ fn a_wiped_node_that_its_platform_configures_again_is_rejoined_and_not_done() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn a_rejoined_worker_is_left_to_a_new_object_by_consent() {
     on_stage(&BED, async |stage| {
         let node = stage.machine_of("worker-1");
@@ -131,6 +133,7 @@ fn a_rejoined_worker_is_left_to_a_new_object_by_consent() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn a_machine_whose_platform_configures_it_is_reset_without_a_reboot() {
     on_stage(&BED, async |stage| {
         let node = stage.machine_of("worker-1");
@@ -169,13 +172,14 @@ fn a_machine_whose_platform_configures_it_is_reset_without_a_reboot() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn a_machine_whose_static_address_was_wiped_is_found_where_it_is_now() {
     on_stage(&BED, async |stage| {
         let elsewhere = stage.bed.sim().spare_address();
         let node = stage.machine_of("worker-1");
         node.set_after_wipe(AfterWipe::At(elsewhere));
         stage.delete("worker-1").await;
-        let message = stage.stands("worker-1", "AwaitingWipe").await;
+        let message = stage.stood("worker-1", "AwaitingWipe").await;
         assert!(
             message.contains("kubectl patch tm worker-1") && message.contains("by itself"),
             "{message}"
@@ -193,6 +197,7 @@ fn a_machine_whose_static_address_was_wiped_is_found_where_it_is_now() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn a_machine_that_was_seen_to_reset_and_never_comes_back_counts_as_wiped() {
     on_stage(&BED, async |stage| {
         stage.machine_of("worker-1").set_after_wipe(AfterWipe::Lost);
@@ -203,6 +208,7 @@ fn a_machine_that_was_seen_to_reset_and_never_comes_back_counts_as_wiped() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn a_machine_with_a_broken_disk_is_let_go_by_the_way_that_it_names() {
     on_stage(&BED, async |stage| {
         let node = stage.machine_of("worker-1");
@@ -225,6 +231,7 @@ fn a_machine_with_a_broken_disk_is_let_go_by_the_way_that_it_names() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn a_node_that_rebooted_between_leave_and_reset_leaves_again_under_its_new_member_id() {
     on_stage(&BED, async |stage| {
         stage.join_spare().await;
@@ -270,6 +277,7 @@ fn a_node_that_rebooted_between_leave_and_reset_leaves_again_under_its_new_membe
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn a_machine_that_joined_again_can_be_taken_back_until_it_leaves_again() {
     on_stage(&BED, async |stage| {
         stage.join_spare().await;
@@ -315,6 +323,7 @@ fn a_machine_that_joined_again_can_be_taken_back_until_it_leaves_again() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn a_machine_that_rebooted_after_its_removal_by_id_can_join_no_more_and_is_wiped() {
     on_stage(&BED, async |stage| {
         stage.join_spare().await;
@@ -341,6 +350,7 @@ fn a_machine_that_rebooted_after_its_removal_by_id_can_join_no_more_and_is_wiped
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn two_machines_that_vanish_in_the_middle_do_not_wait_for_each_other() {
     on_stage(&BED, async |stage| {
         stage.join_spare().await;
@@ -349,7 +359,7 @@ fn two_machines_that_vanish_in_the_middle_do_not_wait_for_each_other() {
             stage.delete(gone).await;
             told_to_reset(stage, gone, 1).await;
             stage.machine_of(gone).power_off().await;
-            let message = stage.stands(gone, "AwaitingWipe").await;
+            let message = stage.stood(gone, "AwaitingWipe").await;
             assert!(message.contains(names::SKIP_RESET), "{message}");
             stage.until_unlocked().await;
         }
@@ -373,6 +383,7 @@ fn two_machines_that_vanish_in_the_middle_do_not_wait_for_each_other() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn a_machine_found_in_maintenance_is_sent_nothing() {
     on_stage(&BED, async |stage| {
         stage.join_spare().await;

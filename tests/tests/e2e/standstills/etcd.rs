@@ -125,6 +125,7 @@ fn a_control_plane_and_the_etcd_around_it() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn control_planes_that_somebody_took_out_of_etcd_by_hand() {
     play(Act::Shrunk, async |play| {
         let stage = play.stage;

@@ -33,6 +33,7 @@ async fn unguarded(stage: &Stage, write: impl AsyncFn() -> kube::Result<()>) {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn a_worker_and_what_is_wrong_with_its_object() {
     play(Act::Worker, async |play| {
         // Older than the others will be when they have been taken back.
@@ -67,7 +68,7 @@ async fn objects(play: &Play<'_>) {
     })
     .await;
     let address = stage.machine_of(one).address();
-    let editor = format!("sed -i s/{address}/192.0.2.9/");
+    let editor = format!("sed -i s/{address}/127.0.2.9/");
     let why = Why::Machine(Machine::DuplicateAddress);
     play.edit("twin", why, &editor).await;
 

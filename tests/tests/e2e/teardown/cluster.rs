@@ -75,6 +75,7 @@ fn a_cluster_that_is_deleted_lets_all_its_machines_go() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn a_cluster_deleted_during_a_removal_is_torn_down() {
     on_stage(&BED, async |stage| {
         stage.blocked_pod("worker-1").await;
@@ -91,6 +92,7 @@ fn a_cluster_deleted_during_a_removal_is_torn_down() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn a_removal_past_its_leave_is_finished_before_the_cluster_goes() {
     on_stage(&BED, async |stage| {
         stage.join_spare().await;

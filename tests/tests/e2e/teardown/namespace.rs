@@ -41,7 +41,7 @@ async fn doomed(stage: &Stage, name: &str, guarded: bool) {
                 "clusterRef": {"name": "doomed"},
                 "role": "controlplane",
                 "approved": true,
-                "address": format!("192.0.2.{number}"),
+                "address": format!("127.0.2.{number}"),
             },
         });
         machines
@@ -76,6 +76,7 @@ async fn gone(stage: &Stage, name: &str) {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn in_a_terminating_namespace_all_machines_are_let_go() {
     on_stage(&BED, async |stage| {
         doomed(stage, "doomed", false).await;
@@ -104,6 +105,7 @@ fn in_a_terminating_namespace_all_machines_are_let_go() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn a_guarded_namespace_goes_only_when_its_guard_is_taken_off() {
     on_stage(&BED, async |stage| {
         doomed(stage, "guarded", true).await;

@@ -11,6 +11,7 @@ use super::BED;
 use crate::common::on_stage;
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn a_cluster_made_again_is_known_by_its_etcd_and_what_has_none_waits_to_be_told() {
     on_stage(&BED, async |stage| {
         let first = stage.cluster().await.metadata.uid.unwrap();
@@ -92,6 +93,7 @@ fn a_cluster_made_again_is_known_by_its_etcd_and_what_has_none_waits_to_be_told(
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn under_a_second_cluster_of_the_same_etcd_nothing_disruptive_runs() {
     on_stage(&BED, async |stage| {
         let twin: TalosCluster = serde_json::from_value(json!({

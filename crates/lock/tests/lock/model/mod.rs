@@ -9,7 +9,7 @@ mod agents;
 mod canon;
 mod world;
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use stateright::{Checker, HasDiscoveries, Model, Property};
 use world::{Action, Setup, Sight, World};
@@ -95,7 +95,6 @@ fn breaks(setup: Setup, expected: &'static str) {
         .checker()
         .threads(2)
         .finish_when(HasDiscoveries::AllOf([expected].into()))
-        .timeout(Duration::from_mins(2))
         .spawn_bfs()
         .join();
     println!(
