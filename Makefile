@@ -1,15 +1,24 @@
-# What a person types. `make test` is what CI runs; `make proof` holds what takes longer.
+# `make test` runs on every change. `make proof` runs the slower tests on a schedule and before a release.
 
 SHELL := bash
+.SHELLFLAGS := -o pipefail -c
 CARGO ?= cargo
+# Runs only the tests whose names contain this text: make e2e FILTER=reboot::
+FILTER ?=
+# Options for the test harness: make e2e TEST_FLAGS=--include-ignored
 TEST_FLAGS ?=
 
-.PHONY: help test fmt lint deny unit quick demo proof real-talos real-talos-metal bench crds control-plane gitops install image package install-test
+.PHONY: help test fmt lint deny programs unit sim e2e extended demo proof bench crds control-plane gitops install image package install-test
+# The test tiers must not compete for the CPU.
+.NOTPARALLEL:
 
 help:
 	@echo "make demo     the tour: a control plane is removed on loopback, step by step"
-	@echo "make test     format, lints, licences, advisories, every test"
-	@echo "make proof    what is too long for that: the whole fault matrices, Gitea, Argo CD and Flux themselves"
+	@echo "make test     formatting, lints, unit tests and the main end-to-end tests"
+	@echo "make proof    all other tests: sweeps, Argo CD, Flux and real Talos (as root; takes hours)"
+	@echo "make deny     security advisories and licenses (needs cargo-deny)"
+	@echo "make cluster-test  Ichor as pods in a real Talos cluster (as root)"
+	@echo "make cluster  the same cluster, left running for manual use"
 	@echo "make real-talos  the simulator and the agent against real Talos control planes (as root)"
 	@echo "make bench    ratios against kubectl, printed as a table"
 	@echo "make image    the agent's image, an archive for docker, podman and skopeo; needs none of them"
@@ -26,78 +35,78 @@ gitops:
 	@command -v git > /dev/null || { echo "error: git is not installed: Gitea and Argo CD work with it"; exit 1; }
 	@for part in gitea argocd flux; do tests/go/build-gitops.sh $$part > /dev/null || exit 1; done
 
-test: control-plane fmt lint deny unit
+test: fmt lint unit sim e2e
 
 fmt:
 	$(CARGO) fmt --all --check
 
 lint:
+	.ci/lint-scripts.sh
 	$(CARGO) clippy --workspace --all-targets --locked -- -D warnings
 
-# tests/tests/dependencies.rs holds the same bans and licences over `cargo metadata`.
-# Advisories need their database, which comes from a Git host.
+# Not part of `make test`, because the advisory database comes from a Git host.
+# tests/tests/sim/dependencies.rs checks bans and licenses without it.
 deny:
-	@if ! command -v cargo-deny > /dev/null; then \
-		echo "cargo-deny is not installed: advisories are not checked, bans and licences by tests/tests/dependencies.rs"; \
-	else \
-		cargo deny --all-features check bans licenses sources || exit 1; \
-		if timeout 60 cargo deny --all-features fetch db > /dev/null 2>&1; \
-		then cargo deny --all-features check --disable-fetch advisories; \
-		else echo "advisories are not checked: their database cannot be fetched here"; fi; \
-	fi
+	@command -v cargo-deny > /dev/null || { echo "error: cargo-deny is not installed. Run: cargo install --locked cargo-deny"; exit 1; }
+	$(CARGO) deny --all-features check
 
-# Always the whole workspace: with a part of it, cargo gives the dependencies other
-# features and builds them, and what stands on them, a second time.
+# Always select the whole workspace. For a subset, cargo resolves different features and
+# builds the dependencies again.
 PROGRAMS := $(CARGO) build --workspace --locked --bins
 TESTS := $(CARGO) test --workspace --locked
-binaries = $(basename $(notdir $(wildcard $1/*.rs))) $(notdir $(patsubst %/main.rs,%,$(wildcard $1/*/main.rs)))
-E2E := $(call binaries,tests/tests)
-# The longest first.
-LONG := faults removal_drain removal removal_machine sim together identity
-E2E := $(LONG) $(filter-out $(LONG),$(E2E))
-QUICK := $(sort $(foreach dir,$(filter-out tests/tests,$(wildcard */tests crates/*/tests)),$(call binaries,$(dir))))
+CRATE_TESTS := $(filter-out tests/%,$(wildcard $(foreach dir,* crates/*,$(dir)/tests/*.rs $(dir)/tests/*/main.rs)))
+UNIT := --lib --bins $(addprefix --test ,$(basename $(notdir $(CRATE_TESTS:/main.rs=))))
+PREBUILT := $(CURDIR)/target/debug/prebuilt
+WITH_PROGRAMS := ICHOR_AGENT="$(PREBUILT)/ichor-agent" KUBECTL_ICHOR="$(PREBUILT)/kubectl-ichor"
+TIMES := $(CURDIR)/target/e2e-times.txt
 
-# The end-to-end tests mostly wait for something, so two of their binaries run at a time,
-# and beside them what computes.
-unit:
+# Fails if no test ran, and hides the harness's warning about tests that are queued for a bed.
+REPORT := 2>&1 | .ci/test-report.sh
+
+# Tests use their own links to the programs, because one test rebuilds the agent with other features.
+programs: control-plane
 	$(PROGRAMS)
-	$(TESTS) --tests --no-run
-	$(MAKE) --no-print-directory --jobs=2 --keep-going --output-sync=target quick $(E2E:%=e2e-%)
+	@mkdir -p "$(PREBUILT)" && ln -f target/debug/{ichor-agent,kubectl-ichor} "$(PREBUILT)"
 
-quick:
-	$(TESTS) --lib --bins $(QUICK:%=--test %) $(TEST_FLAGS)
-	$(TESTS) --doc $(TEST_FLAGS)
+unit:
+	$(TESTS) --no-fail-fast $(UNIT) -- $(FILTER) $(TEST_FLAGS) $(REPORT)
+	$(TESTS) --doc -- $(FILTER)
 
-# One binary of the end-to-end tests: make e2e-removal
-e2e-%:
-	$(TESTS) --test $* $(TEST_FLAGS)
+sim: control-plane
+	@tests/go/build.sh conformance > /dev/null
+	$(TESTS) --test sim -- --test-threads=6 $(FILTER) $(TEST_FLAGS) $(REPORT)
+
+# Every test gets a thread, and tests/src/shared.rs runs ICHOR_BEDS of them at a time.
+e2e: programs
+	@rm -f "$(TIMES)"; touch "$(TIMES)"
+	$(WITH_PROGRAMS) ICHOR_TEST_TIMES="$(TIMES)" $(TESTS) --test e2e -- --test-threads=1000 $(FILTER) $(TEST_FLAGS) $(REPORT)
+	@echo "Slowest tests (see $(TIMES)):"; sort -rn "$(TIMES)" | sed -n 1,5p
+
+# tests/cluster.mk runs the tests that need real Talos nodes.
+EXTENDED := $(WITH_PROGRAMS) $(TESTS) --test extended -- --include-ignored --nocapture --test-threads=1 --skip real_talos:: --skip cluster::
+extended: programs gitops
+	$(EXTENDED) $(FILTER) $(REPORT)
 
 demo: control-plane
 	$(PROGRAMS)
 	target/debug/demo
 
-# The tests that are marked so, the longest first.
-MARKED := $(shell grep -rhA3 '\#\[ignore = "make proof' --include='*.rs' tests plugin webhook agent crates \
-	| sed -n 's/^.*fn \([a-z0-9_]*\).*/\1/p')
-PROOFS := $(filter the_whole_matrix%,$(MARKED)) $(filter-out the_whole_matrix%,$(MARKED))
+# Runs one tier at a time and continues after a failure. Logs are in target/proof.
+PROOF_TIERS ?= unit sim e2e extended real-talos cluster-test
+proof:
+	@rm -rf target/proof; mkdir -p target/proof; failed=; \
+	for tier in $(PROOF_TIERS); do \
+		ICHOR_BEDS=$${ICHOR_BEDS:-2} $(MAKE) --no-print-directory $$tier TEST_FLAGS='--ignored --show-output' 2>&1 \
+			| tee target/proof/$$tier.log || failed+=" $$tier"; \
+	done; \
+	echo; grep -h '^proof: ' $(PROOF_TIERS:%=target/proof/%.log); \
+	[ -z "$$failed" ] || { echo "error: these tiers failed:$$failed"; exit 1; }
 
-# Two at a time, since the longest mostly wait. Each says how many of what it ran and how
-# many failed; at the end they are told together.
-proof: control-plane gitops
-	$(PROGRAMS)
-	$(TESTS) --tests --no-run
-	@rm -rf target/proof; mkdir -p target/proof
-	@$(MAKE) --no-print-directory --jobs=2 --keep-going $(PROOFS:%=proof-%); failed=$$?; \
-	echo; grep -oh 'proof: .*' target/proof/*.log; exit $$failed
-
-# One of them. A name that no test has is a failure.
+# Runs one ignored test in a process of its own: make proof-NAME
 PROOF_OF := --tests
 proof-%:
-	@echo "$$(date +%T) $*"; mkdir -p target/proof; log=target/proof/$*.log; \
-	if $(TESTS) $(PROOF_OF) -- --ignored --nocapture --test-threads=1 $* > $$log 2>&1 \
-		&& grep -q '^test result: ok\. [1-9]' $$log; \
-	then echo "$$(date +%T) $*: passed"; \
-	else tail -n 100 $$log; echo "$$(date +%T) $*: FAILED, all it said is in $$log"; exit 1; fi
+	@mkdir -p target/proof
+	$(TESTS) $(PROOF_OF) -- --ignored --nocapture --test-threads=1 $* $(REPORT) | tee target/proof/$*.log
 
 include tests/cluster.mk
 
@@ -109,7 +118,7 @@ bench: control-plane
 		target/release/bench all
 
 crds:
-	UPDATE=1 $(CARGO) test --locked -p ichor-api --test crds
+	UPDATE=1 $(TESTS) --test crds
 
 install:
 	$(CARGO) install --locked --path plugin
@@ -121,9 +130,5 @@ package:
 	@deploy/package.sh
 
 # The shipped image, file and chart on a fresh control plane, as an administrator would.
-INSTALLING := $(shell grep -A3 'make proof' tests/tests/extended/install.rs | sed -n 's/^fn \([a-z0-9_]*\).*/\1/p')
-install-test: control-plane
-	$(PROGRAMS)
-	$(TESTS) --test install --no-run
-	@$(MAKE) --no-print-directory --keep-going PROOF_OF='--test install' $(INSTALLING:%=proof-%); failed=$$?; \
-	grep -h 'proof: ' $(INSTALLING:%=target/proof/%.log); exit $$failed
+install-test: programs
+	$(EXTENDED) install:: $(REPORT)

@@ -24,7 +24,7 @@ const NOT_TYPED: [(&str, &str); 9] = [
         "install.rs lets krew install it from files",
     ),
     (
-        "helm install ichor https://",
+        "helm install ichor oci://",
         "install.rs installs the chart from a file",
     ),
     ("skopeo copy", "takes a registry"),
@@ -62,7 +62,8 @@ fn every_command_is_typed_by_a_test_or_named_here_with_the_reason() {
                 .iter()
                 .find(|(begin, _)| command.starts_with(begin));
             named.extend(not_typed.map(|(begin, _)| *begin));
-            let target = command.strip_prefix("make ");
+            let arguments = command.strip_prefix("make ");
+            let target = arguments.and_then(|words| words.split_whitespace().next());
             let known = not_typed.is_some()
                 || command.starts_with("kubectl ichor")
                 || target.is_some_and(|target| makefile.contains(&format!("\n{target}:")))
