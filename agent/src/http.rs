@@ -11,6 +11,7 @@ use axum::routing::get;
 use ichor_webhook::Readiness;
 use prometheus_client::registry::Registry;
 use tokio::net::TcpListener;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 /// What the port tells of.
@@ -33,7 +34,30 @@ pub async fn serve(
         .route("/readyz", get(ready))
         .route("/metrics", get(metrics))
         .with_state(Arc::new(health));
-    let listener = TcpListener::bind(listen).await?;
+    serve_routes(listen, router, stop).await
+}
+
+/// Serves the CA publisher's `/readyz`, which fails while `failure` holds a message.
+pub async fn serve_readiness(
+    listen: SocketAddr,
+    failure: watch::Receiver<Option<String>>,
+    stop: CancellationToken,
+) -> std::io::Result<()> {
+    let ready = move || {
+        std::future::ready(match failure.borrow().clone() {
+            Some(why) => (StatusCode::SERVICE_UNAVAILABLE, why),
+            None => (StatusCode::OK, "ok".to_owned()),
+        })
+    };
+    serve_routes(listen, Router::new().route("/readyz", get(ready)), stop).await
+}
+
+async fn serve_routes(
+    listen: SocketAddr,
+    router: Router,
+    stop: CancellationToken,
+) -> std::io::Result<()> {
+    let listener = TcpListener::from_std(ichor_webhook::listen::bind(listen)?)?;
     tracing::info!(listen = %listener.local_addr()?, "serving health and metrics");
     axum::serve(listener, router)
         .with_graceful_shutdown(async move { stop.cancelled().await })

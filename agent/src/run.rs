@@ -54,6 +54,9 @@ pub struct PublishCaArgs {
     /// A kubeconfig to reach the API server by; without it, the pod's own account.
     #[arg(long, env = "ICHOR_KUBECONFIG")]
     pub kubeconfig: Option<PathBuf>,
+    /// Address of the readiness endpoint. By default, none is served.
+    #[arg(long, env = "ICHOR_READINESS_BIND")]
+    pub readiness_bind: Option<SocketAddr>,
 }
 
 /// How the agent runs.
@@ -68,11 +71,11 @@ pub struct RunArgs {
     /// A kubeconfig to reach the API server by; without it, the pod's own account.
     #[arg(long, env = "ICHOR_KUBECONFIG")]
     pub kubeconfig: Option<PathBuf>,
-    /// Where the webhook listens.
-    #[arg(long, default_value = "0.0.0.0:9443")]
+    /// Address of the webhook. `[::]` accepts IPv4 and IPv6, or only IPv4 on a host without IPv6.
+    #[arg(long, default_value = "[::]:9443")]
     pub webhook_bind: SocketAddr,
     /// Where health and metrics are served.
-    #[arg(long, default_value = "0.0.0.0:8080")]
+    #[arg(long, default_value = "[::]:8080")]
     pub http_bind: SocketAddr,
     /// A folder with tls.crt and tls.key for the webhook, as cert-manager's Secret is mounted;
     /// without it, one signed by the authority that `publish-ca` keeps.
@@ -129,11 +132,30 @@ pub async fn publish_ca(args: PublishCaArgs) -> Result<(), RunError> {
     let client = client(args.kubeconfig.as_ref()).await?;
     let stop = CancellationToken::new();
     let signals = tokio::spawn(wait_for_signals(stop.clone()));
-    Publisher::new(client, &args.pod_namespace, Lifetimes::default())
-        .run(stop)
-        .await;
+    let published = publish(client, &args, stop).await;
     signals.abort();
-    Ok(())
+    published
+}
+
+async fn publish(
+    client: Client,
+    args: &PublishCaArgs,
+    stop: CancellationToken,
+) -> Result<(), RunError> {
+    let (report, failure) = tokio::sync::watch::channel(Some("starting".to_owned()));
+    let publisher = Publisher::new(client, &args.pod_namespace, Lifetimes::default());
+    let publishing = publisher.run(stop.clone(), |passed| {
+        report.send_replace(passed.as_ref().err().map(ToString::to_string));
+    });
+    let serving = async {
+        let Some(address) = args.readiness_bind else {
+            return Ok(());
+        };
+        let served = http::serve_readiness(address, failure, stop.clone()).await;
+        stop.cancel();
+        served.map_err(|error| RunError::Listen(address, error))
+    };
+    tokio::join!(publishing, serving).1
 }
 
 /// Runs the agent until it is told to stop.
@@ -260,6 +282,50 @@ mod tests {
                 .unwrap_or_else(|| panic!("the program does not read {variable}"));
             line.push(format!("--{}=value", flag.get_long().unwrap()));
         }
-        Args::try_parse_from(line).unwrap();
+        let Command::Run(args) = Args::try_parse_from(line).unwrap().command else {
+            panic!("the Deployment does not run the agent");
+        };
+        let listens = [args.http_bind, args.webhook_bind].map(|address| address.to_string());
+        assert_eq!(listens, ["[::]:8080", "[::]:9443"]);
+    }
+
+    #[tokio::test]
+    async fn a_publisher_that_cannot_reach_the_api_server_is_unready_and_reports_the_cause() {
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        let connect = |address: SocketAddr| {
+            let config = Config::new(format!("http://{address}").parse().unwrap());
+            ichor_rules::connect::client(config).unwrap()
+        };
+        // A socket that is bound but does not listen reserves its port and refuses connections.
+        let [api, readiness] = [(); 2].map(|()| {
+            let socket = tokio::net::TcpSocket::new_v4().unwrap();
+            socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+            socket
+        });
+        let address = readiness.local_addr().unwrap();
+        let (client, kubelet) = (connect(api.local_addr().unwrap()), connect(address));
+        let args = PublishCaArgs {
+            pod_namespace: "ichor-system".to_owned(),
+            kubeconfig: None,
+            readiness_bind: Some(address),
+        };
+        drop(readiness);
+        let stop = CancellationToken::new();
+        let probe = async {
+            let _stop = stop.clone().drop_guard();
+            loop {
+                let request = ::http::Request::get("/readyz").body(Vec::new()).unwrap();
+                let failure = kubelet.request_text(request).await.unwrap_err().to_string();
+                if failure.contains("failed to read") {
+                    return failure;
+                }
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        };
+        let probe = tokio::time::timeout(Duration::from_mins(1), probe);
+        let (published, failure) = tokio::join!(publish(client, &args, stop.clone()), probe);
+        published.unwrap();
+        let failure = failure.unwrap();
+        assert!(failure.contains("Connection refused"), "{failure}");
     }
 }

@@ -158,7 +158,14 @@ pub(crate) fn said(error: &kube::Error) -> String {
         kube::Error::Api(status) => {
             format!("{} ({} {})", status.message, status.code, status.reason)
         }
-        other => other.to_string(),
+        other => {
+            // The outer error of a failed connection is only "client error (Connect)".
+            let causes = std::iter::successors(std::error::Error::source(other), |e| e.source());
+            match (other.to_string(), causes.last().map(ToString::to_string)) {
+                (text, Some(cause)) if !text.contains(&cause) => format!("{text}: {cause}"),
+                (text, _) => text,
+            }
+        }
     }
 }
 

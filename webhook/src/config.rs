@@ -69,7 +69,7 @@ impl WebhookConfig {
     /// The shipped names, port 9443, and a certificate authority of its own.
     pub fn new(namespace: &str, pod_name: &str, users: Users) -> Self {
         Self {
-            listen: SocketAddr::from(([0, 0, 0, 0], 9443)),
+            listen: SocketAddr::from((std::net::Ipv6Addr::UNSPECIFIED, 9443)),
             namespace: namespace.to_owned(),
             pod_name: pod_name.to_owned(),
             service: SERVICE.to_owned(),

@@ -8,6 +8,7 @@ pub mod access;
 pub mod answer;
 pub mod config;
 pub mod judge;
+pub mod listen;
 pub mod metrics;
 mod objects;
 pub mod paths;

@@ -73,8 +73,7 @@ impl Webhook {
             address: config.listen,
             source,
         };
-        let listener = std::net::TcpListener::bind(config.listen).map_err(listen)?;
-        listener.set_nonblocking(true).map_err(listen)?;
+        let listener = crate::listen::bind(config.listen).map_err(listen)?;
         let address = listener.local_addr().map_err(listen)?;
         let metrics = Metrics::default();
         let certificates = Arc::new(Certificates::new(metrics.clone()));

@@ -69,10 +69,20 @@ impl Publisher {
         self
     }
 
-    /// Looks again and again until `shutdown`.
-    pub async fn run(mut self, shutdown: CancellationToken) {
-        // While a configuration stands without its bundle, every write is refused.
-        while !ends(&shutdown, self.pass().await, Duration::from_secs(10)).await {}
+    /// Reconciles until `shutdown`, and calls `report` with the result of each pass.
+    pub async fn run(
+        mut self,
+        shutdown: CancellationToken,
+        report: impl Fn(&Result<(), TlsError>),
+    ) {
+        loop {
+            let passed = self.pass().await;
+            report(&passed);
+            // While a configuration stands without its bundle, every write is refused.
+            if ends(&shutdown, passed, Duration::from_secs(10)).await {
+                return;
+            }
+        }
     }
 
     /// One look: makes, publishes and stores what is due.
