@@ -217,6 +217,12 @@ impl Credentials {
                 why: e.cause(),
             })?
             .ok_or_else(|| {
+                if purpose == Purpose::Talos {
+                    // A Secret created by hand would block a Talos ServiceAccount of that name.
+                    return CredentialsError::Missing(format!(
+                        "there is no Secret {namespace}/{name} with a talosconfig"
+                    ));
+                }
                 CredentialsError::Missing(format!(
                     "there is no Secret {namespace}/{name}; create it with key {} and label {}={}",
                     keys[0],

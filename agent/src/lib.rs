@@ -3,6 +3,7 @@
 
 pub mod configure;
 pub mod context;
+pub mod control_plane;
 pub mod controllers;
 pub mod credentials;
 pub mod drain;

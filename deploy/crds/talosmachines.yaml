@@ -505,6 +505,10 @@ spec:
                 format: int64
                 nullable: true
                 type: integer
+              platform:
+                description: Platform that Talos reports, such as `metal`, `aws` or `container`.
+                nullable: true
+                type: string
               removal:
                 description: "How far the removal has come: the step it is in and the times of each."
                 nullable: true

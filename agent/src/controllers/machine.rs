@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use ichor_api::common::{find_condition, one_line, set_condition};
 use ichor_api::conditions::{
-    CONFIG_APPLIED, JOINED, JOINING, MachineReadyReason, NotJoinedReason, READY, REMOVAL,
-    RemovalStep,
+    CONFIG_APPLIED, CONTROL_PLANE_READY, JOINED, JOINING, MachineReadyReason, NODE_READY,
+    NodeReadyReason, NotJoinedReason, READY, REMOVAL, RemovalStep,
 };
 use ichor_api::machine::{MachineIdentity, MaintenanceStatus, TalosMachineStatus};
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, TalosOperation, names};
@@ -31,7 +31,7 @@ use crate::operation::{GatherError, Outcome};
 use crate::owner::{self, Owner};
 use crate::removal::{self, Key};
 use crate::status::{moving, write};
-use crate::{configure, drain, failpoint, finalizers, join};
+use crate::{configure, control_plane, drain, failpoint, finalizers, join};
 
 /// One look at one machine; answers when to look again.
 pub async fn reconcile(
@@ -40,22 +40,7 @@ pub async fn reconcile(
 ) -> Result<Option<Duration>, PassError> {
     let key = Key::of(machine);
     if machine.is_being_deleted() {
-        if !machine.has_finalizer() {
-            return Ok(None);
-        }
-        if let Some(wait) = join::break_off(ctx, &key, machine).await? {
-            identify(ctx, &key, machine).await?;
-            return Ok(Some(wait));
-        }
-        return Ok(match Box::pin(removal::run(ctx, &key)).await? {
-            Outcome::Again => Some(Duration::ZERO),
-            Outcome::After(wait) => Some(wait),
-            Outcome::Gone => {
-                ctx.forget(&key.uid).await;
-                ctx.wake_siblings(machine);
-                None
-            }
-        });
+        return remove(ctx, machine).await;
     }
     let Some(machine) = ctx
         .reader
@@ -66,8 +51,8 @@ pub async fn reconcile(
         return Ok(None);
     };
     if machine.is_being_deleted() {
-        // The watch brings it again in a moment, as what it is now.
-        return Ok(Some(Duration::from_secs(1)));
+        // Waiting for a stalled watch would interrupt the probes that declare a machine dead.
+        return remove(ctx, &machine).await;
     }
     // An approved machine carries the finalizer from its first reconcile.
     let machine = if machine.spec.approved && !machine.has_finalizer() {
@@ -83,6 +68,27 @@ pub async fn reconcile(
         machine
     };
     observe(ctx, &key, &machine).await
+}
+
+/// Reconciles a machine that is being deleted.
+async fn remove(ctx: &Context, machine: &TalosMachine) -> Result<Option<Duration>, PassError> {
+    let key = Key::of(machine);
+    if !machine.has_finalizer() {
+        return Ok(None);
+    }
+    if let Some(wait) = join::break_off(ctx, &key, machine).await? {
+        identify(ctx, &key, machine).await?;
+        return Ok(Some(wait));
+    }
+    Ok(match Box::pin(removal::run(ctx, &key)).await? {
+        Outcome::Again => Some(Duration::ZERO),
+        Outcome::After(wait) => Some(wait),
+        Outcome::Gone => {
+            ctx.forget(&key.uid).await;
+            ctx.wake_siblings(machine);
+            None
+        }
+    })
 }
 
 /// Sees which machine it is that was given its configuration and is to be removed.
@@ -114,6 +120,11 @@ struct Found {
     talos_version: Option<String>,
     kubernetes_version: Option<String>,
     maintenance: Option<MaintenanceStatus>,
+    platform: Option<String>,
+    /// `None`: the Node was not read.
+    node_ready: Option<bool>,
+    /// `None`: a worker, or a machine that was not reached.
+    control_plane: Option<Result<(), control_plane::NotReady>>,
 }
 
 impl Found {
@@ -127,6 +138,9 @@ impl Found {
             talos_version: None,
             kubernetes_version: None,
             maintenance: None,
+            platform: None,
+            node_ready: None,
+            control_plane: None,
         }
     }
 
@@ -273,6 +287,9 @@ fn apply(status: &mut TalosMachineStatus, generation: Option<i64>, found: Found)
     if found.talos_version.is_some() {
         status.talos_version = found.talos_version.map(plain);
     }
+    if found.platform.is_some() {
+        status.platform = found.platform.map(plain);
+    }
     status.maintenance = found.maintenance;
     if found.kubernetes_version.is_some() {
         status.kubernetes_version = found.kubernetes_version.map(plain);
@@ -296,6 +313,39 @@ fn apply(status: &mut TalosMachineStatus, generation: Option<i64>, found: Found)
             generation,
             now,
         );
+    }
+    let all = &mut status.conditions;
+    if let Some(ready) = found.node_ready {
+        let reason = if ready {
+            NodeReadyReason::KubeletReady
+        } else {
+            NodeReadyReason::KubeletNotReady
+        };
+        set_condition(
+            all,
+            NODE_READY,
+            ready.into(),
+            reason.as_str(),
+            "",
+            generation,
+            now,
+        );
+    } else {
+        all.retain(|c| c.type_ != NODE_READY);
+    }
+    if let Some(checked) = &found.control_plane {
+        let (ready, reason, message) = control_plane::condition(checked);
+        set_condition(
+            all,
+            CONTROL_PLANE_READY,
+            ready,
+            reason.as_str(),
+            &message,
+            generation,
+            now,
+        );
+    } else {
+        all.retain(|c| c.type_ != CONTROL_PLANE_READY);
     }
 }
 
@@ -416,6 +466,7 @@ async fn look(ctx: &Context, key: &Key, machine: &TalosMachine) -> Result<Found,
 
     let read = node(ctx, &cluster, identity.node_name.as_deref()).await;
     ctx.note_down(&key.uid, is_down(&read), Some(false));
+    let node_ready = is_down(&read).map(|down| !down);
     let (node, unread) = match read {
         Ok(node) => (node, None),
         Err(why) => (None, Some(why)),
@@ -448,12 +499,18 @@ async fn look(ctx: &Context, key: &Key, machine: &TalosMachine) -> Result<Found,
         unread.as_deref(),
         &answered,
     );
+    let version = client.version().await.ok();
+    let (version, platform) = version.map(|v| (v.tag, v.platform)).unzip();
     if reason == Reason::Healthy && identity.hardware_uuid.is_none() {
         reason = Reason::NoHardwareUUID;
-        message = format!(
-            "it answers, but has no hardware UUID, so it cannot be removed. Give it one: {}",
-            owner::uuid_override(&machine.spec.address)
-        );
+        message = if platform.as_deref() == Some("container") {
+            "the machine is healthy, but Ichor cannot remove it: it runs in a container and has no hardware UUID".to_owned()
+        } else {
+            format!(
+                "it answers, but has no hardware UUID, so it cannot be removed. Give it one: {}",
+                owner::uuid_override(&machine.spec.address)
+            )
+        };
     }
     if matches!(reason, Reason::Healthy | Reason::NoHardwareUUID)
         && let Some(node) = &node
@@ -461,7 +518,14 @@ async fn look(ctx: &Context, key: &Key, machine: &TalosMachine) -> Result<Found,
     {
         take_pods_again(ctx, key, &cluster, identity.node_name.as_deref(), by).await?;
     }
-    let version = client.version().await.ok().map(|v| v.tag);
+    let control_plane = if control_plane
+        && let Some(node) = &identity.node_name
+        && let Ok(kubernetes) = ctx.credentials.kubernetes(&cluster).await
+    {
+        Some(control_plane::check(&kubernetes, node, &answered).await)
+    } else {
+        None
+    };
     Ok(Found {
         ready: ConditionStatus::from(matches!(reason, Reason::Healthy | Reason::NoHardwareUUID)),
         reason,
@@ -471,6 +535,9 @@ async fn look(ctx: &Context, key: &Key, machine: &TalosMachine) -> Result<Found,
         talos_version: version,
         kubernetes_version: node.map(|n| n.kubelet_version),
         maintenance: None,
+        platform,
+        node_ready,
+        control_plane,
     })
 }
 
@@ -718,6 +785,14 @@ async fn unanswered(
             )
         }
         NoAnswer::Failed(other) => Found::not_ready(Reason::NodeUnreachable, other.to_string()),
+    };
+    found.node_ready = if identity.node_name.is_some() {
+        is_down(&read).map(|down| !down)
+    } else {
+        // Talos has never named the Node. `init` names each TalosMachine after its Node.
+        let name = machine.spec.node_name.as_deref().unwrap_or(&key.name);
+        let node = node(ctx, cluster, Some(name)).await;
+        node.ok().flatten().map(|node| node.ready)
     };
     let recorded = machine
         .status

@@ -12,6 +12,7 @@ use ichor_talos::TalosClient;
 use ichor_talos::config::TalosConfig;
 use ichor_talos::maintenance::Maintenance;
 
+use super::api_access;
 use super::config::{Fit, fitted};
 use super::next::{Found, Snapshot};
 use super::{STEP, operation, was_given};
@@ -81,7 +82,8 @@ pub(super) async fn gather(
             Ok(answer) => Found::Joined {
                 complete: answer.running
                     && (!machine.is_control_plane()
-                        || votes(answer.member_id, observation.as_ref())),
+                        || (votes(answer.member_id, observation.as_ref())
+                            && !awaits_pods(&machine))),
             },
             Err(NoAnswer::Maintenance(seen, client)) => {
                 let fingerprint = seen.fingerprint.clone();
@@ -120,7 +122,18 @@ pub(super) async fn gather(
         let text = match known {
             _ if refused.is_some() => None,
             Some(text) => Some(Ok(text.to_owned())),
-            None => Some(configuration(ctx, &machine, &machines, &cluster, config, &client).await),
+            None => {
+                let text = configuration(ctx, &machine, &machines, &cluster, config, &client).await;
+                // etcd is observed only for a control plane.
+                Some(match (text, others.and_then(Observation::members)) {
+                    (Ok(text), Some(members)) => {
+                        api_access::inherit(ctx, config, members, &machines, &text)
+                            .await
+                            .map_err(|error| error.to_string())
+                    }
+                    (text, _) => text,
+                })
+            }
         };
         match text {
             Some(Ok(text)) => ready = Some((client, text)),
@@ -149,6 +162,20 @@ fn votes(member: Option<u64>, observation: Option<&Observation>) -> bool {
     let members = observation.and_then(Observation::members);
     let own = members.and_then(|members| members.by_id(member?));
     own.is_some_and(Member::healthy_voter)
+}
+
+/// Whether the control plane's pods are not ready, or have not been checked since it booted. This
+/// reads the status, so that a plan made right after the join agrees with it.
+fn awaits_pods(machine: &TalosMachine) -> bool {
+    use MachineReadyReason::{CredentialsInvalid, Maintenance, NodeUnreachable};
+    let reason = machine
+        .condition(READY)
+        .and_then(|c| MachineReadyReason::parse(&c.reason));
+    machine.unready_control_plane().is_some()
+        || matches!(
+            reason,
+            Some(Maintenance | NodeUnreachable | CredentialsInvalid)
+        )
 }
 
 /// Why the machine that waits is not the one that was meant.

@@ -1,9 +1,10 @@
 //! Joining: a machine in maintenance mode is given its configuration once, and a control plane is
-//! waited for under the cluster lock until it votes.
+//! waited for under the cluster lock until it votes and its API server is ready.
 //!
 //! Whoever is given it has the cluster's keys, and an address is only what somebody typed. So it
 //! goes to the one that showed the fingerprint in `spec.join`, over the connection on which it did.
 
+mod api_access;
 mod config;
 mod gather;
 mod next;

@@ -66,7 +66,7 @@ pub(super) fn unidentified(s: &Snapshot) -> Step {
     stand(
         BlockedReason::NoHardwareUUID,
         format!(
-            "the machine has no hardware UUID, by which it would be known again after its wipe. Give it one, and this goes on by itself: {}. \
+            "the machine has no hardware UUID, by which it would be known again after its wipe. Unless Talos runs in a container, set one, and the removal continues: {}. \
              If that fails, reset it (talosctl -n {} reset), power it off, and then: {}",
             uuid_override(&s.machine.address),
             s.machine.address,

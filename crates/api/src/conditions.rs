@@ -39,6 +39,10 @@ pub const JOINED: &str = "Joined";
 pub const JOINING: &str = "Joining";
 /// `ConfigApplied` on a TalosMachine: it runs with what its TalosConfigPatches say.
 pub const CONFIG_APPLIED: &str = "ConfigApplied";
+/// `NodeReady` on a TalosMachine: its Node is Ready, whether or not its Talos API is reachable.
+pub const NODE_READY: &str = "NodeReady";
+/// `ControlPlaneReady` on a reachable control plane: its API server, controller manager and scheduler are ready.
+pub const CONTROL_PLANE_READY: &str = "ControlPlaneReady";
 /// `Removal` on a TalosMachine: True while it moves, False while it stands still.
 pub const REMOVAL: &str = "Removal";
 /// `Transitioning` on a TalosCluster: disruptive operations wait.
@@ -241,6 +245,28 @@ words! {
         ClusterMissing,
         /// A TalosCluster of that name, but another one.
         ClusterReplaced,
+    }
+}
+
+words! {
+    /// Reasons of `NodeReady`.
+    NodeReadyReason {
+        /// The Node is Ready.
+        KubeletReady,
+        /// The Node is not Ready, or does not exist.
+        KubeletNotReady,
+    }
+}
+
+words! {
+    /// Reasons of `ControlPlaneReady`.
+    ControlPlaneReason {
+        /// The control plane's static pods are ready.
+        StaticPodsReady,
+        /// A static pod has not started, or is not ready.
+        StaticPodNotReady,
+        /// The agent could not list the pods.
+        StaticPodsUnknown,
     }
 }
 

@@ -6,8 +6,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::common::{Condition, DrainOptions};
-use crate::conditions::{CONFIG_APPLIED, RemovalStep};
+use crate::common::{Condition, ConditionStatus, DrainOptions};
+use crate::conditions::{CONFIG_APPLIED, CONTROL_PLANE_READY, RemovalStep};
 use crate::names;
 
 /// What a machine is for.
@@ -447,6 +447,9 @@ pub struct TalosMachineStatus {
     /// Talos version that the machine reports.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub talos_version: Option<String>,
+    /// Platform that Talos reports, such as `metal`, `aws` or `container`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub platform: Option<String>,
     /// Kubernetes version that its Node reports.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kubernetes_version: Option<String>,
@@ -646,6 +649,12 @@ impl TalosMachine {
         let intended = intent
             .is_some_and(|i| matches!(i.step.as_str(), "LeaveEtcd" | "RemoveMember" | "Reset"));
         intended || self.is_past_leave()
+    }
+
+    /// The `ControlPlaneReady` condition, if it is False or Unknown.
+    pub fn unready_control_plane(&self) -> Option<&Condition> {
+        self.condition(CONTROL_PLANE_READY)
+            .filter(|condition| condition.status != ConditionStatus::True)
     }
 
     /// The condition of `type_`.
