@@ -203,7 +203,11 @@ pub enum Command {
     /// Declare this running cluster: a TalosCluster, and a TalosMachine for each of its Nodes, in ichor-clusters or where -n says
     Init(InitArgs),
     /// Check the installation, and show how to mend it
-    Doctor,
+    Doctor {
+        /// How long to wait for components that are starting; 0 checks once
+        #[arg(long, value_name = "TIME", default_value = "3m", value_parser = parse_timeout)]
+        timeout: Timeout,
+    },
     /// The clusters at a glance, or one machine's story
     #[command(after_help = "Examples:\n  kubectl ichor status\n  kubectl ichor status cp-1 -w")]
     Status(StatusArgs),

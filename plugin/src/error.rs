@@ -209,6 +209,12 @@ impl Error {
         matches!(self, Self::NotFound { .. }) || self.code() == Some(404)
     }
 
+    fn is_webhook_unavailable(&self) -> bool {
+        const FAILED: &str = "failed calling webhook \"gate.ichor.maesh.dev\"";
+        self.status()
+            .is_some_and(|status| status.message.contains(FAILED))
+    }
+
     /// Whether the object has changed since it was read.
     pub fn is_conflict(&self) -> bool {
         self.code() == Some(409)
@@ -253,6 +259,15 @@ impl Error {
             ),
             Self::Timeout { .. } | Self::Read(ReadError::Timeout { .. }) => {
                 Some("Try again, or give it longer with --request-timeout.".to_owned())
+            }
+            Self::Api { request, .. }
+                if request.resource == crate::resources::PATCHES
+                    && self.is_webhook_unavailable() =>
+            {
+                Some(format!(
+                    "{}. To find the cause: kubectl ichor doctor",
+                    crate::view::advice::EDIT_THE_PATCH
+                ))
             }
             _ => self.kube().and_then(next_for).map(str::to_owned),
         }

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::fmt::Write as _;
+use std::time::{Duration, Instant};
 
 use anstream::adapter::strip_str;
 use anstyle::AnsiColor;
@@ -24,6 +25,10 @@ use crate::session::Session;
 
 /// A watch that is taken up again is silent for a moment, in seconds.
 const SILENCE: i64 = 3;
+
+/// A restarted API server answers 403 or 404 until it has loaded roles and CRDs. Those answers
+/// are retried for this long after an outage.
+const RESTART: Duration = Duration::from_mins(2);
 
 /// What a watch tells.
 #[derive(Debug)]
@@ -62,6 +67,7 @@ where
     let list = Request::many("list", resource, namespace);
     let watch = Request::many("watch", resource, namespace);
     let mut listed: Vec<K> = Vec::new();
+    let mut outage: Option<Instant> = None;
     watcher(api, config)
         .default_backoff()
         .filter_map(move |event| {
@@ -77,7 +83,16 @@ where
                 Ok(watcher::Event::InitDone) => Some(Ok(Change::All(std::mem::take(&mut listed)))),
                 Ok(watcher::Event::Apply(object)) => Some(Ok(Change::Applied(object))),
                 Ok(watcher::Event::Delete(object)) => Some(Ok(Change::Gone(object))),
-                Err(error) => Some(trouble(error, &list, &watch)),
+                Err(error) => Some(match trouble(error, &list, &watch) {
+                    Ok(transient) => {
+                        outage = Some(Instant::now());
+                        Ok(transient)
+                    }
+                    Err(error) if outage.is_some_and(|at| at.elapsed() < RESTART) => {
+                        Ok(Change::Trouble(error.to_string()))
+                    }
+                    Err(error) => Err(error),
+                }),
             };
             futures::future::ready(change)
         })
@@ -195,7 +210,7 @@ pub async fn run<C>(
 ) -> Result<(), Error> {
     let mut changes = std::pin::pin!(changes);
     let mut screen = Screen::default();
-    let mut tick = tokio::time::interval(std::time::Duration::from_secs(1));
+    let mut tick = tokio::time::interval(Duration::from_secs(1));
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
     let _listening = Listening::begin();
     let mut interrupt = std::pin::pin!(interrupt::pressed());

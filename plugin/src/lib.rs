@@ -147,7 +147,15 @@ async fn connected(cli: &Cli, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
             let namespace = cli.connection.namespace.as_deref();
             Box::pin(init::run(&session, args, namespace, output, io)).await
         }
-        Command::Doctor => Box::pin(doctor::run(&session, output, io)).await,
+        Command::Doctor { timeout } => {
+            Box::pin(doctor::run(
+                &session,
+                timeout.0.unwrap_or_default(),
+                output,
+                io,
+            ))
+            .await
+        }
         Command::Status(args) => Box::pin(status::run(&session, args, output, io)).await,
         Command::Why {
             machine,

@@ -24,6 +24,9 @@ pub const REMOVAL: &str = "removal";
 /// The name of the check of the TalosCluster itself.
 pub const CLUSTER: &str = "cluster";
 
+/// The name of the check of the other control planes' pods.
+pub const CONTROL_PLANE: &str = "control-plane";
+
 /// One answer, as it stands in `plan -o json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct PlanCheck {

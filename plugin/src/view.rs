@@ -6,8 +6,10 @@ pub mod doctor;
 pub mod drain;
 pub mod history;
 pub mod init;
+pub mod reachability;
 pub mod removal;
 pub mod status;
+pub mod talos_account;
 #[cfg(test)]
 mod tests;
 pub mod trouble;

@@ -50,23 +50,49 @@ pub async fn run_until(
             silent: args.write.yes,
             dry_run: args.write.dry_run != DryRun::None,
         };
-        let fingerprint = if action == Action::Approve {
+        let mut fingerprint = if action == Action::Approve {
             join::confirmed(session, name, &args.write, io).await?
         } else {
             None
         };
+        let known = fingerprint.clone();
         let mut call = Call {
             session,
             env,
             action,
             name,
             content: None,
-            fingerprint: fingerprint.as_deref(),
+            fingerprint: known.as_deref(),
             override_asked: args.override_,
             dry_run: shown.dry_run,
             interactive: io.in_is_terminal && io.err_is_terminal,
         };
-        let ended = shown.perform(&mut call, io, interrupt.as_mut()).await?;
+        let mut ended = shown.perform(&mut call, io, interrupt.as_mut()).await?;
+        if action == Action::Approve
+            && fingerprint.is_none()
+            && ended.code == exit::DONE
+            && !shown.dry_run
+        {
+            let wait = output.is_none() && (args.write.yes || io.in_is_terminal);
+            let needed = tokio::select! {
+                needed = join::needs_fingerprint(session, name, wait, io) => needed,
+                () = interrupt.as_mut() => Err(Error::Interrupted),
+            };
+            match needed {
+                Ok(true) => fingerprint = join::confirmed(session, name, &args.write, io).await?,
+                Ok(false) => {}
+                // The remaining machines are still approved.
+                Err(Error::WouldWait(why)) => {
+                    io.note(&why);
+                    ended.code = exit::WAIT;
+                }
+                Err(error) => return Err(error),
+            }
+            if fingerprint.is_some() {
+                call.fingerprint = fingerprint.as_deref();
+                ended = shown.perform(&mut call, io, interrupt.as_mut()).await?;
+            }
+        }
         if code == exit::DONE {
             code = ended.code;
         }

@@ -1,6 +1,9 @@
 //! `kubectl ichor doctor`: is all well with the installation.
 
+mod evidence;
+
 use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use ichor_api::names;
@@ -19,12 +22,32 @@ use crate::resources::{self, namespace_of};
 use crate::session::Session;
 use crate::view::doctor::{self, Found, Seen, State};
 
-/// Runs it: 0 if all is well, else 4.
-pub async fn run(session: &Session, output: Option<Output>, io: &mut Io<'_>) -> Result<u8, Error> {
+const POLL: Duration = Duration::from_secs(2);
+
+/// Returns 0 if all checks pass, else 4. Waits up to `timeout` for components that are starting.
+pub async fn run(
+    session: &Session,
+    timeout: Duration,
+    output: Option<Output>,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
     output::only(output, &[Output::Json, Output::Yaml], "doctor")?;
-    let found = gather(session).await;
-    session.tell(io);
-    let checks = doctor::checks(&found?, session.clock());
+    let started = Instant::now();
+    let mut announced = BTreeSet::new();
+    let checks = loop {
+        let found = Box::pin(gather(session)).await;
+        session.tell(io);
+        let checks = doctor::checks(&found?, session.clock());
+        let waited = started.elapsed();
+        let Some(pending) = checks.iter().find(|c| waited < c.recheck.min(timeout)) else {
+            break checks;
+        };
+        if announced.insert(pending.check.clone()) {
+            let cause = pending.message.lines().next().unwrap_or_default();
+            io.note(&format!("Waiting for {}: {cause}", pending.check));
+        }
+        tokio::time::sleep(POLL).await;
+    };
     match output {
         Some(form) => output::document(io, form, &checks)?,
         None => io.out_lines(doctor::lines(&checks)),
@@ -85,7 +108,9 @@ async fn gather(session: &Session) -> Result<Found, Error> {
         Ok::<_, Error>((namespace.to_owned(), listed))
     }))
     .await;
+    let machines = seen(machines)?;
     Ok(Found {
+        evidence: Box::pin(evidence::gather(session, &clusters, &machines)).await,
         agent: seen(agent)?,
         shipped: shipped.into_iter().collect::<Result<_, _>>()?,
         webhook: seen(webhook)?,
@@ -94,7 +119,7 @@ async fn gather(session: &Session) -> Result<Found, Error> {
         talos_accounts: seen(talos)?,
         listed: listed.into_iter().collect::<Result<_, _>>()?,
         clusters,
-        machines: seen(machines)?,
+        machines,
         given: session.given.clone(),
     })
 }

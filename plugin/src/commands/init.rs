@@ -1,5 +1,7 @@
 //! `kubectl ichor init [CLUSTER] [--apply]`: declares a cluster that runs already.
 
+use std::time::Duration;
+
 use ichor_api::names;
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Api, ApiResource, DynamicObject, PostParams};
@@ -14,6 +16,9 @@ use crate::output;
 use crate::resources::{self, CLUSTERS, MACHINES};
 use crate::session::Session;
 use crate::view::init::{self, Declared, Found};
+use crate::view::talos_account::{self, Rejection};
+
+const TALOS_ACCOUNTS: &str = "serviceaccounts.talos.dev";
 
 /// Runs it. `namespace`: the one that was named on the command line.
 pub async fn run(
@@ -44,10 +49,14 @@ pub async fn run(
         let there = declared.there.join(", ");
         io.note(&format!("There already, and left as it is: {there}."));
     }
+    let mut account = None;
     for (place, object) in missing {
         if args.apply {
             place.create(session, object).await?;
             io.out_lines([format!("{} created", place.title)]);
+            if place.resource == TALOS_ACCOUNTS {
+                account = Some(place);
+            }
         } else {
             io.out("---\n");
             output::document(io, Output::Yaml, &object)?;
@@ -56,6 +65,12 @@ pub async fn run(
     for note in declared.notes {
         io.note(&note);
     }
+    if let Some(account) = account
+        && let Some(Rejection { message, commands }) =
+            rejection(session, &account, &declared.control_planes).await
+    {
+        io.note(&format!("{message}\n  {}", commands.join("\n  ")));
+    }
     if args.apply {
         let flags = session.given.flags();
         io.note(&format!(
@@ -63,6 +78,25 @@ pub async fn run(
         ));
     }
     Ok(exit::DONE)
+}
+
+/// Waits briefly for Talos to reject a new ServiceAccount. Talos records no status on success.
+async fn rejection(
+    session: &Session,
+    account: &Place,
+    control_planes: &[String],
+) -> Option<Rejection> {
+    let control_planes: Vec<&str> = control_planes.iter().map(String::as_str).collect();
+    for _ in 0..16 {
+        tokio::time::sleep(Duration::from_millis(250)).await;
+        let read = session.bounded(account.request("get"), account.api.get(&account.name));
+        let account = serde_json::to_value(read.await.ok()?).ok()?;
+        let rejection = talos_account::rejection(&account, &control_planes, &session.given.flags());
+        if rejection.is_some() {
+            return rejection;
+        }
+    }
+    None
 }
 
 async fn declare(
@@ -119,7 +153,7 @@ impl Place {
                 "Namespace" => "namespaces",
                 "Role" => "roles.rbac.authorization.k8s.io",
                 "RoleBinding" => "rolebindings.rbac.authorization.k8s.io",
-                "ServiceAccount" => "serviceaccounts.talos.dev",
+                "ServiceAccount" => TALOS_ACCOUNTS,
                 "TalosCluster" => CLUSTERS,
                 _ => MACHINES,
             },

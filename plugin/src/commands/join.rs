@@ -1,7 +1,7 @@
 //! A machine in maintenance mode that is let in: whoever is given its configuration has the
 //! cluster's keys, so a person sees first who it is.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ichor_api::conditions::{JOINING, JoiningReason, MachineReadyReason as Ready, READY};
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine};
@@ -79,6 +79,78 @@ pub async fn confirmed(
         what: format!("not confirmed: {name} is not let in"),
         next: String::new(),
     })
+}
+
+/// How long a machine that was just powered on may take to appear in maintenance mode.
+const BOOT: Duration = Duration::from_mins(2);
+
+/// After an approval without a fingerprint: whether the machine turns out to be in maintenance
+/// mode and still needs one. Without `wait`, only reports that a second approval may be needed.
+pub async fn needs_fingerprint(
+    session: &Session,
+    name: &str,
+    wait: bool,
+    io: &mut Io<'_>,
+) -> Result<bool, Error> {
+    let Ok(mut machine) = resources::machine(session, name).await else {
+        return Ok(false);
+    };
+    // If Git manages the machine, the approval has only been proposed.
+    if !machine.spec.approved
+        || machine.spec.join.as_deref() == Some("Any")
+        || machine.identity().node_id.is_some()
+    {
+        return Ok(false);
+    }
+    let (reader, cluster) = (session.reader(), &machine.spec.cluster_ref.name);
+    let cluster = reader
+        .get::<TalosCluster>(&session.namespace, cluster)
+        .await;
+    if !cluster
+        .iter()
+        .flatten()
+        .any(|c| c.spec.talos.config_secret_ref.is_some())
+    {
+        return Ok(false);
+    }
+    let address = machine.spec.address.clone();
+    let unseen = format!(
+        "{name} is approved, but the agent has not reached it at {address}. A machine in maintenance mode joins only after its fingerprint is confirmed. Once it has started, run:\n  kubectl ichor approve {name}{}",
+        session.given.at(&session.namespace)
+    );
+    let mut started = None;
+    loop {
+        if machine
+            .status
+            .as_ref()
+            .is_some_and(|s| s.maintenance.is_some())
+        {
+            return Ok(wait);
+        }
+        let reason = machine
+            .condition(READY)
+            .and_then(|c| Ready::parse(&c.reason));
+        let is_unseen = matches!(
+            reason,
+            None | Some(Ready::NotApproved | Ready::Rejected | Ready::NodeUnreachable)
+        );
+        if !is_unseen || machine.condition(JOINING).is_some() {
+            return Ok(false);
+        }
+        if !wait {
+            io.note(&unseen);
+            return Ok(false);
+        }
+        let started = started.get_or_insert_with(|| {
+            io.note(&format!("Waiting for {name} to answer at {address}."));
+            Instant::now()
+        });
+        if started.elapsed() > BOOT {
+            return Err(Error::WouldWait(unseen));
+        }
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        machine = resources::machine(session, name).await?;
+    }
 }
 
 /// Follows it until it has joined, or needs a person. Where Git manages it, that begins with the

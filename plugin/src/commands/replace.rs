@@ -16,7 +16,7 @@ use crate::error::{Error, exit};
 use crate::io::{Env, Io};
 use crate::resources::{self, name_of};
 use crate::session::Session;
-use crate::view::removal;
+use crate::view::{reachability, removal};
 
 /// Runs it to its end.
 pub async fn run(
@@ -287,7 +287,7 @@ fn is_dead(machine: &TalosMachine, now: Timestamp) -> bool {
     use MachineReadyReason::{EtcdUnhealthy, NodeUnreachable};
     let is_silent = machine.condition(READY).is_some_and(|ready| {
         match MachineReadyReason::parse(&ready.reason) {
-            Some(NodeUnreachable) => true,
+            Some(NodeUnreachable) => !reachability::is_cut_off(machine),
             Some(EtcdUnhealthy) => seconds_between(&ready.last_transition_time, now) > 300,
             _ => false,
         }

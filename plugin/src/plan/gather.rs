@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use futures::future::join_all;
+use ichor_api::conditions::BlockedReason;
 use ichor_api::machine::{BudgetStatus, DrainPodStatus};
 use ichor_api::{MachineRole, TalosCluster, TalosMachine, names};
 use ichor_rules::belonging::{Belonging, belonging};
@@ -14,7 +15,7 @@ use ichor_rules::reader::{DirectReader, ReadError};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use kube::api::{Api, DeleteParams, EvictParams, PostParams};
+use kube::api::{Api, DeleteParams, EvictParams, ListParams, PostParams};
 
 use crate::access;
 use crate::error::{Error, Request};
@@ -23,7 +24,7 @@ use crate::hold::hold;
 use crate::percent::encode;
 use crate::plan::judge::{self, Facts, Lock};
 use crate::plan::pods::{self, BudgetKey, Seen, Tried};
-use crate::plan::{DRAIN, Plan};
+use crate::plan::{DRAIN, Plan, PlanCheck};
 use crate::resources::{name_of, node_of};
 use crate::session::Session;
 use crate::view::advice::{self, Advice};
@@ -90,13 +91,15 @@ pub async fn plan_for(
             .kubernetes
             .as_ref()
             .is_some_and(|k| k.credentials_secret_ref.is_some());
+        let undrained =
+            reboot && !elsewhere && is_only_node(session, node.as_deref(), machines.len()).await;
         if elsewhere {
             // The Node is another API server's: a Node of that name here is not it.
             seen = Seen::default();
             unseen = vec![
                 "pods, budgets and volumes: spec.kubernetes names another cluster, whose Nodes these machines are".to_owned(),
             ];
-        } else {
+        } else if !undrained {
             if let Ok(policy) = DrainPolicy::new(&options) {
                 seen.tried = try_budgets(session, &seen, &policy).await;
             }
@@ -111,7 +114,17 @@ pub async fn plan_for(
                 lost = claims;
             }
         }
-        let (check, judged) = pods::judge(&seen, &options);
+        let (check, judged) = if undrained {
+            let message = format!(
+                "{name} is the only Node, so it is neither cordoned nor drained: its pods stop until it is back"
+            );
+            (
+                PlanCheck::own(DRAIN, ichor_rules::Verdict::Proceed, message),
+                Vec::new(),
+            )
+        } else {
+            pods::judge(&seen, &options)
+        };
         checks.push(check);
         pods = judged;
     } else {
@@ -130,6 +143,19 @@ pub async fn plan_for(
             .map(|group| next(&plan, machine, group, &format)),
     };
     Ok(Plan { lost, next, ..plan })
+}
+
+/// Whether the cluster has no Node but `node`. If Nodes cannot be listed, its machines are counted.
+async fn is_only_node(session: &Session, node: Option<&str>, machines: usize) -> bool {
+    let (nodes, two) = (
+        Api::<Node>::all(session.client()),
+        ListParams::default().limit(2),
+    );
+    let request = Request::many("list", "nodes", None);
+    match session.bounded(request, nodes.list_metadata(&two)).await {
+        Ok(listed) => matches!(&listed.items[..], [only] if only.metadata.name.as_deref() == node),
+        Err(_) => machines == 1,
+    }
 }
 
 /// The first pod that a budget keeps, where nothing but the drain is in the way.
@@ -168,6 +194,12 @@ fn next(plan: &Plan, machine: &TalosMachine, group: &Group<'_>, format: &Format)
         };
     };
     match check.reason {
+        // `before` is the number of etcd voters.
+        Some(BlockedReason::EtcdUnhealthy) if plan.reboot && check.before == Some(1) => run(
+            "To accept the downtime, which requires the override verb:",
+            "reboot",
+            " --override -w",
+        ),
         Some(reason) => advice::standstill(reason, machine, group, format),
         None if machine.is_being_deleted() => advice::removal(machine, group, format),
         None if group.agents_silence(format.clock).is_some() => Advice {

@@ -17,8 +17,9 @@ use ichor_rules::{ApprovedControlPlanes, Verdict, count, local_data, transition,
 use k8s_openapi::api::coordination::v1::Lease;
 
 use crate::age::{Clock, human, seconds_between};
-use crate::plan::{CLUSTER, PlanCheck, REMOVAL};
+use crate::plan::{CLUSTER, CONTROL_PLANE, PlanCheck, REMOVAL};
 use crate::resources::name_of;
+use crate::view::reachability::is_cut_off;
 use crate::view::status::{ETCD_STALE_AFTER, lock_line};
 
 /// After how long, in seconds, an unhealthy voter is one that may go first, and a lost
@@ -143,6 +144,7 @@ fn governed(facts: &Facts<'_>) -> Vec<PlanCheck> {
         return unasked(machine, true)
             .into_iter()
             .chain([first])
+            .chain(others_serve(facts))
             .chain(rest)
             .collect();
     }
@@ -190,6 +192,7 @@ fn governed(facts: &Facts<'_>) -> Vec<PlanCheck> {
         checks.push(deletion::quorum(facts.counted, name).into());
         checks.push(deletion::declared_count(facts.counted, name, declared, health).into());
         checks.push(live_etcd(&seen, target, declared, facts));
+        checks.extend(others_serve(facts));
         if let LiveEtcd::Listed(members) = &seen.etcd
             && seen.too_old.is_none()
         {
@@ -212,12 +215,30 @@ fn unasked(machine: &TalosMachine, reboot: bool) -> Option<PlanCheck> {
     let reason = match MachineReadyReason::parse(&ready.reason)? {
         CredentialsInvalid => BlockedReason::CredentialsInvalid,
         NoHardwareUUID if !reboot => BlockedReason::NoHardwareUUID,
-        NodeUnreachable if reboot => BlockedReason::NodeUnreachable,
+        NodeUnreachable if reboot || (is_cut_off(machine) && !machine.is_being_deleted()) => {
+            BlockedReason::NodeUnreachable
+        }
         _ => return None,
     };
     Some(PlanCheck {
         reason: Some(reason),
         ..PlanCheck::own(REMOVAL, Verdict::Wait, ready.message.clone())
+    })
+}
+
+/// A healthy control plane stays until the API servers of the others are ready.
+fn others_serve(facts: &Facts<'_>) -> Option<PlanCheck> {
+    let target = facts.machine;
+    let is_healthy = target.condition(READY)?.status == ConditionStatus::True
+        && target.unready_control_plane().is_none();
+    if !target.is_control_plane() || !is_healthy {
+        return None;
+    }
+    let mut staying = facts.machines.iter().filter(|m| !m.is_being_deleted());
+    staying.find_map(|other| {
+        let (name, pods) = (name_of(&other.metadata), other.unready_control_plane()?);
+        let message = format!("control plane {name} is not ready: {}", pods.message);
+        Some(PlanCheck::own(CONTROL_PLANE, Verdict::Wait, message))
     })
 }
 
@@ -261,7 +282,7 @@ pub fn local_data(machine: &TalosMachine, seen: &local_data::Seen) -> (PlanCheck
     let silent = machine
         .condition(READY)
         .is_some_and(|c| c.reason == MachineReadyReason::NodeUnreachable.as_str());
-    if silent && check.verdict != Verdict::Proceed {
+    if silent && !is_cut_off(machine) && check.verdict != Verdict::Proceed {
         check.verdict = Verdict::Proceed;
         check.message = format!(
             "{name} does not answer: the only copy of {} volumes is on its disk, which is wiped only if it comes back",

@@ -13,6 +13,9 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 
 use crate::plan::{DRAIN, PlanCheck, PlanPod};
 
+const AGENT_MOVES: &str =
+    "agent replica: moves after the other pods, the standby before the leader";
+
 /// `namespace/name` of a budget.
 pub type BudgetKey = (String, String);
 
@@ -146,8 +149,8 @@ fn judge_pod(
         blocked_by: blocked_by_name,
         detail: match (agent, detail.is_empty()) {
             (false, _) => detail,
-            (true, true) => "the agent's own: goes last, after it has handed over".to_owned(),
-            (true, false) => format!("the agent's own, goes last; {detail}"),
+            (true, true) => AGENT_MOVES.to_owned(),
+            (true, false) => format!("{AGENT_MOVES}; {detail}"),
         },
     }
 }

@@ -10,12 +10,15 @@ use ichor_api::machine::DrainPodStatus;
 use ichor_api::operation::OperationPhase;
 use ichor_api::{ConditionStatus, MachineRole, TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_rules::owners::{assigned_member_id, member_id_of};
-use serde_json::json;
 
 use crate::format::{Format, quoted};
-use crate::resources::name_of;
+use crate::resources::{name_of, node_of};
+use crate::view::reachability::{self, cut_off_control_plane, is_cut_off};
 use crate::view::status::{Group, member_of};
 use crate::view::trouble::{MISSING, Subject, Trouble};
+
+/// How to undo a patch while the webhook is unavailable.
+pub const EDIT_THE_PATCH: &str = "If a TalosConfigPatch caused this, correct it with kubectl edit tcp, or in Git. While the webhook is unavailable, nobody can delete a patch, but GitOps accounts and users with the override verb can still edit it";
 
 /// What to do, or what is waited for.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,6 +89,7 @@ pub fn of(matter: &Trouble<'_>, group: &Group<'_>, format: &Format) -> Advice {
         },
         Subject::Machine(machine) if machine.is_being_deleted() => removal(machine, group, format),
         Subject::Machine(machine) => ready(machine, group, format),
+        Subject::ControlPlane(machine) => control_plane_pods(machine, format),
         Subject::Configuration(_) => configuration(&matter.on.reason, &here),
         Subject::Operation(done) => operation(done, matter, &here),
         Subject::NotWiped(entry) if entry.seen_again_at.is_none() => Advice::run(
@@ -104,6 +108,18 @@ pub fn of(matter: &Trouble<'_>, group: &Group<'_>, format: &Format) -> Advice {
             ),
         },
     }
+}
+
+/// What to do about control plane pods that are not ready.
+fn control_plane_pods(machine: &TalosMachine, format: &Format) -> Advice {
+    let node = node_of(machine).unwrap_or_default();
+    Advice::run(
+        "These pods can take two minutes to start. To see their state:",
+        format!(
+            "kubectl get pods -n kube-system -l tier=control-plane --field-selector spec.nodeName={node}{}",
+            format.given.flags()
+        ),
+    )
 }
 
 /// What to do where a machine does not run with what its patches say.
@@ -268,11 +284,15 @@ pub fn standstill(
             "Take the removal back. The machine is looked at again then, and can be removed:",
             cancel,
         ),
+        Reason::NoHardwareUUID if is_container(machine) => remove_container(machine, &here),
         Reason::NoHardwareUUID => Advice::run(
             "Give it a hardware UUID; the removal goes on by itself then:",
             new_uuid(machine),
         ),
         Reason::CredentialsInvalid => credentials(&here),
+        Reason::NodeUnreachable if is_cut_off(machine) && !machine.is_being_deleted() => {
+            reachability::advice(machine, &here)
+        }
         Reason::NodeUnreachable => match counts_as_dead(machine, format) {
             Some(text) => Advice::wait(text),
             None => Advice::wait(
@@ -302,6 +322,28 @@ pub fn standstill(
         ),
         Reason::ClusterReplaced => adopt(machine, group, &here),
     }
+}
+
+fn is_container(machine: &TalosMachine) -> bool {
+    machine.status.as_ref().and_then(|s| s.platform.as_deref()) == Some("container")
+}
+
+fn remove_container(machine: &TalosMachine, here: &str) -> Advice {
+    let (name, address) = (name_of(&machine.metadata), &machine.spec.address);
+    let leave = if machine.is_control_plane() {
+        format!(", run talosctl -n {address} etcd leave,")
+    } else {
+        String::new()
+    };
+    Advice::run(
+        format!(
+            "Talos in a container cannot be reset or given a hardware UUID. To remove {name}, drain its Node{leave} and delete the container. Then allow a removal without a reset:"
+        ),
+        format!(
+            "kubectl annotate tm {name} {}=true{here}",
+            names::SKIP_RESET
+        ),
+    )
 }
 
 fn new_uuid(machine: &TalosMachine) -> String {
@@ -381,9 +423,14 @@ pub fn pending<'a>(role: MachineRole, group: &Group<'a>) -> Option<&'a str> {
 /// Another machine is needed before `machine` goes, or goes on.
 fn another(role: MachineRole, machine: &TalosMachine, group: &Group<'_>, here: &str) -> Advice {
     let name = name_of(&machine.metadata);
+    if role == MachineRole::ControlPlane
+        && let Some(running) = cut_off_control_plane(group)
+    {
+        return reachability::advice(running, here);
+    }
     if machine.spec.role == role && silent(group).contains(&name) {
         // etcd takes no new member while this one is listed.
-        let text = "It is down: five minutes after it fell silent it may go without another one.";
+        let text = "It is unreachable. It can be removed without a replacement once its Talos API and its Node have been unavailable for five minutes.";
         return if machine.is_being_deleted() {
             Advice::wait(format!("{text} This goes on by itself then."))
         } else {
@@ -405,7 +452,9 @@ fn another(role: MachineRole, machine: &TalosMachine, group: &Group<'_>, here: &
     if let Some(other) = staying().find(|m| m.is_control_plane() && is_down(m, group)) {
         let other = name_of(&other.metadata);
         return Advice::run(
-            format!("{other} is down. Bring it back, or remove it first:"),
+            format!(
+                "The etcd member of {other} is unhealthy. Repair it, or remove the machine first:"
+            ),
             format!("kubectl ichor remove {other} --wait{here}"),
         );
     }
@@ -490,6 +539,9 @@ fn etcd(reason: Reason, but: Option<&str>, group: &Group<'_>, here: &str) -> Adv
     if status.is_some_and(|etcd| !etcd.alarms.is_empty()) {
         return Advice::wait("Run the commands that it names; the rest goes on by itself.");
     }
+    if let Some(running) = cut_off_control_plane(group) {
+        return reachability::advice(running, here);
+    }
     let down: Vec<&str> = match reason {
         Reason::EtcdUnhealthy => {
             let members = status.iter().flat_map(|etcd| &etcd.members);
@@ -512,6 +564,13 @@ fn etcd(reason: Reason, but: Option<&str>, group: &Group<'_>, here: &str) -> Adv
             format!("Talos answers everywhere. Bring etcd back where it does not run{restore}:"),
             format!("talosctl -n {} service etcd", addresses.join(",")),
         );
+    }
+    if reason == Reason::EtcdUnhealthy
+        && down.is_empty()
+        && status.is_some_and(|etcd| etcd.voters == 2)
+    {
+        // The other voter is healthy, but has no quorum alone.
+        return add(MachineRole::ControlPlane, group, here);
     }
     let back = match down.as_slice() {
         [] => "Bring the control planes back that do not answer".to_owned(),
@@ -625,7 +684,16 @@ fn ready(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Advice {
         names::CANCEL_REMOVAL,
         names::ALLOW_DELETE
     );
+    let is_patched = machine
+        .status
+        .as_ref()
+        .is_some_and(|s| !s.configuration.is_empty());
     match ready_reason(machine) {
+        _ if is_cut_off(machine) => reachability::advice(machine, &here),
+        Some(Ready::NodeNotReady) if is_patched => Advice::run(
+            format!("{EDIT_THE_PATCH}. To see the kubelet's log:"),
+            format!("talosctl -n {} logs kubelet", machine.spec.address),
+        ),
         Some(Ready::NodeUnreachable | Ready::EtcdUnhealthy)
             if machine.is_control_plane() && lacks_quorum(group) =>
         {
@@ -677,6 +745,7 @@ fn ready(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Advice {
             "Nothing is done to it. To let it into the cluster after all:",
             format!("kubectl ichor approve {name}{here}"),
         ),
+        Some(Ready::NoHardwareUUID) if is_container(machine) => remove_container(machine, &here),
         Some(Ready::NoHardwareUUID) => {
             Advice::run("Give it one before it is to go:", new_uuid(machine))
         }
@@ -821,20 +890,6 @@ pub fn new_talosconfig(
         ),
         "rm ichor.talosconfig".to_owned(),
     ]
-}
-
-/// The command that lets Talos' own ServiceAccounts of a namespace have a talosconfig.
-pub fn allow_talosconfig(namespace: &str, control_planes: &[&str]) -> Vec<String> {
-    let access = json!({
-        "enabled": true,
-        "allowedRoles": ["os:admin"],
-        "allowedKubernetesNamespaces": [namespace],
-    });
-    let patch = json!({"machine": {"features": {"kubernetesTalosAPIAccess": access}}});
-    let all = control_planes.join(",");
-    vec![format!(
-        "talosctl -n {all} patch machineconfig --patch '{patch}'"
-    )]
 }
 
 #[cfg(test)]

@@ -1,13 +1,18 @@
 //! `doctor`: what is well, what is not, and the command that mends it.
 
+mod pods;
+mod progress;
+
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{ClusterReason, MachineReadyReason, READY};
-use ichor_api::{ConditionStatus, TalosCluster, TalosMachine};
+use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, names};
 use k8s_openapi::api::admissionregistration::v1::ValidatingWebhookConfiguration;
 use k8s_openapi::api::apps::v1::Deployment;
-use k8s_openapi::api::core::v1::ServiceAccount;
+use k8s_openapi::api::core::v1::{Node, Pod, ServiceAccount};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use serde::Serialize;
 use serde_json::Value;
 use x509_parser::pem::Pem;
@@ -15,8 +20,8 @@ use x509_parser::pem::Pem;
 use crate::age::{Clock, human, seconds_between};
 use crate::format::Given;
 use crate::resources::{agent_container, name_of, namespace_of};
-use crate::view::advice;
 use crate::view::status::ETCD_STALE_AFTER;
+use crate::view::{advice, reachability, talos_account};
 
 const OWN: &str = concat!("v", env!("CARGO_PKG_VERSION"));
 const INSTALL: &str = concat!(
@@ -28,6 +33,10 @@ const RESTART: &str = "rollout restart -n ichor-system deployment/ichor-agent";
 /// The agent's list of the accounts that write for Git.
 const EXEMPT: &str = "ICHOR_OVERRIDE_EXEMPT_USERS";
 const DAY: i64 = 86_400;
+/// Seconds until the agent uses new credentials: it caches them for 60 and reconciles every 30.
+const RELOAD: i64 = 90;
+/// How long Talos may keep a ServiceAccount's failure after its configuration was patched.
+const TALOS_RESYNC: Duration = Duration::from_secs(10);
 
 /// What was asked for: nothing where it is not there, and why where it may not be seen.
 pub type Seen<T> = Result<Option<T>, String>;
@@ -55,6 +64,23 @@ pub struct Found {
     pub listed: BTreeMap<String, Seen<()>>,
     /// For the commands that are printed.
     pub given: Given,
+    /// Details that explain failed checks.
+    pub evidence: Evidence,
+}
+
+/// Each field is empty if it could not be read.
+#[derive(Debug, Default)]
+pub struct Evidence {
+    /// The pods in the agent's namespace.
+    pub pods: Vec<Pod>,
+    /// The Nodes of those pods.
+    pub nodes: Vec<Node>,
+    /// Kind and metadata of the patches and operations that have no status.
+    pub without_status: Vec<(&'static str, ObjectMeta)>,
+    /// When each talosconfig Secret was last written, by namespace and name.
+    pub secrets: BTreeMap<(String, String), Time>,
+    /// The cluster's pod subnets.
+    pub pod_subnets: Vec<String>,
 }
 
 impl Found {
@@ -87,6 +113,9 @@ pub struct Check {
     /// What mends it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub commands: Vec<String>,
+    /// How long to repeat the check before reporting this result.
+    #[serde(skip)]
+    pub recheck: Duration,
 }
 
 fn check(check: impl Into<String>, state: State, message: impl Into<String>) -> Check {
@@ -95,7 +124,20 @@ fn check(check: impl Into<String>, state: State, message: impl Into<String>) -> 
         state,
         message: message.into(),
         commands: Vec::new(),
+        recheck: Duration::ZERO,
     }
+}
+
+/// A check that is expected to pass soon without any action.
+fn starting(name: impl Into<String>, message: impl Into<String>) -> Check {
+    Check {
+        recheck: Duration::MAX,
+        ..check(name, State::Unknown, message)
+    }
+}
+
+fn is_recent(at: Option<&Time>, seconds: i64, clock: Clock) -> bool {
+    at.is_some_and(|at| seconds_between(at, clock.now) < seconds)
 }
 
 fn wrong(name: impl Into<String>, message: impl Into<String>, command: String) -> Check {
@@ -143,12 +185,29 @@ fn covers(there: &Value, shipped: &Value) -> bool {
 
 /// Every check; what is wrong stands first.
 pub fn checks(found: &Found, clock: Clock) -> Vec<Check> {
-    let mut checks = vec![agent(found), in_step(found), webhook(found)];
+    // The agent is not ready until the CA exists, so the CA's failure comes first.
+    let publisher = pods::diagnose(found, "webhook CA", "ichor-webhook-ca", clock);
+    let mut checks: Vec<Check> = publisher.into_iter().chain([agent(found, clock)]).collect();
+    let is_broken = checks.iter().any(|c| c.state == State::Wrong);
+    let is_starting = checks.iter().any(|c| !c.recheck.is_zero())
+        || pods::warms_up(found, names::AGENT_APP, clock);
+    checks.extend([in_step(found), webhook(found, is_starting && !is_broken)]);
     checks.extend(authority(found, clock));
     checks.push(gitops(found));
     checks.extend(namespaces(found));
+    checks.extend(progress::check(found, clock));
     checks.extend(clusters(found, clock));
-    checks.extend(machines(found));
+    checks.extend(machines(found, clock));
+    // A restart helps only pods that have been running and ready for a while.
+    let restart = found.kubectl(RESTART);
+    for check in &mut checks {
+        if is_broken {
+            check.commands.retain(|command| *command != restart);
+            check.recheck = Duration::ZERO;
+        } else if is_starting && check.commands.contains(&restart) {
+            *check = starting(&check.check, &check.message);
+        }
+    }
     checks.sort_by_key(|check| check.state);
     checks
 }
@@ -162,8 +221,11 @@ pub fn lines(checks: &[Check]) -> Vec<String> {
             State::Unknown => "unknown",
             State::Ok => "ok",
         };
-        lines.push(format!("{state:<9}{}: {}", check.check, check.message));
-        lines.extend(check.commands.iter().map(|c| format!("{:9}{c}", "")));
+        let mut message = check.message.lines();
+        let first = message.next().unwrap_or_default();
+        lines.push(format!("{state:<9}{}: {first}", check.check));
+        let rest = message.chain(check.commands.iter().map(String::as_str));
+        lines.extend(rest.map(|line| format!("{:9}{line}", "")));
     }
     lines
 }
@@ -190,7 +252,7 @@ fn renew(found: &Found) -> String {
     }
 }
 
-fn agent(found: &Found) -> Check {
+fn agent(found: &Found, clock: Clock) -> Check {
     const NAME: &str = "agent";
     let agent = match &found.agent {
         Ok(Some(agent)) => agent,
@@ -211,7 +273,24 @@ fn agent(found: &Found) -> Check {
         );
     }
     if ready < wanted {
-        return wrong(NAME, told, found.kubectl(RESTART));
+        if let Some(pod) = pods::diagnose(found, NAME, names::AGENT_APP, clock) {
+            return Check {
+                message: format!("{told}: {}", pod.message),
+                ..pod
+            };
+        }
+        // The pods do not exist yet, or the Deployment's status lags behind them.
+        let created = agent.metadata.creation_timestamp.as_ref();
+        if is_recent(created, pods::STARTUP, clock)
+            || pods::warms_up(found, names::AGENT_APP, clock)
+        {
+            return starting(NAME, told);
+        }
+        return wrong(
+            NAME,
+            told,
+            found.kubectl("describe -n ichor-system deployment/ichor-agent"),
+        );
     }
     let theirs = version(image);
     if theirs.is_some() && theirs != version(OWN) {
@@ -238,17 +317,17 @@ fn in_step(found: &Found) -> Check {
     wrong(NAME, told, renew(found))
 }
 
-/// What makes the webhook's authority anew, or shows why it is not made.
+/// The command that shows why the webhook's CA is not issued.
 fn publisher(webhook: &ValidatingWebhookConfiguration) -> &'static str {
     let mut annotations = webhook.metadata.annotations.iter().flatten();
     if annotations.any(|(key, _)| key.starts_with("cert-manager.io/")) {
         "describe -n ichor-system certificates.cert-manager.io"
     } else {
-        "rollout restart -n ichor-system deployment/ichor-webhook-ca"
+        "logs -n ichor-system deployment/ichor-webhook-ca"
     }
 }
 
-fn webhook(found: &Found) -> Check {
+fn webhook(found: &Found, is_starting: bool) -> Check {
     const NAME: &str = "webhook";
     let webhook = match &found.webhook {
         Ok(Some(webhook)) => webhook,
@@ -261,6 +340,9 @@ fn webhook(found: &Found) -> Check {
     let mut clients = webhook.webhooks.iter().flatten().map(|w| &w.client_config);
     if clients.any(|client| client.ca_bundle.as_ref().is_none_or(|ca| ca.0.is_empty())) {
         let told = "its configuration has no CA bundle, so the API server does not trust it";
+        if is_starting {
+            return starting(NAME, told);
+        }
         return wrong(NAME, told, found.kubectl(publisher(webhook)));
     }
     match &found.silence {
@@ -394,6 +476,16 @@ fn clusters(found: &Found, clock: Clock) -> Vec<Check> {
     clusters.filter(listed).map(check).collect()
 }
 
+/// Whether the agent reports the cluster's talosconfig as unusable or about to expire.
+pub fn needs_credentials(cluster: &TalosCluster, clock: Clock) -> bool {
+    cluster.status.as_ref().is_some_and(|status| {
+        let invalid = ClusterReason::CredentialsInvalid.as_str();
+        let expiry = status.talosconfig_expires_at.as_ref();
+        find_condition(&status.conditions, READY).is_some_and(|c| c.reason == invalid)
+            || expiry.is_some_and(|at| lasts(at.0.as_second(), clock).0 == State::Wrong)
+    })
+}
+
 fn talosconfig(found: &Found, cluster: &TalosCluster, clock: Clock) -> Check {
     let (namespace, name) = (namespace_of(&cluster.metadata), name_of(&cluster.metadata));
     let title = format!("talosconfig of {name} in {namespace}");
@@ -407,6 +499,24 @@ fn talosconfig(found: &Found, cluster: &TalosCluster, clock: Clock) -> Check {
         metadata["namespace"] == namespace && metadata["name"] == secret.as_str()
     };
     let account = accounts.find(is_own);
+    let machines = found.machines.iter().flatten().flatten().filter(|machine| {
+        namespace_of(&machine.metadata) == namespace
+            && machine.spec.cluster_ref.name == name
+            && machine.is_control_plane()
+            && machine.spec.approved
+    });
+    let control_planes: Vec<_> = machines.map(|m| m.spec.address.as_str()).collect();
+    let flags = found.given.flags();
+    // Reported even while the talosconfig is valid: it expires within hours.
+    if let Some(rejection) =
+        account.and_then(|a| talos_account::rejection(a, &control_planes, &flags))
+    {
+        return Check {
+            commands: rejection.commands,
+            recheck: TALOS_RESYNC,
+            ..check(title, State::Wrong, rejection.message)
+        };
+    }
     let (state, message) = match (refused, &status.talosconfig_expires_at) {
         (Some(refused), _) => (State::Wrong, refused.message.clone()),
         (None, None) => return check(title, State::Unknown, "the agent has not read it yet"),
@@ -417,27 +527,26 @@ fn talosconfig(found: &Found, cluster: &TalosCluster, clock: Clock) -> Check {
         },
     };
     if state == State::Wrong {
-        let machines = found.machines.iter().flatten().flatten().filter(|machine| {
-            namespace_of(&machine.metadata) == namespace
-                && machine.spec.cluster_ref.name == name
-                && machine.is_control_plane()
-        });
-        let control_planes: Vec<_> = machines.map(|m| m.spec.address.as_str()).collect();
-        let Some(account) = account else {
+        let written = found
+            .evidence
+            .secrets
+            .get(&(namespace.to_owned(), secret.clone()));
+        if is_recent(written, RELOAD, clock) {
+            return starting(
+                title,
+                format!("Secret {secret} was just written, and the agent has not accepted it yet"),
+            );
+        }
+        if account.is_none() {
             return Check {
-                commands: advice::new_talosconfig(
-                    namespace,
-                    secret,
-                    &control_planes,
-                    &found.given.flags(),
-                ),
+                commands: advice::new_talosconfig(namespace, secret, &control_planes, &flags),
                 ..check(title, state, message)
             };
-        };
-        let why = account["status"]["failureReason"].as_str();
+        }
+        let describe = format!("describe serviceaccounts.talos.dev {secret} -n {namespace}");
         return Check {
-            commands: advice::allow_talosconfig(namespace, &control_planes),
-            ..check(title, state, why.unwrap_or(&message))
+            recheck: TALOS_RESYNC,
+            ..wrong(title, message, found.kubectl(&describe))
         };
     }
     match status.etcd.and_then(|etcd| etcd.observed_at) {
@@ -449,7 +558,20 @@ fn talosconfig(found: &Found, cluster: &TalosCluster, clock: Clock) -> Check {
     }
 }
 
-fn machines(found: &Found) -> Vec<Check> {
+/// Whether the machine's cluster became Ready so recently that the machine's status may be older.
+fn has_new_credentials(found: &Found, machine: &TalosMachine, clock: Clock) -> bool {
+    found.clusters.iter().flatten().flatten().any(|cluster| {
+        let ready = cluster
+            .status
+            .as_ref()
+            .and_then(|s| find_condition(&s.conditions, READY));
+        cluster.metadata.namespace == machine.metadata.namespace
+            && name_of(&cluster.metadata) == machine.spec.cluster_ref.name
+            && is_recent(ready.map(|c| &c.last_transition_time), RELOAD, clock)
+    })
+}
+
+fn machines(found: &Found, clock: Clock) -> Vec<Check> {
     const NAME: &str = "machines";
     let machines = match &found.machines {
         Ok(machines) => machines.iter().flatten(),
@@ -483,6 +605,10 @@ fn machines(found: &Found) -> Vec<Check> {
             ));
             continue;
         };
+        let pods = machine
+            .unready_control_plane()
+            .filter(|_| ready.status == ConditionStatus::True);
+        let ready = pods.unwrap_or(ready);
         let reason = MachineReadyReason::parse(&ready.reason);
         if ready.status == ConditionStatus::True
             || (reason == Some(MachineReadyReason::CredentialsInvalid)
@@ -492,7 +618,25 @@ fn machines(found: &Found) -> Vec<Check> {
             unasked |= ready.status != ConditionStatus::True;
             continue;
         }
-        checks.push(if reason == Some(MachineReadyReason::NodeUnreachable) {
+        let is_outdated = reason == Some(MachineReadyReason::CredentialsInvalid)
+            && has_new_credentials(found, machine, clock);
+        checks.push(if is_outdated {
+            starting(
+                title,
+                "the agent has not reached it with the new talosconfig yet",
+            )
+        } else if reachability::is_cut_off(machine) {
+            let rule = reachability::firewall_rule(&found.evidence.pod_subnets);
+            let told = format!(
+                "its Node is Ready, but the agent cannot reach its Talos API: {}.\n{rule}",
+                ready.message
+            );
+            wrong(
+                title,
+                told,
+                format!("talosctl -n {} edit machineconfig", machine.spec.address),
+            )
+        } else if reason == Some(MachineReadyReason::NodeUnreachable) {
             let told = format!(
                 "{}. If it answers you, let the agent's pods reach it",
                 ready.message
@@ -565,6 +709,7 @@ mod tests {
             machines: Ok(Some(vec![control_plane("cp-1")])),
             listed: [("default".to_owned(), Ok(Some(())))].into(),
             given: Given::default(),
+            evidence: Evidence::default(),
         }
     }
 
@@ -602,7 +747,7 @@ ok       machines: the agent reaches them, and they are healthy"
             (
                 |f| there(&mut f.agent).status = None,
                 "0 of 2 pods are ready",
-                RESTART,
+                "describe -n ichor-system deployment/ichor-agent",
             ),
             (
                 |f| {
@@ -700,13 +845,15 @@ ok       machines: the agent reaches them, and they are healthy"
         };
         expire(&mut found, 3600);
         assert_eq!(state(&found).state, State::Wrong);
-        let account = json!({"metadata": {"namespace": "default", "name": "talos"},
-            "status": {"failureReason": "namespace is not allowed"}});
-        found.talos_accounts = Ok(Some(vec![account]));
+        let mut account = json!({"metadata": {"namespace": "default", "name": "talos"}});
+        found.talos_accounts = Ok(Some(vec![account.clone()]));
         assert_eq!(state(&found).state, State::Ok);
         expire(&mut found, 0);
+        assert_eq!(state(&found).state, State::Wrong);
+        account["status"] = json!({"failureReason": "namespace is not allowed"});
+        found.talos_accounts = Ok(Some(vec![account]));
         let check = state(&found);
-        assert_eq!(check.message, "namespace is not allowed");
+        assert!(check.message.contains("namespace is not allowed"));
         assert!(
             check.commands[0].contains("kubernetesTalosAPIAccess"),
             "{check:?}"

@@ -34,6 +34,8 @@ pub struct Declared {
     pub namespace: String,
     /// The objects, in the order in which they can be created.
     pub objects: Vec<Value>,
+    /// Addresses of the control planes.
+    pub control_planes: Vec<String>,
     /// What is declared already.
     pub there: Vec<String>,
     /// What is left for a person to do.
@@ -149,7 +151,7 @@ pub fn declare(found: &Found, at: Option<&str>, name: Option<&str>) -> Result<De
         declared.there.push(format!("TalosCluster {cluster}"));
     } else {
         let secret = format!("{cluster}-talosconfig");
-        let (note, commands) = if found.talos_access {
+        if found.talos_access {
             let mut account = object(
                 "ServiceAccount",
                 at,
@@ -158,20 +160,17 @@ pub fn declare(found: &Found, at: Option<&str>, name: Option<&str>) -> Result<De
             );
             account["apiVersion"] = json!("talos.dev/v1alpha1");
             declared.objects.push(account);
-            (
-                "Talos makes the agent's talosconfig, once its machine configuration allows that. Every namespace \
-                 allowed there then gets os:admin, which is root on all machines:",
-                advice::allow_talosconfig(at, &control_planes),
-            )
+            declared.notes.push(format!(
+                "Talos issues the agent's talosconfig if its machine configuration allows role os:admin in namespace {at}. If it does not, kubectl ichor doctor prints the fix."
+            ));
         } else {
-            (
-                "The agent needs a talosconfig. Once the above is applied, make it one:",
-                advice::new_talosconfig(at, &secret, &control_planes, &found.given.flags()),
-            )
-        };
-        declared
-            .notes
-            .push(format!("{note}\n  {}", commands.join("\n  ")));
+            let commands =
+                advice::new_talosconfig(at, &secret, &control_planes, &found.given.flags());
+            declared.notes.push(format!(
+                "The agent needs a talosconfig. Once the above is applied, make it one:\n  {}",
+                commands.join("\n  ")
+            ));
+        }
         // 1, 3 or 5: an even number is on its way to the next odd one, and more are not declared.
         let count = match control_planes.len() {
             1 => 1,
@@ -185,6 +184,7 @@ pub fn declare(found: &Found, at: Option<&str>, name: Option<&str>) -> Result<De
         let object = object("TalosCluster", at, cluster, &spec);
         declared.objects.push(object);
     }
+    declared.control_planes = control_planes.into_iter().map(str::to_owned).collect();
     declared.objects.extend(machines);
     Ok(declared)
 }
@@ -274,10 +274,7 @@ mod tests {
         assert_eq!(account["apiVersion"], "talos.dev/v1alpha1");
         assert_eq!(account["metadata"]["name"], "main-talosconfig");
         let notes = declared.notes.join("\n");
-        assert!(
-            notes.contains(r#""allowedKubernetesNamespaces":["shop"]"#),
-            "{notes}"
-        );
+        assert!(notes.contains("os:admin in namespace shop"), "{notes}");
         assert!(!notes.contains("secret"), "{notes}");
     }
 

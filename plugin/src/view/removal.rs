@@ -25,7 +25,9 @@ fn next_step(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Opti
     if machine.is_being_deleted() {
         return Some(advice::removal(machine, group, format));
     }
-    let trouble = trouble::unready(machine).or_else(|| trouble::configuration(machine))?;
+    let trouble = trouble::unready(machine)
+        .or_else(|| trouble::control_plane(machine))
+        .or_else(|| trouble::configuration(machine))?;
     Some(advice::of(&trouble, group, format))
 }
 
@@ -40,7 +42,9 @@ fn headline(machine: &TalosMachine, format: &Format) -> String {
             Some(c) => (AnsiColor::Yellow, "stands still", c),
         }
     } else {
-        match machine.condition(READY) {
+        let ready = machine.condition(READY);
+        let unready = ready.filter(|c| c.status != ConditionStatus::True);
+        match unready.or(machine.unready_control_plane()).or(ready) {
             None if !machine.spec.approved => return format!("{name} is not approved."),
             None => return format!("{name} is new: the agent has not looked at it yet."),
             Some(c) if c.status == ConditionStatus::True => {
@@ -123,6 +127,12 @@ pub fn lines(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Vec<
     let condition = machine.condition(type_);
     let told = condition.filter(|c| !c.message.is_empty() && c.reason != "Healthy");
     lines.extend(told.map(|c| c.message.clone()));
+    if let Some(pods) = machine
+        .unready_control_plane()
+        .filter(|_| !machine.is_being_deleted())
+    {
+        lines.push(format!("Its control plane is not ready: {}", pods.message));
+    }
     if trouble::unready(machine).is_none()
         && let Some(matter) = trouble::configuration(machine)
     {

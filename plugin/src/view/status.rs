@@ -11,14 +11,15 @@ use ichor_api::conditions::{ClusterReason, READY, REMOVAL, TRANSITIONING};
 use ichor_api::{
     Condition, ConditionStatus, MachineRole, TalosCluster, TalosMachine, TalosOperation, names,
 };
+use ichor_rules::count::counts_as_approved;
 use serde::Serialize;
 
 use crate::age::{Clock, seconds_between};
 use crate::format::{Format, Given};
 use crate::resources::{name_of, namespace_of, node_of};
 use crate::table::Table;
-use crate::view::advice;
 use crate::view::trouble::{self, Activity, Subject, Trouble};
+use crate::view::{advice, reachability};
 
 /// What is said of etcd is not relied on when it is older than this, in seconds.
 pub const ETCD_STALE_AFTER: i64 = 120;
@@ -223,10 +224,29 @@ fn is_ready(machine: &TalosMachine) -> bool {
             .is_some_and(|ready| ready.status == ConditionStatus::True)
 }
 
-fn counts(counts: Option<&RoleCounts>, declared: Option<i32>) -> String {
-    let found = counts.cloned().unwrap_or_default();
+/// Counts the listed machines, because the counts in the cluster's status lag behind them.
+fn role_counts(group: &Group<'_>, role: MachineRole) -> RoleCounts {
+    let cluster = group.cluster.filter(|_| role == MachineRole::ControlPlane);
+    let mut counts = RoleCounts {
+        declared: cluster.map(|cluster| cluster.spec.control_plane.count),
+        ..RoleCounts::default()
+    };
+    for machine in &group.machines {
+        if machine.spec.role == role && (machine.spec.approved || counts_as_approved(machine)) {
+            let ready = machine
+                .condition(READY)
+                .is_some_and(|c| c.status == ConditionStatus::True);
+            counts.approved += 1;
+            counts.healthy += i32::from(ready && machine.unready_control_plane().is_none());
+        }
+    }
+    counts
+}
+
+fn counts(group: &Group<'_>, role: MachineRole) -> String {
+    let found = role_counts(group, role);
     let numbers = format!("{} approved, {} healthy", found.approved, found.healthy);
-    match declared.or(found.declared) {
+    match found.declared {
         Some(declared) => format!("{declared} declared, {numbers}"),
         None => numbers,
     }
@@ -321,13 +341,10 @@ fn transition_line(cluster: &TalosCluster, clock: Clock) -> String {
 }
 
 /// What is worth knowing while something is looked into.
-fn details(cluster: &TalosCluster, clock: Clock) -> Vec<String> {
+fn details(group: &Group<'_>, cluster: &TalosCluster, clock: Clock) -> Vec<String> {
     let status = cluster.status.as_ref();
-    let control_planes = counts(
-        status.and_then(|s| s.control_planes.as_ref()),
-        Some(cluster.spec.control_plane.count),
-    );
-    let workers = counts(status.and_then(|s| s.workers.as_ref()), None);
+    let control_planes = counts(group, MachineRole::ControlPlane);
+    let workers = counts(group, MachineRole::Worker);
     let etcd = etcd_line(status.and_then(|s| s.etcd.as_ref()), clock);
     let lock = lock_line(status.and_then(|s| s.lock.as_ref()), clock);
     vec![
@@ -356,7 +373,10 @@ fn machine_table(
     for machine in machines {
         let state = match removal_word(machine) {
             Some(removal) => removal,
-            None if is_ready(machine) => "Ready".to_owned(),
+            None if is_ready(machine) => machine
+                .unready_control_plane()
+                .map_or("Ready", |pods| &pods.reason)
+                .to_owned(),
             None => ready_word(machine),
         };
         let mut row = vec![
@@ -425,7 +445,11 @@ fn verdict(group: &Group<'_>, matters: &[Trouble<'_>], format: &Format) -> Strin
             ". Everything below is from before that.",
         );
     }
-    if cluster.status.is_none() {
+    let is_unchecked = |m: &&TalosMachine| m.spec.approved && m.condition(READY).is_none();
+    let is_adopting = matters.is_empty()
+        && !group.machines.iter().any(|m| is_ready(m))
+        && group.machines.iter().any(is_unchecked);
+    if cluster.status.is_none() || is_adopting {
         return told(
             AnsiColor::Yellow,
             "new",
@@ -473,6 +497,9 @@ fn still_has_quorum(cluster: &TalosCluster) -> String {
 
 /// Whether etcd has lost its quorum, and who brings it back.
 fn without_quorum(group: &Group<'_>, matters: &[Trouble<'_>]) -> Option<String> {
+    if reachability::cut_off_control_plane(group).is_some() {
+        return None;
+    }
     let says = |reason: ClusterReason| {
         let mut matters = matters.iter();
         matters.any(|m| matches!(m.subject, Subject::Cluster) && m.on.reason == reason.as_str())
@@ -528,7 +555,7 @@ pub fn lines(groups: &[Group<'_>], format: &Format, wide: bool) -> Vec<String> {
         }
         if wide && let Some(cluster) = group.cluster {
             lines.push(String::new());
-            lines.extend(details(cluster, format.clock));
+            lines.extend(details(group, cluster, format.clock));
         }
         let status = group.cluster.and_then(|cluster| cluster.status.as_ref());
         let etcd = status.and_then(|status| status.etcd.as_ref());
@@ -637,18 +664,12 @@ pub fn report<'a>(groups: &'a [Group<'a>]) -> Report<'a> {
 fn cluster_report<'a>(group: &'a Group<'a>) -> ClusterReport<'a> {
     let status = group.cluster.and_then(|c| c.status.as_ref());
     let etcd = status.and_then(|s| s.etcd.as_ref());
-    let mut control_planes = status
-        .and_then(|s| s.control_planes.clone())
-        .unwrap_or_default();
-    if let Some(cluster) = group.cluster {
-        control_planes.declared = Some(cluster.spec.control_plane.count);
-    }
     ClusterReport {
         name: group.name,
         namespace: group.namespace,
         exists: group.cluster.is_some(),
-        control_planes,
-        workers: status.and_then(|s| s.workers.clone()).unwrap_or_default(),
+        control_planes: role_counts(group, MachineRole::ControlPlane),
+        workers: role_counts(group, MachineRole::Worker),
         transitioning: status.and_then(|s| find_condition(&s.conditions, TRANSITIONING)),
         lock: status.and_then(|s| s.lock.as_ref()),
         etcd,

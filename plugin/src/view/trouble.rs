@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ichor_api::cluster::{AbandonedRemoval, NotWiped};
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{
-    BlockedReason as Reason, CONFIG_APPLIED, ClusterReason, ConfigurationReason, HEALTHY,
+    BlockedReason as Reason, CONFIG_APPLIED, ClusterReason, ConfigurationReason, HEALTHY, JOINING,
     MachineReadyReason, PROGRESSING, READY, REMOVAL, TRANSITIONING,
 };
 use ichor_api::machine::DrainStatus;
@@ -47,6 +47,8 @@ pub enum Subject<'a> {
     Machine(&'a TalosMachine),
     /// A machine's that does not run with what its TalosConfigPatches say.
     Configuration(&'a TalosMachine),
+    /// A control plane whose static pods are not ready.
+    ControlPlane(&'a TalosMachine),
     /// Of a machine that is rebooted or powered off.
     Operation(&'a TalosOperation),
     /// A machine's that was let go with its data.
@@ -193,6 +195,7 @@ pub fn going_on<'a>(group: &Group<'a>) -> Vec<Trouble<'a>> {
         {
             trouble.on
         } else {
+            found.extend(control_plane(machine));
             found.extend(configuration(machine));
             continue;
         };
@@ -255,6 +258,18 @@ pub fn of_an_operation<'a>(machine: &TalosMachine, group: &Group<'a>) -> Option<
         let message = format!("{} shut it down", name_of(&o.metadata));
         (seconds_between(&at, silent) < NOTICED)
             .then(|| on(o, "PoweredOff", false, Some(at.clone()), message))
+    })
+}
+
+/// Control plane pods that are not ready. That is expected while the machine joins.
+pub fn control_plane(machine: &TalosMachine) -> Option<Trouble<'_>> {
+    let condition = machine.unready_control_plane()?;
+    let joins = machine
+        .condition(JOINING)
+        .is_some_and(|c| c.status == ConditionStatus::True);
+    Some(Trouble {
+        on: from_condition("TalosMachine", name_of(&machine.metadata), condition, joins),
+        subject: Subject::ControlPlane(machine),
     })
 }
 

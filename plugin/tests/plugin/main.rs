@@ -6,5 +6,6 @@ mod support;
 
 mod commands;
 mod connection;
+mod diagnosis;
 mod docs;
 mod gated;

@@ -286,3 +286,15 @@ fn at_a_terminal_the_deletion_is_offered_in_its_own_words() {
     }
     assert!(!there(&bed) && bed.request().1.starts_with("[override]"));
 }
+
+#[test]
+fn a_deletion_that_fails_without_the_webhook_suggests_editing_the_patch() {
+    let bed = Bed::new();
+    let failure = "failed calling webhook \"gate.ichor.maesh.dev\": connection refused";
+    bed.stand(move |asked| {
+        (asked.method == "DELETE").then(|| (500, status(500, "InternalError", failure)))
+    });
+    let ran = bed.ichor("delete-patch p1 --override --yes");
+    assert_eq!(ran.code, 1, "{ran:?}");
+    assert!(ran.err.contains("kubectl edit tcp"), "{ran:?}");
+}

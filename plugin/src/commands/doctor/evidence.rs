@@ -1,0 +1,128 @@
+//! Optional reads that explain a failed check. `doctor` works without permission for them.
+
+use std::collections::BTreeSet;
+
+use ichor_api::{TalosCluster, TalosMachine, names};
+use k8s_openapi::api::core::v1::{Node, Pod, Secret};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::api::{Api, ObjectMeta};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+
+use crate::error::Request;
+use crate::resources::{self, OPERATIONS, PATCHES, namespace_of};
+use crate::session::Session;
+use crate::view::doctor::{Evidence, Seen, needs_credentials};
+use crate::view::reachability::is_cut_off;
+
+#[derive(Deserialize)]
+struct Object {
+    metadata: ObjectMeta,
+    status: Option<IgnoredAny>,
+}
+
+pub(super) async fn gather(
+    session: &Session,
+    clusters: &Seen<Vec<TalosCluster>>,
+    machines: &Seen<Vec<TalosMachine>>,
+) -> Evidence {
+    let (pods, patches, operations) = tokio::join!(
+        pods(session, names::AGENT_NAMESPACE, ""),
+        without_status(session, "TalosConfigPatch", "talosconfigpatches", PATCHES),
+        without_status(session, "TalosOperation", "talosoperations", OPERATIONS),
+    );
+    let mut evidence = Evidence {
+        nodes: nodes(session, &pods).await,
+        pods,
+        without_status: [patches, operations].concat(),
+        ..Evidence::default()
+    };
+    for cluster in clusters.iter().flatten().flatten() {
+        let namespace = namespace_of(&cluster.metadata);
+        let secret = &cluster.spec.talos.credentials_secret_ref.name;
+        if needs_credentials(cluster, session.clock())
+            && let Some(at) = last_write(session, namespace, secret).await
+        {
+            evidence
+                .secrets
+                .insert((namespace.to_owned(), secret.clone()), at);
+        }
+    }
+    if machines.iter().flatten().flatten().any(is_cut_off) {
+        evidence.pod_subnets = pod_subnets(session).await.unwrap_or_default();
+    }
+    evidence
+}
+
+async fn pods(session: &Session, namespace: &str, query: &str) -> Vec<Pod> {
+    let request = Request::many("list", "pods", Some(namespace));
+    let path = format!("/api/v1/namespaces/{namespace}/pods");
+    session
+        .list::<Pod, _>(request, &path, query)
+        .await
+        .unwrap_or_default()
+}
+
+async fn nodes(session: &Session, pods: &[Pod]) -> Vec<Node> {
+    let names: BTreeSet<_> = pods
+        .iter()
+        .filter_map(|pod| pod.spec.as_ref()?.node_name.as_ref())
+        .collect();
+    let mut nodes = Vec::new();
+    for name in names {
+        nodes.extend(
+            session
+                .reader()
+                .get_cluster::<Node>(name)
+                .await
+                .ok()
+                .flatten(),
+        );
+    }
+    nodes
+}
+
+async fn without_status(
+    session: &Session,
+    kind: &'static str,
+    plural: &str,
+    resource: &'static str,
+) -> Vec<(&'static str, ObjectMeta)> {
+    let (request, path) = (
+        Request::many("list", resource, None),
+        resources::path(plural, None),
+    );
+    let objects = session.list::<Object, Object>(request, &path, "").await;
+    let objects = objects.into_iter().flatten();
+    objects
+        .filter(|o| o.status.is_none())
+        .map(|o| (kind, o.metadata))
+        .collect()
+}
+
+/// Requests only the Secret's metadata.
+async fn last_write(session: &Session, namespace: &str, name: &str) -> Option<Time> {
+    let secrets: Api<Secret> = Api::namespaced(session.client(), namespace);
+    let request = Request::one("get", "secrets", namespace, name);
+    let metadata = session
+        .bounded(request, secrets.get_metadata(name))
+        .await
+        .ok()?
+        .metadata;
+    let writes = metadata.managed_fields.into_iter().flatten();
+    writes
+        .filter_map(|write| write.time)
+        .chain(metadata.creation_timestamp)
+        .max()
+}
+
+/// A Node has only its own range. Talos passes the whole subnets to the controller manager.
+async fn pod_subnets(session: &Session) -> Option<Vec<String>> {
+    let query = "&labelSelector=k8s-app%3Dkube-controller-manager";
+    let pod = pods(session, "kube-system", query).await.pop()?;
+    let command = pod.spec?.containers.pop()?.command?;
+    let subnets = command
+        .iter()
+        .find_map(|word| word.strip_prefix("--cluster-cidr="))?;
+    Some(subnets.split(',').map(str::to_owned).collect())
+}

@@ -1,0 +1,49 @@
+//! Machines that are running although the agent cannot reach their Talos API.
+
+use ichor_api::conditions::{MachineReadyReason, NODE_READY, READY};
+use ichor_api::{ConditionStatus, TalosMachine};
+
+use crate::resources::name_of;
+use crate::view::advice::Advice;
+use crate::view::status::Group;
+
+/// Whether the Talos API is unreachable while the Node is Ready. Such a machine is not down.
+pub fn is_cut_off(machine: &TalosMachine) -> bool {
+    let unreachable = MachineReadyReason::NodeUnreachable.as_str();
+    machine
+        .condition(READY)
+        .is_some_and(|c| c.reason == unreachable)
+        && machine
+            .condition(NODE_READY)
+            .is_some_and(|c| c.status == ConditionStatus::True)
+}
+
+/// The first control plane that is cut off. The agent cannot determine its etcd member's health.
+pub fn cut_off_control_plane<'a>(group: &Group<'a>) -> Option<&'a TalosMachine> {
+    let mut machines = group.machines.iter().copied();
+    // The conditions of a machine are not updated during its removal.
+    machines.find(|m| m.is_control_plane() && !m.is_being_deleted() && is_cut_off(m))
+}
+
+/// What to do about a machine that is cut off.
+pub fn advice(machine: &TalosMachine, here: &str) -> Advice {
+    let name = name_of(&machine.metadata);
+    Advice::run(
+        format!(
+            "The Node of {name} is Ready, but the agent cannot reach its Talos API. Unless it stopped within the last two minutes, check spec.address, and that its firewall allows the pod subnet. To see the rule:"
+        ),
+        format!("kubectl ichor doctor{here}"),
+    )
+}
+
+/// How to allow the agent through the Talos firewall. With the default action `accept`, each rule
+/// drops the sources that it does not list, so a second rule would lock out everybody.
+pub fn firewall_rule(pod_subnets: &[String]) -> String {
+    let subnets = match pod_subnets {
+        [] => "POD-SUBNET".to_owned(),
+        subnets => subnets.join("}, {subnet: "),
+    };
+    format!(
+        "A pod reaches its own node from the pod subnet. If a NetworkRuleConfig restricts port 50000, extend that rule on every machine, and do not add a second one: ingress: [..., {{subnet: {subnets}}}]"
+    )
+}

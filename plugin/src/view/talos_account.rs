@@ -1,0 +1,52 @@
+//! Talos ServiceAccounts, for which Talos issues and renews a talosconfig.
+
+use serde_json::{Value, json};
+
+/// Why Talos does not issue a talosconfig, and how to fix that.
+#[derive(Debug)]
+pub struct Rejection {
+    /// The cause, and the consequences of the commands.
+    pub message: String,
+    /// Lines for a shell.
+    pub commands: Vec<String>,
+}
+
+/// The failure that Talos recorded on `account`, if any.
+pub fn rejection(account: &Value, control_planes: &[&str], flags: &str) -> Option<Rejection> {
+    let reason = account["status"]["failureReason"]
+        .as_str()
+        .filter(|reason| !reason.is_empty())?;
+    let name = account["metadata"]["name"].as_str()?;
+    let namespace = account["metadata"]["namespace"].as_str()?;
+    let object = format!("serviceaccounts.talos.dev {name} -n {namespace}{flags}");
+    let cause = format!("Talos does not issue or renew the talosconfig ({reason})");
+    if !reason.contains("not allowed") {
+        return Some(Rejection {
+            message: cause,
+            commands: vec![format!("kubectl describe {object}")],
+        });
+    }
+    let mut field =
+        json!({"allowedRoles": ["os:admin"], "allowedKubernetesNamespaces": [namespace]});
+    let mut document = field.clone();
+    field["enabled"] = json!(true);
+    let field = json!({"machine": {"features": {"kubernetesTalosAPIAccess": field}}});
+    document["apiVersion"] = json!("v1alpha1");
+    document["kind"] = json!("KubeTalosAPIAccessConfig");
+    let patch = format!(
+        "talosctl -n {} patch machineconfig --patch",
+        control_planes.join(",")
+    );
+    Some(Rejection {
+        message: format!(
+            "{cause}.\n\
+             Warning: the patch below also gives os:admin, which is root on all machines, to every namespace that is already allowed.\n\
+             To use a Secret instead, run \"kubectl delete {object}\", then \"kubectl ichor doctor{flags}\".\n\
+             Talos accepts only the form of the patch that the machine configuration already uses:"
+        ),
+        commands: vec![
+            format!("{patch} '{field}' ||"),
+            format!("{patch} '{document}'"),
+        ],
+    })
+}

@@ -1,0 +1,439 @@
+//! What the commands report and advise in states that occur on real clusters.
+
+use k8s_openapi::jiff::{SignedDuration, Timestamp};
+use kubectl_ichor::view::doctor::shipped;
+use serde_json::{Value, json};
+
+use crate::support::{Ran, Server, State, ichor, status};
+
+const DEPLOYMENT: &str = "/apis/apps/v1/namespaces/ichor-system/deployments/ichor-agent";
+const WEBHOOK: &str = "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations/ichor";
+const PODS: &str = "/api/v1/namespaces/ichor-system/pods";
+const HOUR: i64 = 3600;
+
+fn ago(seconds: i64) -> String {
+    (Timestamp::now() - SignedDuration::from_secs(seconds)).to_string()
+}
+
+fn list(items: &[Value]) -> Value {
+    json!({"metadata": {"resourceVersion": "1"}, "items": items})
+}
+
+fn condition(type_: &str, status: &str, reason: &str) -> Value {
+    json!({"type": type_, "status": status, "reason": reason, "message": reason, "lastTransitionTime": ago(0)})
+}
+
+fn put(state: &mut State, path: &str, object: Value) {
+    state.objects.insert(path.to_owned(), object);
+}
+
+fn machine_status<'s>(state: &'s mut State, name: &str) -> &'s mut Value {
+    &mut state.machines.get_mut(name).unwrap()["status"]
+}
+
+fn cluster_status(state: &mut State) -> &mut Value {
+    &mut state.cluster.as_mut().unwrap()["status"]
+}
+
+/// A healthy installation with four control planes, after `change`.
+fn installed(change: impl FnOnce(&mut State)) -> Server {
+    let server = Server::start();
+    server.with(|state| {
+        state.demo();
+        for (name, machine) in &mut state.machines {
+            machine["status"]["identity"]["nodeID"] = json!(name);
+        }
+        cluster_status(state)["talosconfigExpiresAt"] = json!(ago(-1000 * HOUR));
+        for object in shipped() {
+            let text = |pointer| object.pointer(pointer).unwrap().as_str().unwrap();
+            let path = format!(
+                "/apis/{}/{}s/{}",
+                text("/apiVersion"),
+                text("/kind").to_lowercase(),
+                text("/metadata/name")
+            );
+            put(state, &path, object);
+        }
+        put(state, DEPLOYMENT, json!({"status": {"readyReplicas": 1}}));
+        put(state, WEBHOOK, json!({}));
+        change(state);
+    });
+    server
+}
+
+/// Keeps only the first `count` control planes.
+fn shrink(state: &mut State, count: usize) {
+    while state.machines.len() > count {
+        state.machines.pop_last();
+    }
+    let etcd = &mut cluster_status(state)["etcd"];
+    etcd["members"].as_array_mut().unwrap().truncate(count);
+    etcd["voters"] = json!(count);
+    etcd["healthy"] = json!(count);
+}
+
+/// The first request for each path gets this answer instead.
+fn at_first(state: &mut State, mut answers: Vec<(&'static str, u16, Value)>) {
+    state.fault = Some(Box::new(move |asked| {
+        let path = asked.uri.split('?').next()?;
+        let index = answers.iter().position(|(end, ..)| path.ends_with(end))?;
+        let (_, code, body) = answers.remove(index);
+        Some((code, body))
+    }));
+}
+
+fn webhook_is_down() -> (&'static str, u16, Value) {
+    let failure = status(500, "InternalError", "failed calling webhook");
+    ("/ichor-system/talosoperations", 500, failure)
+}
+
+fn unready_pod(app: &str, age: i64) -> Value {
+    json!({
+        "metadata": {"name": format!("{app}-1"), "labels": {"app.kubernetes.io/name": app}, "creationTimestamp": ago(age)},
+        "spec": {"nodeName": "node-cp-1"},
+        "status": {"containerStatuses": [{"state": {"running": {"startedAt": ago(age)}}}]},
+    })
+}
+
+fn node() -> Value {
+    json!({
+        "metadata": {"name": "node-cp-1", "labels": {"node-role.kubernetes.io/control-plane": ""}},
+        "status": {"addresses": [{"type": "InternalIP", "address": "192.0.2.1"}], "nodeInfo": {"osImage": "Talos"}},
+    })
+}
+
+#[track_caller]
+fn expect(ran: Ran, code: u8, present: &[&str], absent: &[&str]) {
+    let text = ran.out + &ran.err;
+    println!("{text}");
+    assert_eq!(ran.code, code);
+    for part in present {
+        assert!(text.contains(part), "missing: {part}");
+    }
+    for part in absent {
+        assert!(!text.contains(part), "unexpected: {part}");
+    }
+}
+
+#[test]
+fn doctor_does_not_wait_on_a_healthy_installation() {
+    expect(ichor(&installed(|_| {}), "doctor"), 0, &[], &["Waiting"]);
+}
+
+#[test]
+fn doctor_waits_for_starting_pods() {
+    let starting = |state: &mut State| {
+        let pods = ["ichor-agent", "ichor-webhook-ca"].map(|app| unready_pod(app, 3));
+        let answers = vec![
+            (DEPLOYMENT, 200, json!({})),
+            (PODS, 200, list(&pods)),
+            (WEBHOOK, 200, json!({"webhooks": [{}]})),
+            webhook_is_down(),
+        ];
+        at_first(state, answers);
+    };
+    let wrong = ["WRONG", "restart"];
+    expect(
+        ichor(&installed(starting), "doctor"),
+        0,
+        &["Waiting for"],
+        &wrong,
+    );
+    expect(
+        ichor(&installed(starting), "doctor --timeout=0"),
+        4,
+        &["is starting"],
+        &wrong,
+    );
+}
+
+#[test]
+fn doctor_waits_until_the_agent_has_read_a_new_secret() {
+    let written = |age| {
+        installed(|state| {
+            let secret = json!({"metadata": {"creationTimestamp": ago(age)}});
+            put(state, "/api/v1/namespaces/default/secrets/t", secret);
+            let invalid = json!([condition("Ready", "False", "CredentialsInvalid")]);
+            let mut cluster = state.cluster.clone().unwrap();
+            cluster["status"]["conditions"] = invalid.clone();
+            cluster_status(state)["conditions"] = json!([condition("Ready", "True", "AllHealthy")]);
+            // The machine's status follows one poll after the cluster's.
+            let mut machine = state.machines["cp-1"].clone();
+            machine["status"]["conditions"] = invalid;
+            let machines = ("/talosmachines", 200, list(&[machine]));
+            at_first(
+                state,
+                vec![
+                    ("/talosclusters", 200, list(&[cluster])),
+                    machines.clone(),
+                    machines,
+                ],
+            );
+        })
+    };
+    expect(
+        ichor(&written(1), "doctor"),
+        0,
+        &["Waiting for"],
+        &["config new"],
+    );
+    expect(
+        ichor(&written(HOUR), "doctor"),
+        4,
+        &["config new"],
+        &["Waiting for"],
+    );
+}
+
+#[test]
+fn doctor_points_to_the_kubelet_when_the_agents_node_is_not_ready() {
+    let server = installed(|state| {
+        let mut node = node();
+        node["status"]["conditions"] = json!([{"type": "Ready", "status": "Unknown"}]);
+        put(state, "/api/v1/nodes/node-cp-1", node);
+        put(state, DEPLOYMENT, json!({}));
+        put(state, PODS, list(&[unready_pod("ichor-agent", HOUR)]));
+        at_first(state, vec![webhook_is_down()]);
+        let machine = machine_status(state, "cp-1");
+        machine["conditions"] = json!([condition("Ready", "False", "NodeNotReady")]);
+        machine["configuration"] = json!([{"map": "machine.kubelet.extraArgs", "key": "max-pod", "value": "1", "state": "Applied"}]);
+    });
+    let advice = ["talosctl -n 192.0.2.1 logs kubelet", "kubectl edit tcp"];
+    for command in ["doctor", "why"] {
+        expect(ichor(&server, command), 4, &advice, &["restart"]);
+    }
+}
+
+#[test]
+fn doctor_points_to_the_log_of_a_failing_ca_publisher() {
+    let server = installed(|state| {
+        put(state, PODS, list(&[unready_pod("ichor-webhook-ca", HOUR)]));
+        put(state, WEBHOOK, json!({"webhooks": [{}]}));
+    });
+    let logs = "kubectl logs -n ichor-system ichor-webhook-ca-1";
+    expect(ichor(&server, "doctor"), 4, &[logs], &["restart"]);
+}
+
+#[test]
+fn doctor_notices_changes_that_the_agent_ignores() {
+    let deleted = installed(|state| {
+        state.machines.get_mut("cp-4").unwrap()["metadata"]["deletionTimestamp"] = json!(ago(150));
+    });
+    let declared = installed(|state| *machine_status(state, "cp-4") = Value::Null);
+    let patched = installed(|state| {
+        let patch = json!({"metadata": {"name": "ttl", "creationTimestamp": ago(150)}});
+        put(
+            state,
+            "/apis/ichor.maesh.dev/v1alpha1/talosconfigpatches",
+            list(&[patch]),
+        );
+    });
+    for server in [deleted, declared, patched] {
+        expect(
+            ichor(&server, "doctor"),
+            4,
+            &["has not acted on", "rollout restart"],
+            &[],
+        );
+    }
+}
+
+#[test]
+fn a_firewalled_machine_with_a_ready_node_is_not_treated_as_down() {
+    let unreachable = |node_ready| {
+        installed(|state| {
+            shrink(state, 3);
+            machine_status(state, "cp-3")["conditions"] = json!([
+                condition("Ready", "False", "NodeUnreachable"),
+                condition("NodeReady", node_ready, "Kubelet"),
+            ]);
+            let cluster = cluster_status(state);
+            cluster["etcd"]["members"][2]["healthy"] = json!(false);
+            cluster["conditions"] = json!([condition("Healthy", "False", "EtcdUnhealthy")]);
+            let pod = json!({"spec": {"containers": [{"command": ["--cluster-cidr=10.244.0.0/16,fd00::/56"]}]}});
+            put(state, "/api/v1/namespaces/kube-system/pods", list(&[pod]));
+        })
+    };
+    let server = unreachable("True");
+    for command in [
+        "why",
+        "why cp-3",
+        "plan remove cp-3",
+        "plan remove cp-1",
+        "plan reboot cp-3",
+        "plan reboot cp-1",
+    ] {
+        expect(
+            ichor(&server, command),
+            4,
+            &["pod subnet"],
+            &["is down", "ichor remove", "power it off"],
+        );
+    }
+    let rule = "{subnet: 10.244.0.0/16}, {subnet: fd00::/56}";
+    expect(
+        ichor(&server, "doctor"),
+        4,
+        &["NetworkRuleConfig", rule],
+        &[],
+    );
+    expect(
+        ichor(&unreachable("False"), "why"),
+        4,
+        &["ichor remove cp-3"],
+        &["pod subnet"],
+    );
+}
+
+const BOTH_PATCHES: [&str; 4] = [
+    "kubernetesTalosAPIAccess",
+    "KubeTalosAPIAccessConfig",
+    "every namespace that is already allowed",
+    "To use a Secret instead",
+];
+
+fn rejected_account() -> Value {
+    json!({"metadata": {"namespace": "default", "name": "t"}, "status": {"failureReason": "Namespace is not allowed: default"}})
+}
+
+#[test]
+fn doctor_reports_a_talos_account_that_is_no_longer_renewed() {
+    let server = installed(|state| {
+        put(
+            state,
+            "/apis/talos.dev/v1alpha1/serviceaccounts",
+            list(&[rejected_account()]),
+        );
+    });
+    expect(ichor(&server, "doctor --timeout=0"), 4, &BOTH_PATCHES, &[]);
+}
+
+#[test]
+fn init_prints_the_patches_only_if_talos_rejects_the_account() {
+    let init = |answers| {
+        let server = Server::start();
+        server.with(|state| {
+            put(state, "/api/v1/nodes", list(&[node()]));
+            put(state, "/apis/talos.dev/v1alpha1", json!({}));
+            at_first(state, answers);
+        });
+        ichor(&server, "init --apply")
+    };
+    expect(init(Vec::new()), 0, &[], &["talosctl"]);
+    let path = "/serviceaccounts/main-talosconfig";
+    let rejected = vec![
+        (path, 404, status(404, "NotFound", "")),
+        (path, 200, rejected_account()),
+    ];
+    expect(init(rejected), 0, &BOTH_PATCHES, &[]);
+}
+
+#[test]
+fn the_reboot_plan_of_a_sole_control_plane_offers_the_override() {
+    let plan = |nodes: &[Value]| {
+        let server = installed(|state| {
+            shrink(state, 1);
+            put(state, "/api/v1/nodes", list(nodes));
+        });
+        ichor(&server, "plan reboot cp-1")
+    };
+    let (command, undrained) = (
+        "kubectl ichor reboot cp-1 --override",
+        "neither cordoned nor drained",
+    );
+    expect(
+        plan(&[node()]),
+        4,
+        &[command, undrained],
+        &["Bring", "pods move"],
+    );
+    let worker = json!({"metadata": {"name": "worker-1"}});
+    expect(
+        plan(&[node(), worker]),
+        4,
+        &[command, "pods move"],
+        &[undrained],
+    );
+}
+
+#[test]
+fn a_control_plane_with_an_unready_static_pod_is_not_healthy() {
+    let server = installed(|state| {
+        machine_status(state, "cp-4")["conditions"] = json!([
+            condition("Ready", "True", "Healthy"),
+            condition("ControlPlaneReady", "False", "StaticPodNotReady"),
+        ]);
+    });
+    let cause = ["StaticPodNotReady"];
+    for command in ["status", "status cp-4"] {
+        expect(ichor(&server, command), 0, &cause, &["healthy"]);
+    }
+    for command in ["why", "doctor", "plan remove cp-1"] {
+        expect(ichor(&server, command), 4, &cause, &[]);
+    }
+    expect(ichor(&server, "plan remove cp-4"), 0, &[], &cause);
+}
+
+#[test]
+fn a_container_is_not_advised_to_write_its_meta_partition() {
+    let server = installed(|state| {
+        let machine = machine_status(state, "cp-4");
+        machine["platform"] = json!("container");
+        machine["conditions"] = json!([condition("Ready", "True", "NoHardwareUUID")]);
+    });
+    for command in ["plan remove cp-4", "why cp-4"] {
+        expect(ichor(&server, command), 4, &["skip-reset"], &["meta write"]);
+    }
+}
+
+#[test]
+fn the_verdict_and_the_counts_agree_after_adoption() {
+    let server = installed(|state| {
+        cluster_status(state)["controlPlanes"] = json!({"approved": 4, "healthy": 0});
+    });
+    expect(
+        ichor(&server, "status -o wide"),
+        0,
+        &["demo: healthy", "4 approved, 4 healthy"],
+        &[],
+    );
+    server.with(|state| {
+        state
+            .machines
+            .values_mut()
+            .for_each(|m| m["status"] = Value::Null);
+    });
+    expect(
+        ichor(&server, "status -o wide"),
+        0,
+        &["demo: new", "4 approved, 0 healthy"],
+        &[],
+    );
+}
+
+#[test]
+fn following_a_reboot_survives_a_restart_of_the_api_server() {
+    let server = installed(|state| {
+        let mut created = None;
+        let mut failures = vec![403, 502];
+        state.fault = Some(Box::new(move |asked| {
+            if asked.method == "POST" && asked.uri.contains("/talosoperations") {
+                let mut operation = asked.body.clone();
+                operation["metadata"]["name"] = json!("reboot");
+                return Some((201, created.insert(operation).clone()));
+            }
+            let Some(operation) = &mut created else {
+                return asked
+                    .uri
+                    .contains("/talosoperations")
+                    .then(|| (200, list(&[])));
+            };
+            operation["status"] = json!({"phase": "Complete"});
+            Some(match failures.pop() {
+                Some(code) => (code, status(code, "", "starting")),
+                None => (200, list(std::slice::from_ref(operation))),
+            })
+        }));
+    });
+    expect(ichor(&server, "reboot cp-1 -w"), 0, &["starting"], &[]);
+}
