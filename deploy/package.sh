@@ -30,6 +30,7 @@ diff --old-group-format="$own" --new-group-format="$theirs" --changed-group-form
 accounts=$(sed -n '/name: ICHOR_OVERRIDE_EXEMPT_USERS/{n;s/^ *value: //p;q}' "$chart/all")
 sed -i -e 's/^\( *image:\) \(.*\)$/\1 {{ .Values.image | default "\2" }}/' \
   -e 's/^  replicas: 2$/  replicas: {{ .Values.replicas }}/' \
+  -e 's/^\( *- \)run$/&\n{{- range .Values.extraArgs }}\n\1{{ quote . }}\n{{- end }}/' \
   -e "s/$accounts/{{ join \",\" .Values.gitopsAccounts }}/" "$chart/all"
 
 # `helm install --namespace ichor-system --create-namespace` has made that Namespace already.

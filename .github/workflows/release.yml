@@ -1,4 +1,4 @@
-# krew/README.md says how to use it.
+# See docs/releasing.md.
 name: Release
 on:
   push:
@@ -8,6 +8,12 @@ permissions:
   contents: read
 
 jobs:
+  test:
+    uses: ./.github/workflows/ci.yml
+
+  proof:
+    uses: ./.github/workflows/proof.yml
+
   plugin:
     strategy:
       matrix:
@@ -30,6 +36,9 @@ jobs:
         run: cargo run --release --locked --package kubectl-ichor --target ${{ matrix.target }} -- version --client
         env:
           RUSTFLAGS: -Ctarget-feature=+crt-static # Windows has no C runtime of its own
+      - name: Check that the agent compiles for macOS
+        if: matrix.platform == 'darwin_arm64'
+        run: cargo check --locked --package ichor-agent
       - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:
           name: kubectl-ichor_${{ matrix.platform }}
@@ -60,12 +69,12 @@ jobs:
           if-no-files-found: error
 
   publish:
-    needs: [plugin, image]
+    needs: [test, proof, plugin, image]
     runs-on: ubuntu-24.04
     permissions:
       contents: write # the release
-      packages: write # the image
-      id-token: write # its signature
+      packages: write # the image and the chart
+      id-token: write # their signatures
     env:
       GH_TOKEN: ${{ github.token }}
     steps:
@@ -74,6 +83,7 @@ jobs:
           persist-credentials: false
       - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with:
+          pattern: "{kubectl-ichor_*,image-*}"
           path: target/install
       - uses: sigstore/cosign-installer@6f9f17788090df1f26f669e9d70d6ae9567deba6 # v4.1.2
       - uses: anchore/sbom-action/download-syft@e22c389904149dbc22b58101806040fa8d37a610 # v0.24.0
@@ -88,9 +98,16 @@ jobs:
           syft scan "registry:$image" --output cyclonedx-json=ichor-agent.cdx.json
           cosign sign --yes "$image"
           cosign attest --yes --type cyclonedx --predicate ichor-agent.cdx.json "$image"
+      - run: make package
+      - name: Push the chart with its signature
+        shell: bash
+        run: |
+          charts=ghcr.io/maesh-dev/charts
+          helm registry login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
+          helm push target/install/ichor-chart.tgz "oci://$charts" 2>&1 | tee "$RUNNER_TEMP/pushed"
+          cosign sign --yes "$charts/ichor@$(sed -n 's/^Digest: //p' "$RUNNER_TEMP/pushed")"
       - name: Publish everything else
         run: |
-          make package
           krew/package.sh target/install
           cd target/install
           sha256sum -- *.* >SHA256SUMS

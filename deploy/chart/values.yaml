@@ -4,6 +4,9 @@ image: ""
 # How many agents run. One leads; all of them answer admission.
 replicas: 2
 
+# Additional arguments for the agent, such as `--observe=10s`. `ichor-agent run --help` lists them.
+extraArgs: []
+
 # Namespaces besides `ichor-clusters` in which the agent may read Secrets and work on clusters.
 clusterNamespaces: []
 
