@@ -57,6 +57,13 @@ impl<K: Eq + Hash + Clone> Watches<K> {
         self.since.get(key).map(|s| s.last.saturating_sub(s.first))
     }
 
+    /// The time since `key` was last noted as true; `None` if the last note was false.
+    pub fn unobserved_for(&self, key: &K, now: Duration) -> Option<Duration> {
+        self.since
+            .get(key)
+            .map(|seen| now.saturating_sub(seen.last))
+    }
+
     /// Drops every key that `keep` says no to.
     pub fn retain(&mut self, mut keep: impl FnMut(&K) -> bool) {
         self.since.retain(|key, _| keep(key));

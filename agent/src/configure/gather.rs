@@ -247,7 +247,8 @@ pub(super) async fn gather(
     let tries = plan.as_ref().is_ok_and(|plan| plan.trial == Trial::Runs);
     let healthy = tries.then_some(well.is_ok());
     let verdict = assess(&mut memory.lasting, &ctx.settings, healthy, ctx.clock.now());
-    let reverts = verdict == Some(Verdict::Revert);
+    // A revert applies the boot configuration, which would activate somebody else's staged change.
+    let reverts = verdict == Some(Verdict::Revert) && blocked.is_none();
     if let Ok(plan) = &mut plan {
         if reverts {
             // The entries stay `Tried` until the machine is healthy again, as when Talos reverts them.

@@ -74,10 +74,9 @@ pub fn next(s: &Snapshot) -> Step {
     };
     // An unsettled call comes first: the lock is nobody else's until then.
     if let Some((intent, ours)) = &s.intent {
-        // A trial can cut off its own sender, whose pod then lives on as the standby. Waiting for that
-        // pod would never end, and a trial that arrives late reverts automatically.
-        let is_trial = s.recorded.iter().any(|own| own.state == EntryState::Tried);
-        let over = intent.settle_due && (is_trial || !intent.sender_may_live);
+        // A change can cut off its own sender, whose pod then lives on as the standby. Waiting for
+        // that pod would hold the lock forever, and its permit expired minutes ago.
+        let over = intent.settle_due;
         return if !ours {
             let why = "another operation's call to this machine is not settled yet; this goes on by itself when it is";
             Step::Stand(Reason::Waiting, why.to_owned())
@@ -314,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_trial_is_settled_while_its_sender_is_still_running() {
+    fn an_overdue_call_is_settled_although_its_sender_is_still_running() {
         let intent = IntentFacts {
             call: crate::operation::facts::IntentCall::Other,
             member_id: None,
@@ -340,7 +339,7 @@ mod tests {
             })
         };
         assert_eq!(step(EntryState::Tried), Step::Settle);
-        assert!(matches!(step(EntryState::Sending), Step::Wait(_)));
+        assert_eq!(step(EntryState::Sending), Step::Settle);
     }
 
     #[test]

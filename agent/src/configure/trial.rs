@@ -24,6 +24,10 @@ pub(super) fn assess(
     healthy: Option<bool>,
     now: Duration,
 ) -> Option<Verdict> {
+    // Time in which probes failed or did not run is not evidence of health.
+    if timers.unobserved_for(&Lasting::Tries, now) > Some(settings.etcd_deadline * 4) {
+        timers.note(&Lasting::Tries, false, now);
+    }
     let age = timers.note(&Lasting::Trial, healthy.is_some(), now);
     // Health must be continuous, because a crashing component runs briefly after each restart.
     let healthy_for = timers.note(&Lasting::Tries, healthy == Some(true), now);
@@ -78,6 +82,17 @@ mod tests {
         let late = |second| Some(second < 80);
         assert_eq!(outcome(&defaults, late), Some((260, Verdict::Revert)));
         assert_eq!(outcome(&defaults, |second| Some(second % 50 != 0)), None);
+    }
+
+    #[test]
+    fn time_without_probes_does_not_count_as_health() {
+        let (mut timers, defaults) = (Watches::new(Duration::from_secs(140)), Settings::default());
+        assess(&mut timers, &defaults, Some(true), Duration::ZERO);
+        let verdict = assess(&mut timers, &defaults, Some(true), Duration::from_secs(100));
+        assert_eq!(
+            verdict,
+            Some(Verdict::KeepIn(defaults.configuration_health))
+        );
     }
 
     #[test]

@@ -50,7 +50,13 @@ pub async fn is_only_node(
 ) -> Result<bool, DrainError> {
     let nodes: Api<Node> = Api::all(client.clone());
     let params = ListParams::default().limit(2);
-    let page = bounded(|| "list Nodes".to_owned(), limits.read, nodes.list(&params)).await?;
+    let page = match bounded(|| "list Nodes".to_owned(), limits.read, nodes.list(&params)).await {
+        // Another cluster's kubeconfig does not need this permission. Its Nodes are then always drained.
+        Err(DrainError::Api { source, .. }) if matches!(&*source, kube::Error::Api(status) if status.code == 403) => {
+            return Ok(false);
+        }
+        page => page?,
+    };
     let is_complete = page.metadata.continue_.is_none_or(|token| token.is_empty());
     Ok(is_complete
         && matches!(&page.items[..], [only] if only.metadata.name.as_deref() == Some(name)))

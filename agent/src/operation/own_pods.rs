@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ichor_api::names;
-use k8s_openapi::api::core::v1::{Pod, PodCondition};
+use k8s_openapi::api::core::v1::{Node, Pod, PodCondition};
 use kube::{Client, ResourceExt as _};
 
 use super::memory::Memory;
@@ -61,6 +61,30 @@ pub(crate) async fn own_pods(
     }
     tokio::time::sleep(Duration::from_secs(1)).await;
     Ok(OwnPods::Leaving)
+}
+
+/// Whether an agent that is [alone](OwnPods::Alone) will be scheduled on another Node once a reboot
+/// or shutdown has terminated its pod. In doubt, the result is false.
+pub(crate) async fn is_rescheduled(ctx: &Context, memory: &Memory) -> Result<bool, GatherError> {
+    // A standby has already failed to start elsewhere.
+    if memory.standby_awaited.is_some() {
+        return Ok(false);
+    }
+    let own: Option<Pod> = ctx
+        .reader
+        .get(&ctx.instance.pod_namespace, &ctx.instance.pod_name)
+        .await?;
+    let is_unconstrained = own.and_then(|pod| pod.spec).is_some_and(|spec| {
+        spec.node_selector.is_none() && spec.affinity.is_none_or(|a| a.node_affinity.is_none())
+    });
+    // A Node that is not Ready has a taint too.
+    let accepts_agent = |node: Node| {
+        let spec = node.spec.unwrap_or_default();
+        let mut taints = spec.taints.iter().flatten();
+        spec.unschedulable != Some(true)
+            && taints.all(|taint| taint.key == "node-role.kubernetes.io/control-plane")
+    };
+    Ok(is_unconstrained && ctx.reader.list_all().await?.into_iter().any(accepts_agent))
 }
 
 /// Whether the kubelet has stopped the pod permanently, as it does before a reboot.

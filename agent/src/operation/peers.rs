@@ -20,7 +20,7 @@ enum Concern {
     /// Another tool may be about to reboot the machine.
     Maintenance(String),
     /// Its API server, controller manager or scheduler is not ready.
-    Components(String),
+    Components { machine: String, cause: NotReady },
 }
 
 /// Describes each such control plane other than `target`. An unreachable one is left to the quorum check.
@@ -37,18 +37,27 @@ pub(crate) async fn leaving(
         .filter(|m| counts_as_approved(m) && !m.is_being_deleted() && !is_target(m));
     let concerns = join_all(peers.map(|peer| concern(ctx, client, config, peer))).await;
     let mut concerns: Vec<Concern> = concerns.into_iter().flatten().collect();
-    let is_components = |concern: &Concern| matches!(concern, Concern::Components(_));
+    let is_components = |concern: &Concern| matches!(concern, Concern::Components { .. });
     // Otherwise no control plane could be repaired when the same fault affects several.
     if concerns.iter().any(is_components)
         && let Some(target) = machines.iter().find(is_target)
         && let Some(node) = node_name(target, None)
         && let Some(answer) = probe(ctx, config, target).await
-        && let Err(NotReady::StaticPods(_) | NotReady::ApiServer(_)) =
+        && let Err(own @ (NotReady::StaticPods(_) | NotReady::ApiServer(_))) =
             control_plane::check(client, &node, &answer).await
     {
-        concerns.retain(|concern| !is_components(concern));
+        // The target may still run the only working API server.
+        concerns.retain(|concern| match concern {
+            Concern::Maintenance(_) => true,
+            Concern::Components { cause, .. } => {
+                cause.may_affect_api_server() && !own.may_affect_api_server()
+            }
+        });
     }
-    let message = |(Concern::Maintenance(message) | Concern::Components(message))| message;
+    let message = |concern| match concern {
+        Concern::Maintenance(message) => message,
+        Concern::Components { machine, cause } => format!("{machine} is not ready ({cause})"),
+    };
     concerns.into_iter().map(message).collect()
 }
 
@@ -79,12 +88,13 @@ async fn concern(
             )
         }
         (answer, Ok(_)) => {
-            let error = control_plane::check(client, &node_name, &answer?)
+            let cause = control_plane::check(client, &node_name, &answer?)
                 .await
                 .err()?;
-            return Some(Concern::Components(format!(
-                "{name} is not ready ({error})"
-            )));
+            return Some(Concern::Components {
+                machine: name,
+                cause,
+            });
         }
     }))
 }

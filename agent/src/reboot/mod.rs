@@ -31,7 +31,7 @@ use crate::operation::engine::{self, Unsent};
 use crate::operation::facts::{Answer, DrainFact, TargetFact};
 use crate::operation::lock;
 use crate::operation::memory::Memory;
-use crate::operation::own_pods::{OwnPods, own_pods};
+use crate::operation::own_pods::{OwnPods, is_rescheduled, own_pods};
 use crate::operation::probe::{look, node_fact};
 use crate::removal::drain_step::{limits, own_namespace};
 use crate::removal::send::forfeit;
@@ -518,11 +518,20 @@ async fn drain(
                 continue;
             }
             DrainOutcome::OnlyAgentPods { pods } => {
-                return Ok(match own_pods(ctx, client, memory, node, &pods).await? {
-                    OwnPods::Leaving => Outcome::Again,
-                    OwnPods::HandingOver => Outcome::After(ctx.settings.retry),
-                    OwnPods::Alone(_) => skip_drain(memory, gathered).await?,
-                });
+                let message = match own_pods(ctx, client, memory, node, &pods).await? {
+                    OwnPods::Leaving => return Ok(Outcome::Again),
+                    OwnPods::HandingOver => return Ok(Outcome::After(ctx.settings.retry)),
+                    OwnPods::Alone(message) => message,
+                };
+                if is_rescheduled(ctx, memory).await? {
+                    memory.drained = true;
+                    return Ok(Outcome::Again);
+                }
+                // After a shutdown, Ichor and its webhook would stay down.
+                if !snapshot.shutdown || operation.current().is_some_and(|o| o.is_override()) {
+                    return skip_drain(memory, gathered).await;
+                }
+                (message, false)
             }
             DrainOutcome::Blocked { message } | DrainOutcome::Refused { message } => {
                 (message, false)

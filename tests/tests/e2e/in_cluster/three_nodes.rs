@@ -6,7 +6,8 @@ use ichor_tests::proxy::faults::{Fault, Matcher};
 use ichor_tests::shared::SharedBed;
 
 use super::{
-    EVENT_TTL, agent_phases, all_purpose, create_patch, kubectl, trials, until_agents_are_ready,
+    EVENT_TTL, agent_phases, all_purpose, create_patch, delete_patch, kubectl, trials,
+    until_agents_are_ready,
 };
 use crate::common::Stage;
 use crate::common::patches::until;
@@ -107,8 +108,17 @@ fn a_reboot_waits_for_the_api_servers_of_the_other_control_planes() {
 fn both_replicas_leave_a_node_before_it_shuts_down() {
     on_three_nodes(async |stage| {
         confine_agents(stage).await;
-        kubectl(stage, UNTAINT).await;
-        kubectl(stage, "ichor shutdown cp-1 -w").await;
+        let make_room = async {
+            let is_blocked = async || {
+                let reasons = "get talosoperations -o jsonpath={..conditions[*].reason}";
+                let reasons = kubectl(stage, reasons).await;
+                reasons.contains("DrainFailed").then_some(()).ok_or(reasons)
+            };
+            stage.wait("the shutdown to be blocked", is_blocked).await;
+            assert!(stage.calls_of("Shutdown").is_empty());
+            kubectl(stage, UNTAINT).await;
+        };
+        tokio::join!(kubectl(stage, "ichor shutdown cp-1 -w"), make_room);
         assert_eq!(agent_phases(stage, "cp-1").await, "");
         stage.machine_of("cp-1").power_on().await;
         stage.until_cordoned("cp-1", false).await;
@@ -124,4 +134,42 @@ fn the_only_node_that_can_run_the_agent_is_schedulable_after_its_reboot() {
         until_agents_are_ready(stage).await;
         kubectl(stage, UNTAINT).await;
     });
+}
+
+/// Restarts the leader during a trial of `flag`, and kills it again at `point` of the call that ends the trial.
+fn killed_during_trial(flag: &str, point: &str, expected: &str) {
+    on_three_nodes(async |stage| {
+        let text = format!("cluster: {{controllerManager: {{extraArgs: {{{flag}: '2'}}}}}}");
+        create_patch(stage, "killed", &text).await;
+        let is_sent = async || (trials(stage) == 1).then_some(()).ok_or_else(String::new);
+        stage.wait("the trial to start", is_sent).await;
+        let agents = stage.bed.agents().unwrap();
+        let pod = agents.failpoint(point, None).await.unwrap();
+        let has_stopped = async || {
+            let all = agents.status().await;
+            let found = all.iter().any(|a| a.pod == pod && a.state == "Stopped");
+            found.then_some(()).ok_or(format!("{all:?}"))
+        };
+        stage.wait("the leader to stop", has_stopped).await;
+        agents.start_again(None).await.unwrap();
+        until(stage, "killed", expected).await;
+        delete_patch(stage, "killed").await;
+        assert_eq!(trials(stage), 1);
+    });
+}
+
+#[test]
+fn a_healthy_trial_is_kept_across_agent_restarts() {
+    killed_during_trial("v", "configure-after-call", "Applied");
+}
+
+#[test]
+fn a_trial_is_not_retried_when_the_agent_dies_after_reverting_it() {
+    killed_during_trial("typo", "configure-after-call", "Refused");
+}
+
+#[test]
+#[ignore = "make proof: waits for the whole trial"]
+fn a_trial_is_not_retried_when_the_agent_dies_before_reverting_it() {
+    killed_during_trial("typo", "configure-after-intent", "Refused");
 }
