@@ -3,7 +3,7 @@
 .PHONY: lab lab-release cluster cluster-test real-talos real-talos-metal
 
 # How many clusters `make cluster-test` runs at a time.
-CLUSTER_JOBS ?= 3
+CLUSTER_JOBS ?= 4
 # An existing archive from `make image`. By default, the image is built.
 CLUSTER_IMAGE ?=
 # The number of control planes for `make cluster`.
@@ -27,9 +27,8 @@ cluster: lab-release
 	$(WITH_CLUSTER) target/debug/cluster $(CLUSTER_NODES)
 
 cluster-test: lab-release
-	@rm -rf "$(LAB)"/cluster-*
 	$(WITH_CLUSTER) $(TESTS) --test extended -- --ignored --nocapture --test-threads=$(CLUSTER_JOBS) cluster::$(FILTER) $(REPORT)
-	@grep -h '^proof: ' "$(LAB)"/cluster-*/transcript.txt | sed 's/^proof://'
+	@sed -n 's/^proof:/ /p' "$(LAB)"/cluster-$(subst ::,-,$(FILTER))*/transcript.txt
 
 # `make lint` skips the packages that import Talos, because it would have to compile Talos.
 real-talos: lab programs

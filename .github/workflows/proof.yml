@@ -30,6 +30,11 @@ jobs:
           path: ~/.cache/ichor
           key: proof-programs-${{ matrix.tiers }}-${{ hashFiles('tests/go/**') }}
       - run: sudo apt-get update && sudo apt-get install --yes redis-server
+      - name: Install micromamba, which fetches Kubernetes for the real cluster
+        if: contains(matrix.tiers, 'cluster-test')
+        run: |
+          "$CONDA/bin/conda" create --yes --prefix "$RUNNER_TEMP/mamba" --override-channels --channel conda-forge micromamba
+          sudo ln -s "$RUNNER_TEMP/mamba/bin/micromamba" /usr/local/bin/
       # The image and Talos tests create namespaces, which requires root.
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" make proof "PROOF_TIERS=$TIERS"
         env:
@@ -42,4 +47,7 @@ jobs:
         uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:
           name: proof-logs-${{ strategy.job-index }}
-          path: target/proof
+          path: |
+            target/proof
+            target/lab/cluster-*
+            target/lab/real_talos-*
