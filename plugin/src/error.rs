@@ -209,6 +209,11 @@ impl Error {
         matches!(self, Self::NotFound { .. }) || self.code() == Some(404)
     }
 
+    /// Whether the webhook could not be called, or could not read what it needs to decide.
+    pub fn is_admission_unavailable(&self) -> bool {
+        self.is_webhook_unavailable() || (self.code() == Some(503) && self.rule().is_some())
+    }
+
     fn is_webhook_unavailable(&self) -> bool {
         const FAILED: &str = "failed calling webhook \"gate.ichor.maesh.dev\"";
         self.status()

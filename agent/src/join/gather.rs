@@ -82,8 +82,7 @@ pub(super) async fn gather(
             Ok(answer) => Found::Joined {
                 complete: answer.running
                     && (!machine.is_control_plane()
-                        || (votes(answer.member_id, observation.as_ref())
-                            && !awaits_pods(&machine))),
+                        || votes(answer.member_id, observation.as_ref())),
             },
             Err(NoAnswer::Maintenance(seen, client)) => {
                 let fingerprint = seen.fingerprint.clone();
@@ -103,6 +102,13 @@ pub(super) async fn gather(
     let intent = intent_facts(ctx, &machine, memory, now).await?;
     let on_its_way = intent.is_some() || waiting.is_none();
     let waited = memory.lasting.note(&Lasting::Away, on_its_way, now);
+    // The wait is bounded, because a patch that fixes the pods is applied only after the join.
+    if let Found::Joined { complete } = &mut found
+        && machine.is_control_plane()
+        && waited.unwrap_or_default() < ctx.settings.return_wait
+    {
+        *complete &= !awaits_pods(&machine);
+    }
 
     let hardware_uuid = waiting
         .as_ref()

@@ -84,7 +84,7 @@ pub fn next(s: &Snapshot) -> Step {
         Found::Joined { .. } if late => Step::Stand {
             reason: JoiningReason::TakesLong,
             message: format!(
-                "it has its configuration, and for {minutes} minutes it has not come up, etcd has given it no vote, or its control plane pods are not ready. See its console, and talosctl service on it. This goes on by itself"
+                "it has its configuration, and for {minutes} minutes it has not come up, or etcd has given it no vote. See its console, and talosctl service on it. This goes on by itself"
             ),
         },
         Found::Joined { .. } => Step::Wait {

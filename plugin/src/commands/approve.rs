@@ -78,15 +78,8 @@ pub async fn run_until(
                 needed = join::needs_fingerprint(session, name, wait, io) => needed,
                 () = interrupt.as_mut() => Err(Error::Interrupted),
             };
-            match needed {
-                Ok(true) => fingerprint = join::confirmed(session, name, &args.write, io).await?,
-                Ok(false) => {}
-                // The remaining machines are still approved.
-                Err(Error::WouldWait(why)) => {
-                    io.note(&why);
-                    ended.code = exit::WAIT;
-                }
-                Err(error) => return Err(error),
+            if needed? {
+                fingerprint = join::confirmed(session, name, &args.write, io).await?;
             }
             if fingerprint.is_some() {
                 call.fingerprint = fingerprint.as_deref();

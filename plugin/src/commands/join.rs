@@ -81,8 +81,8 @@ pub async fn confirmed(
     })
 }
 
-/// How long a machine that was just powered on may take to appear in maintenance mode.
-const BOOT: Duration = Duration::from_mins(2);
+/// How long to wait for a machine that is booting. The agent probes it at once and after 30 seconds.
+const BOOT: Duration = Duration::from_secs(45);
 
 /// After an approval without a fingerprint: whether the machine turns out to be in maintenance
 /// mode and still needs one. Without `wait`, only reports that a second approval may be needed.
@@ -146,7 +146,8 @@ pub async fn needs_fingerprint(
             Instant::now()
         });
         if started.elapsed() > BOOT {
-            return Err(Error::WouldWait(unseen));
+            io.note(&unseen);
+            return Ok(false);
         }
         tokio::time::sleep(Duration::from_millis(500)).await;
         machine = resources::machine(session, name).await?;
@@ -199,6 +200,13 @@ pub async fn follow(
                 }
             }
             None if ready.is_some_and(|ready| ready.status == ConditionStatus::True) => {
+                if let Some(pods) = machine.unready_control_plane() {
+                    code = exit::WAIT;
+                    return Frame::End(vec![format!(
+                        "{name} is an etcd voter, but its control plane is not ready: {}.",
+                        pods.message
+                    )]);
+                }
                 code = exit::DONE;
                 let has = if machine.is_control_plane() {
                     "it runs, and its etcd member votes"

@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use ichor_api::cluster::{EtcdStatus, LockStatus};
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{
-    BlockedReason, HEALTHY, MachineReadyReason, READY, REMOVAL as REMOVAL_CONDITION,
+    BlockedReason, CONTROL_PLANE_READY, HEALTHY, MachineReadyReason, READY,
+    REMOVAL as REMOVAL_CONDITION,
 };
-use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, names};
+use ichor_api::{Condition, ConditionStatus, TalosCluster, TalosMachine, names};
 use ichor_rules::belonging::{Belonging, belonging};
 use ichor_rules::deletion::{self, TargetHealth};
 use ichor_rules::etcd::{self, Alarm, Health, ListedMember, LiveEtcd, Member, Members, Target};
@@ -226,17 +227,26 @@ fn unasked(machine: &TalosMachine, reboot: bool) -> Option<PlanCheck> {
     })
 }
 
-/// A healthy control plane stays until the API servers of the others are ready.
+/// A control plane stays until the pods of the others are ready. One whose own pods are failing
+/// can be repaired, unless it may run the only working API server.
 fn others_serve(facts: &Facts<'_>) -> Option<PlanCheck> {
-    let target = facts.machine;
-    let is_healthy = target.condition(READY)?.status == ConditionStatus::True
-        && target.unready_control_plane().is_none();
-    if !target.is_control_plane() || !is_healthy {
+    let own = facts.machine.condition(CONTROL_PLANE_READY);
+    if !facts.machine.is_control_plane()
+        || (own.is_none() && facts.machine.condition(READY)?.status != ConditionStatus::True)
+    {
         return None;
     }
-    let mut staying = facts.machines.iter().filter(|m| !m.is_being_deleted());
-    staying.find_map(|other| {
+    let failing = own.filter(|own| own.status == ConditionStatus::False);
+    let affects_api_server = |c: &Condition| {
+        c.status == ConditionStatus::Unknown || c.message.contains("kube-system/kube-apiserver-")
+    };
+    let is_peer =
+        |m: &&TalosMachine| !m.is_being_deleted() && m.metadata.uid != facts.machine.metadata.uid;
+    facts.machines.iter().filter(is_peer).find_map(|other| {
         let (name, pods) = (name_of(&other.metadata), other.unready_control_plane()?);
+        if failing.is_some_and(|own| affects_api_server(own) || !affects_api_server(pods)) {
+            return None;
+        }
         let message = format!("control plane {name} is not ready: {}", pods.message);
         Some(PlanCheck::own(CONTROL_PLANE, Verdict::Wait, message))
     })

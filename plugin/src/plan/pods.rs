@@ -230,7 +230,12 @@ fn summary(pods: &[PlanPod], budgets_seen: bool) -> PlanCheck {
     check.before = Some(must_go);
     check.after = Some(blocked);
     if blocked == 0 {
-        check.message = format!("{must_go} pods move, none is blocked");
+        let pods_move = if must_go == 1 {
+            "pod moves"
+        } else {
+            "pods move"
+        };
+        check.message = format!("{must_go} {pods_move}, none is blocked");
         if !budgets_seen {
             check
                 .message

@@ -4,7 +4,7 @@ use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kubectl_ichor::view::doctor::shipped;
 use serde_json::{Value, json};
 
-use crate::support::{Ran, Server, State, ichor, status};
+use crate::support::{Ran, Server, State, ichor, refusal, status};
 
 const DEPLOYMENT: &str = "/apis/apps/v1/namespaces/ichor-system/deployments/ichor-agent";
 const WEBHOOK: &str = "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations/ichor";
@@ -436,4 +436,40 @@ fn following_a_reboot_survives_a_restart_of_the_api_server() {
         }));
     });
     expect(ichor(&server, "reboot cp-1 -w"), 0, &["starting"], &[]);
+}
+
+#[test]
+fn a_failing_control_plane_stays_only_if_it_may_run_the_last_api_server() {
+    for (own, peer, code) in [
+        ("scheduler", "apiserver", 4),
+        ("scheduler", "scheduler", 0),
+        ("apiserver", "apiserver", 0),
+    ] {
+        let server = installed(|state| {
+            for (name, pod) in [("cp-1", own), ("cp-2", peer)] {
+                let cause = format!("kube-system/kube-{pod}-{name} not ready");
+                machine_status(state, name)["conditions"] = json!([
+                    condition("Ready", "True", "Healthy"),
+                    condition("ControlPlaneReady", "False", &cause),
+                ]);
+            }
+        });
+        expect(ichor(&server, "plan remove cp-1"), code, &[], &[]);
+    }
+}
+
+#[test]
+fn remove_retries_while_admission_is_unavailable() {
+    let server = installed(|state| {
+        let unreachable = "failed calling webhook \"gate.ichor.maesh.dev\"";
+        let mut patch = Some((500, status(500, "InternalError", unreachable)));
+        let mut delete = Some((503, refusal(503, "cannot-tell", "no answer")));
+        state.fault = Some(Box::new(move |asked| match asked.method.as_str() {
+            "PATCH" => patch.take(),
+            "DELETE" => delete.take(),
+            _ => None,
+        }));
+    });
+    expect(ichor(&server, "remove cp-1 --yes"), 0, &["retrying"], &[]);
+    assert!(server.machine("cp-1")["metadata"]["deletionTimestamp"].is_string());
 }

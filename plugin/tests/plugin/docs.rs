@@ -53,7 +53,7 @@ fn read(path: impl AsRef<Path>) -> String {
 fn every_command_is_typed_by_a_test_or_named_here_with_the_reason() {
     let tests = TYPING.map(read).concat();
     let tests = tests.split_whitespace().collect::<Vec<_>>().join(" ");
-    let makefile = read("Makefile");
+    let makefile = read("Makefile") + &read("tests/cluster.mk");
     let mut named: BTreeSet<&str> = BTreeSet::new();
     for page in pages::pages() {
         let name = page.strip_prefix(pages::root()).unwrap().display();

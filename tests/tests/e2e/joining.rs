@@ -3,6 +3,7 @@
 use ichor_agent::failpoint::POINTS;
 use ichor_api::conditions::{JOINING, READY};
 use ichor_api::{ConditionStatus, TalosMachine};
+use ichor_talos::ApplyMode;
 use ichor_tests::shared::SharedBed;
 use ichor_tests::sim::Fault;
 use kube::Api;
@@ -71,6 +72,92 @@ fn a_person_who_sees_the_fingerprint_lets_a_fourth_control_plane_in() {
     });
 }
 
+#[test]
+fn a_booting_control_plane_joins_with_one_approval_and_inherits_talos_api_access() {
+    on_stage(&BED, async |stage| {
+        let access = "---\napiVersion: v1alpha1\nkind: KubeTalosAPIAccessConfig\nallowedRoles: [os:admin]\nallowedKubernetesNamespaces: [default]\n";
+        let voters = stage.voters.each_ref().map(|name| stage.machine_of(name));
+        let original = voters.each_ref().map(|node| node.config());
+        for node in &voters {
+            node.reconfigure(node.config() + access, ApplyMode::Now);
+        }
+        let (name, spare) = (stage.spare.as_str(), stage.machine_of(&stage.spare));
+        spare.power_off().await;
+        let unseen = |m: &TalosMachine| match m.status.as_ref().map(|s| &s.maintenance) {
+            Some(None) => Ok(()),
+            other => Err(format!("{other:?}")),
+        };
+        stage
+            .until_machine(name, "have no fingerprint", unseen)
+            .await;
+
+        let approve = ["ichor", "approve", name, "--yes"];
+        let (ran, ()) = tokio::join!(stage.kubectl(&approve), async {
+            stage.until_machine(name, "be approved", is_missed).await;
+            spare.power_on().await;
+        });
+        assert!(ran.stdout.contains("has joined"), "{ran:?}");
+        let joined = spare.config();
+        assert!(
+            joined.contains("kubernetesTalosAPIAccess") && joined.contains("os:admin"),
+            "{joined}"
+        );
+
+        spare.reconfigure(original[0].clone(), ApplyMode::Now);
+        for (node, config) in voters.iter().zip(original) {
+            node.reconfigure(config, ApplyMode::Now);
+        }
+    });
+}
+
+#[test]
+fn a_join_waits_for_the_api_server_until_its_deadline() {
+    on_stage(&BED, async |stage| {
+        // The default of 15 minutes, divided by 60.
+        let deadline = std::time::Duration::from_secs(15);
+        let spare = stage.machine_of(&stage.spare);
+        spare.hold_api_server(true);
+        let started = std::time::Instant::now();
+        let ran = stage
+            .kubectl(&["ichor", "approve", &stage.spare, "--yes"])
+            .await;
+        assert_eq!(ran.code, 4, "{ran:?}");
+        assert!(started.elapsed() >= deadline, "{ran:?}");
+        until_healthy(stage).await;
+        let plan = stage
+            .kubectl(&["ichor", "plan", "remove", &stage.voters[0]])
+            .await;
+        assert_eq!(plan.code, 4, "{plan:?}");
+        assert!(plan.stdout.contains("kube-apiserver"), "{plan:?}");
+        spare.hold_api_server(false);
+        stage
+            .until_condition(
+                &stage.spare,
+                "ControlPlaneReady",
+                ConditionStatus::True,
+                "StaticPodsReady",
+            )
+            .await;
+    });
+}
+
+#[test]
+fn a_machine_whose_talos_api_is_unreachable_still_reports_its_ready_node() {
+    on_stage(&BED, async |stage| {
+        let node = stage.machine_of("worker-1");
+        node.slow(std::time::Duration::from_mins(5));
+        stage
+            .until_machine("worker-1", "be unreachable", is_missed)
+            .await;
+        let why = stage.kubectl(&["ichor", "why", "worker-1"]).await;
+        node.slow(std::time::Duration::ZERO);
+        assert!(
+            why.stdout.contains("The Node of worker-1 is Ready"),
+            "{why:?}"
+        );
+    });
+}
+
 fn is_missed(machine: &TalosMachine) -> Result<(), String> {
     match machine.condition(READY) {
         Some(ready) if ready.reason == "NodeUnreachable" => Ok(()),
@@ -113,6 +200,7 @@ fn one_command_replaces_a_living_control_plane() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn a_dead_control_plane_leaves_etcd_before_the_new_one_joins() {
     on_stage(&BED, async |stage| {
         fingerprint(stage).await;
@@ -140,6 +228,7 @@ fn a_dead_control_plane_leaves_etcd_before_the_new_one_joins() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn without_another_one_the_same_machine_is_wiped_and_joins_again() {
     on_stage(&BED, async |stage| {
         let before = stage.machine("worker-1").await;
@@ -164,6 +253,7 @@ fn without_another_one_the_same_machine_is_wiped_and_joins_again() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn a_join_that_a_power_failure_cuts_off_goes_on_when_the_power_is_back() {
     on_stage(&BED, async |stage| {
         fingerprint(stage).await;
@@ -186,6 +276,7 @@ fn a_join_that_a_power_failure_cuts_off_goes_on_when_the_power_is_back() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn nothing_is_given_to_who_is_no_talos_machine_nor_to_one_whose_name_etcd_lists() {
     on_stage(&BED, async |stage| {
         fingerprint(stage).await;

@@ -1,16 +1,51 @@
 //! What a removal writes to the API server: annotations, the deletion, and the way back.
 
+use std::time::{Duration, Instant};
+
 use ichor_api::{TalosMachine, names};
 use kube::api::{Api, DeleteParams, Patch, PatchParams, Preconditions};
 use serde_json::json;
 
 use super::{Annotations, Remove, replaced};
 use crate::error::{Error, Request};
+use crate::interrupt::{self, Listening};
 use crate::io::Io;
 use crate::resources::{self, MACHINES, name_of};
 
 /// How often a write is tried again on a fresh read: the agent writes status often.
 const TRIES: usize = 5;
+
+/// How long admission may be unavailable after a control plane has lost power.
+const ADMISSION_OUTAGE: Duration = Duration::from_secs(90);
+
+/// Repeats `write` while admission is unavailable. Such a failure changes nothing.
+async fn admitted<T>(
+    io: &mut Io<'_>,
+    write: impl AsyncFn() -> Result<T, Error>,
+) -> Result<T, Error> {
+    let started = Instant::now();
+    let mut announced = false;
+    loop {
+        let error = match write().await {
+            Err(error)
+                if error.is_admission_unavailable() && started.elapsed() < ADMISSION_OUTAGE =>
+            {
+                error
+            }
+            result => return result,
+        };
+        if !std::mem::replace(&mut announced, true) {
+            io.note(&format!(
+                "Admission is unavailable; retrying for up to {ADMISSION_OUTAGE:?}: {error}"
+            ));
+        }
+        let _listening = Listening::begin();
+        tokio::select! {
+            () = interrupt::pressed() => return Err(Error::Interrupted),
+            () = tokio::time::sleep(Duration::from_secs(2)) => {}
+        }
+    }
+}
 
 /// Has the agent declare the machine again once it is wiped.
 pub(super) fn join_again() -> (&'static str, String) {
@@ -34,30 +69,29 @@ impl Remove<'_> {
         io: &mut Io<'_>,
     ) -> Result<TalosMachine, Error> {
         let marked_before = machine.consents(names::ALLOW_DELETE);
-        let machine = self
-            .annotate(machine, &|m| {
-                if m.is_being_deleted() {
-                    return Err(Error::Failed {
-                        what: format!("somebody else deleted {} meanwhile", name_of(&m.metadata)),
-                        next: format!(
-                            "See how it stands:\n  {}",
-                            self.command(&format!("status {}", self.name))
-                        ),
-                    });
-                }
-                let allowed = (names::ALLOW_DELETE, "true".to_owned());
-                let again = self.args.again.then(join_again);
-                let all = std::iter::once(allowed).chain(again);
-                Ok(all.chain(self.data_loss(m)).collect())
-            })
-            .await?;
+        let wanted = |m: &TalosMachine| {
+            if m.is_being_deleted() {
+                return Err(Error::Failed {
+                    what: format!("somebody else deleted {} meanwhile", name_of(&m.metadata)),
+                    next: format!(
+                        "See how it stands:\n  {}",
+                        self.command(&format!("status {}", self.name))
+                    ),
+                });
+            }
+            let allowed = (names::ALLOW_DELETE, "true".to_owned());
+            let again = self.args.again.then(join_again);
+            let all = std::iter::once(allowed).chain(again);
+            Ok(all.chain(self.data_loss(m)).collect())
+        };
+        let machine = admitted(io, async || self.annotate(machine.clone(), &wanted).await).await?;
         self.session.tell(io);
         if self.dry() && !marked_before {
             // A delete would be asked about the object as it is, without the annotation.
             io.note("The delete itself cannot be tried before the annotation is there; the plan above answers for it.");
             return Ok(machine);
         }
-        if let Err(error) = self.delete(&machine).await {
+        if let Err(error) = admitted(io, async || self.delete(&machine).await).await {
             self.session.tell(io);
             if !marked_before && !self.dry() {
                 self.unmark(&machine, io).await;

@@ -1,7 +1,7 @@
 //! Whether the agent acts on changes. A leader whose watches have stalled still renews its Lease
 //! and updates the objects that it already knows, so only new work reveals it.
 
-use ichor_api::conditions::{READY, REMOVAL};
+use ichor_api::conditions::{JOINING, READY, REMOVAL};
 
 use super::{Check, Found, RESTART, is_recent, starting, wrong};
 use crate::age::Clock;
@@ -36,6 +36,8 @@ pub(super) fn check(found: &Found, clock: Clock) -> Option<Check> {
         });
     let deleted = machines()
         .filter(|m| m.has_finalizer() && m.condition(REMOVAL).is_none())
+        // The agent delays the removal of a machine that is still joining.
+        .filter(|m| m.condition(JOINING).is_none())
         .filter_map(|m| {
             Some((
                 m.metadata.deletion_timestamp.as_ref()?,

@@ -24,6 +24,10 @@ fn workers_that_go_one_after_the_other() {
         // Off, and let go with its data: until it is there again.
         let dead = stage.machine_of("worker-4");
         dead.vanish().await.unwrap();
+        let down = ichor_api::ConditionStatus::False;
+        stage
+            .until_condition("worker-4", "NodeReady", down, "KubeletNotReady")
+            .await;
         let silent = Why::Machine(Machine::NodeUnreachable);
         let remove = command(&play.told("worker-4", silent).await);
         play.run(&remove, "false").await;
