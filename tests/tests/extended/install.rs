@@ -1,5 +1,7 @@
 //! The image, `install.yaml` and the chart, used as an administrator would on a new cluster.
 
+mod drift;
+
 use std::collections::BTreeMap;
 use std::net::UdpSocket;
 use std::os::unix::fs::PermissionsExt as _;
@@ -128,10 +130,10 @@ fn documented(page: &str, heading: &str) -> Vec<String> {
 #[test]
 #[ignore = "make proof: builds the image, and needs root"]
 fn the_image_and_one_file_install_ichor_and_it_goes_again_in_order() {
-    if !rustix::process::geteuid().is_root() {
-        println!("proof: the image: skipped, only root can run a program on another root");
-        return;
-    }
+    assert!(
+        rustix::process::geteuid().is_root(),
+        "running the image requires root"
+    );
     let architecture = if cfg!(target_arch = "aarch64") {
         "arm64"
     } else {
@@ -232,7 +234,7 @@ fn the_chart_gives_the_very_objects_of_the_manifests() {
 
     // Each other value changes what it names, and nothing else.
     let mut changed = template(
-        "--set image=here/agent:v9,replicas=3,clusterNamespaces={mine},gitopsAccounts={system:serviceaccount:a:b}",
+        "--set image=here/agent:v9,replicas=3,clusterNamespaces={mine},gitopsAccounts={system:serviceaccount:a:b} --set 'extraArgs={--observe=10s,--argocd-namespace=a: b}'",
     );
     let image = format!(
         "ghcr.io/maesh-dev/ichor-agent:v{}",
@@ -241,6 +243,10 @@ fn the_chart_gives_the_very_objects_of_the_manifests() {
     let expected = shipped
         .replace(&image, "here/agent:v9")
         .replace("\n  replicas: 2\n", "\n  replicas: 3\n")
+        .replace(
+            "- run\n",
+            "- run\n        - --observe=10s\n        - '--argocd-namespace=a: b'\n",
+        )
         .replace(ichor_webhook::users::GITOPS, "system:serviceaccount:a:b");
     let expected = objects(&expected);
     for (kind, field) in [("Role", "rules"), ("RoleBinding", "subjects")] {

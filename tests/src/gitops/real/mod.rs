@@ -7,6 +7,7 @@
 mod argocd;
 mod flux;
 pub mod gitea;
+pub mod installation;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -182,6 +183,7 @@ impl RealGitOps {
                 supervisor,
                 access: &self.access,
                 dir: &self.dir,
+                git_config: self.gitea.git_config(),
             };
             self.controllers = match self.manager {
                 Manager::Flux => start.flux(&progress).await?,
@@ -277,6 +279,7 @@ struct Start<'a> {
     supervisor: &'a Arc<Supervisor>,
     access: &'a Access,
     dir: &'a Path,
+    git_config: PathBuf,
 }
 
 impl Start<'_> {
@@ -293,9 +296,9 @@ impl Start<'_> {
         Ok(())
     }
 
-    /// Gitea's certificate authority.
+    /// The Git host's certificate authority.
     fn authority(&self) -> PathBuf {
-        self.dir.join("gitea/git-authority.pem")
+        self.git_config.with_file_name("git-authority.pem")
     }
 
     /// A folder of a process' own.

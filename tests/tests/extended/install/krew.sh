@@ -1,3 +1,4 @@
+# shellcheck shell=bash disable=SC2154
 # A release, an index like krew's own that names it, and a person who uses krew with it.
 export PATH=$tools:$PATH KREW_ROOT=$PWD/krew KREW_DEFAULT_INDEX_URI=$PWD/index
 mkdir kubectl-ichor_{linux,darwin,windows}_{amd64,arm64}
