@@ -164,7 +164,7 @@ fn restore() -> Value {
 
 #[tokio::test]
 async fn what_needs_the_verb_needs_it_on_the_very_object() {
-    let cases: [(&str, Value, &str, &str, &str); 8] = [
+    let cases: [(&str, Value, &str, &str, &str); 10] = [
         (
             "override",
             node("Reboot", "worker-1", &json!({"override": true})),
