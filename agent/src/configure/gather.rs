@@ -211,10 +211,10 @@ pub(super) async fn gather(
             });
             let well = if !answer.running {
                 Err(format!("it is at stage {}", answer.stage))
-            } else if !matches!(&node, NodeFact::Present { ready: true, .. }) {
-                Err("its Node is not seen to be Ready".to_owned())
             } else if judged && !answer.lacks.is_empty() {
                 Err(answer.lacks.clone())
+            } else if !matches!(&node, NodeFact::Present { ready: true, .. }) {
+                Err("its Node is not seen to be Ready".to_owned())
             } else {
                 let members = observation.as_ref().and_then(Observation::members);
                 let own = |m: &&Member| m.machine.as_ref() == machine.metadata.name.as_ref();

@@ -377,7 +377,7 @@ pub fn refusal(entry: &ConfigurationEntry, machine: &str) -> Option<(Reason, Str
                 )
             } else {
                 format!(
-                    "it has tried {title} and went back to what it had, since it was not well long enough. No other machine is given that. Change patch {}{}. To try the same again, delete it, and apply it when this message is gone",
+                    "it has tried {title} and went back to what it had, because the machine did not stay healthy. No other machine is given that. Change patch {}{}. To try the same again, delete it, and apply it when this message is gone",
                     entry.patch,
                     if entry.is_document() {
                         ", or another that sets a part of it"

@@ -52,7 +52,8 @@ pub async fn is_only_node(
     let params = ListParams::default().limit(2);
     let page = match bounded(|| "list Nodes".to_owned(), limits.read, nodes.list(&params)).await {
         // Another cluster's kubeconfig does not need this permission. Its Nodes are then always drained.
-        Err(DrainError::Api { source, .. }) if matches!(&*source, kube::Error::Api(status) if status.code == 403) => {
+        Err(DrainError::Api { source, .. }) if matches!(&*source, kube::Error::Api(status) if status.code == 403) =>
+        {
             return Ok(false);
         }
         page => page?,

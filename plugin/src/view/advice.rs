@@ -18,7 +18,7 @@ use crate::view::status::{Group, member_of};
 use crate::view::trouble::{MISSING, Subject, Trouble};
 
 /// How to undo a patch while the webhook is unavailable.
-pub const EDIT_THE_PATCH: &str = "If a TalosConfigPatch caused this, correct it with kubectl edit tcp, or in Git. While the webhook is unavailable, nobody can delete a patch, but GitOps accounts and users with the override verb can still edit it";
+pub const EDIT_THE_PATCH: &str = "Kubelet, control plane and network patches roll back automatically within minutes. If another TalosConfigPatch caused this, correct it with kubectl edit tcp, or in Git. While the webhook is unavailable, nobody can delete a patch, but GitOps accounts and users with the override verb can still edit it";
 
 /// What to do, or what is waited for.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -298,6 +298,7 @@ fn names_a_next_step(message: &str) -> bool {
         "talosctl ",
         "ichor.maesh.dev/",
         "by itself",
+        "continues automatically",
         "spec.",
         // Of the rules' texts, where something else has to come before.
         " first",

@@ -67,7 +67,11 @@ fn a_patch_that_breaks_the_kubelet_is_reverted_before_its_trial_expires() {
         .await;
         until(stage, "kubelet", "Refused").await;
         assert_eq!(stage.machine_of("cp-1").active_config(), before);
-        assert_eq!(events(stage, "TrialReverted").await.len(), 1);
+        let causes = events(stage, "TrialReverted").await;
+        assert!(
+            matches!(&causes[..], [cause] if cause.contains("kubelet")),
+            "{causes:?}"
+        );
         let is_reported = |machine: &TalosMachine| {
             let on_trial = machine
                 .condition(CONFIG_APPLIED)
