@@ -91,7 +91,7 @@ pub fn of(matter: &Trouble<'_>, group: &Group<'_>, format: &Format) -> Advice {
         Subject::Machine(machine) => ready(machine, group, format),
         Subject::ControlPlane(machine) => control_plane_pods(machine, format),
         Subject::Configuration(_) => configuration(&matter.on.reason, &here),
-        Subject::Operation(done) => operation(done, matter, &here),
+        Subject::Operation(done) => operation(done, matter, group, &here),
         Subject::NotWiped(entry) if entry.seen_again_at.is_none() => Advice::run(
             "If it comes back, it is named here with the command that wipes it. If it is destroyed, take it off the record:",
             forget(&entry.hardware_uuid),
@@ -142,9 +142,25 @@ fn configuration(reason: &str, here: &str) -> Advice {
 }
 
 /// What to do about a reboot, or about a machine that was powered off.
-fn operation(operation: &TalosOperation, matter: &Trouble<'_>, here: &str) -> Advice {
+fn operation(
+    operation: &TalosOperation,
+    matter: &Trouble<'_>,
+    group: &Group<'_>,
+    here: &str,
+) -> Advice {
     let name = name_of(&operation.metadata);
+    let control_planes = group
+        .machines
+        .iter()
+        .filter(|m| m.is_control_plane() && m.spec.approved);
+    let needs_override = control_planes.count() == 1
+        && matter.on.reason == Reason::EtcdUnhealthy.as_str()
+        && operation.current().is_some_and(|node| !node.is_override());
     match operation.phase() {
+        _ if needs_override => Advice::run(
+            "The only control plane requires --override. Cancel this operation, then repeat the command with that flag:",
+            format!("kubectl delete talosoperation {name}{here}"),
+        ),
         OperationPhase::Complete => Advice::wait("Power it on to have it back."),
         OperationPhase::Paused => Advice::run(
             "When that is mended, let it go on:",

@@ -94,6 +94,15 @@ fn a_patch_that_breaks_the_kubelet_is_reverted_before_its_trial_expires() {
 fn the_only_node_is_rebooted_without_a_cordon_or_drain() {
     on_single_node(async |stage| {
         stage.blocked_pod("cp-1").await;
+        stage.kubectl(&["ichor", "reboot", "cp-1"]).await;
+        let names_the_flag = async || {
+            let why = stage.kubectl(&["ichor", "why"]).await.stdout;
+            why.contains("--override").then_some(()).ok_or(why)
+        };
+        stage
+            .wait("why to suggest --override", names_the_flag)
+            .await;
+        kubectl(stage, "delete talosoperations --all").await;
         kubectl(stage, "ichor reboot cp-1 --override -w").await;
         assert_eq!(stage.changing_calls(), ["Reboot of cp-1"]);
         let mut writes = stage.requests();
