@@ -87,6 +87,9 @@ pub struct RunArgs {
     /// Leads without an election; for tests of two agents that both believe they lead.
     #[arg(long, hide = true)]
     pub no_election: bool,
+    /// How long admission waits for the details of an override warning; for tests on busy hosts.
+    #[arg(long, env = "ICHOR_WARNING_TIMEOUT", value_parser = crate::settings::duration, hide = true)]
+    pub warning_timeout: Option<std::time::Duration>,
 }
 
 /// Why the agent ended.
@@ -177,6 +180,9 @@ pub async fn run(args: RunArgs) -> Result<(), RunError> {
     let mut config =
         WebhookConfig::new(&args.instance.pod_namespace, &args.instance.pod_name, users);
     config.listen = args.webhook_bind;
+    if let Some(timeout) = args.warning_timeout {
+        config.limits.told_within = timeout;
+    }
     if let Some(folder) = &args.tls_dir {
         config.tls = TlsSource::Folder(folder.clone());
     }

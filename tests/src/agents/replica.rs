@@ -103,6 +103,7 @@ impl Replica {
             .arg(format!("--webhook-bind=127.0.0.1:{}", self.webhook))
             .args(&options.args)
             .env_remove("KUBECONFIG")
+            .env("ICHOR_WARNING_TIMEOUT", "2s")
             .envs(self.env.clone())
             .env_remove("ICHOR_FAILPOINT");
         // Tests count the reconciles in the log.
