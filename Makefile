@@ -77,6 +77,9 @@ sim: control-plane
 	$(TESTS) --test sim -- --test-threads=6 $(FILTER) $(TEST_FLAGS) $(REPORT)
 
 # Every test gets a thread, and tests/src/shared.rs runs ICHOR_BEDS of them at a time.
+# The Go settings trade memory for less garbage collection in the API servers and kubectl.
+e2e: export GOGC := 400
+e2e: export GOMEMLIMIT := 800MiB
 e2e: programs
 	@rm -f "$(TIMES)"; touch "$(TIMES)"
 	$(WITH_PROGRAMS) ICHOR_TEST_TIMES="$(TIMES)" $(TESTS) --test e2e -- --test-threads=1000 $(FILTER) $(TEST_FLAGS) $(REPORT)

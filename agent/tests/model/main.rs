@@ -97,6 +97,7 @@ fn one_removal_survives_a_machine_that_power_cycles_and_joins_again() {
 }
 
 #[test]
+#[ignore = "make proof: large state space"]
 fn two_agents_at_one_removal_send_no_second_reset() {
     safe(&model(
         2,
@@ -138,6 +139,7 @@ fn another_voter_that_fails_at_any_moment_is_not_followed_by_a_lost_quorum() {
 }
 
 #[test]
+#[ignore = "make proof: large state space"]
 fn from_everywhere_there_is_a_way_to_the_end_or_to_a_standstill_that_names_its_reason() {
     every_state_reaches(
         &model(

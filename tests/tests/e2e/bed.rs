@@ -99,6 +99,7 @@ async fn is_gone(api: &Api<Pod>, name: &str) {
 }
 
 #[test]
+#[ignore = "make proof: tests the test bed itself"]
 fn every_node_is_ready_and_says_what_it_is() {
     BED.run(async |bed| {
         let api: Api<Node> = Api::all(bed.client("admin").await.unwrap());
@@ -117,6 +118,7 @@ fn every_node_is_ready_and_says_what_it_is() {
 }
 
 #[test]
+#[ignore = "make proof: tests the test bed itself"]
 fn a_node_without_power_is_unknown_and_boots_anew() {
     BED.run(async |bed| {
         let api: Api<Node> = Api::all(bed.client("admin").await.unwrap());
@@ -152,6 +154,7 @@ fn a_node_without_power_is_unknown_and_boots_anew() {
 }
 
 #[test]
+#[ignore = "make proof: tests the test bed itself"]
 fn the_machines_are_declared_and_the_spare_waits_for_approval() {
     BED.run(async |bed| {
         let api: Api<TalosMachine> =
@@ -185,6 +188,7 @@ fn the_machines_are_declared_and_the_spare_waits_for_approval() {
 }
 
 #[test]
+#[ignore = "make proof: tests the test bed itself"]
 fn the_editor_may_edit_ichors_resources_and_no_more() {
     BED.run(async |bed| {
         let may = async |user: &str, args: &[&str]| {
@@ -220,6 +224,7 @@ fn the_editor_may_edit_ichors_resources_and_no_more() {
 }
 
 #[test]
+#[ignore = "make proof: tests the test bed itself"]
 fn a_budget_refuses_an_eviction_with_429() {
     BED.run(async |bed| {
         let client = bed.client("admin").await.unwrap();
@@ -265,6 +270,7 @@ fn a_budget_refuses_an_eviction_with_429() {
 }
 
 #[test]
+#[ignore = "make proof: tests the test bed itself"]
 fn two_hundred_pods_get_ready_and_deleted_ones_are_finished() {
     BED.run(async |bed| {
         let client = bed.client("admin").await.unwrap();
@@ -279,6 +285,7 @@ fn two_hundred_pods_get_ready_and_deleted_ones_are_finished() {
 }
 
 #[test]
+#[ignore = "make proof: tests the test bed itself"]
 fn a_pod_that_never_ends_stays_until_somebody_forces_it() {
     BED.run(async |bed| {
         let client = bed.client("admin").await.unwrap();
@@ -308,6 +315,7 @@ fn a_pod_that_never_ends_stays_until_somebody_forces_it() {
 }
 
 #[test]
+#[ignore = "make proof: tests the test bed itself"]
 fn a_pod_without_a_node_gets_one() {
     BED.run(async |bed| {
         let api = pods(&bed.client("admin").await.unwrap());
@@ -332,6 +340,7 @@ fn a_pod_without_a_node_gets_one() {
 }
 
 #[test]
+#[ignore = "make proof: tests the test bed itself"]
 fn a_dropped_answer_leaves_the_write_applied() {
     BED.run(async |bed| {
         let proxied: Api<ConfigMap> =
@@ -358,6 +367,7 @@ fn a_dropped_answer_leaves_the_write_applied() {
 }
 
 #[test]
+#[ignore = "make proof: tests the test bed itself"]
 fn a_status_stands_in_for_the_write_or_comes_after_it() {
     BED.run(async |bed| {
         let proxied: Api<ConfigMap> =
@@ -385,6 +395,7 @@ fn a_status_stands_in_for_the_write_or_comes_after_it() {
 }
 
 #[test]
+#[ignore = "make proof: tests the test bed itself"]
 fn a_delayed_write_arrives_after_its_sender_has_given_up() {
     BED.run(async |bed| {
         let proxied: Api<ConfigMap> =
@@ -412,6 +423,7 @@ fn a_delayed_write_arrives_after_its_sender_has_given_up() {
 }
 
 #[test]
+#[ignore = "make proof: tests the test bed itself"]
 fn an_outage_cuts_watches_and_ends() {
     BED.run(async |bed| {
         let proxied: Api<ConfigMap> =
@@ -429,6 +441,7 @@ fn an_outage_cuts_watches_and_ends() {
 }
 
 #[test]
+#[ignore = "make proof: tests the test bed itself"]
 fn the_proxy_counts_what_went_through_it() {
     BED.run(async |bed| {
         let proxied: Api<ConfigMap> =
@@ -445,6 +458,7 @@ fn the_proxy_counts_what_went_through_it() {
 }
 
 #[test]
+#[ignore = "make proof: tests the test bed itself"]
 fn a_child_that_an_earlier_bed_left_is_killed() {
     use std::os::unix::process::CommandExt as _;
     let state = tempfile::tempdir().unwrap();

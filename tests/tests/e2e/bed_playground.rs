@@ -221,6 +221,7 @@ fn nothing_outlives_a_playground_that_is_killed() {
 }
 
 #[test]
+#[ignore = "make proof: tests the test bed itself"]
 fn a_playground_does_what_its_help_says() {
     let mut playground = Playground::up(&["--etcd", "shared", "--workers", "1"]);
     says_what_there_is(&playground);

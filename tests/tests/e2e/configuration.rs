@@ -128,6 +128,7 @@ fn an_argument_of_etcd_waits_for_a_reboot_that_a_person_asks_for() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn an_argument_is_tried_first_and_one_that_breaks_the_api_server_goes_back_by_itself() {
     on_stage(&BED, async |stage| {
         let voters: Vec<&str> = stage.voters.iter().map(String::as_str).collect();

@@ -147,6 +147,7 @@ fn all_of_a_role_reboot_one_at_a_time_and_one_that_is_not_there_is_passed_over()
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn a_machine_that_was_powered_off_takes_pods_again_when_it_is_back() {
     on_stage(&BED, async |stage| {
         let name = ask(stage, "worker-2", "Shutdown", json!({})).await;

@@ -303,11 +303,11 @@ async fn many(seeds: std::ops::Range<u64>) {
 
 #[tokio::test]
 async fn a_proposal_to_any_repository_changes_the_one_field_that_is_meant() {
-    many(0..100).await;
+    many(0..25).await;
 }
 
 #[tokio::test]
 #[ignore = "make proof: two thousand of them"]
 async fn a_proposal_to_two_thousand_repositories_changes_the_one_field_that_is_meant() {
-    many(100..2100).await;
+    many(25..2100).await;
 }

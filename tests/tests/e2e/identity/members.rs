@@ -79,6 +79,7 @@ fn while_an_unstarted_member_is_listed_no_voter_goes() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn where_nodes_list_different_members_nothing_is_removed() {
     on_stage(&BED, async |stage| {
         stage.join_spare().await;

@@ -12,7 +12,7 @@ use super::{
 use crate::common::Stage;
 use crate::common::patches::until;
 
-static BED: SharedBed = SharedBed::new(|| all_purpose(3));
+static BED: SharedBed = SharedBed::slow(|| all_purpose(3));
 
 fn on_three_nodes(test: impl AsyncFnOnce(&Stage)) {
     BED.run(async |bed| {

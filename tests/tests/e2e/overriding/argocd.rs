@@ -51,6 +51,7 @@ async fn label(client: &Client, value: &str) -> kube::Result<TalosMachine> {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn without_the_right_to_read_argocd_cm_all_but_holders_and_the_exempt_get_503_and_the_cause() {
     on_stage(async |stage| {
         let roles: Api<ClusterRole> = Api::all(stage.admin.clone());
@@ -79,6 +80,7 @@ fn where_the_api_answers_500_for_argocd_cm_all_but_holders_and_the_exempt_get_50
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn with_the_application_unreadable_to_the_person_the_override_works_and_the_forecast_is_not_told() {
     on_stage(async |stage| {
         let bindings: Api<RoleBinding> = Api::namespaced(stage.admin.clone(), "argocd");
@@ -225,6 +227,7 @@ fn the_notice_follows_what_the_application_says_of_itself() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn a_tracking_id_that_was_copied_from_another_machine_makes_nobody_an_owner() {
     on_stage(async |stage| {
         let id = "argocd.argoproj.io/tracking-id=infra:ichor.maesh.dev/TalosMachine:default/m1";

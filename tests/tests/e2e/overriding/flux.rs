@@ -5,6 +5,7 @@ use ichor_tests::proxy::faults::{Fault, Matcher};
 use super::stage::on_stage;
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn where_the_api_answers_500_for_the_kustomization_all_but_holders_and_the_exempt_get_503_and_the_cause()
  {
     on_stage(async |stage| {
@@ -62,6 +63,7 @@ fn the_notice_follows_what_the_kustomization_says_of_itself() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn owner_labels_without_an_entry_in_the_inventory_make_nobody_an_owner() {
     on_stage(async |stage| {
         let labels = [

@@ -20,6 +20,7 @@ async fn label(stage: &Stage, user: &str, namespace: &str) -> crate::common::Ran
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn a_cluster_role_of_wildcards_holds_the_verb() {
     on_stage(async |stage| {
         stage
@@ -37,6 +38,7 @@ fn a_cluster_role_of_wildcards_holds_the_verb() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn a_group_holds_the_verb_for_its_members() {
     on_stage(async |stage| {
         for role in ["ichor-editor", "ichor-override-role"] {
@@ -93,6 +95,7 @@ fn an_account_whose_name_is_nearly_an_exempt_one_is_not_exempt() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn a_role_binding_holds_in_its_own_namespace_only() {
     on_stage(async |stage| {
         let namespaces: Api<Namespace> = Api::all(stage.admin.clone());

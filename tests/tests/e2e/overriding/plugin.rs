@@ -99,6 +99,7 @@ fn approve_answers_with_a_pull_request_and_override_writes_beside_it() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn an_override_that_git_does_not_follow_is_taken_back_by_the_next_sync() {
     on_stage(async |stage| {
         stage.grant().await;

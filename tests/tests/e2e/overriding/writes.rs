@@ -119,6 +119,7 @@ fn whoever_lacks_the_verb_is_told_the_manager_and_the_verb_whichever_way_they_wr
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn after_a_rolebinding_each_of_them_passes_and_leaves_an_event_with_the_users_name() {
     on_stage(async |stage| {
         stage.grant().await;
@@ -165,6 +166,7 @@ fn after_a_rolebinding_each_of_them_passes_and_leaves_an_event_with_the_users_na
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn kubectl_edit_is_judged_and_recorded_like_any_other_way() {
     on_stage(async |stage| {
         // The editor that these tests set adds a label below `labels:`.
@@ -188,6 +190,7 @@ fn kubectl_edit_is_judged_and_recorded_like_any_other_way() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn a_dry_run_leaves_no_trail() {
     on_stage(async |stage| {
         stage.grant().await;
@@ -280,6 +283,7 @@ fn a_holder_deletes_what_git_manages_and_nobody_else_does() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn the_status_is_a_matter_of_rbac_alone_and_no_way_round() {
     on_stage(async |stage| {
         let editor = stage.bed.client("editor").await.unwrap();

@@ -130,6 +130,7 @@ fn a_healthy_control_plane_stands_until_the_dead_one_has_gone() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn with_two_of_four_dead_it_says_restore_and_removes_nothing() {
     on_stage(&BED, async |stage| {
         stage.join_spare().await;
@@ -270,6 +271,7 @@ fn while_a_member_belongs_to_no_machine_no_control_plane_goes_and_it_can_be_assi
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn the_last_worker_goes_only_under_override() {
     on_stage(&BED, async |stage| {
         stage.delete("worker-1").await;

@@ -177,6 +177,7 @@ fn a_machine_that_answers_again_during_its_removal_is_ready_again() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn skip_reset_is_ignored_while_the_machine_answers() {
     on_stage(&BED, async |stage| {
         stage

@@ -409,6 +409,7 @@ fn a_machine_found_in_maintenance_is_sent_nothing() {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn a_machine_that_never_joined_is_let_go_and_sent_nothing() {
     on_stage(&BED, async |stage| {
         let name = stage.spare.as_str();

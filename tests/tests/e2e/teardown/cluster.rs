@@ -136,6 +136,7 @@ async fn put(secrets: &Api<Secret>, key: &str, text: &str) {
 }
 
 #[test]
+#[ignore = "make proof: additional scenario"]
 fn the_agents_own_cluster_is_never_reset_and_a_kubeconfig_gets_nothing_of_the_agent() {
     on_stage(&BED, async |stage| {
         // Without a kubeconfig of its own the policy is not even taken.
