@@ -120,8 +120,8 @@ async fn without_a_leader_no_members_are_listed_and_a_leave_fails_at_once() {
         .await
         .unwrap_err();
     assert!(left.nothing_done(), "{left:?}");
-    // A call that waited for a leader would end with a timeout instead.
-    assert!(format!("{left:?}").contains("no leader"), "{left:?}");
+    // If the node retried for `leave_retry_for`, the call would time out without an answer.
+    assert!(matches!(left, CallError::Refused { .. }), "{left:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
