@@ -52,6 +52,7 @@ async fn calm(bed: &'static Bed) {
         node.etcd_start();
         node.lie_member_list(None);
         node.hold_learner(false);
+        node.hold_api_server(false);
         node.set_platform_config(false);
         node.tell_hardware_uuid(Some(&node.hardware_uuid));
         node.set_after_wipe(AfterWipe::Same);
