@@ -68,8 +68,21 @@ async fn lose_and_find() {
     println!("cp-4 kept an MTU, and gave it back");
 }
 
+#[test]
+#[ignore = "by hand: make real-talos-metal"]
+fn a_real_machine_reboots() {
+    real_talos::isolated_test(reboot).unwrap();
+}
+
 /// The machine is drained, boots again with the same etcd member, and is uncordoned.
-async fn reboot(real: &RealTalos, stage: &Stage) {
+async fn reboot() {
+    // A reboot waits while the number of control planes is even.
+    let (real, stage) = beside(2).await;
+    stage.declare_real(4, true).await;
+    stage
+        .until_condition("cp-4", READY, ConditionStatus::True, "Healthy")
+        .await;
+    real.voters(3).await.unwrap();
     let boot_id = async || real.client(4).unwrap().boot_id().await.unwrap();
     let members = async || {
         let members = real.client(4).unwrap().etcd_members(true).await.unwrap();
@@ -126,8 +139,6 @@ async fn play() {
     assert!(uuid.is_some());
     say("cp-4 is in maintenance");
     joins().await;
-    reboot(&real, &stage).await;
-    say("cp-4 has rebooted");
     let node_id = stage.machine("cp-4").await.identity().node_id;
     let ran = stage.kubectl(&["ichor", "replace", "cp-4", "--yes"]).await;
     println!("{}", ran.stdout);
