@@ -30,7 +30,7 @@ impl Procedure for Reboot<'_> {
     }
 
     async fn gather(&self, ctx: &Context, memory: &mut Memory) -> Result<Gathered, GatherError> {
-        gather(ctx, self.0, memory).await
+        Box::pin(gather(ctx, self.0, memory)).await
     }
 
     fn next(gathered: &Gathered) -> Step {
