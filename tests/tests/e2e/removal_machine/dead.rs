@@ -130,6 +130,15 @@ fn a_dead_worker_that_comes_back_is_wiped_after_all() {
                     .ok_or(said)
             })
             .await;
+        // Kubernetes notices later, which changes the status once more.
+        stage
+            .until_machine("worker-1", "report its Node as not Ready", |machine| {
+                let node = machine.condition("NodeReady").ok_or("nothing yet")?;
+                (node.status != ConditionStatus::True)
+                    .then_some(())
+                    .ok_or(node.reason.clone())
+            })
+            .await;
         // For longer than it takes to be called dead; that it is silent is written once.
         let before = stage.requests().len();
         tokio::time::sleep(Duration::from_secs(15)).await;
