@@ -1,0 +1,84 @@
+//! The record that lets the agent detect an etcd restore.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The last recorded state of the control planes. An etcd snapshot contains this record, so after
+/// a restore the record no longer matches the machines.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RestoreDetection {
+    /// A raft index that the etcd leader has reached. Only a restore lowers the index.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub raft_index: Option<i64>,
+    /// The boot IDs of the control planes. A restore reboots or replaces every control plane.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub boots: Vec<RecordedBoot>,
+    /// Set while work is held. To release the held work, set the annotation
+    /// `ichor.maesh.dev/resume` to this token, which requires the RBAC verb `override`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hold: Option<String>,
+    /// The work that starts or continues when the hold is released.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub held: Vec<HeldWork>,
+}
+
+/// One boot of a control plane.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RecordedBoot {
+    /// The name of the TalosMachine.
+    pub machine: String,
+    /// The kernel's boot ID.
+    #[serde(rename = "bootID")]
+    pub boot_id: String,
+}
+
+/// Work that is held after a possible etcd restore.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct HeldWork {
+    /// The kind of work.
+    pub kind: HeldWorkKind,
+    /// The name of the TalosMachine, or of the TalosOperation for the kind `Operation`.
+    pub name: String,
+}
+
+/// The kinds of work that a restore holds.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
+pub enum HeldWorkKind {
+    /// The removal of a machine.
+    Removal,
+    /// A TalosOperation, such as a reboot.
+    Operation,
+    /// The first configuration of a new machine.
+    Join,
+    /// A configuration change on a machine.
+    Configuration,
+}
+
+impl std::fmt::Display for HeldWork {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let work = match self.kind {
+            HeldWorkKind::Removal => "removal of",
+            HeldWorkKind::Operation => "TalosOperation",
+            HeldWorkKind::Join => "join of",
+            HeldWorkKind::Configuration => "configuration of",
+        };
+        write!(f, "{work} {}", self.name)
+    }
+}
+
+impl crate::TalosCluster {
+    /// The restore detection record, if the agent has written one.
+    pub fn restore_detection(&self) -> Option<&RestoreDetection> {
+        self.status.as_ref()?.restore_detection.as_ref()
+    }
+
+    /// The token that releases work held after a restore, while there is such a hold.
+    pub fn restore_hold(&self) -> Option<&str> {
+        self.restore_detection()?.hold.as_deref()
+    }
+}
