@@ -11,7 +11,7 @@
 #   ICHOR_KUBERNETES_RELEASES, ICHOR_ETCD_RELEASES
 #                       a mirror of the releases; empty: nothing is downloaded
 #
-# Usage: build.sh control-plane | conformance | promtool | prometheus
+# Usage: build.sh control-plane | conformance | etcdutl | promtool | prometheus
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 cache=${ICHOR_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/ichor}
@@ -123,6 +123,14 @@ conformance)
   build conformance "$dir/talos-conformance" . "-s -w"
   printf '%s\n' "$dir/talos-conformance"
   ;;
+etcdutl)
+  command -v go >/dev/null || die "go is not installed (1.26 or newer)"
+  dir=$cache/etcdutl/$(key "$here"/etcdutl/go.{mod,sum})
+  mkdir -p "$dir"
+  exec 9>"$dir/.lock"; flock 9
+  build etcdutl "$dir/etcdutl" go.etcd.io/etcd/etcdutl/v3 "-s -w"
+  printf '%s\n' "$dir/etcdutl"
+  ;;
 promtool | prometheus)
   command -v go >/dev/null || die "go is not installed (1.26 or newer)"
   dir=$cache/prometheus/$(key "$here"/prometheus/go.{mod,sum})
@@ -133,5 +141,5 @@ promtool | prometheus)
   build prometheus "$dir/$what" "github.com/prometheus/prometheus/cmd/$what" "-s -w"
   printf '%s\n' "$dir/$what"
   ;;
-*) die "usage: build.sh control-plane | conformance | promtool | prometheus" ;;
+*) die "usage: build.sh control-plane | conformance | etcdutl | promtool | prometheus" ;;
 esac

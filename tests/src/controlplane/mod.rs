@@ -3,6 +3,7 @@
 //! There is no kubelet and no scheduler in it; see [`crate::kubelet`].
 
 pub mod certs;
+mod component;
 pub mod users;
 
 use std::fs;
@@ -21,6 +22,7 @@ use crate::process::{Process, Supervisor};
 use crate::wait::Deadline;
 
 use certs::Authority;
+use component::Component;
 use users::{Context, User};
 
 /// The controllers that run: what budgets, replacement pods, deleted namespaces,
@@ -88,8 +90,8 @@ pub struct ControlPlane {
     kubectl: PathBuf,
     etcd: Option<Process>,
     etcd_url: Option<String>,
-    api_server: Process,
-    controller_manager: Process,
+    api_server: Component,
+    controller_manager: Component,
 }
 
 impl ControlPlane {
@@ -169,7 +171,7 @@ impl ControlPlane {
             let config = write("egress.yaml", &egress_config(socket))?;
             command.arg(flag("--egress-selector-config-file", &config));
         }
-        let api_server = supervisor.spawn("kube-apiserver", command)?;
+        let api_server = Component::new("kube-apiserver", command);
 
         let contexts = [Context::new(
             "controller-manager",
@@ -180,8 +182,6 @@ impl ControlPlane {
             "controller-manager.kubeconfig",
             &users::kubeconfig(&contexts, &users, &authority.pem())?,
         )?;
-        let admin = client_of(&url, "admin", &users, &authority.pem()).await?;
-        wait_ready(&admin, &api_server, etcd.as_ref()).await?;
 
         let mut command = Command::new(programs.controller_manager());
         command
@@ -201,7 +201,7 @@ impl ControlPlane {
                 "--kube-api-qps=500",
                 "--kube-api-burst=1000",
             ]);
-        let controller_manager = supervisor.spawn("kube-controller-manager", command)?;
+        let controller_manager = Component::new("kube-controller-manager", command);
 
         let plane = Self {
             url,
@@ -213,8 +213,17 @@ impl ControlPlane {
             api_server,
             controller_manager,
         };
-        plane.wait_controllers(&admin).await?;
+        plane.start_components(supervisor).await?;
         Ok(plane)
+    }
+
+    /// Starts the API server and the controller manager, and waits until both work.
+    pub(crate) async fn start_components(&self, supervisor: &Arc<Supervisor>) -> Result<()> {
+        let admin = self.client("admin").await?;
+        let api_server = self.api_server.start(supervisor)?;
+        wait_ready(&admin, &api_server, self.etcd.as_ref()).await?;
+        self.controller_manager.start(supervisor)?;
+        self.wait_controllers(&admin).await
     }
 
     /// URL of the API server.
@@ -260,9 +269,10 @@ impl ControlPlane {
 
     /// An error if a part of it has ended by itself.
     pub fn check(&self) -> Result<()> {
-        let parts = [&self.api_server, &self.controller_manager];
+        let parts = [&self.api_server, &self.controller_manager].map(|c| c.process().clone());
         match parts
-            .into_iter()
+            .iter()
+            .filter_map(Option::as_deref)
             .chain(self.etcd.as_ref())
             .find(|p| !p.is_running())
         {

@@ -1,6 +1,6 @@
-//! What `playground ctl` can be asked for: read by clap on one end of the socket, sent as
-//! JSON, done on the other.
+//! The subcommands of `playground ctl`, which are sent to the playground as JSON.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// One command to a running playground.
 #[derive(Clone, Debug, Subcommand, Serialize, Deserialize)]
 pub enum Command {
-    /// Do something to a node: its power, its network, its etcd, its disk.
+    /// Change a machine's power, network, etcd or disk.
     Node {
         /// Name of the node, such as cp-1.
         name: String,
@@ -17,15 +17,15 @@ pub enum Command {
         #[command(subcommand)]
         action: NodeAction,
     },
-    /// Change the weather between the agent (or context `proxied`) and the API server.
+    /// Inject faults between the API server and the agent (or the context `proxied`).
     Api {
         /// What is to happen to requests.
         #[command(subcommand)]
         action: ApiAction,
     },
-    /// Stop, kill, start, freeze the agent, or have it end at a named point.
+    /// Stop, kill, start or freeze the agent, or make it crash at a fail point.
     Agent {
-        /// Only this pod; without it every agent (for `failpoint`: the one that leads).
+        /// The agent pod to act on. Defaults to all pods, or to the leader for `failpoint`.
         #[arg(long, global = true)]
         pod: Option<String>,
         /// What to do to it.
@@ -34,28 +34,28 @@ pub enum Command {
     },
     /// List every Talos call that reached a node.
     Calls {
-        /// Only those of this node.
+        /// List only the calls to this machine.
         #[arg(long)]
         node: Option<String>,
         /// How to print it.
         #[command(flatten)]
         output: Output,
     },
-    /// Print a machine's configuration, as it boots with it.
+    /// Print the configuration that a machine uses at its next boot.
     Config {
         /// Name of the node, such as worker-1.
         name: String,
-        /// Write something else in a text's place first, as a person with talosctl would.
+        /// Replace OLD with NEW first, to simulate an edit with talosctl.
         #[arg(long, num_args = 2, value_names = ["OLD", "NEW"])]
         replace: Vec<String>,
     },
-    /// Look at the Git host, merge there, or deploy what it has.
+    /// List or merge pull requests, or sync the cluster from Git.
     Git {
         /// What to do.
         #[command(subcommand)]
         action: GitAction,
     },
-    /// Ask etcd itself.
+    /// List etcd's members, or save or restore a snapshot.
     Etcd {
         /// What to ask.
         #[command(subcommand)]
@@ -74,145 +74,144 @@ pub struct Output {
 /// Output formats.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 pub enum OutputFormat {
-    /// For people.
+    /// A table.
     #[default]
     Table,
-    /// For programs.
+    /// JSON.
     Json,
 }
 
 /// What can happen to a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Subcommand, Serialize, Deserialize)]
 pub enum NodeAction {
-    /// Pull its plug.
+    /// Power the machine off abruptly.
     PowerOff {
-        /// What is sent to it is dropped, as in a routed network, instead of refused.
+        /// Drop packets to the machine instead of refusing connections.
         #[arg(long)]
         drop: bool,
     },
-    /// Plug it in again: it boots what is on its disk.
+    /// Power the machine on.
     PowerOn,
-    /// Cut it off from the network: Talos API, etcd and kubelet.
+    /// Disconnect the machine's Talos API, etcd and kubelet from the network.
     Cut,
-    /// Undo `cut`, `slow`.
+    /// Undo `cut` and `slow`.
     Heal,
-    /// Let its Talos API answer late.
+    /// Delay the responses of the machine's Talos API.
     Slow {
-        /// By how many milliseconds.
+        /// The delay in milliseconds.
         ms: u64,
     },
-    /// Stop its etcd.
+    /// Stop the machine's etcd.
     EtcdStop,
-    /// Start its etcd again.
+    /// Start the machine's etcd.
     EtcdStart,
-    /// Freeze its etcd (SIGSTOP): it holds its connections and says nothing.
+    /// Freeze the machine's etcd (SIGSTOP). Connections stay open without responses.
     EtcdFreeze,
-    /// Thaw its etcd.
+    /// Undo `etcd-freeze`.
     EtcdThaw,
-    /// Have its etcd raise an alarm: etcd takes no writes until it is taken back.
+    /// Raise an etcd alarm. etcd rejects writes until the alarm is disarmed.
     EtcdAlarm {
-        /// Which one.
+        /// The alarm type.
         alarm: EtcdAlarm,
-        /// Take it back.
+        /// Disarm the alarm.
         #[arg(long)]
         disarm: bool,
     },
-    /// Break its system disk.
+    /// Make the machine's system disk fail.
     DiskGone,
-    /// Have its firmware tell another hardware UUID.
+    /// Change the hardware UUID that the machine reports.
     Uuid {
-        /// Which.
+        /// The UUID to report.
         #[arg(value_enum)]
         uuid: Uuid,
     },
-    /// Where it answers once its configuration is wiped.
+    /// Choose the machine's address after a wipe.
     AfterWipe {
-        /// Where.
+        /// The address.
         #[arg(value_enum)]
         place: Place,
     },
-    /// Have its platform configure it, as a cloud does: it stays off after a reset, and joins
-    /// again at its next start.
+    /// Simulate a cloud machine, which is powered off after a reset and rejoins at its next boot.
     Cloud,
-    /// Configure a machine in maintenance as a control plane, as a person would with
-    /// talosctl: it joins etcd as a learner and is promoted. Ends when it votes.
+    /// Join a machine in maintenance mode without Ichor, as with talosctl, and wait until it has
+    /// joined.
     Join,
 }
 
 /// Alarms of etcd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 pub enum EtcdAlarm {
-    /// Its database is full.
+    /// The database is full.
     Nospace,
-    /// Its data differs from the others'.
+    /// The member's data is corrupt.
     Corrupt,
 }
 
 /// What firmware tells as a hardware UUID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 pub enum Uuid {
-    /// The machine's own.
+    /// The machine's original UUID.
     Own,
-    /// None.
+    /// No UUID.
     None,
     /// Only zeros.
     Zeros,
-    /// One that many boards have alike.
+    /// A placeholder UUID that many mainboards share.
     Common,
 }
 
 /// Where a machine answers after a wipe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 pub enum Place {
-    /// At the address that it had.
+    /// The same address.
     Same,
-    /// At another one, which is printed: the old one was static.
+    /// A new address, which the command prints.
     Elsewhere,
-    /// Nowhere.
+    /// No address: the machine is unreachable.
     Lost,
 }
 
 /// What can happen to requests.
 #[derive(Clone, Debug, Subcommand, Serialize, Deserialize)]
 pub enum ApiAction {
-    /// They reach the API server late, even if their sender has given up by then.
+    /// Delay requests. They reach the API server even if the client has timed out.
     Delay {
-        /// By how many milliseconds.
+        /// The delay in milliseconds.
         ms: u64,
         /// Which requests.
         #[command(flatten)]
         which: Which,
     },
-    /// They are applied, then the connection is cut without an answer.
+    /// Apply requests, then close the connection without a response.
     DropAnswer {
         /// Which requests.
         #[command(flatten)]
         which: Which,
     },
-    /// They are answered with a status code, without being applied.
+    /// Fail requests with an HTTP status code.
     Status {
         /// The HTTP status code, 400 to 599.
         #[arg(value_parser = clap::value_parser!(u16).range(400..=599))]
         code: u16,
-        /// Apply them first.
+        /// Apply the requests before failing them.
         #[arg(long)]
         after: bool,
         /// Which requests.
         #[command(flatten)]
         which: Which,
     },
-    /// Every connection is cut, and no other taken.
+    /// Close all connections and refuse new ones.
     Unavailable {
-        /// For how many seconds.
+        /// The duration in seconds.
         seconds: u64,
     },
     /// Drop all packets of the open connections, as when an API server loses power.
     PowerLoss,
     /// Respond with 429 to the next list of each Ichor resource, as after a restart.
     Restarted,
-    /// Fair weather.
+    /// Remove all API faults.
     Clear,
-    /// Count the requests that went through, or (-o json) list them.
+    /// Count the proxied requests, or list them with -o json.
     Requests {
         /// How to print it.
         #[command(flatten)]
@@ -223,10 +222,10 @@ pub enum ApiAction {
 /// Which requests.
 #[derive(Clone, Debug, Args, Serialize, Deserialize)]
 pub struct Which {
-    /// Only requests of this HTTP method whose path has a match of this expression: 'METHOD PATH-REGEX'.
+    /// Affect only requests with this HTTP method and a path that matches the expression.
     #[arg(long = "match", value_name = "METHOD PATH-REGEX")]
     pub matching: Option<String>,
-    /// Only so many; without it until `clear`.
+    /// Affect only this many requests. By default, the fault lasts until `clear`.
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     pub times: Option<u64>,
 }
@@ -234,26 +233,26 @@ pub struct Which {
 /// What can happen to the agent.
 #[derive(Clone, Debug, PartialEq, Eq, Subcommand, Serialize, Deserialize)]
 pub enum AgentAction {
-    /// Tell it to end (SIGTERM), and wait for that.
+    /// Stop the agent gracefully (SIGTERM) and wait for it to exit.
     Stop,
-    /// Kill it (SIGKILL).
+    /// Kill the agent (SIGKILL).
     Kill,
-    /// Start it again: the same pod, its container restarted.
+    /// Restart the agent in the same pod.
     Start {
-        /// As another pod, with another UID; what still runs of the old one is left to itself.
+        /// Start a new pod instead, without stopping the old process.
         #[arg(long)]
         new_pod: bool,
     },
-    /// Stop its clock (SIGSTOP).
+    /// Freeze the agent (SIGSTOP).
     Freeze,
-    /// Let it go on.
+    /// Undo `freeze`.
     Thaw,
-    /// Restart it so that it ends itself at this point, once; it stays down until `start`.
+    /// Restart the agent so that it crashes once at a fail point. It stays down until `start`.
     Failpoint {
-        /// Name of the point.
+        /// The name of the fail point.
         name: String,
     },
-    /// Show how each agent stands.
+    /// Show the state of each agent pod.
     Status {
         /// How to print it.
         #[command(flatten)]
@@ -270,12 +269,12 @@ pub enum GitAction {
         #[command(flatten)]
         output: Output,
     },
-    /// Merge a pull request, and deploy what Git has then.
+    /// Merge a pull request and sync the cluster.
     Merge {
-        /// Its number.
+        /// The pull request's number.
         number: u64,
     },
-    /// Deploy what Git has, as Argo CD or Flux does: nothing here does so by itself.
+    /// Sync the cluster from Git. The playground never syncs automatically.
     Sync,
 }
 
@@ -288,6 +287,23 @@ pub enum EtcdAction {
         #[command(flatten)]
         output: Output,
     },
+    /// Save a snapshot. Requires `up --etcd shared`.
+    Snapshot {
+        /// The file to write.
+        #[arg(value_parser = absolute)]
+        file: PathBuf,
+    },
+    /// Restore a snapshot, which reboots all control planes. Requires `up --etcd shared`.
+    Restore {
+        /// A file from `etcd snapshot`.
+        #[arg(value_parser = absolute)]
+        file: PathBuf,
+    },
+}
+
+/// The playground has a different working directory.
+fn absolute(path: &str) -> std::io::Result<PathBuf> {
+    std::path::absolute(path)
 }
 
 /// The playground's answer.
@@ -301,5 +317,5 @@ pub struct Reply {
     pub err: String,
 }
 
-/// How long a command may take: a node that joins is waited for.
-pub const LIMIT: Duration = Duration::from_mins(3);
+/// How long a command may take: the first restore builds etcdutl.
+pub const LIMIT: Duration = Duration::from_mins(10);

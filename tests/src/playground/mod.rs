@@ -1,4 +1,4 @@
-//! The bed for people: `playground up` holds one, `playground ctl` changes its weather.
+//! A test cluster for manual use: `playground up` runs it, and `playground ctl` controls it.
 
 pub mod command;
 mod perform;
@@ -185,8 +185,16 @@ pub async fn send(state: &Path, command: &Command) -> Result<Reply> {
     };
     let answer = tokio::time::timeout(LIMIT, talk)
         .await
-        .map_err(|_| BedError::Refused(format!("no answer after {} s", LIMIT.as_secs())))?
+        .map_err(|_| {
+            BedError::Refused(format!(
+                "the playground did not respond within {} s",
+                LIMIT.as_secs()
+            ))
+        })?
         .map_err(not_there)?;
-    serde_json::from_slice(&answer)
-        .map_err(|e| BedError::Refused(format!("the playground gave no answer; see its log ({e})")))
+    serde_json::from_slice(&answer).map_err(|e| {
+        BedError::Refused(format!(
+            "the playground did not respond ({e}). Check its log"
+        ))
+    })
 }

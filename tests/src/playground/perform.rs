@@ -1,4 +1,4 @@
-//! Doing what `playground ctl` asks for.
+//! Executes `playground ctl` commands.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -34,9 +34,17 @@ pub(super) async fn perform(bed: &Bed, command: Command) -> Result<String> {
             Ok(node.config())
         }
         Command::Git { action } => git(bed, action).await,
-        Command::Etcd {
-            action: EtcdAction::Members { output },
-        } => members(bed, output.output).await,
+        Command::Etcd { action } => match action {
+            EtcdAction::Members { output } => members(bed, output.output).await,
+            EtcdAction::Snapshot { file } => {
+                bed.snapshot_etcd(&file).await?;
+                Ok(format!("snapshot saved to {}\n", file.display()))
+            }
+            EtcdAction::Restore { file } => {
+                bed.restore_etcd(&file).await?;
+                Ok(format!("etcd restored from {}\n", file.display()))
+            }
+        },
     }
 }
 
@@ -83,7 +91,7 @@ fn api(bed: &Bed, action: ApiAction) -> Result<String> {
 async fn agent(bed: &Bed, pod: Option<&str>, action: AgentAction) -> Result<String> {
     let agents = bed.agents()?;
     let done = |count: usize, what: &str| match count {
-        0 => format!("nothing {what}: it stands so already\n"),
+        0 => format!("no agent {what}: all are already in that state\n"),
         1 => format!("1 agent {what}\n"),
         n => format!("{n} agents {what}\n"),
     };
@@ -107,7 +115,7 @@ async fn agent(bed: &Bed, pod: Option<&str>, action: AgentAction) -> Result<Stri
         AgentAction::Failpoint { name } => {
             let pod = agents.failpoint(&name, pod).await?;
             agents.settle(SETTLE).await;
-            format!("{pod} restarted; it ends at {name}\n")
+            format!("{pod} restarted and will crash at {name}\n")
         }
         AgentAction::Status { output } => {
             let all = agents.status().await;

@@ -1,4 +1,4 @@
-//! The end of the socket that the playground holds.
+//! Accepts `playground ctl` commands on a Unix socket.
 
 use std::fs;
 use std::path::PathBuf;
@@ -37,7 +37,7 @@ impl Server {
                         Ok((stream, _)) => {
                             commands.spawn(answer(stream, Arc::clone(&bed)));
                         }
-                        Err(error) => tracing::warn!(%error, "a command could not be taken"),
+                        Err(error) => tracing::warn!(%error, "failed to accept a command"),
                     },
                     Some(_) = commands.join_next() => {}
                 }

@@ -1,4 +1,4 @@
-//! Tables in kubectl's look: columns three blanks apart, no lines.
+//! Formats tables in the style of kubectl.
 
 /// `rows` under `header`.
 pub(super) fn table(header: &[&str], rows: &[Vec<String>]) -> String {
