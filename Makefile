@@ -8,22 +8,23 @@ FILTER ?=
 # Options for the test harness: make e2e TEST_FLAGS=--include-ignored
 TEST_FLAGS ?=
 
-.PHONY: help test fmt lint deny programs unit sim e2e extended demo proof bench crds control-plane gitops install image package install-test
+.PHONY: help test fmt lint deny programs unit sim e2e extended demo proof bench crds generate control-plane gitops install image package install-test
 # The test tiers must not compete for the CPU.
 .NOTPARALLEL:
 
 help:
-	@echo "make demo     the tour: a control plane is removed on loopback, step by step"
-	@echo "make test     formatting, lints, unit tests and the main end-to-end tests"
-	@echo "make proof    all other tests: sweeps, Argo CD, Flux and real Talos (as root; takes hours)"
-	@echo "make deny     security advisories and licenses (needs cargo-deny)"
-	@echo "make cluster-test  Ichor as pods in a real Talos cluster (as root)"
-	@echo "make cluster  the same cluster, left running for manual use"
-	@echo "make real-talos  the simulator and the agent against real Talos control planes (as root)"
-	@echo "make bench    ratios against kubectl, printed as a table"
-	@echo "make image    the agent's image, an archive for docker, podman and skopeo; needs none of them"
-	@echo "make package  install.yaml and the Helm chart"
-	@echo "make install  kubectl-ichor into ~/.cargo/bin (or CARGO_INSTALL_ROOT)"
+	@echo "make demo          Replace a control plane in a local test cluster, step by step"
+	@echo "make test          Run formatting checks, lints, unit tests and the main end-to-end tests"
+	@echo "make proof         Run the long tests, including real Argo CD, Flux and Talos (as root; takes hours)"
+	@echo "make deny          Check security advisories and licenses (requires cargo-deny)"
+	@echo "make cluster-test  Test Ichor as pods in a real Talos cluster (as root)"
+	@echo "make cluster       Start that cluster for manual use (as root)"
+	@echo "make real-talos    Test the simulator and the agent against real Talos (as root)"
+	@echo "make bench         Run the benchmarks and print their ratios to kubectl"
+	@echo "make generate      Regenerate the CRDs and docs/reference"
+	@echo "make image         Build the agent's image archive, without a container engine"
+	@echo "make package       Build install.yaml and the Helm chart"
+	@echo "make install       Install kubectl-ichor in ~/.cargo/bin (or CARGO_INSTALL_ROOT)"
 
 # Downloaded or built once, kept outside the checkout.
 control-plane:
@@ -81,6 +82,7 @@ sim: control-plane
 e2e: export GOGC := 400
 e2e: export GOMEMLIMIT := 800MiB
 e2e: programs
+	@tests/go/build.sh etcdutl > /dev/null
 	@rm -f "$(TIMES)"; touch "$(TIMES)"
 	$(WITH_PROGRAMS) ICHOR_TEST_TIMES="$(TIMES)" $(TESTS) --test e2e -- --test-threads=1000 $(FILTER) $(TEST_FLAGS) $(REPORT)
 	@echo "Slowest tests (see $(TIMES)):"; sort -rn "$(TIMES)" | sed -n 1,5p
@@ -122,6 +124,9 @@ bench: control-plane
 
 crds:
 	UPDATE=1 $(TESTS) --test crds
+
+generate: crds
+	UPDATE=1 $(TESTS) $(UNIT) -- reference
 
 install:
 	$(CARGO) install --locked --path plugin

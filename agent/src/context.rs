@@ -1,4 +1,4 @@
-//! What every controller of this process shares.
+//! The clients, caches and in-memory state that all controllers share.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, PoisonError};

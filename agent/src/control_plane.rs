@@ -59,7 +59,11 @@ pub async fn check(client: &Client, node: &str, answer: &Answer) -> Result<(), N
 pub fn condition(checked: &Result<(), NotReady>) -> (ConditionStatus, ControlPlaneReason, String) {
     use ControlPlaneReason::{StaticPodNotReady, StaticPodsReady, StaticPodsUnknown};
     match checked {
-        Ok(()) => (ConditionStatus::True, StaticPodsReady, String::new()),
+        Ok(()) => (
+            ConditionStatus::True,
+            StaticPodsReady,
+            "the API server, controller manager and scheduler are ready".to_owned(),
+        ),
         Err(error @ (NotReady::StaticPods(_) | NotReady::ApiServer(_))) => {
             (ConditionStatus::False, StaticPodNotReady, error.to_string())
         }

@@ -1,4 +1,4 @@
-//! One term of leadership: all controllers, the watch on the locks, and their orderly end.
+//! Runs all controllers and the watch on the cluster locks for one term of leadership.
 
 pub mod cluster;
 mod config_patch;
@@ -79,7 +79,7 @@ pub(crate) fn on_error<K: kube::Resource<DynamicType = ()>>(
         namespace = object.meta().namespace,
         name = object.meta().name,
         error = errors::chain(error),
-        "a pass broke off; it is made again"
+        "reconcile failed; retrying"
     );
     Action::requeue(ctx.settings.retry.min(Duration::from_secs(5)))
 }
@@ -124,7 +124,7 @@ fn readable<K: kube::Resource<DynamicType = ()>>(
                     namespace = bad.metadata.namespace,
                     name = bad.metadata.name,
                     error = bad.error,
-                    "this object cannot be read, so nothing is done with it"
+                    "ignoring an object that cannot be decoded"
                 );
             })
             .ok()
@@ -179,7 +179,7 @@ pub(crate) async fn drive<K: kube::Resource<DynamicType = ()>, T>(
     passes
         .for_each(async |ended| match ended {
             Err(controller::Error::QueueError(error)) => {
-                tracing::warn!(%kind, error = errors::chain(&error), "cannot list or watch; it is tried again");
+                tracing::warn!(%kind, error = errors::chain(&error), "failed to list or watch; retrying");
             }
             Err(error @ controller::Error::RunnerError(_)) => {
                 tracing::error!(%kind, %error, "the controller has failed");
@@ -190,7 +190,7 @@ pub(crate) async fn drive<K: kube::Resource<DynamicType = ()>, T>(
         })
         .await;
     if !ctx.stopping.is_cancelled() {
-        tracing::error!(%kind, "the controller has ended by itself");
+        tracing::error!(%kind, "the controller stopped unexpectedly");
         ctx.stopping.cancel();
     }
 }
@@ -202,7 +202,7 @@ async fn until_listed(ctx: &Context, machines: Store<TalosMachine>, clusters: St
         () = ctx.stopping.cancelled() => {}
         _ = listed => {}
         () = tokio::time::sleep(LISTED_WITHIN) => {
-            tracing::error!("TalosMachines and TalosClusters could not be listed for {LISTED_WITHIN:?}; another replica may lead");
+            tracing::error!("failed to list TalosMachines and TalosClusters for {LISTED_WITHIN:?}; giving up leadership");
             ctx.step_down.notify_one();
         }
     }
@@ -272,7 +272,7 @@ async fn watch_locks(ctx: Context) {
             Some(Ok(watcher::Event::Delete(object))) => (object, true),
             Some(Ok(watcher::Event::Init | watcher::Event::InitDone)) => continue,
             Some(Err(error)) => {
-                tracing::warn!(error = %error, "the watch on the cluster locks was cut; it is made again");
+                tracing::warn!(error = %error, "the watch on the cluster locks was interrupted; restarting the watch");
                 continue;
             }
             None => return,

@@ -1,4 +1,4 @@
-//! Asking etcd itself, through several nodes, and how long each voter has been so.
+//! Queries etcd through the control planes' Talos APIs, and tracks how long members have been unhealthy.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -19,6 +19,7 @@ use ichor_talos::maintenance;
 use ichor_talos::model::{EtcdAlarm, EtcdMember};
 use tokio::sync::Mutex;
 
+use crate::commands::talosctl;
 use crate::watches::Watches;
 
 /// One look at a cluster's etcd.
@@ -278,7 +279,9 @@ pub async fn observe(
 }
 
 fn nobody_has_etcd(answers: &[NodeAnswer]) -> bool {
-    answers.iter().all(|a| a.report.is_err())
+    answers
+        .iter()
+        .all(|a| matches!(a.report, Err(NoReport::EtcdDown(_) | NoReport::Nobody(_))))
 }
 
 fn listed(list: &[EtcdMember]) -> Vec<ListedMember> {
@@ -352,10 +355,19 @@ async fn report(
     let (status, alarms) = tokio::select! {
         said = said => said,
         () = down => return Err(NoReport::EtcdDown(format!(
-            "its etcd does not answer, and Talos does (talosctl -n {} service etcd says why)",
-            client.address().host
+            "etcd is not responding on this machine (to see why: {})",
+            talosctl(address, "service etcd")
         ))),
     };
+    // Only a voter that has a leader can list alarms.
+    if let (Ok(status), Err(error)) = (&status, &alarms)
+        && !status.learner
+        && status.leader.is_some()
+    {
+        return Err(NoReport::EtcdDown(format!(
+            "failed to read etcd's alarms: {error}"
+        )));
+    }
     match status {
         Ok(status) => Ok(NodeReport {
             member_id: status.member_id.0,
@@ -367,9 +379,9 @@ async fn report(
         }),
         Err(CallError::Credentials(why)) => {
             Err(match maintenance::probe_within(address, deadline).await {
-                Ok(_) => {
-                    NoReport::Nobody("it is in maintenance mode: it has no configuration".into())
-                }
+                Ok(_) => NoReport::Nobody(
+                    "the machine is in maintenance mode and has no configuration".into(),
+                ),
                 Err(_) => NoReport::Credentials(why),
             })
         }

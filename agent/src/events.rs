@@ -1,7 +1,7 @@
-//! Events that the removal and the teardown leave (events.k8s.io/v1).
+//! Records the agent's Kubernetes Events (events.k8s.io/v1).
 
-use ichor_api::common::{NOTE, one_line};
-use ichor_api::conditions::{REMOVAL, RemovalStep};
+use ichor_api::common::{NOTE, find_condition, one_line};
+use ichor_api::conditions::{REMOVAL, RESTORED, RemovalStep};
 use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use jiff::Timestamp;
@@ -29,7 +29,7 @@ pub async fn namespace_let_go(ctx: &Context, gathered: &Gathered) {
         })
         .collect();
     let text = format!(
-        "namespace {namespace} is terminating: its machines are let go as they are, nothing is drained or wiped: {}",
+        "namespace {namespace} is terminating, so Ichor stops managing these machines without draining or wiping them: {}",
         names.join(", ")
     );
     let said = Said {
@@ -58,16 +58,16 @@ fn left_behind(machine: &TalosMachine) -> Option<String> {
     let out = ichor_rules::count::leave_confirmed(machine);
     match &status.intent {
         Some(intent) if out => Some(format!(
-            "out of etcd, not seen wiped: {} was sent and its outcome is not known",
+            "out of etcd, wipe not confirmed: {} was sent and its outcome is unknown",
             intent.step
         )),
         Some(intent) => Some(format!(
-            "{} was sent and its outcome is not known",
+            "{} was sent and its outcome is unknown",
             intent.step
         )),
         None if out => Some("out of etcd, not wiped".to_owned()),
         None if machine.has_finished(RemovalStep::Reset) => {
-            Some("reset, not seen wiped".to_owned())
+            Some("reset, wipe not confirmed".to_owned())
         }
         None => None,
     }
@@ -80,7 +80,8 @@ pub async fn let_go_unwiped(ctx: &Context, gathered: &Gathered) {
     let name = machine.metadata.name.clone().unwrap_or_default();
     let uid = machine.metadata.uid.clone().unwrap_or_default();
     let text = format!(
-        "{name} at {} (hardware UUID {}) is let go as it is: {}. See whether etcd still lists it, and reset it by hand before it is used again",
+        "Ichor stopped managing {name} at {} (hardware UUID {}) during its removal: {}. \
+         Check whether it is still an etcd member, and reset it with talosctl before you reuse it",
         machine.spec.address,
         machine
             .identity()
@@ -123,20 +124,29 @@ pub async fn joined(ctx: &Context, machine: &TalosMachine) {
         type_: "Normal",
         action: "Join",
         reason: "Joined",
-        note: "it was given its configuration, and runs in the cluster",
+        note: "the machine received its configuration and joined the cluster",
     };
     record(ctx, machine.object_ref(&()), said).await;
 }
 
-/// Records why the agent reverted a configuration trial.
-pub async fn trial_reverted(ctx: &Context, machine: &TalosMachine, cause: &str) {
+/// Records a failed or reverted configuration change.
+pub async fn configuration_warning(
+    ctx: &Context,
+    machine: &TalosMachine,
+    reason: &str,
+    note: &str,
+) {
     let uid = machine.metadata.uid.as_deref().unwrap_or_default();
     let event = Said {
-        name: format!("ichor-reverted.{uid}.{}", Timestamp::now().as_second()),
+        name: format!(
+            "ichor-{}.{uid}.{}",
+            reason.to_lowercase(),
+            Timestamp::now().as_second()
+        ),
         type_: "Warning",
         action: "Configure",
-        reason: "TrialReverted",
-        note: &format!("configuration reverted because the machine stayed unhealthy: {cause}"),
+        reason,
+        note,
     };
     record(ctx, machine.object_ref(&()), event).await;
 }
@@ -159,6 +169,38 @@ pub async fn api_downtime(
     record(ctx, machine.object_ref(&()), event).await;
 }
 
+/// Warns that work is held after a possible etcd restore.
+pub async fn restore_hold(ctx: &Context, cluster: &TalosCluster, token: &str) {
+    let status = cluster.status.as_ref();
+    let Some(condition) = status.and_then(|s| find_condition(&s.conditions, RESTORED)) else {
+        return;
+    };
+    let event = Said {
+        name: format!("ichor-restored.{token}"),
+        type_: "Warning",
+        action: "Hold",
+        reason: &condition.reason,
+        note: &condition.message,
+    };
+    record(ctx, cluster.object_ref(&()), event).await;
+}
+
+/// Warns that the agent proceeds with an operation whose override waives safety rules.
+pub async fn override_used(ctx: &Context, operation: &TalosOperation, machine: &str) {
+    let uid = operation.metadata.uid.as_deref().unwrap_or_default();
+    let action = operation.spec.operation().unwrap_or_default();
+    let event = Said {
+        name: format!("ichor-override-used.{uid}"),
+        type_: "Warning",
+        action,
+        reason: "OverrideUsed",
+        note: &format!(
+            "{action} of {machine} proceeds with an override, which waives the protection of the last worker and of a sole control plane"
+        ),
+    };
+    record(ctx, operation.object_ref(&()), event).await;
+}
+
 /// Tells on `machine` how an operation on it ended.
 pub async fn operation_ended(
     ctx: &Context,
@@ -173,7 +215,11 @@ pub async fn operation_ended(
     let well = phase == OperationPhase::Complete;
     let said = Said {
         name: format!("ichor-operation.{uid}.{name}"),
-        type_: if well { "Normal" } else { "Warning" },
+        type_: if well || operation.is_being_deleted() {
+            "Normal"
+        } else {
+            "Warning"
+        },
         action: word,
         reason: &format!("{word}{}", phase.as_str()),
         note: message,
@@ -271,7 +317,7 @@ mod tests {
             both.contains("out of etcd") && both.contains("Reset was sent"),
             "{both}"
         );
-        assert_eq!(said(&["Drain", "Reset"], None), "reset, not seen wiped");
+        assert_eq!(said(&["Drain", "Reset"], None), "reset, wipe not confirmed");
         assert_eq!(said(&["Drain", "LeaveEtcd", "Reset", "Confirm"], None), "");
     }
 }

@@ -1,6 +1,4 @@
-//! Named points between two writes at which the test bed kills the agent.
-//!
-//! Built only with feature `failpoints`; without it [`hit`] is nothing at all.
+//! Named points at which tests can kill the agent. Without the feature `failpoints`, [`hit`] does nothing.
 
 /// Every point there is, in the order of a removal.
 pub const POINTS: &[&str] = &[

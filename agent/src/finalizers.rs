@@ -1,4 +1,4 @@
-//! Our finalizers: each set and taken off alone, on the version that was read.
+//! Adds and removes Ichor's finalizers, conditional on the resourceVersion that was read.
 
 use ichor_api::names;
 use kube::api::{Api, Patch, PatchParams};

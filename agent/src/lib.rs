@@ -1,6 +1,7 @@
 //! Ichor's agent: controllers, lock renewal, drains and all Talos calls, with the
 //! admission webhook linked in.
 
+mod commands;
 pub mod configure;
 pub mod context;
 pub mod control_plane;
@@ -20,11 +21,13 @@ pub mod kubeconfig;
 pub mod leading;
 pub mod lease;
 pub mod metrics;
+mod node;
 pub mod operation;
 pub mod overrides;
 pub mod owner;
 pub mod reboot;
 pub mod removal;
+mod restore;
 pub mod run;
 pub mod seal;
 pub mod settings;

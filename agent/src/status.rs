@@ -1,4 +1,4 @@
-//! Writing status: one PUT on the resourceVersion that the change stands on.
+//! Writes an object's status, conditional on the resourceVersion that was read.
 
 use ichor_api::common::{find_condition, set_condition};
 use ichor_api::conditions::{REMOVAL, RemovalStep};

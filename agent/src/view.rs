@@ -1,4 +1,4 @@
-//! The cluster as the lock asks about it: by direct reads, settling what can be settled.
+//! Tells the cluster lock whether the cluster is transitioning or has calls with an unknown outcome.
 
 use std::sync::Arc;
 
@@ -46,7 +46,7 @@ impl<'c> ClusterView<'c> {
         let cluster = self.ctx.reader.get(&self.namespace, &self.cluster).await;
         let cluster: Option<TalosCluster> = cluster.map_err(|e| ViewError(e.to_string()))?;
         let cluster = cluster
-            .ok_or_else(|| ViewError(format!("there is no TalosCluster {}", self.cluster)))?;
+            .ok_or_else(|| ViewError(format!("TalosCluster {} does not exist", self.cluster)))?;
         let config = self.ctx.credentials.talos(&cluster).await;
         let config = config.map_err(|e| ViewError(e.to_string()))?;
         Ok((config, ever_listed(Some(&cluster))))
@@ -72,10 +72,7 @@ fn blocks_others(machine: &TalosMachine, intent: &Intent) -> bool {
 fn unsettled(machine: &TalosMachine, intent: &Intent) -> UnsettledIntent {
     let name = machine.metadata.name.clone().unwrap_or_default();
     UnsettledIntent {
-        message: format!(
-            "{} of {name} was sent or is about to be ({}), and its outcome is not known yet",
-            intent.step, intent.operation
-        ),
+        message: format!("{} on {name} (operation {})", intent.step, intent.operation),
         machine: name,
         step: intent.step.clone(),
         operation: intent.operation.clone(),
@@ -203,12 +200,12 @@ async fn settle_leave(ctx: &Context, machine: &TalosMachine, intent: &Intent) ->
         Ok(_) => {
             tracing::info!(
                 machine = key.name,
-                "settled a leave of another operation: its member is gone"
+                "confirmed that the machine of another removal has left etcd"
             );
             true
         }
         Err(error) => {
-            tracing::warn!(machine = key.name, error = %error, "failed to record a settled leave");
+            tracing::warn!(machine = key.name, error = %error, "failed to record that the machine has left etcd");
             false
         }
     }

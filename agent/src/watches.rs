@@ -1,7 +1,7 @@
-//! Waits that a judgement stands on, counted on this process's own clock.
+//! Measures how long a state has lasted, such as a machine being unreachable.
 //!
-//! Every wait counts from this process's first sight of a thing and
-//! starts anew in a fresh process, so that clock skew between nodes cannot matter.
+//! The timers use this process's monotonic clock and restart with the agent, so clock skew cannot
+//! shorten them.
 
 use std::collections::HashMap;
 use std::hash::Hash;

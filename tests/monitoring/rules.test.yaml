@@ -22,8 +22,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, namespace: default, cluster: demo, machine: cp-1, reason: DrainFailed}
             exp_annotations:
-              summary: 'The removal of cp-1 stands still: DrainFailed'
-              description: 'It has for 1h 0m 0s. What it waits for and what to do: kubectl ichor why cp-1 -n default'
+              summary: 'Removal of cp-1 is blocked: DrainFailed'
+              description: 'The removal has been blocked for 1h 0m 0s. For the cause and the fix, run: kubectl ichor why cp-1 -n default'
       - eval_time: 100m
         alertname: IchorRemovalStandsStill
       - eval_time: 100m
@@ -42,8 +42,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
-              summary: No agent of Ichor leads
-              description: "No machine is removed, and the other alerts of Ichor see nothing. See why: kubectl ichor doctor; kubectl -n ichor-system logs deployment/ichor-agent"
+              summary: 'Ichor has no leader'
+              description: 'No agent is the leader, so removals, reboots, joins and configuration changes are stopped, and cluster alerts cannot fire. To find the cause, run: kubectl ichor doctor'
 
   - name: a cluster that needs a person, whatever the reason is by now
     interval: 1m
@@ -62,8 +62,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, namespace: default, cluster: demo}
             exp_annotations:
-              summary: Cluster demo needs a person
-              description: "etcd is not healthy, the credentials do not work, or something was left behind. What it is and what to do: kubectl ichor status demo -n default"
+              summary: 'TalosCluster demo is unhealthy'
+              description: 'Possible causes are an unhealthy etcd, invalid credentials or an abandoned removal. For details, run: kubectl ichor status demo -n default'
 
   - name: a talosconfig that nobody renews, and one that Talos renews every three hours
     interval: 10m
@@ -82,8 +82,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, namespace: default, cluster: by-hand}
             exp_annotations:
-              summary: The talosconfig of cluster by-hand expires in 6d 0h 0m 0s
-              description: 'After that no machine of it can be removed. The commands that renew it: kubectl ichor doctor'
+              summary: 'The talosconfig of TalosCluster by-hand expires in 6d 0h 0m 0s'
+              description: 'Ichor cannot manage the machines after the talosconfig expires. For the commands to renew it, run: kubectl ichor doctor'
 
   - name: the webhook's certificate is renewed by one replica and not by the other
     interval: 10m
@@ -100,8 +100,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
-              summary: The certificate of Ichor's webhook is not renewed
-              description: "Once it has expired, writes to Ichor's resources are refused. See why: kubectl -n ichor-system logs deployment/ichor-webhook-ca (with cert-manager: kubectl -n ichor-system describe certificate)"
+              summary: 'The Ichor webhook certificate expires within three days'
+              description: 'Renewal has failed. After the certificate expires, most changes to Ichor resources are rejected. With cert-manager, check the Certificate ichor-webhook. Otherwise, run: kubectl -n ichor-system logs deployment/ichor-webhook-ca'
 
   - name: a patch that a machine went back from
     interval: 1m
@@ -116,8 +116,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, namespace: default, cluster: demo, machine: w-1, reason: Refused}
             exp_annotations:
-              summary: 'The configuration of w-1 waits for somebody: Refused'
-              description: "It does not have what its patches say, or is not well with it, and the others may not be given it either. What it is and what to do: kubectl ichor status w-1 -n default"
+              summary: 'Configuration of w-1 needs attention: Refused'
+              description: 'A configuration patch could not be applied or made a machine unhealthy, which can block its rollout. For details, run: kubectl ichor status w-1 -n default'
 
   - name: what waits for a person and hurts nobody yet
     interval: 10m
@@ -134,12 +134,28 @@ tests:
         exp_alerts:
           - exp_labels: {severity: info, namespace: default, cluster: demo}
             exp_annotations:
-              summary: 'Cluster demo has let machines go with their data: 2'
-              description: "Wipe them before they are used again. Which they are, and how to forget one that is scrapped: kubectl ichor status demo -n default"
+              summary: 'Machines removed from TalosCluster demo without a wipe: 2'
+              description: 'These machines still contain data and cluster keys. Wipe them before reuse or disposal. To list them, run: kubectl ichor status demo -n default'
       - eval_time: 30h
         alertname: IchorOverrideNotInGit
         exp_alerts:
           - exp_labels: {severity: info, namespace: default, cluster: demo}
             exp_annotations:
-              summary: 'Cluster demo has overrides that are not in Git: 1'
-              description: "Argo CD or Flux takes them back as soon as nothing holds it. Merge or close their pull requests: kubectl ichor override list -n default"
+              summary: 'Overrides in TalosCluster demo that are not in Git: 1'
+              description: 'Argo CD or Flux can revert these changes at the next sync. Merge or close their pull requests. To list them, run: kubectl ichor override list -n default'
+
+  - name: work is held after a restore until somebody resumes it
+    interval: 1m
+    input_series:
+      - series: ichor_restore_hold_since_timestamp_seconds{namespace="default",cluster="demo",reason="RaftIndexDecreased"}
+        values: 60x30 stale
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: IchorRestoreHold
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: default, cluster: demo, reason: RaftIndexDecreased}
+            exp_annotations:
+              summary: 'TalosCluster demo is on hold after a possible etcd restore: RaftIndexDecreased'
+              description: 'Removals, reboots, joins and configuration changes are paused, because a restore can bring back canceled requests. To review the held work, run: kubectl ichor why -n default'
+      - eval_time: 50m
+        alertname: IchorRestoreHold

@@ -1,4 +1,4 @@
-//! The programs that the bed runs: the control plane's, and our own.
+//! Finds or builds the programs that a test cluster runs.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;

@@ -1,4 +1,4 @@
-//! The commands in the pages that people read, for the tests that type them.
+//! Extracts the commands from the manual, so that tests can run them.
 
 use std::path::{Path, PathBuf};
 
@@ -9,7 +9,11 @@ pub fn root() -> &'static Path {
 
 /// Every page: those at the top of the checkout, and those in `docs`.
 pub fn pages() -> Vec<PathBuf> {
-    let folders = [root().to_owned(), root().join("docs")];
+    let folders = [
+        root().to_owned(),
+        root().join("docs"),
+        root().join("docs/reference"),
+    ];
     let files = folders.iter().filter_map(|folder| folder.read_dir().ok());
     let paths = files.flatten().flatten().map(|file| file.path());
     paths

@@ -1,4 +1,4 @@
-//! What can go wrong while the bed is put up or changed.
+//! Errors from starting or changing a test cluster.
 
 use std::path::{Path, PathBuf};
 
@@ -28,7 +28,7 @@ pub enum BedError {
     #[error("failed to build {0}")]
     Build(String),
     /// A program that ended by itself.
-    #[error("{name} ended by itself ({status}); the end of its log:\n{log}")]
+    #[error("{name} exited unexpectedly ({status}). Its last log lines:\n{log}")]
     Ended {
         /// Name of the process in this bed.
         name: String,
@@ -38,7 +38,7 @@ pub enum BedError {
         log: String,
     },
     /// Something did not come about in time.
-    #[error("waited {seconds} s for {what}{}", if detail.is_empty() { String::new() } else { format!(": {detail}") })]
+    #[error("timed out after {seconds} s waiting for {what}{}", if detail.is_empty() { String::new() } else { format!(": {detail}") })]
     Timeout {
         /// What was waited for.
         what: String,
@@ -65,7 +65,7 @@ pub enum BedError {
     #[error(transparent)]
     Connect(#[from] ichor_rules::connect::ConnectError),
     /// A name that nothing in this bed has.
-    #[error("there is no {kind} named {name}; there are: {known}")]
+    #[error("{kind} {name} not found. Known names: {known}")]
     Unknown {
         /// What was looked for.
         kind: &'static str,

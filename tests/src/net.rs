@@ -1,4 +1,4 @@
-//! Ports on loopback, so that several beds live on one machine.
+//! Allocates loopback ports, so that several test clusters can run on one machine.
 
 use std::net::{Ipv4Addr, TcpListener};
 

@@ -1,4 +1,4 @@
-//! Child processes that die with the bed, however the bed ends.
+//! Starts child processes and ensures that none outlives its test cluster.
 //!
 //! Each child has a process group of its own and a file in `<state>/pids`. Three things
 //! end it: dropping its [`Process`], a reaper (a small shell that notices when this
@@ -62,7 +62,7 @@ impl Supervisor {
         while lock.try_lock().is_err() {
             if began.elapsed() > Duration::from_secs(1) {
                 return Err(BedError::Refused(format!(
-                    "a bed lives in {} already: stop it, or take another folder",
+                    "a test cluster is already running in {}. Stop it, or use another directory",
                     state.display()
                 )));
             }
@@ -117,7 +117,7 @@ impl Supervisor {
             .id()
             .and_then(|id| i32::try_from(id).ok())
             .and_then(Pid::from_raw)
-            .ok_or_else(|| BedError::Refused(format!("{name} ended at once")))?;
+            .ok_or_else(|| BedError::Refused(format!("{name} exited immediately")))?;
         let pid_file = self.pids.join(format!("{name}.pid"));
         let started = start_time(pid).unwrap_or_default();
         fs::write(

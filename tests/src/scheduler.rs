@@ -1,5 +1,4 @@
-//! A small scheduler: pods without a node get one, so that what a budget lets go of one
-//! node comes up on another.
+//! A minimal scheduler, so that the replacements of evicted pods start on another Node.
 //!
 //! It knows cordons, taints, `nodeSelector` and where volumes are, spreads the pods of one
 //! owner, and nothing else (no resources, no affinity). It binds no claims: that is the

@@ -1,4 +1,4 @@
-//! What is secret in a bed, and must stand in nothing that anybody can read.
+//! Detects a test cluster's secrets in logs, objects and command output.
 
 /// Stands in every Secret of the bed, near its beginning: what a parser's error would quote.
 pub const MARK: &str = "hunter2-in-a-secret";

@@ -1,4 +1,4 @@
-//! Waiting with a bound, and saying what was waited for.
+//! Waits for a condition, and describes the condition on a timeout.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Pods on a node of their own, for drains: tests and benches make them alike.
+//! Creates a Node with pods for the drain tests and benchmarks.
 //!
 //! The pods have a controller that makes none again (a ConfigMap, which no controller acts
 //! on): an evicted pod is gone, and nothing lands on a node that somebody else drains.

@@ -1,7 +1,8 @@
-//! The TalosCluster controller: how etcd stands, who holds the lock, what was left
-//! behind, and the cluster's own end.
+//! The TalosCluster controller: reports etcd's health, the lock holder and abandoned removals,
+//! detects restores, and handles the cluster's deletion.
 
 pub mod abandoned;
+mod hold;
 pub mod restore;
 pub mod teardown;
 
@@ -19,12 +20,15 @@ use ichor_rules::count::counts_as_approved;
 use ichor_rules::etcd::{Health, LiveEtcd, Member, Members, answers, end_alarms, why_unhealthy};
 use ichor_rules::owners::listens_at;
 use ichor_rules::taken_back::with_taken_back;
+use ichor_rules::text;
 use ichor_rules::transition::transitioning;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use self::abandoned::Abandoned;
+use self::hold::RestoreCheck;
 use self::restore::restore;
+use crate::commands::talosctl;
 use crate::context::Context;
 use crate::etcd::{self, Observation};
 use crate::operation::GatherError;
@@ -57,6 +61,7 @@ pub async fn reconcile(ctx: &Context, seen: &TalosCluster) -> Result<Option<Dura
         if !cluster.has_finalizer() {
             return Ok(None);
         }
+        let cluster = Box::pin(hold::during_teardown(ctx, cluster)).await?;
         return teardown::reconcile(ctx, cluster).await;
     }
     let cluster = if cluster.has_finalizer() {
@@ -71,7 +76,7 @@ pub async fn reconcile(ctx: &Context, seen: &TalosCluster) -> Result<Option<Dura
     let cluster = match restore(ctx, &cluster).await {
         Ok(written) => written,
         Err(error) => {
-            tracing::warn!(cluster = name, %error, "a machine whose removal was taken back has no object yet");
+            tracing::warn!(cluster = name, %error, "failed to recreate the TalosMachine of a canceled removal; retrying");
             cluster
         }
     };
@@ -81,7 +86,11 @@ pub async fn reconcile(ctx: &Context, seen: &TalosCluster) -> Result<Option<Dura
         .await
         .map_err(GatherError::from)?;
     let machines = with_taken_back(&cluster, &machines);
-    let (observation, credentials) = look(ctx, &cluster, &machines).await;
+    let ((observation, credentials), restored) = tokio::join!(
+        look(ctx, &cluster, &machines),
+        Box::pin(RestoreCheck::read(ctx, &cluster, &machines))
+    );
+    let restored = restored.map_err(GatherError::from)?;
     let settled = overrides::settled(ctx, &cluster).await;
     let talosconfig = ctx.credentials.talos(&cluster).await.ok();
     let lease = ctx.lease(&namespace, &name).get().await.ok().flatten();
@@ -95,6 +104,7 @@ pub async fn reconcile(ctx: &Context, seen: &TalosCluster) -> Result<Option<Dura
             status.talosconfig_expires_at = Some(Time(config.expires_at));
         }
         overrides::note(status, &settled);
+        restored.apply(status, &cluster);
         fill(
             status,
             &Facts {
@@ -114,6 +124,7 @@ pub async fn reconcile(ctx: &Context, seen: &TalosCluster) -> Result<Option<Dura
         );
     })
     .await?;
+    restored.react(ctx, &cluster, &written).await;
     // What was left behind is on record now, so its lock may go.
     abandoned::clear_vanished(ctx, &cluster, &machines, lease.as_ref()).await;
     let changed = |of: &TalosCluster| {
@@ -124,8 +135,8 @@ pub async fn reconcile(ctx: &Context, seen: &TalosCluster) -> Result<Option<Dura
     if changed(&written) != changed(&cluster) {
         ctx.wake_removals(&namespace, &name);
     }
-    if let Err(error) = configure::reboot_pending(ctx, &cluster, &machines).await {
-        tracing::warn!(cluster = name, %error, "could not ask for the reboots that its configuration waits for");
+    if let Err(error) = configure::reboot_pending(ctx, &written, &machines).await {
+        tracing::warn!(cluster = name, %error, "failed to create the reboot operation for pending configuration changes");
     }
     Ok(Some(ctx.settings.observe))
 }
@@ -214,7 +225,10 @@ fn fill(status: &mut TalosClusterStatus, facts: &Facts<'_>) {
         None => (
             ConditionStatus::False,
             TransitioningReason::StableControlPlaneCount,
-            format!("{stable} control planes are approved"),
+            format!(
+                "the cluster has {}",
+                text::count(stable, "approved control plane")
+            ),
         ),
     };
     set_condition(
@@ -263,7 +277,7 @@ fn fill(status: &mut TalosClusterStatus, facts: &Facts<'_>) {
         (
             ConditionStatus::True,
             ClusterReason::AllHealthy,
-            "etcd answers".to_owned(),
+            "etcd is reachable and has a leader".to_owned(),
         )
     };
     set_condition(
@@ -308,7 +322,7 @@ fn etcd_status(
                         message: match &m.health {
                             Health::Healthy => String::new(),
                             Health::Unhealthy(why) => one_line(why, MESSAGE),
-                            Health::Unknown => "no TalosMachine stands for it".to_owned(),
+                            Health::Unknown => "no TalosMachine matches this member".to_owned(),
                         },
                         id,
                     }
@@ -329,6 +343,7 @@ fn etcd_status(
                     alarm: alarm.kind,
                 })
                 .collect(),
+            cluster_id: None,
             message: String::new(),
             observed_at: Some(Time(now)),
         },
@@ -344,9 +359,9 @@ fn etcd_status(
             status.healthy = 0;
             status.leader = None;
             status.message = format!(
-                "etcd has {}no leader that answers: {}",
+                "etcd has {}no reachable leader: {}",
                 if *no_leader_for_long {
-                    "lost its quorum, and has "
+                    "lost quorum and has "
                 } else {
                     ""
                 },
@@ -414,10 +429,13 @@ fn health(
         return bad(
             ClusterReason::NotWipedSeenAgain,
             format!(
-                "machine {} was never wiped and is back at {address}. Wipe it: \
-                 talosctl -n {address} reset --graceful=false --reboot --system-labels-to-wipe STATE,EPHEMERAL",
+                "machine {} was removed without a wipe and is running again at {}. To wipe it: {}",
                 again.machine,
-                address = again.address
+                again.address,
+                talosctl(
+                    &again.address,
+                    "reset --graceful=false --reboot --system-labels-to-wipe STATE,EPHEMERAL"
+                )
             ),
         );
     }
@@ -426,7 +444,10 @@ fn health(
             return (
                 ConditionStatus::Unknown,
                 ClusterReason::CredentialsInvalid,
-                facts.credentials.unwrap_or("etcd was not asked").to_owned(),
+                facts
+                    .credentials
+                    .unwrap_or("etcd was not queried")
+                    .to_owned(),
             );
         }
         return bad(
@@ -463,8 +484,9 @@ fn health(
         return bad(
             ClusterReason::UnknownMember,
             format!(
-                "etcd lists members that do not belong to exactly one TalosMachine: {}. Until they do, no healthy control plane can be removed. \
-                 Approve its TalosMachine, or put the member's ID there as annotation {}. Only if the machine is gone for good: talosctl -n NODE etcd remove-member ID",
+                "these etcd members do not match exactly one TalosMachine: {}. \
+                 This blocks the removal of healthy control planes. \
+                 Approve the member's TalosMachine, or annotate that TalosMachine with {}=ID. If the machine is permanently gone: talosctl -n NODE etcd remove-member ID",
                 unknown.join("; "),
                 names::ETCD_MEMBER_ID
             ),
@@ -481,6 +503,9 @@ fn health(
     (
         ConditionStatus::True,
         ClusterReason::AllHealthy,
-        format!("{} voters, all healthy", members.voters().count()),
+        format!(
+            "etcd is healthy with {}",
+            text::count(members.voters().count(), "voting member")
+        ),
     )
 }

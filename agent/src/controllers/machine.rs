@@ -1,12 +1,12 @@
-//! The TalosMachine controller: adopts what is approved, watches what is adopted, and
-//! hands what is being deleted to the removal.
+//! The TalosMachine controller: adopts approved machines, reports their health, and starts their
+//! join, configuration or removal.
 
 use std::time::Duration;
 
 use ichor_api::common::{find_condition, one_line, set_condition};
 use ichor_api::conditions::{
-    CONFIG_APPLIED, CONTROL_PLANE_READY, JOINED, JOINING, MachineReadyReason, NODE_READY,
-    NodeReadyReason, NotJoinedReason, READY, REMOVAL, RemovalStep,
+    CONFIG_APPLIED, CONTROL_PLANE_READY, JOINED, JOINING, MachineReadyReason, NotJoinedReason,
+    READY, REMOVAL, RemovalStep, SchedulableReason,
 };
 use ichor_api::machine::{MachineIdentity, MaintenanceStatus, TalosMachineStatus};
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, TalosOperation, names};
@@ -18,20 +18,20 @@ use ichor_talos::maintenance::{Maintenance, meet};
 use ichor_talos::model::Disk;
 use ichor_talos::{CallError, TalosClient};
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Node;
 
 use crate::context::Context;
 use crate::controllers::cluster::abandoned;
 use crate::etcd;
+use crate::node::{self, NodeSeen, is_down, node};
 use crate::operation::PassError;
 use crate::operation::facts::Answer;
 use crate::operation::intent::intent_facts;
-use crate::operation::probe::{NoAnswer, node_name, who};
+use crate::operation::probe::{NoAnswer, may_reconfigure, node_name, who};
 use crate::operation::{GatherError, Outcome};
 use crate::owner::{self, Owner};
 use crate::removal::{self, Key};
 use crate::status::{moving, write};
-use crate::{configure, control_plane, drain, failpoint, finalizers, join};
+use crate::{commands, configure, control_plane, drain, failpoint, finalizers, join};
 
 /// One look at one machine; answers when to look again.
 pub async fn reconcile(
@@ -103,7 +103,7 @@ async fn identify(ctx: &Context, key: &Key, machine: &TalosMachine) -> Result<()
         if has_none {
             status.conditions.retain(|c| c.type_ != JOINING);
         }
-        let waits = "it was given its configuration a moment ago; its removal begins when it answers with it";
+        let waits = "the machine has just received its first configuration; the removal starts when the machine has booted with it";
         moving(status, machine.metadata.generation, RemovalStep::Lock, waits);
     })
     .await?;
@@ -121,8 +121,10 @@ struct Found {
     kubernetes_version: Option<String>,
     maintenance: Option<MaintenanceStatus>,
     platform: Option<String>,
+    powers_off: Option<bool>,
     /// `None`: the Node was not read.
     node_ready: Option<bool>,
+    schedulable: Option<SchedulableReason>,
     /// `None`: a worker, or a machine that was not reached.
     control_plane: Option<Result<(), control_plane::NotReady>>,
 }
@@ -139,7 +141,9 @@ impl Found {
             kubernetes_version: None,
             maintenance: None,
             platform: None,
+            powers_off: None,
             node_ready: None,
+            schedulable: None,
             control_plane: None,
         }
     }
@@ -149,13 +153,14 @@ impl Found {
     fn duplicate(machine: &TalosMachine, other: Owner) -> Self {
         let message = match other.same {
             Same::Machine => format!(
-                "this machine belongs to TalosMachine {} already: nothing is sent to it for this one. Correct spec.address, \
-                 or delete this TalosMachine, which leaves the machine as it is",
+                "TalosMachine {} already manages the machine at this address, so Ichor ignores this duplicate. \
+                 Correct spec.address, or delete this TalosMachine, which does not affect the machine",
                 other.name
             ),
             Same::Hardware => format!(
-                "TalosMachine {} has recorded this hardware UUID, and its machine does not answer now. If this is that machine, installed anew, \
-                 remove that TalosMachine first. If they are two, bring that one back, or give this one a UUID of its own: {}",
+                "TalosMachine {} has the same hardware UUID and is unreachable. \
+                 If that machine was reinstalled, remove its old TalosMachine first. \
+                 If the machines are different, bring the other one online, or give this one a unique UUID: {}",
                 other.name,
                 owner::uuid_override(&machine.spec.address)
             ),
@@ -165,7 +170,7 @@ impl Found {
             (
                 ConditionStatus::False,
                 NotJoinedReason::NeverVoter.as_str(),
-                "its machine belongs to another TalosMachine".to_owned(),
+                "another TalosMachine manages this machine".to_owned(),
             )
         });
         Self {
@@ -226,6 +231,7 @@ async fn observe(
     if news {
         ctx.wake_cluster(&key.namespace, &key.cluster);
     }
+    let written = Box::pin(join::rejoin::answer(ctx, key, written)).await?;
     if rejected {
         return Ok(None);
     }
@@ -279,6 +285,9 @@ fn apply(status: &mut TalosMachineStatus, generation: Option<i64>, found: Found)
         if before.is_some() && identity.node_id.is_some() && before != identity.node_id.as_ref() {
             // Installed anew, it has nothing of what patches gave it.
             status.configuration.clear();
+            status.pending_boot_changes.clear();
+            status.boot_failure = None;
+            status.overwritten_configuration = None;
             status.conditions.retain(|c| c.type_ != CONFIG_APPLIED);
         }
         status.identity = Some(identity);
@@ -290,6 +299,7 @@ fn apply(status: &mut TalosMachineStatus, generation: Option<i64>, found: Found)
     if found.platform.is_some() {
         status.platform = found.platform.map(plain);
     }
+    status.powers_off_after_reset = found.powers_off.or(status.powers_off_after_reset);
     status.maintenance = found.maintenance;
     if found.kubernetes_version.is_some() {
         status.kubernetes_version = found.kubernetes_version.map(plain);
@@ -315,24 +325,7 @@ fn apply(status: &mut TalosMachineStatus, generation: Option<i64>, found: Found)
         );
     }
     let all = &mut status.conditions;
-    if let Some(ready) = found.node_ready {
-        let reason = if ready {
-            NodeReadyReason::KubeletReady
-        } else {
-            NodeReadyReason::KubeletNotReady
-        };
-        set_condition(
-            all,
-            NODE_READY,
-            ready.into(),
-            reason.as_str(),
-            "",
-            generation,
-            now,
-        );
-    } else {
-        all.retain(|c| c.type_ != NODE_READY);
-    }
+    node::set_conditions(all, generation, found.node_ready, found.schedulable);
     if let Some(checked) = &found.control_plane {
         let (ready, reason, message) = control_plane::condition(checked);
         set_condition(
@@ -354,12 +347,12 @@ async fn look(ctx: &Context, key: &Key, machine: &TalosMachine) -> Result<Found,
     if machine.spec.rejected {
         return Ok(Found::not_ready(
             Reason::Rejected,
-            "a person turned this machine down",
+            "the machine was rejected (spec.rejected is true)",
         ));
     }
     if !machine.spec.approved && !machine.has_finalizer() {
         let mut found =
-            Found::not_ready(Reason::NotApproved, "nobody has approved this machine yet");
+            Found::not_ready(Reason::NotApproved, "the machine is waiting for approval");
         let met = meet(&machine.spec.address, ctx.settings.etcd_deadline);
         if let Ok((seen, client)) = met.await {
             found.maintenance = Some(shown(seen, &client).await);
@@ -374,7 +367,10 @@ async fn look(ctx: &Context, key: &Key, machine: &TalosMachine) -> Result<Found,
     else {
         return Ok(Found::not_ready(
             Reason::ClusterMissing,
-            format!("there is no TalosCluster {}; create it", key.cluster),
+            format!(
+                "TalosCluster {} does not exist. Create it in this namespace",
+                key.cluster
+            ),
         ));
     };
     let cluster_uid = cluster.metadata.uid.clone().unwrap_or_default();
@@ -385,18 +381,21 @@ async fn look(ctx: &Context, key: &Key, machine: &TalosMachine) -> Result<Found,
         return Ok(Found::not_ready(
             Reason::ClusterReplaced,
             format!(
-                "TalosCluster {} was created anew since this machine was adopted (UID {recorded} then). If it is the same cluster, say so: \
-                 kubectl annotate tm {} {}={cluster_uid} --overwrite -n {}",
+                "TalosCluster {} was recreated after this machine was adopted (previous UID {recorded}). If it is the same cluster, adopt the machine again: {}",
                 key.cluster,
-                key.name,
-                names::ADOPT_CLUSTER,
-                key.namespace
+                commands::annotate(
+                    &key.name,
+                    &key.namespace,
+                    names::ADOPT_CLUSTER,
+                    &cluster_uid
+                )
+                .words("--overwrite")
             ),
         ));
     }
     if let Some(other) = ctx.older_claimant(machine) {
         let why = format!(
-            "TalosMachine {other} has this address or node name already: correct one of them"
+            "TalosMachine {other} has the same address or Node name. Correct spec.address or spec.nodeName on one of them"
         );
         return Ok(Found::not_ready(Reason::DuplicateAddress, why));
     }
@@ -428,7 +427,8 @@ async fn look(ctx: &Context, key: &Key, machine: &TalosMachine) -> Result<Found,
         return Ok(Found::not_ready(
             Reason::IdentityMismatch,
             format!(
-                "another machine answers at {}: hardware UUID {}, recorded is {recorded}. Correct spec.address; if its board was replaced, set annotation {}: \"{}\"",
+                "a different machine responds at {}: its hardware UUID is {}, expected {recorded}. \
+                 Correct spec.address or, if the mainboard was replaced, set the annotation {}: \"{}\"",
                 machine.spec.address,
                 answered.hardware_uuid,
                 names::ACCEPT_HARDWARE,
@@ -441,7 +441,7 @@ async fn look(ctx: &Context, key: &Key, machine: &TalosMachine) -> Result<Found,
         return Ok(Found::not_ready(
             Reason::RoleMismatch,
             format!(
-                "Talos reports machine type {}, spec.role is {}: create the TalosMachine anew with the right role",
+                "Talos reports machine type {}, but spec.role is {}. Recreate the TalosMachine with the correct role",
                 answered.machine_type,
                 machine.spec.role.as_str()
             ),
@@ -453,7 +453,7 @@ async fn look(ctx: &Context, key: &Key, machine: &TalosMachine) -> Result<Found,
         return Ok(Found::not_ready(
             Reason::IdentityMismatch,
             format!(
-                "spec.nodeName is {wanted}, but Talos says that this machine is Node {said}: correct spec.nodeName, or leave it out"
+                "spec.nodeName is {wanted}, but Talos reports the Node name {said}. Correct or remove spec.nodeName"
             ),
         ));
     }
@@ -485,11 +485,11 @@ async fn look(ctx: &Context, key: &Key, machine: &TalosMachine) -> Result<Found,
         // Nothing is known, so the record stands.
         (None, true)
     } else if node.is_some() {
-        let registered = "its Node is registered".to_owned();
+        let registered = "the Node is registered".to_owned();
         (Some((ConditionStatus::True, "Node", registered)), true)
     } else {
         let reason = NotJoinedReason::NotSeen.as_str();
-        let missing = "its Node is not registered".to_owned();
+        let missing = "the Node is not registered".to_owned();
         (Some((ConditionStatus::False, reason, missing)), true)
     };
     let (mut reason, mut message) = readiness(
@@ -499,15 +499,15 @@ async fn look(ctx: &Context, key: &Key, machine: &TalosMachine) -> Result<Found,
         unread.as_deref(),
         &answered,
     );
-    let version = client.version().await.ok();
-    let (version, platform) = version.map(|v| (v.tag, v.platform)).unzip();
+    let (version, source) = tokio::join!(client.version(), client.platform());
+    let (version, platform) = version.ok().map(|v| (v.tag, v.platform)).unzip();
     if reason == Reason::Healthy && identity.hardware_uuid.is_none() {
         reason = Reason::NoHardwareUUID;
         message = if platform.as_deref() == Some("container") {
             "the machine is healthy, but Ichor cannot remove it: it runs in a container and has no hardware UUID".to_owned()
         } else {
             format!(
-                "it answers, but has no hardware UUID, so it cannot be removed. Give it one: {}",
+                "the machine is healthy, but Ichor cannot remove it because it has no hardware UUID. To set one: {}",
                 owner::uuid_override(&machine.spec.address)
             )
         };
@@ -515,8 +515,10 @@ async fn look(ctx: &Context, key: &Key, machine: &TalosMachine) -> Result<Found,
     if matches!(reason, Reason::Healthy | Reason::NoHardwareUUID)
         && let Some(node) = &node
         && let Some(by) = &node.cordoned_by
+        && take_pods_again(ctx, key, &cluster, identity.node_name.as_deref(), by).await?
     {
-        take_pods_again(ctx, key, &cluster, identity.node_name.as_deref(), by).await?;
+        // The Node was read before it was uncordoned.
+        ctx.wake(machine);
     }
     let control_plane = if control_plane
         && let Some(node) = &identity.node_name
@@ -533,23 +535,25 @@ async fn look(ctx: &Context, key: &Key, machine: &TalosMachine) -> Result<Found,
         joined,
         identity: Some(identity),
         talos_version: version,
+        schedulable: node.as_ref().map(|n| n.schedulable),
         kubernetes_version: node.map(|n| n.kubelet_version),
         maintenance: None,
         platform,
+        powers_off: source.ok().map(|platform| may_reconfigure(&platform)),
         node_ready,
         control_plane,
     })
 }
 
 /// Undoes our cordon `by` an operation that is over, or gone: the machine was powered off and is
-/// back, or its removal was broken off and it was given a new object.
+/// back, or its removal was broken off and it was given a new object. Returns whether it did.
 async fn take_pods_again(
     ctx: &Context,
     key: &Key,
     cluster: &TalosCluster,
     node: Option<&str>,
     by: &str,
-) -> Result<(), PassError> {
+) -> Result<bool, PassError> {
     let operations = ctx
         .reader
         .list::<TalosOperation>(&key.namespace, None)
@@ -561,13 +565,14 @@ async fn take_pods_again(
             && current.as_ref() == Some(&key.name)
     };
     if operations.map_err(read_error)?.iter().any(is_at_work) {
-        return Ok(());
+        return Ok(false);
     }
     if let (Ok(client), Some(node)) = (ctx.credentials.kubernetes(cluster).await, node) {
         drain::uncordon(&client, node, None, by, Duration::from_secs(10)).await?;
-        tracing::info!(machine = key.name, node, "takes pods again");
+        tracing::info!(machine = key.name, node, "uncordoned the Node");
+        return Ok(true);
     }
-    Ok(())
+    Ok(false)
 }
 
 /// What is wrong with a machine that answers, if anything. `unread`: why its Node could not be read.
@@ -580,7 +585,7 @@ fn readiness(
 ) -> (MachineReadyReason, String) {
     use MachineReadyReason as Reason;
     if !etcd_ok {
-        let ill = "its etcd member is not healthy".to_owned();
+        let ill = "the machine's etcd member is unhealthy".to_owned();
         return (Reason::EtcdUnhealthy, ill);
     }
     let not_ready = |why: String| (Reason::NodeNotReady, why);
@@ -590,16 +595,19 @@ fn readiness(
     let Some(node) = node else {
         return not_ready(match unread {
             Some(why) => format!("Node {name} cannot be read: {why}"),
-            None => format!("there is no Node {name}: its kubelet registers it when it starts"),
+            None => format!("Node {name} does not exist: the kubelet has not registered it yet"),
         });
     };
     if !node.ready {
         return not_ready(format!("Node {name} is not Ready"));
     }
     if !answered.running {
-        return not_ready(format!("Talos is at stage {}", answered.stage));
+        return not_ready(format!(
+            "Talos is not running normally: its stage is {}",
+            answered.stage
+        ));
     }
-    (Reason::Healthy, "it answers".to_owned())
+    (Reason::Healthy, "the machine is healthy".to_owned())
 }
 
 fn node_name_of(machine: &TalosMachine, answered: Option<&str>) -> Option<String> {
@@ -635,7 +643,7 @@ async fn membership(
                     Some((
                         ConditionStatus::False,
                         NotJoinedReason::NeverVoter.as_str(),
-                        "its etcd member is a learner: it has no vote yet".into(),
+                        "the machine's etcd member is a learner and cannot vote yet".into(),
                     )),
                     false,
                 )
@@ -644,7 +652,10 @@ async fn membership(
                     Some((
                         ConditionStatus::True,
                         "Member",
-                        format!("etcd member {} votes", names::format_etcd_id(member.id.0)),
+                        format!(
+                            "the machine is voting etcd member {}",
+                            names::format_etcd_id(member.id.0)
+                        ),
                     )),
                     true,
                 )
@@ -667,10 +678,13 @@ async fn membership(
             let (reason, message) = if was_joined {
                 (
                     NotJoinedReason::MemberGone,
-                    "its etcd member is gone from the list",
+                    "the machine is no longer an etcd member",
                 )
             } else {
-                (NotJoinedReason::NeverVoter, "etcd lists no member of it")
+                (
+                    NotJoinedReason::NeverVoter,
+                    "the machine has not joined etcd",
+                )
             };
             (
                 Some((ConditionStatus::False, reason.as_str(), message.into())),
@@ -678,50 +692,6 @@ async fn membership(
             )
         }
     }
-}
-
-struct NodeSeen {
-    uid: String,
-    ready: bool,
-    kubelet_version: String,
-    /// UID of the operation of ours that has cordoned it.
-    cordoned_by: Option<String>,
-}
-
-/// Whether a Node that was read is not Ready or missing; `None` where it could not be read.
-fn is_down(read: &Result<Option<NodeSeen>, String>) -> Option<bool> {
-    let node = read.as_ref().ok()?;
-    Some(!node.as_ref().is_some_and(|node| node.ready))
-}
-
-/// The Node of that name, or why it could not be read.
-async fn node(
-    ctx: &Context,
-    cluster: &TalosCluster,
-    name: Option<&str>,
-) -> Result<Option<NodeSeen>, String> {
-    let client = ctx.credentials.kubernetes(cluster).await;
-    let reader = ichor_rules::DirectReader::new(client.map_err(|error| error.to_string())?);
-    let Some(name) = name else { return Ok(None) };
-    let node = reader.get_cluster::<Node>(name).await;
-    let Some(node) = node.map_err(|error| crate::errors::chain(&error))? else {
-        return Ok(None);
-    };
-    let annotations = node.metadata.annotations.unwrap_or_default();
-    let status = node.status.unwrap_or_default();
-    Ok(Some(NodeSeen {
-        cordoned_by: annotations.get(names::CORDONED_BY).cloned(),
-        uid: node.metadata.uid.unwrap_or_default(),
-        ready: status
-            .conditions
-            .unwrap_or_default()
-            .iter()
-            .any(|c| c.type_ == "Ready" && c.status == "True"),
-        kubelet_version: status
-            .node_info
-            .map(|i| i.kubelet_version)
-            .unwrap_or_default(),
-    }))
 }
 
 /// Who waits in maintenance mode, for a person to recognise. It may say anything.
@@ -763,7 +733,8 @@ async fn unanswered(
             Found::not_ready(
                 Reason::IdentityMismatch,
                 format!(
-                    "a machine in maintenance mode answers at {} (hardware UUID {uuid}), and this machine's Node is Ready, or its hardware UUID another one. If it was not wiped a moment ago, correct spec.address",
+                    "the machine in maintenance mode at {} (hardware UUID {uuid}) appears to be a different one: the expected machine's Node is still Ready, or its UUID differs. \
+                     Unless the machine was just wiped, correct spec.address",
                     machine.spec.address
                 ),
             )
@@ -802,7 +773,7 @@ async fn unanswered(
         found.joined = Some((
             ConditionStatus::False,
             NotJoinedReason::NotSeen.as_str(),
-            "it has not answered yet".into(),
+            "the agent has not reached the machine's Talos API yet".into(),
         ));
     }
     found
@@ -824,6 +795,7 @@ mod tests {
             ready,
             kubelet_version: String::new(),
             cordoned_by: None,
+            schedulable: SchedulableReason::AcceptsPods,
         };
         let of = |etcd_ok, node: Option<&NodeSeen>, unread| {
             readiness(etcd_ok, node, Some("etcd-1"), unread, &answered).0

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ichor_api::common::find_condition;
-use ichor_api::conditions::PROGRESSING;
+use ichor_api::conditions::{NOT_ACTED_ON, PROGRESSING};
 use ichor_api::operation::{NodeAction, OperationPhase};
 use ichor_api::{TalosOperation, names};
 use jiff::Timestamp;
@@ -17,9 +17,6 @@ use crate::context::Context;
 use crate::operation::{Outcome, PassError};
 use crate::status::write;
 use crate::{finalizers, reboot};
-
-/// The reason with which every release marks an operation that it does not run.
-const NOT_ACTED_ON: &str = "NotActedOn";
 
 /// Why the operation must never start, if it must not.
 fn why_declined(operation: &TalosOperation) -> Option<&'static str> {

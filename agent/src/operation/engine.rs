@@ -1,8 +1,7 @@
-//! What every disruptive operation does in the same order: read everything, decide, do one thing, and
-//! begin again by what stands there then.
+//! The loop that runs every disruptive procedure: read the state, decide, and perform one step.
 //!
-//! Its calls cannot be taken back. So the intent is written on the machine, the lock renewed, everything
-//! read once more, and only then is the call sent: once, whatever becomes of it.
+//! Talos calls cannot be undone. Before each one, the engine records an intent on the machine,
+//! renews the lock and reads the state again. It then sends the call once and never retries it.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -17,8 +16,8 @@ use super::intent::intent_key;
 use super::memory::Memory;
 use super::{GatherError, Outcome, PassError};
 use crate::context::Context;
-use crate::failpoint;
 use crate::status::write;
+use crate::{failpoint, restore};
 
 /// What differs between operations.
 pub trait Procedure: Sized + Sync {
@@ -157,7 +156,7 @@ pub async fn run<P: Procedure>(ctx: &Context, procedure: &P) -> Result<Outcome, 
         }
         if !memory.holds_lock() {
             if memory.lock.take().is_some() {
-                tracing::warn!(%operation, "lost the cluster lock: starting again at its first step");
+                tracing::warn!(%operation, "lost the cluster lock; restarting the operation from its first step");
                 ctx.metrics.locks_lost.inc();
             }
             memory.drained = false;
@@ -197,12 +196,12 @@ pub async fn send<P: Procedure>(
     let _in_flight = ctx.calls.token();
     let lock = memory.lock.take_if(|_| !ctx.stopping.is_cancelled());
     let Some(mut lock) = lock else {
-        return Ok(Err(Unsent::Changed("the lock is gone".to_owned())));
+        return Ok(Err(Unsent::Changed("the cluster lock was lost".to_owned())));
     };
     let sent = fenced(ctx, procedure, memory, gathered, call, &mut lock).await;
     memory.lock = Some(lock);
     if let Ok(Err(why)) = &sent {
-        tracing::info!(operation = %procedure.operation(), ?why, "not sent; the intent is taken back");
+        tracing::info!(operation = %procedure.operation(), ?why, "the Talos request was not sent");
     }
     sent
 }
@@ -216,7 +215,9 @@ async fn fenced<P: Procedure>(
     lock: &mut DisruptiveLock,
 ) -> Sent<P> {
     let Some(machine) = P::machine(gathered) else {
-        return Ok(Err(Unsent::Changed("the machine is gone".to_owned())));
+        return Ok(Err(Unsent::Changed(
+            "the TalosMachine was deleted".to_owned(),
+        )));
     };
     let point = |after| failpoint::hit(&format!("{}-after-{after}", P::point(call)));
     let intent = procedure.intent(ctx, lock, gathered, call);
@@ -241,7 +242,8 @@ async fn fenced<P: Procedure>(
     .await?;
     if written.status.as_ref().is_none_or(|s| s.intent.is_none()) {
         // The API server drops what a definition does not have, and says that all is well.
-        let why = "the definition of TalosMachines is older than this agent and keeps no intent: kubectl ichor doctor says how to renew it";
+        let why = "the request was not sent because the installed TalosMachine CRD is older than the agent and cannot record it. \
+         Update the CRDs; for the command, run: kubectl ichor doctor";
         let why = Unsent::Refused(BlockedReason::OutcomeUnknown, why.to_owned());
         return withdraw(memory, &written, why).await;
     }
@@ -261,7 +263,15 @@ async fn fenced<P: Procedure>(
     point("permit");
     let renewed = ctx.clock.now();
 
-    let looked = Box::pin(procedure.look_again(ctx, memory, gathered, call)).await;
+    let namespace = machine.metadata.namespace.as_deref().unwrap_or_default();
+    let (looked, restored) = tokio::join!(
+        Box::pin(procedure.look_again(ctx, memory, gathered, call)),
+        Box::pin(restore::check(
+            ctx,
+            namespace,
+            &machine.spec.cluster_ref.name
+        ))
+    );
     let (now, ready) = match looked {
         Ok(looked) => looked,
         Err(error) => {
@@ -270,11 +280,12 @@ async fn fenced<P: Procedure>(
         }
     };
     let written = P::machine(&now).unwrap_or(&written);
-    let ready = match ready {
+    let restored = restored.map_err(|hold| Unsent::Refused(hold.reason(), hold.to_string()));
+    let ready = match restored.and(ready) {
         Ok(ready) => ready,
         Err(why) => return withdraw(memory, written, why).await,
     };
-    tracing::info!(operation = %procedure.operation(), call = word, "sending");
+    tracing::info!(operation = %procedure.operation(), call = word, "sending the Talos request");
     memory.never_sent = None;
     let outcome = procedure.call(ctx, ready, permit, call).await;
     point("call");
@@ -290,8 +301,8 @@ async fn fenced<P: Procedure>(
         Err(CallError::PermitStale(_)) => {
             memory.stale_permits += 1;
             let why = format!(
-                "{word} was not sent: the last look before it may take {} s and took {:.1} s ({} times in a row). \
-                 The Kubernetes API, or a control plane's Talos API, is too slow",
+                "{word} was not sent: the final safety check must finish within {} s, but took {:.1} s (attempt {}). \
+                 The Kubernetes API or a control plane's Talos API is too slow",
                 ctx.settings.send_within.as_secs(),
                 ctx.clock.now().saturating_sub(renewed).as_secs_f64(),
                 memory.stale_permits
@@ -303,14 +314,14 @@ async fn fenced<P: Procedure>(
             }
         }
         Err(error) if error.nothing_done() => {
-            let why = format!("{word} came to nothing: {error}");
+            let why = format!("the {word} request failed without changing the machine: {error}");
             match P::refused(call, &error) {
                 Some(reason) => Unsent::Refused(reason, why),
                 None => Unsent::Changed(why),
             }
         }
         Err(error) => {
-            tracing::warn!(call = word, error = %error, "the outcome is not known");
+            tracing::warn!(call = word, error = %error, "the Talos request got no response, so its outcome is unknown");
             ctx.metrics.outcomes_unknown.inc();
             return Ok(Ok((now, None)));
         }

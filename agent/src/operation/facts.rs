@@ -1,4 +1,4 @@
-//! What a pass of any operation knows of its machine: read freshly, judged once, thrown away.
+//! The observed state of a machine, its Node and its drain, shared by all procedures.
 
 /// The Kubernetes Node.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! The unsettled intent on a machine, as this process has seen it.
+//! Creates and evaluates `status.intent`, the record of a Talos call whose outcome is not yet known.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The cluster lock, taken and given back for an operation.
+//! Acquires and releases the cluster lock for an operation.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +12,7 @@ use ichor_lock::{
 
 use crate::context::Context;
 use crate::operation::memory::Memory;
+use crate::restore::{self, Hold};
 use crate::view::ClusterView;
 
 /// Why the lock was not had.
@@ -32,6 +33,16 @@ pub async fn acquire(
     completes: bool,
 ) -> Result<DisruptiveLock, Refused> {
     let namespace = &operation.namespace;
+    if let Err(hold) = Box::pin(restore::check(ctx, namespace, cluster)).await {
+        return Err(Refused {
+            reason: hold.reason(),
+            message: hold.to_string(),
+            again: match hold {
+                Hold::Recorded(_) => ctx.settings.retry,
+                _ => ctx.settings.retry.min(Duration::from_secs(5)),
+            },
+        });
+    }
     let view = ClusterView::new(ctx, namespace, cluster);
     let store = Arc::new(ctx.lease(namespace, cluster));
     let refusal = match acquire_disruptive(&ctx.locks, store, &view, operation, completes).await {
@@ -48,9 +59,7 @@ pub async fn acquire(
         }
         AcquireError::Transitioning(why) => (
             BlockedReason::ClusterTransitioning,
-            format!(
-                "the cluster is transitioning ({why}); this goes on by itself when that has ended"
-            ),
+            format!("waiting for the control plane's membership to become stable ({why})"),
             retry,
         ),
         AcquireError::Unsettled(intents) => {
@@ -58,18 +67,20 @@ pub async fn acquire(
             (
                 held,
                 format!(
-                    "the lock is free, but a call of another operation is not settled: {}. This goes on by itself when it is",
+                    "waiting to learn the outcome of another operation's Talos request: {}",
                     messages.join("; ")
                 ),
                 retry,
             )
         }
         AcquireError::View(_) | AcquireError::Store(_) => {
-            tracing::warn!(%operation, error = %refusal, "could not take the cluster lock");
+            tracing::warn!(%operation, error = %refusal, "failed to acquire the cluster lock");
             (
                 held,
                 format!(
-                    "{refusal}. It is tried again by itself; if it stays so, see whether the agent's ServiceAccount may write the Lease {lease} in namespace {namespace}"
+                    "{refusal}. \
+                     The agent keeps retrying. \
+                     If the error persists, check that its ServiceAccount has permission to update Lease {lease} in namespace {namespace}"
                 ),
                 Duration::from_secs(5),
             )

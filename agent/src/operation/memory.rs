@@ -1,5 +1,4 @@
-//! What this process remembers of a removal between its passes. Nothing of it is
-//! needed to go on: a fresh process starts with none of it, and waits anew.
+//! The in-memory state of an operation. A restarted agent continues without it and restarts its timers.
 
 use std::time::Duration;
 
@@ -11,22 +10,14 @@ use crate::watches::Watches;
 /// Things whose duration counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Lasting {
-    /// The rules refuse.
-    Refused,
     /// A reset intent stands and the machine runs on.
     StillRunning,
     /// A reset intent stands and the machine is silent.
     SilentSinceReset,
     /// It was told to end its boot.
     Away,
-    /// It was given another configuration.
-    Configured,
     /// It tries one, and is well.
     Tries,
-    /// The machine is running a configuration trial.
-    Trial,
-    /// The machine is unhealthy during a configuration trial.
-    TrialUnhealthy,
 }
 
 /// One removal, as this process has seen it.
@@ -67,22 +58,12 @@ pub struct Memory {
     pub drain_key: Option<String>,
     /// The episode of blocking that an Event has told of.
     pub announced: Option<String>,
-    /// What patches said of the machine when they last changed, and when that was.
-    pub settled: Option<(String, Duration)>,
-    /// The configuration that Talos refused, when, and why.
-    pub refused: Option<(String, Duration, String)>,
-    /// The configuration that it was given, and what somebody else had written in the moment before.
-    pub overwritten: Option<(String, String)>,
-    /// Whether the machine was seen without a configuration whose answer was lost, when it would still have tried it.
-    pub untried: bool,
     /// When the drain began to wait for the standby replica on another Node.
     pub standby_awaited: Option<Duration>,
-    /// Whether it tries again what could not be kept in time.
-    pub was_late: bool,
-    /// Whether the machine's name servers answered it before it was given what they may be lost by.
-    pub finds_names: bool,
     /// The hold that a person has let go on.
     pub continued: Option<String>,
+    /// The state of a configuration change.
+    pub configure: crate::configure::State,
 }
 
 impl Memory {
@@ -107,14 +88,9 @@ impl Memory {
             drained: false,
             drain_key: None,
             announced: None,
-            settled: None,
-            refused: None,
-            overwritten: None,
-            untried: false,
             standby_awaited: None,
-            was_late: false,
-            finds_names: true,
             continued: None,
+            configure: crate::configure::State::new(gap),
         }
     }
 

@@ -1,8 +1,9 @@
-//! What every disruptive operation shares.
+//! The engine, lock handling and probes that all disruptive procedures share.
 
 pub mod engine;
 pub mod facts;
 pub mod intent;
+pub(crate) mod last_worker;
 pub mod lock;
 pub mod memory;
 pub(crate) mod own_pods;
@@ -30,7 +31,7 @@ pub enum Outcome {
 #[derive(Debug, thiserror::Error)]
 pub enum GatherError {
     /// The machine's object is gone.
-    #[error("the TalosMachine is gone")]
+    #[error("the TalosMachine no longer exists")]
     Gone,
     /// A read failed.
     #[error(transparent)]
@@ -51,7 +52,7 @@ pub enum PassError {
     #[error(transparent)]
     Drain(#[from] crate::drain::DrainError),
     /// A fault in the program.
-    #[error("the agent has a fault: this pass panicked, and the line before says where")]
+    #[error("internal error: the reconcile panicked. The previous log line has the location")]
     Panicked,
 }
 
@@ -67,4 +68,24 @@ pub fn deadline(after: Duration) -> Time {
     let span = SignedDuration::try_from(after).unwrap_or(SignedDuration::ZERO);
     let at = Timestamp::now().checked_add(span).unwrap_or(Timestamp::MAX);
     Time(Timestamp::from_second(at.as_second()).unwrap_or(at))
+}
+
+/// The time that has passed since `time`, on the wall clock.
+pub fn elapsed(time: &Time) -> Duration {
+    Duration::try_from(Timestamp::now().duration_since(time.0)).unwrap_or_default()
+}
+
+/// A duration in whole minutes, rounded up: "1 minute", "5 minutes".
+pub(crate) fn minutes(duration: Duration) -> String {
+    ichor_rules::text::count(duration.as_secs().div_ceil(60), "minute")
+}
+
+/// A new token for a hold on the object with `uid`. An annotation must repeat it to release the hold.
+pub(crate) fn hold_token(uid: &str) -> String {
+    use sha2::Digest;
+    let digest = sha2::Sha256::digest(format!("{uid}{}", Timestamp::now()));
+    format!(
+        "{:08x}",
+        u32::from_be_bytes([digest[0], digest[1], digest[2], digest[3]])
+    )
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use ichor_api::names;
+use ichor_rules::shell::Command;
 use k8s_openapi::api::core::v1::{Node, Pod, PodCondition};
 use kube::{Client, ResourceExt as _};
 
@@ -48,10 +49,12 @@ pub(crate) async fn own_pods(
         if !memory.standby_awaited.is_some_and(is_recent) || others.iter().any(is_unschedulable) {
             return Ok(OwnPods::Alone(format!(
                 "the drain of Node {node} is blocked: the agent runs there (pod {}), and no other replica is Ready on another Node to take over. \
-                 Check that Deployment {} has two replicas and that another Node can run one: kubectl get pods -n {} -o wide",
+                 Check that Deployment {} has two replicas and that another Node can run one: {}",
                 ctx.instance.pod_name,
                 names::AGENT_APP,
-                ctx.instance.pod_namespace
+                Command::new("kubectl get pods")
+                    .namespace(&ctx.instance.pod_namespace)
+                    .words("-o wide")
             )));
         }
     }

@@ -4,6 +4,7 @@ use futures::future::join_all;
 use ichor_api::{TalosMachine, names};
 use ichor_rules::DirectReader;
 use ichor_rules::count::counts_as_approved;
+use ichor_rules::shell::Command;
 use ichor_talos::TalosClient;
 use ichor_talos::config::TalosConfig;
 use k8s_openapi::api::core::v1::Node;
@@ -73,18 +74,20 @@ async fn concern(
     config: &TalosConfig,
     peer: &TalosMachine,
 ) -> Option<Concern> {
-    let (name, node_name) = (peer.name_any(), node_name(peer, None)?);
-    let reader = DirectReader::new(client.clone());
-    let (node, answer) = tokio::join!(
-        reader.get_cluster::<Node>(&node_name),
-        probe(ctx, config, peer)
-    );
+    let (name, answer) = (peer.name_any(), probe(ctx, config, peer).await);
+    let node_name = node_name(peer, answer.as_ref().and_then(|a| a.node_name.as_deref()))?;
+    let node = DirectReader::new(client.clone())
+        .get_cluster::<Node>(&node_name)
+        .await;
     Some(Concern::Maintenance(match (answer, node) {
-        (Some(answer), _) if !answer.running => format!("{name} is at stage {}", answer.stage),
+        (Some(answer), _) if !answer.running => {
+            format!("{name} is in the Talos stage {}", answer.stage)
+        }
         (_, Err(error)) => format!("the Node of {name} cannot be read ({error})"),
         (_, Ok(Some(node))) if is_cordoned_externally(&node) => {
             format!(
-                "{name} is cordoned (if no maintenance is planned: kubectl uncordon {node_name})"
+                "{name} is cordoned (if no maintenance is planned: {})",
+                Command::new("kubectl uncordon").arg(node_name)
             )
         }
         (answer, Ok(_)) => {

@@ -1,4 +1,4 @@
-//! What answers at the machine's address, and which Node it is.
+//! Identifies the machine at an address, and finds its Node.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -7,12 +7,14 @@ use ichor_api::TalosMachine;
 use ichor_rules::DirectReader;
 use ichor_talos::config::TalosConfig;
 use ichor_talos::maintenance::{self, Maintenance, ProbeError};
+use ichor_talos::model::{Platform, PlatformConfig};
 use ichor_talos::{CallError, TalosClient};
 use k8s_openapi::api::core::v1::Node;
-use kube::Client;
+use kube::{Client, ResourceExt as _};
 use tokio::time::timeout;
 
 use super::facts::{Answer, NodeFact, TargetFact};
+use crate::commands::cancel_removal;
 use crate::context::Context;
 use crate::credentials::CredentialsError;
 use crate::etcd::{self, Observation};
@@ -28,7 +30,7 @@ pub(crate) async fn look(
     let address = &machine.spec.address;
     let Some(config) = config else {
         let why = credentials.map_or_else(
-            || "there is no TalosCluster to take them from".to_owned(),
+            || "the machine's TalosCluster does not exist".to_owned(),
             ToString::to_string,
         );
         return (TargetFact::Credentials { why }, None);
@@ -131,16 +133,20 @@ async fn answer(client: &TalosClient, in_depth: bool) -> Result<Answer, CallErro
     answer.partitions = ichor_talos::Partitions::for_maintenance(&volumes)
         .map(|partitions| partitions.names().to_vec())
         .unwrap_or_default();
-    answer.platform_config = matches!(
-        platform?.config,
-        ichor_talos::model::PlatformConfig::Present(_)
-            | ichor_talos::model::PlatformConfig::Possible(_)
-    );
+    answer.platform_config = may_reconfigure(&platform?);
     if let Ok(Some(service)) = service {
         answer.etcd_service = service.state;
         answer.etcd_crash_loops = service.crash_loops;
     }
     Ok(answer)
+}
+
+/// Whether the platform could configure the machine again at its next boot.
+pub(crate) fn may_reconfigure(platform: &Platform) -> bool {
+    matches!(
+        platform.config,
+        PlatformConfig::Present(_) | PlatformConfig::Possible(_)
+    )
 }
 
 /// What only the others' list tells of the target.
@@ -170,18 +176,19 @@ pub fn node_name(machine: &TalosMachine, answered: Option<&str>) -> Option<Strin
 fn names_another(machine: &TalosMachine, name: &str, answered: Option<&str>) -> Option<String> {
     let wrong = |said: String| {
         format!(
-            "spec.nodeName is {name}, but {said}. Correct it. While the machine is being removed it cannot be changed: \
-             take that back first, kubectl ichor remove {} --cancel -n {}",
-            machine.metadata.name.as_deref().unwrap_or_default(),
-            machine.metadata.namespace.as_deref().unwrap_or_default()
+            "spec.nodeName is {name}, but {said}. Correct spec.nodeName. If the machine is being removed, cancel the removal first: {}",
+            cancel_removal(
+                &machine.name_any(),
+                &machine.namespace().unwrap_or_default()
+            )
         )
     };
     match (answered, machine.identity().node_name) {
-        (Some(said), _) if said != name => Some(wrong(format!(
-            "Talos says that this machine is Node {said}"
-        ))),
+        (Some(said), _) if said != name => {
+            Some(wrong(format!("Talos reports the Node name {said}")))
+        }
         (None, Some(recorded)) if recorded != name => Some(wrong(format!(
-            "this machine was recorded as Node {recorded}, and it does not say otherwise now"
+            "the machine's recorded Node name is {recorded}"
         ))),
         _ => None,
     }
@@ -198,7 +205,7 @@ pub(crate) async fn node_fact(
     };
     let Some(name) = node_name(machine, answered) else {
         return NodeFact::Unknown {
-            why: "neither spec.nodeName nor Talos says which Node the machine is".into(),
+            why: "the machine's Node is unknown: spec.nodeName is not set, and Talos has not reported a name".into(),
         };
     };
     if let Some(why) = names_another(machine, &name, answered) {
@@ -229,7 +236,7 @@ pub(crate) async fn node_fact(
             if other_machine && recorded.is_some_and(|recorded| recorded != uid) {
                 return NodeFact::Unknown {
                     why: format!(
-                        "Node {name} is another machine: its systemUUID is {}, the machine's is {}. Correct spec.nodeName",
+                        "Node {name} belongs to a different machine: its systemUUID is {}, expected {}. Correct spec.nodeName",
                         system_uuid.unwrap_or_default(),
                         own.unwrap_or_default()
                     ),

@@ -3,6 +3,7 @@
 //! Without an API server the agent can neither report nor repair a failed boot.
 
 use ichor_api::operation::OperationPhase;
+use ichor_rules::shell::Command;
 
 use super::gather::Gathered;
 use super::record;
@@ -17,10 +18,9 @@ pub(super) fn notice(ctx: &Context, gathered: &Gathered) -> Option<String> {
     }
     let name = &gathered.snapshot.machine;
     let endpoint = &gathered.machine.as_ref()?.spec.address;
-    let talosctl = format!(
-        "talosctl -e '{endpoint}' -n '{}'",
-        ichor_rules::owners::host(endpoint)
-    );
+    let talosctl = Command::new("talosctl")
+        .flag("-e", endpoint)
+        .flag("-n", ichor_rules::owners::host(endpoint));
     let until = if gathered.snapshot.shutdown {
         "is powered on again"
     } else {

@@ -1,4 +1,4 @@
-//! Reads everything that one pass decides by.
+//! Reads the state on which one step of a reboot or shutdown is decided.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,25 +6,28 @@ use std::time::Duration;
 use ichor_api::machine::{EntryState, MachineIdentity};
 use ichor_api::operation::{NodeAction, NodeOperation, OperationMachine};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
+use ichor_rules::Check;
 use ichor_rules::belonging::{Belonging, belonging};
+use ichor_rules::configuration::boot::is_reverting;
 use ichor_rules::etcd::{LiveEtcd, Member, Target, away, nobody_else_leaves, why_unhealthy};
 use ichor_rules::owners::member_id_of;
+use ichor_rules::shell::Command;
 use ichor_rules::taken_back::with_taken_back;
-use ichor_rules::{Check, workers};
 use ichor_talos::TalosClient;
 use ichor_talos::config::TalosConfig;
 use kube::Client;
 
 use super::expiry::has_expired;
 use super::next::{Limits, Seen, Snapshot};
+use crate::configure::{self, BootOutcome};
 use crate::context::Context;
 use crate::etcd::{self, Observation};
-use crate::operation::GatherError;
 use crate::operation::facts::{DrainFact, NodeFact, TargetFact};
 use crate::operation::intent::intent_facts;
 use crate::operation::memory::{Lasting, Memory};
 use crate::operation::peers::leaving;
 use crate::operation::probe::{complete, look, node_fact, node_name};
+use crate::operation::{GatherError, elapsed, last_worker};
 use crate::owner::{self, Owner};
 use crate::removal::checks::duplicate_cluster;
 use crate::removal::gather::ever_listed;
@@ -90,20 +93,17 @@ pub(super) async fn gather(
         None => (None, ctx.reader.get(namespace, cluster_name).await?),
     };
     memory.contested = owner.is_some();
-    let taken = |owner: Owner| format!("the machine belongs to TalosMachine {}", owner.name);
+    let taken = |owner: Owner| format!("TalosMachine {} manages the same machine", owner.name);
 
     let paused = super::is_paused(&operation);
     let now = ctx.clock.now();
     if !paused && status.hold.is_some() && memory.continued != status.hold {
         // A person lets it go on: every wait begins anew.
         memory.continued.clone_from(&status.hold);
-        memory.lasting.note(&Lasting::Refused, false, now);
         memory.lasting.note(&Lasting::Away, false, now);
         memory.drain = DrainFact::Open;
         memory.drain_started = None;
     }
-    let held_up = !memory.holds_lock() || matches!(memory.drain, DrainFact::Blocked { .. });
-    let kept_waiting = held_up && left_boot.is_none();
     let mut snapshot = Snapshot {
         machine: asked.machine_ref.name.clone(),
         shutdown: asked.action == NodeAction::Shutdown,
@@ -112,17 +112,23 @@ pub(super) async fn gather(
         cancelled: operation.is_being_deleted(),
         paused,
         lock_held: memory.holds_lock(),
-        seen: Seen::Silent("it was not asked".into()),
+        seen: Seen::Silent("the machine was not probed".into()),
         node_ready: None,
         member: Ok(()),
         tries: false,
+        staging: None,
+        boot: BootOutcome::Settled,
         checks: Vec::new(),
         intent: None,
         drained: memory.drained,
         drain: memory.drain.clone(),
         removal_waits: None,
         forfeit_tried: memory.forfeit_tried,
-        waited: lasted(memory, Lasting::Refused, kept_waiting, now),
+        waited: status
+            .blocked_since
+            .as_ref()
+            .map(elapsed)
+            .unwrap_or_default(),
         away: lasted(memory, Lasting::Away, left_boot.is_some(), now),
         left_boot,
         limits: Limits {
@@ -183,7 +189,29 @@ pub(super) async fn gather(
         },
     };
     snapshot.node_ready = node_ready(&node, &target);
-    snapshot.seen = judge(found, target, &node);
+    // The reboot that reverts a failed boot is a repair. A sole control plane has no etcd or API then.
+    let is_repair = !snapshot.shutdown && is_reverting(found);
+    let repairs_sole_voter =
+        is_repair && found.is_control_plane() && etcd::asked(&machines).len() == 1;
+    snapshot.drained |= is_repair && snapshot.node_ready != Some(true);
+    snapshot.seen = judge(
+        found,
+        target,
+        if repairs_sole_voter {
+            &NodeFact::NotAsked
+        } else {
+            &node
+        },
+    );
+    if let (Some(left), false) = (&snapshot.left_boot, snapshot.shutdown) {
+        snapshot.boot = configure::after_reboot(found, left);
+        if matches!(
+            (&snapshot.boot, &snapshot.seen),
+            (BootOutcome::Verifying(_), Seen::Machine(_))
+        ) {
+            ctx.wake(found);
+        }
+    }
     if let (None, Seen::Machine(_), Some(talos)) = (&snapshot.left_boot, &snapshot.seen, &talos) {
         match has_expired(&operation, talos).await {
             Ok(false) => {}
@@ -212,13 +240,20 @@ pub(super) async fn gather(
                 _ => None,
             };
             let own_member = own_member.or_else(|| member_id_of(found));
-            snapshot.checks = away_checks(own_member, live, &asked, &leaving);
+            if !repairs_sole_voter {
+                snapshot.checks = away_checks(own_member, live, &asked, &leaving);
+            }
         } else {
-            let waived = asked.is_override() || found.consents(names::ALLOW_LAST_WORKER);
-            let schedulable = of.spec.schedulable;
-            snapshot.checks = vec![workers::last_worker(&machines, found, schedulable, waived)];
+            let waived =
+                is_repair || asked.is_override() || found.consents(names::ALLOW_LAST_WORKER);
+            snapshot.checks =
+                vec![Box::pin(last_worker::check(ctx, of, &machines, found, waived)).await];
         }
         snapshot.checks.extend(duplicate_cluster(of));
+        if !snapshot.shutdown && snapshot.checks.iter().all(Check::passes) {
+            snapshot.staging =
+                configure::before_reboot(ctx, &mut memory.configure, &operation, found, &machines);
+        }
         let status = found.status.iter();
         let mut given = status.flat_map(|status| &status.configuration);
         let tries = given.any(|own| own.state == EntryState::Tried);
@@ -257,21 +292,26 @@ fn impossible(
 ) -> Option<String> {
     let name = &asked.machine_ref.name;
     let Some(machine) = machine else {
-        return Some(format!("there is no TalosMachine {name} in this cluster"));
+        return Some(format!(
+            "TalosMachine {name} does not exist in this cluster"
+        ));
     };
     if machine.is_being_deleted() {
         return Some(format!("{name} is being removed"));
     }
     if cluster.is_some_and(|c| c.status.as_ref().is_some_and(|s| s.teardown.is_some())) {
-        return Some("its TalosCluster is being deleted".to_owned());
+        return Some("the machine's TalosCluster is being deleted".to_owned());
     }
     if belonging(machine, cluster) != Belonging::Governed {
         return Some(format!(
-            "the TalosCluster of {name} is gone, or another one"
+            "the TalosCluster of {name} was deleted or recreated"
         ));
     }
     (!machine.has_finalizer() || machine.identity().node_id.is_none()).then(|| {
-        format!("{name} was never seen as a machine of this cluster: kubectl ichor status {name}")
+        format!(
+            "Ichor has not identified {name} as a member of this cluster yet. To see why: {}",
+            Command::new("kubectl ichor status").arg(name)
+        )
     })
 }
 
@@ -299,7 +339,7 @@ fn judge(machine: &TalosMachine, target: TargetFact, node: &NodeFact) -> Seen {
                     != answer.hardware_uuid =>
         {
             Seen::Other(format!(
-                "another machine answers at {address}, or this one was installed anew (hardware UUID {}, Talos node ID {}). Correct spec.address",
+                "the machine at {address} is a different one or was reinstalled (hardware UUID {}, Talos node ID {}). Check spec.address",
                 answer.hardware_uuid, answer.node_id
             ))
         }
@@ -316,13 +356,13 @@ fn judge(machine: &TalosMachine, target: TargetFact, node: &NodeFact) -> Seen {
 /// What is wrong with the etcd member of control plane `name`.
 fn member(name: &str, observation: Option<&Observation>) -> Result<(), String> {
     let Some(members) = observation.and_then(Observation::members) else {
-        return Err("etcd has no leader that answers".to_owned());
+        return Err("etcd has no reachable leader".to_owned());
     };
     let is_own = |m: &&Member| m.machine.as_deref() == Some(name);
     match members.all.iter().find(is_own) {
         Some(member) if member.healthy_voter() => Ok(()),
         Some(member) => Err(why_unhealthy(&[member])),
-        None => Err("etcd lists none of it".to_owned()),
+        None => Err("the machine is not in etcd's member list".to_owned()),
     }
 }
 

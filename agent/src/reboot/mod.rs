@@ -1,4 +1,4 @@
-//! Rebooting a machine, or powering it off: drained, told once, and back before the next one goes.
+//! Reboots or shuts down machines one at a time: drain, send the request once, and wait for the result.
 
 mod downtime;
 mod expiry;
@@ -16,6 +16,8 @@ use ichor_api::operation::{OperationMachine, OperationPhase, TalosOperationStatu
 use ichor_api::target::MachineTarget;
 use ichor_api::{ConditionStatus, TalosOperation, names};
 use ichor_lock::Operation;
+use ichor_rules::shell::Command;
+use ichor_rules::text::count;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
@@ -26,13 +28,13 @@ use crate::context::Context;
 use crate::drain::{self, DrainOutcome, DrainRequest};
 use crate::operation::GatherError;
 use crate::operation::Outcome;
-use crate::operation::PassError;
 use crate::operation::engine::{self, Unsent};
 use crate::operation::facts::{Answer, DrainFact, TargetFact};
 use crate::operation::lock;
 use crate::operation::memory::Memory;
 use crate::operation::own_pods::{OwnPods, is_rescheduled, own_pods};
 use crate::operation::probe::{look, node_fact};
+use crate::operation::{PassError, deadline};
 use crate::removal::drain_step::{limits, own_namespace};
 use crate::removal::send::forfeit;
 use crate::status::write;
@@ -90,7 +92,10 @@ async fn list(
     };
     let written = write(&ctx.client, operation, |status| {
         let (phase, message) = if names.is_empty() {
-            (OperationPhase::Failed, "no approved machine is meant by it")
+            (
+                OperationPhase::Failed,
+                "the operation's target matches no approved TalosMachine",
+            )
         } else {
             (OperationPhase::Pending, "")
         };
@@ -134,6 +139,13 @@ async fn perform(
         }
         Step::Pause { reason, message } => pause(ctx, memory, gathered, reason, &message).await,
         Step::Paused => Ok(Outcome::After(ctx.settings.retry)),
+        Step::AwaitStaging { message } => {
+            let running = OperationPhase::Running;
+            stand(ctx, memory, gathered, running, "Staging", &message).await?;
+            Ok(Outcome::After(
+                ctx.settings.retry.min(Duration::from_secs(2)),
+            ))
+        }
         Step::AcquireLock => {
             let Err(refused) = take_lock(ctx, memory, gathered, false).await else {
                 failpoint::hit("reboot-after-acquire");
@@ -155,6 +167,14 @@ async fn perform(
         }
         Step::Send => {
             downtime::announce(ctx, gathered).await?;
+            // Before the call, which may stop the API server.
+            if gathered
+                .operation
+                .current()
+                .is_some_and(|o| o.is_override())
+            {
+                events::override_used(ctx, &gathered.operation, &gathered.snapshot.machine).await;
+            }
             let this = Reboot(&gathered.operation);
             match engine::send(ctx, &this, memory, gathered, &()).await? {
                 Ok((now, Some(()))) => match &now.snapshot.seen {
@@ -164,6 +184,11 @@ async fn perform(
                 Ok((_, None)) | Err(Unsent::Changed(_)) => Ok(Outcome::Again),
                 // The API server did not take the renewal.
                 Err(Unsent::Refused(BlockedReason::ClusterLockHeld, _)) => {
+                    Ok(Outcome::After(ctx.settings.retry))
+                }
+                Err(Unsent::Refused(reason @ BlockedReason::Restored, why)) => {
+                    let pending = OperationPhase::Pending;
+                    stand(ctx, memory, gathered, pending, reason.as_str(), &why).await?;
                     Ok(Outcome::After(ctx.settings.retry))
                 }
                 Err(Unsent::Refused(reason, why)) => {
@@ -176,7 +201,7 @@ async fn perform(
             tracing::info!(
                 operation = gathered.operation.metadata.name,
                 why,
-                "took an intent back"
+                "cleared the record of a request that had no effect"
             );
             settled(ctx, memory, gathered).await
         }
@@ -188,7 +213,7 @@ async fn perform(
         } => {
             if uncordon && let Err(error) = undo_cordon(gathered).await {
                 // The machine's own controller undoes it as soon as the machine is well.
-                tracing::warn!(error = %error, "could not undo the cordon");
+                tracing::warn!(error = %error, "failed to uncordon the Node");
             }
             failpoint::hit("reboot-after-uncordon");
             // Before it is over: nobody releases it afterwards.
@@ -401,8 +426,14 @@ fn overall(
         Failed if !last && boot_id.is_some() => stops(),
         Complete if !last && is_paused(operation) => stops(),
         Complete | Failed if !last => (Running, message),
-        Complete | Failed if failed.is_empty() => (Complete, "all are back".to_owned()),
-        Complete | Failed => (Failed, format!("failed: {}", failed.join(", "))),
+        Complete | Failed if failed.is_empty() => (
+            Complete,
+            "all machines have rebooted and are healthy".to_owned(),
+        ),
+        Complete | Failed => (
+            Failed,
+            format!("these machines failed to reboot: {}", failed.join(", ")),
+        ),
         phase => (*phase, message),
     }
 }
@@ -417,7 +448,10 @@ fn resume(operation: &TalosOperation) -> String {
     let Operation {
         namespace, name, ..
     } = lock_operation(operation);
-    format!("To go on: kubectl ichor resume {name} -n {namespace}")
+    let command = Command::new("kubectl ichor resume")
+        .arg(name)
+        .namespace(namespace);
+    format!("To resume: {command}")
 }
 
 /// Sets the operation's phase, message and conditions.
@@ -434,6 +468,10 @@ pub(crate) fn describe(
         OperationPhase::Paused => Some(now.to_string()),
         _ => None,
     };
+    let since = status.blocked_since.take();
+    if phase != OperationPhase::Paused && counts_as_blocked(reason) {
+        status.blocked_since = since.or(Some(deadline(Duration::ZERO)));
+    }
     status.phase = Some(phase);
     message.clone_into(&mut status.message);
     let all = &mut status.conditions;
@@ -450,6 +488,17 @@ pub(crate) fn describe(
             now,
         );
     }
+}
+
+/// Whether time with this reason counts towards the pause. Waiting for a turn does not.
+fn counts_as_blocked(reason: &str) -> bool {
+    use BlockedReason::{ClusterLockHeld, ClusterTransitioning, Restored, Yielded};
+    BlockedReason::parse(reason).is_some_and(|r| {
+        !matches!(
+            r,
+            ClusterLockHeld | ClusterTransitioning | Restored | Yielded
+        )
+    })
 }
 
 /// Makes drain passes for as long as pods go.
@@ -502,8 +551,9 @@ async fn drain(
             }
             DrainOutcome::Progressing => {
                 let gone = format!(
-                    "draining Node {node}: {} of {} pods are gone",
-                    pass.status.evicted, pass.status.total
+                    "draining Node {node}: {} of {} evicted",
+                    pass.status.evicted,
+                    count(pass.status.total, "pod")
                 );
                 let phase = OperationPhase::Running;
                 *operation = record(ctx, operation, phase, "Drain", &gone, |_| {}).await?;

@@ -1,4 +1,4 @@
-//! The decision: from what a pass knows to the one thing it does next. Pure.
+//! Decides the next step of a reboot or shutdown. No I/O.
 
 use std::time::Duration;
 
@@ -7,7 +7,9 @@ use ichor_api::operation::OperationPhase;
 use ichor_rules::Check;
 use ichor_talos::Stage;
 
+use crate::configure::BootOutcome;
 use crate::operation::facts::{Answer, DrainFact, IntentFacts};
+use crate::operation::minutes;
 
 /// Who answers at the machine's address.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,6 +47,10 @@ pub struct Snapshot {
     pub member: Result<(), String>,
     /// Whether it tries another configuration at this moment.
     pub tries: bool,
+    /// Why the reboot waits for configuration changes to be staged, if it does.
+    pub staging: Option<String>,
+    /// Whether the configuration changes that the machine booted with have proved healthy.
+    pub boot: BootOutcome,
     /// The rules' answers, in order.
     pub checks: Vec<Check>,
     /// The machine's unsettled intent, and whether it is this operation's.
@@ -59,7 +65,7 @@ pub struct Snapshot {
     pub removal_waits: Option<String>,
     /// Whether giving up leadership was tried.
     pub forfeit_tried: bool,
-    /// How long it has been kept from beginning.
+    /// How long a rule or the drain has blocked the operation.
     pub waited: Duration,
     /// How long the machine has been away since the call.
     pub away: Duration,
@@ -97,6 +103,11 @@ pub enum Step {
     },
     /// It is paused, and stays so.
     Paused,
+    /// Wait without the lock, which the configuration procedure needs to stage changes.
+    AwaitStaging {
+        /// The condition's message.
+        message: String,
+    },
     /// Take the cluster lock.
     AcquireLock,
     /// Empty the Node.
@@ -156,7 +167,10 @@ pub fn next(s: &Snapshot) -> Step {
         return back(s, left);
     }
     if s.cancelled {
-        return end(OperationPhase::Failed, "taken back: nothing was sent");
+        return end(
+            OperationPhase::Failed,
+            "the operation was canceled before its request was sent",
+        );
     }
     if let Some(why) = &s.impossible {
         return end(OperationPhase::Failed, why);
@@ -172,11 +186,19 @@ pub fn next(s: &Snapshot) -> Step {
             Step::Pause {
                 reason,
                 message: format!(
-                    "it could not begin for {} minutes. {message}",
-                    s.limits.begin.as_secs().div_ceil(60)
+                    "paused after being blocked for {}: {message}",
+                    minutes(s.limits.begin)
                 ),
             }
         }
+        // The limit was reached while no agent ran.
+        _ if s.waited >= s.limits.begin && !matches!(step, Step::Pause { .. }) => Step::Pause {
+            reason: BlockedReason::Held,
+            message: format!(
+                "the request was blocked for more than {} and needs to be confirmed again",
+                minutes(s.limits.begin)
+            ),
+        },
         Step::Drain | Step::Forfeit | Step::Send if !s.lock_held => Step::AcquireLock,
         step => step,
     }
@@ -186,7 +208,7 @@ fn begin(s: &Snapshot) -> Step {
     if s.intent.is_some() {
         return blocked(
             BlockedReason::OutcomeUnknown,
-            "another operation's call to this machine is not settled yet; this goes on by itself when it is",
+            "waiting to learn the outcome of another operation's request to this machine",
         );
     }
     let leads = match &s.seen {
@@ -194,7 +216,10 @@ fn begin(s: &Snapshot) -> Step {
         Seen::Machine(answer) if !answer.running && answer.stage != Stage::Booting.to_string() => {
             return blocked(
                 BlockedReason::OtherMayLeave,
-                format!("somebody is at work on it: it is at stage {}", answer.stage),
+                format!(
+                    "waiting for a Talos operation that is already running on the machine (stage {})",
+                    answer.stage
+                ),
             );
         }
         Seen::Machine(answer) => answer.leads,
@@ -203,14 +228,14 @@ fn begin(s: &Snapshot) -> Step {
         Seen::Silent(why) => {
             return blocked(
                 BlockedReason::NodeUnreachable,
-                format!("its Talos API does not answer, so it cannot be asked: {why}"),
+                format!("the machine's Talos API is unreachable: {why}"),
             );
         }
     };
     if s.tries {
         return blocked(
             BlockedReason::OtherMayLeave,
-            "it tries another configuration, and a reboot would end that; this goes on by itself in a few minutes",
+            "waiting for a configuration trial on the machine to finish, which takes a few minutes",
         );
     }
     if let Some(check) = s.checks.iter().find(|check| !check.passes()) {
@@ -220,8 +245,11 @@ fn begin(s: &Snapshot) -> Step {
     if let Some(machine) = s.removal_waits.as_ref().filter(|_| !s.lock_held) {
         return blocked(
             BlockedReason::Yielded,
-            format!("the removal of {machine} comes first; this goes on by itself afterwards"),
+            format!("waiting for the removal of {machine}, which has priority"),
         );
+    }
+    if let Some(message) = s.staging.clone() {
+        return Step::AwaitStaging { message };
     }
     match &s.drain {
         DrainFact::TimedOut { message } => {
@@ -238,7 +266,7 @@ fn begin(s: &Snapshot) -> Step {
                 return blocked(
                     BlockedReason::Yielded,
                     format!(
-                        "the drain is blocked, so this makes way for the removal of {machine}. {message}"
+                        "the drain is blocked, so the removal of {machine} runs first: {message}"
                     ),
                 );
             }
@@ -258,7 +286,7 @@ fn begin(s: &Snapshot) -> Step {
 fn settle(s: &Snapshot, intent: &IntentFacts) -> Step {
     if intent.never_sent {
         return Step::WithdrawIntent {
-            why: "it was never sent",
+            why: "the request was never sent",
         };
     }
     let sent_to = intent.boot_id.clone().unwrap_or_default();
@@ -270,14 +298,14 @@ fn settle(s: &Snapshot, intent: &IntentFacts) -> Step {
     let over = intent.settle_due && !intent.sender_may_live;
     if over && !intent.accepted && seen == Some((true, true)) {
         return Step::WithdrawIntent {
-            why: "the machine runs on, and the call's deadline is over",
+            why: "the machine is still running after the request's deadline",
         };
     }
     if intent.accepted || over || seen.is_some_and(|(same_boot, _)| !same_boot) {
         return Step::Left { boot_id: sent_to };
     }
     Step::Wait {
-        message: "what became of the call is not known yet; this goes on by itself, within minutes"
+        message: "the request got no response; checking whether the machine acted on it, which can take a few minutes"
             .to_owned(),
     }
 }
@@ -290,38 +318,72 @@ fn back(s: &Snapshot, left: &str) -> Step {
             if answer.running && s.away >= s.limits.leave_boot {
                 return end(
                     Failed,
-                    "it was told to, and runs on as before. Look at its log (talosctl dmesg), then ask again",
+                    "the request was sent, but the machine kept running. Check its log with talosctl dmesg, then repeat the command",
                 );
             }
             // Its etcd counts until the last moment: the lock is kept, whoever takes this back.
             let hangs = if s.away >= s.limits.leave_boot {
-                " and hangs there: power it off and on"
+                " and appears to be stuck. Power-cycle the machine"
             } else {
                 ""
             };
             return Step::Wait {
-                message: format!("it was told to; it is at stage {}{hangs}", answer.stage),
+                message: format!(
+                    "request sent; the machine is in the Talos stage {}{hangs}",
+                    answer.stage
+                ),
             };
         }
-        Seen::Machine(_) if s.shutdown => return end(Complete, "it was off, and is back"),
+        // Ending releases the lock for the revert.
+        _ if let BootOutcome::Failed(message) = &s.boot => {
+            return Step::End {
+                phase: Failed,
+                uncordon: false,
+                message: message.clone(),
+            };
+        }
+        Seen::Machine(_) if s.shutdown => {
+            return end(
+                Complete,
+                "the machine shut down and has been powered on again",
+            );
+        }
         Seen::Silent(_) if s.shutdown && s.node_ready == Some(false) => {
             return Step::End {
                 phase: Complete,
                 uncordon: false,
-                message: "it is off. Power it on, and it takes pods again by itself".to_owned(),
+                message: "the machine is powered off. Ichor uncordons its Node when you power it on again".to_owned(),
             };
         }
-        Seen::Machine(answer) if !answer.running => format!("it is at stage {}", answer.stage),
-        Seen::Machine(_) if s.node_ready != Some(true) => "its Node is not Ready yet".to_owned(),
+        Seen::Machine(answer) if !answer.running => format!(
+            "waiting for Talos to finish booting (stage {})",
+            answer.stage
+        ),
+        Seen::Machine(_) if s.node_ready != Some(true) => {
+            "waiting for the Node to become Ready".to_owned()
+        }
         Seen::Machine(_) => match &s.member {
-            Ok(()) => return end(Complete, "it is back"),
-            Err(why) => format!("its etcd member is not well yet: {why}"),
+            Ok(()) if let BootOutcome::Verifying(message) = &s.boot => message.clone(),
+            Ok(()) => return end(Complete, "the machine has rebooted and is healthy"),
+            Err(why) => format!("waiting for the machine's etcd member to become healthy: {why}"),
         },
+        Seen::Silent(_) if s.shutdown => {
+            "powering off; waiting for the Node to become NotReady".to_owned()
+        }
+        Seen::Silent(_) if s.away < s.limits.come_back => {
+            "rebooting; waiting for the Talos API".to_owned()
+        }
         Seen::Other(why) | Seen::Silent(why) | Seen::Refuses(why) => why.clone(),
     };
     if s.cancelled || s.impossible.is_some() {
-        let why = s.impossible.as_deref().unwrap_or("taken back");
-        return end(Failed, format!("{why}, after the call was sent"));
+        let why = s
+            .impossible
+            .as_deref()
+            .unwrap_or("the operation was canceled");
+        return end(
+            Failed,
+            format!("{why}; the request had already been sent to the machine"),
+        );
     }
     if s.paused {
         return Step::Paused;
@@ -334,9 +396,9 @@ fn back(s: &Snapshot, left: &str) -> Step {
         return Step::Pause {
             reason,
             message: format!(
-                "{} is not back after {} minutes: {missing}. Its Node stays cordoned; when the machine is well, this ends by itself",
+                "{} is not healthy {} after the request ({missing}). Its Node stays cordoned until the machine recovers",
                 s.machine,
-                s.limits.come_back.as_secs().div_ceil(60)
+                minutes(s.limits.come_back)
             ),
         };
     }

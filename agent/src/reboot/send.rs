@@ -1,4 +1,4 @@
-//! A reboot or shutdown, as the engine runs it.
+//! Connects reboots and shutdowns to the engine, and makes their Talos call.
 
 use ichor_api::conditions::BlockedReason;
 use ichor_api::machine::Intent;
@@ -105,9 +105,11 @@ impl Procedure for Reboot<'_> {
             {
                 let client = now.talos.take();
                 let ready = client.map(|client| (client, now.snapshot.shutdown));
-                ready.ok_or_else(|| "nobody was asked".to_owned())
+                ready.ok_or_else(|| "the agent has no connection to the machine".to_owned())
             }
-            (_, _, decision) => Err(format!("a last look gave {decision:?}")),
+            (_, _, decision) => Err(format!(
+                "the final check changed the next step to {decision:?}"
+            )),
         };
         Ok((now, ready.map_err(Unsent::Changed)))
     }

@@ -1,4 +1,4 @@
-//! The decision's table.
+//! Table tests of the reboot decision, `next`.
 
 use std::time::Duration;
 
@@ -43,6 +43,8 @@ fn ready() -> Snapshot {
         node_ready: Some(true),
         member: Ok(()),
         tries: false,
+        staging: None,
+        boot: crate::configure::BootOutcome::Settled,
         checks: vec![Check::proceed(Rule::Away, None, "two are left")],
         intent: None,
         left_boot: None,
@@ -241,7 +243,7 @@ fn taken_back_it_ends_at_once_and_its_node_takes_pods() {
         away: 20 * MINUTE,
         ..told(at(Stage::Rebooting))
     };
-    assert!(matches!(next(&slow), Step::Wait { message } if message.contains("power it off")));
+    insta::assert_debug_snapshot!("stuck_in_the_old_boot", next(&slow));
     // But first it is found out what became of the call.
     let unsettled = Snapshot {
         cancelled: true,

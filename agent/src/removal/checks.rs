@@ -1,17 +1,18 @@
-//! The rules, asked with what a pass has read.
+//! Evaluates the safety rules for a removal.
 
 use ichor_api::conditions::BlockedReason;
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, names};
+use ichor_rules::Check;
 use ichor_rules::belonging::duplicate_of;
 use ichor_rules::count::{Basis, count};
 use ichor_rules::deletion::{self, TargetHealth};
 use ichor_rules::etcd::{LiveEtcd, Target, live_etcd, member_owners};
 use ichor_rules::reader::{FreshMachines, ReadError};
-use ichor_rules::{Check, workers};
 
 use super::gather::Key;
 use crate::context::Context;
 use crate::etcd::Observation;
+use crate::operation::last_worker;
 use ichor_rules::owners::member_id_of;
 
 pub(super) async fn checks(
@@ -24,13 +25,14 @@ pub(super) async fn checks(
     lock_held: bool,
 ) -> Result<Vec<Check>, ReadError> {
     if !machine.is_control_plane() {
-        let waived = machine.consents(names::ALLOW_LAST_WORKER)
+        let waived = machine.is_past_leave()
+            || machine.consents(names::ALLOW_LAST_WORKER)
             || machine
                 .status
                 .as_ref()
                 .and_then(|s| s.removal.as_ref())
                 .is_some_and(|r| r.last_worker_waived_by.is_some());
-        let last = workers::last_worker(machines, machine, cluster.spec.schedulable, waived);
+        let last = Box::pin(last_worker::check(ctx, cluster, machines, machine, waived)).await;
         return Ok(std::iter::once(last)
             .chain(duplicate_cluster(cluster))
             .collect());

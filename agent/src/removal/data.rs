@@ -1,5 +1,4 @@
-//! The rule `local-data`: asked before the Node is drained, and once more before its machine
-//! is wiped.
+//! Evaluates the rule `local-data` before the drain, and again before the wipe.
 
 use ichor_api::conditions::{BlockedReason, REMOVAL, RemovalStep};
 use ichor_api::{TalosMachine, names};
@@ -27,9 +26,6 @@ pub(super) async fn seen(
     } else {
         lock_held || waits_for_it
     };
-    let (Some(client), Some(node)) = (client, node_name(machine, None)) else {
-        return Ok(None);
-    };
     if !is_due
         || facts.did(RemovalStep::Reset)
         || *governing != ClusterState::Cluster
@@ -38,6 +34,14 @@ pub(super) async fn seen(
     {
         return Ok(None);
     }
+    let (Some(client), Some(node)) = (client, node_name(machine, None)) else {
+        let unseen =
+            "this machine's volumes (the kubeconfig is unusable or the Node name is unknown)";
+        return Ok(Some(Seen {
+            kept: Vec::new(),
+            unseen: vec![unseen.to_owned()],
+        }));
+    };
     read(&DirectReader::new(client.clone()), &node)
         .await
         .map(Some)

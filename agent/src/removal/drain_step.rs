@@ -1,4 +1,4 @@
-//! The removal's third step: one drain pass, what it means, and the wait for volumes.
+//! The drain step of a removal, including the wait for volumes to detach.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ pub(super) async fn drain(
     gathered: Gathered,
 ) -> Result<Pass<Gathered>, PassError> {
     let Some(client) = gathered.kubernetes.clone() else {
-        let why = "the kubeconfig of the cluster whose Node this is cannot be used";
+        let why = "the Node cannot be drained because the cluster's kubeconfig is unusable. Check the Secret in spec.kubernetes.credentialsSecretRef";
         let outcome = blocked(ctx, memory, &gathered, None, why, Duration::ZERO).await?;
         return Ok(outcome.into());
     };
@@ -181,8 +181,10 @@ pub(crate) fn limits(ctx: &Context) -> DrainLimits {
 
 fn progress(pass: &DrainPass) -> String {
     let counted = format!(
-        "{} of {} pods are gone, {} left",
-        pass.status.evicted, pass.status.total, pass.status.remaining
+        "{} of {} evicted, {} remaining",
+        pass.status.evicted,
+        ichor_rules::text::count(pass.status.total, "pod"),
+        pass.status.remaining
     );
     pass.came_back
         .iter()
@@ -321,7 +323,7 @@ async fn volumes(
                 generation,
                 RemovalStep::Drain,
                 &format!(
-                    "no pods are left; waiting for volumes to be detached: {}",
+                    "all pods are evicted; waiting for these volumes to detach: {}",
                     attached.join(", ")
                 ),
             );
@@ -337,7 +339,7 @@ async fn volumes(
         tracing::warn!(
             node = name,
             volumes = attached.join(", "),
-            "volumes are still attached after the wait; going on"
+            "timed out waiting for volumes to detach; continuing the removal"
         );
     }
     done(ctx, memory, gathered, machine, pass).await

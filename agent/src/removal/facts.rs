@@ -1,4 +1,4 @@
-//! What a pass of a removal knows: read freshly, judged once, thrown away.
+//! The observed state on which one step of a removal is decided.
 
 use std::time::Duration;
 
@@ -7,6 +7,7 @@ use ichor_api::{MachineRole, conditions::RemovalStep};
 use ichor_rules::Check;
 use ichor_rules::etcd::LiveEtcd;
 
+use crate::commands;
 pub use crate::operation::facts::{
     Answer, DrainFact, IntentCall, IntentFacts, NodeFact, TargetFact,
 };
@@ -43,16 +44,12 @@ pub struct MachineFacts {
 impl MachineFacts {
     /// The command that takes the removal back.
     pub fn cancel(&self) -> String {
-        format!(
-            "kubectl ichor remove {} --cancel -n {}",
-            self.name, self.namespace
-        )
+        commands::cancel_removal(&self.name, &self.namespace).into()
     }
 
     /// The command that consents by an annotation.
     pub fn consent(&self, key: &str) -> String {
-        let (name, namespace) = (&self.name, &self.namespace);
-        format!("kubectl annotate tm {name} {key}=true -n {namespace}")
+        commands::annotate(&self.name, &self.namespace, key, "true").into()
     }
 
     /// Whether `step` is done.

@@ -1,5 +1,4 @@
-//! Reads everything that one pass decides by: the machines and the cluster from the API
-//! server, the target from its own Talos API, etcd through the others.
+//! Reads the state for one step of a removal from the API server, the machine and etcd.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,11 +24,12 @@ use super::identity::acted_on;
 use super::waiting::{drain_moved, urgent_waiter};
 use crate::context::Context;
 use crate::etcd;
-use crate::operation::GatherError;
+use crate::join::rejoin;
 use crate::operation::intent::intent_facts;
 use crate::operation::memory::{Lasting, Memory};
 use crate::operation::peers::leaving;
 use crate::operation::probe::{complete, look, node_fact};
+use crate::operation::{GatherError, elapsed};
 use crate::owner;
 
 /// One pass' facts, and what the performer needs to act on them.
@@ -51,6 +51,8 @@ pub struct Gathered {
     pub kubernetes: Option<Client>,
     /// After how long the machine counts as dead, where it is silent and its Node is down.
     pub dead_in: Option<Duration>,
+    /// Whether a rule blocks the removal, so that the time counts towards the hold.
+    pub is_refused: bool,
 }
 
 impl Gathered {
@@ -116,16 +118,6 @@ pub async fn gather(
         .get::<TalosCluster>(&key.namespace, &key.cluster)
         .await?;
     let facts = machine_facts(&machine);
-    if facts.hold.is_some()
-        && facts.hold == facts.consent.continue_token
-        && memory.continued != facts.hold
-    {
-        // A person lets it go on: the hour begins anew.
-        memory.continued.clone_from(&facts.hold);
-        memory
-            .lasting
-            .note(&Lasting::Refused, false, ctx.clock.now());
-    }
     let governing = governing(ctx, key, &machine, cluster.as_ref(), &machines, &facts).await?;
     let now = ctx.clock.now();
 
@@ -171,7 +163,7 @@ pub async fn gather(
                 )
                 .await
             } else {
-                let why = "it has never answered, so it is not asked".into();
+                let why = "the agent has never reached the machine".into();
                 (TargetFact::Silent { why }, None)
             }
         },
@@ -202,6 +194,7 @@ pub async fn gather(
                 (Ok(client), Some(config)) if leaves => {
                     leaving(ctx, client, config, &machines, &key.name).await
                 }
+                (Err(error), _) if leaves => vec![format!("their Nodes cannot be read ({error})")],
                 _ => Vec::new(),
             }
         }
@@ -283,11 +276,16 @@ pub async fn gather(
     if leaves && members.any(|m| m.machine.as_ref() == Some(&key.name) && m.healthy_voter()) {
         checks.push(nobody_else_leaves(&key.name, &leaving));
     }
-    let refused = memory.lasting.note(
-        &Lasting::Refused,
-        checks.iter().any(|c| !c.passes()),
-        now_after,
-    );
+    if let (ClusterState::Cluster, Some(cluster), TargetFact::Answers(_)) =
+        (&governing, &cluster, &target)
+    {
+        checks.extend(Box::pin(rejoin::rule(ctx, &machine, cluster, &machines)).await);
+    }
+    // Time on hold does not count: the limit starts again when the hold is released.
+    let is_held = facts.hold.is_some() && facts.hold != facts.consent.continue_token;
+    let is_refused = !is_held && checks.iter().any(|c| !c.passes());
+    let removal = machine.status.as_ref().and_then(|s| s.removal.as_ref());
+    let refused = removal.and_then(|r| r.blocked_since.as_ref()).map(elapsed);
     // After that: who accepts a loss by name has said that the removal is to go on. A dead
     // machine keeps its disk as it is; one in maintenance mode is wiped already.
     if !dead && !matches!(target, TargetFact::Maintenance { .. }) {
@@ -343,6 +341,7 @@ pub async fn gather(
         talos,
         kubernetes: kubernetes.ok(),
         dead_in,
+        is_refused,
     })
 }
 

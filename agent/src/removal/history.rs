@@ -1,4 +1,4 @@
-//! The last removals, as the TalosCluster's status keeps them for people.
+//! Records finished removals in the TalosCluster's status.
 
 use ichor_api::TalosMachine;
 use ichor_api::cluster::{RemovalOutcome, RemovalRecord, TalosClusterStatus};
@@ -45,17 +45,19 @@ pub fn add(status: &mut TalosClusterStatus, machine: &TalosMachine, outcome: Rem
 /// The same for an Event.
 pub fn sentence(record: &RemovalRecord) -> String {
     let end = match record.outcome {
-        RemovalOutcome::Wiped => "is removed and wiped",
-        RemovalOutcome::NotSeenAgain => "is removed; its reset ran, and it was not seen again",
-        RemovalOutcome::NotWiped => "is removed and was not wiped",
-        RemovalOutcome::TakenBack => "stays: its removal was taken back",
+        RemovalOutcome::Wiped => "was removed and wiped",
+        RemovalOutcome::NotSeenAgain => {
+            "was removed and reset, but did not come back online to confirm the wipe"
+        }
+        RemovalOutcome::NotWiped => "was removed without being wiped",
+        RemovalOutcome::TakenBack => "remains in the cluster because its removal was canceled",
     };
     let seconds = record.finished_at.0.as_second() - record.requested_at.0.as_second();
     format!(
-        "{} {end}, {:#} after {} deleted it",
+        "{} {end} (took {:#}, requested by {})",
         record.machine,
         SignedDuration::from_secs(seconds),
-        record.requested_by.as_deref().unwrap_or("somebody")
+        record.requested_by.as_deref().unwrap_or("an unknown user")
     )
 }
 
@@ -115,7 +117,7 @@ mod tests {
         };
         assert_eq!(
             sentence(&record),
-            "cp-1 is removed and wiped, 3m 12s after alice deleted it"
+            "cp-1 was removed and wiped (took 3m 12s, requested by alice)"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! Who answers: the recorded machine, the recorded installation of Talos, the right role.
+//! Checks that the machine at the address has the recorded hardware, Talos installation and role.
 
 use ichor_api::conditions::BlockedReason;
 use ichor_api::machine::MachineIdentity;
@@ -8,6 +8,7 @@ use ichor_rules::etcd::LiveEtcd;
 use super::facts::{Answer, NodeFact, Snapshot, TargetFact};
 use super::members::{listed_members, own_member};
 use super::next::{Step, is_teardown, stand};
+use crate::commands::talosctl;
 use crate::owner::uuid_override;
 
 /// What a removal acts on, by what other TalosMachines may have recorded of it: the machine,
@@ -35,8 +36,7 @@ pub(super) fn owned(s: &Snapshot) -> Option<Step> {
     Some(stand(
         BlockedReason::DuplicateMachine,
         format!(
-            "this machine, or its Node, belongs to TalosMachine {other}: nothing is sent to it for this one. \
-             Take the removal back: {}",
+            "TalosMachine {other} manages the same machine or Node, so Ichor will not drain or wipe it. To cancel the removal: {}",
             s.machine.cancel()
         ),
     ))
@@ -66,10 +66,11 @@ pub(super) fn unidentified(s: &Snapshot) -> Step {
     stand(
         BlockedReason::NoHardwareUUID,
         format!(
-            "the machine has no hardware UUID, by which it would be known again after its wipe. Unless Talos runs in a container, set one, and the removal continues: {}. \
-             If that fails, reset it (talosctl -n {} reset), power it off, and then: {}",
+            "the machine has no hardware UUID, which Ichor needs to confirm the wipe. \
+             Unless Talos runs in a container, set one: {}. \
+             If that fails, reset the machine ({}), power it off, and run: {}",
             uuid_override(&s.machine.address),
-            s.machine.address,
+            talosctl(&s.machine.address, "reset"),
             s.machine.consent(names::SKIP_RESET)
         ),
     )
@@ -80,22 +81,15 @@ pub(super) fn identity(s: &Snapshot) -> Option<Step> {
     match &s.target {
         TargetFact::Answers(answer) => {
             if !same_machine(s, answer) {
-                return Some(stand(
-                    BlockedReason::IdentityMismatch,
-                    format!(
-                        "another machine answers at the address: hardware UUID {}, recorded is {}. Correct spec.address",
-                        answer.hardware_uuid,
-                        recorded.hardware_uuid.as_deref().unwrap_or("none")
-                    ),
-                ));
+                return Some(another_machine(s, Some(&answer.hardware_uuid)));
             }
             // In a teardown nothing can be taken back: the reset says what to do then.
             if !same_node(s, answer) && !is_teardown(s) {
                 return Some(stand(
                     BlockedReason::Reinstalled,
                     format!(
-                        "the machine answers with Talos node ID {}, recorded is {}: it was installed anew since. \
-                         Take the removal back, and it is adopted again: {}",
+                        "the machine was reinstalled after its removal was requested: its Talos node ID is {}, expected {}. \
+                         Cancel the removal so that Ichor adopts it again: {}",
                         answer.node_id,
                         recorded.node_id.as_deref().unwrap_or("none"),
                         s.machine.cancel()
@@ -106,7 +100,7 @@ pub(super) fn identity(s: &Snapshot) -> Option<Step> {
                 return Some(stand(
                     BlockedReason::RoleMismatch,
                     format!(
-                        "Talos reports machine type {}, spec.role is {}. Take the removal back, then create the TalosMachine with the right role: {}",
+                        "Talos reports machine type {}, but spec.role is {}. The TalosMachine must be recreated with the correct role. First cancel the removal: {}",
                         answer.machine_type,
                         s.machine.role.as_str(),
                         s.machine.cancel()
@@ -133,7 +127,9 @@ fn not_itself(s: &Snapshot, hardware_uuid: Option<&str>) -> Option<Step> {
         } => Some(stand(
             BlockedReason::IdentityMismatch,
             format!(
-                "a machine in maintenance mode answers at {}, but Node {name} is Ready. If the machine was wiped just now, this goes on by itself within a minute. Else it runs elsewhere: correct spec.address",
+                "the machine at {} is in maintenance mode, but Node {name} is still Ready. \
+                 If the machine was just wiped, the removal continues within a minute. \
+                 Otherwise, correct spec.address",
                 s.machine.address
             ),
         )),
@@ -169,7 +165,7 @@ pub(super) fn another_machine(s: &Snapshot, uuid: Option<&str>) -> Step {
     stand(
         BlockedReason::IdentityMismatch,
         format!(
-            "another machine answers at the address: hardware UUID {}, recorded is {}. Correct spec.address",
+            "a different machine responds at spec.address: its hardware UUID is {}, expected {}. Correct spec.address",
             uuid.unwrap_or("unknown"),
             s.machine
                 .identity

@@ -1,5 +1,5 @@
-//! The control of the control: with this feature the live-etcd rule is told that all is
-//! well, and the end-to-end test of the rule must then see the API lost.
+//! Test-only feature that reports every etcd member as healthy. An end-to-end test uses it to show
+//! that the cluster loses quorum without the live-etcd rule.
 
 use ichor_rules::etcd::{Health, LiveEtcd};
 

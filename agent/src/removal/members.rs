@@ -1,4 +1,4 @@
-//! Which listed members are the target's.
+//! Finds the etcd member of the machine that is being removed.
 
 use ichor_api::conditions::BlockedReason;
 use ichor_api::names;
@@ -29,8 +29,7 @@ pub(super) fn listed_members(s: &Snapshot) -> Result<&Members, Step> {
         }
         None => Err(stand(
             BlockedReason::EtcdUnreachable,
-            "etcd could not be asked, since the Talos credentials cannot be used. \
-             Put a valid talosconfig into the Secret that spec.talos.credentialsSecretRef names",
+            "cannot query etcd because the Talos credentials are unusable. Put a valid talosconfig in the Secret named by spec.talos.credentialsSecretRef",
         )),
     }
 }
@@ -89,15 +88,16 @@ pub(super) fn joined_again(s: &Snapshot, members: &Members, member: &ListedMembe
     stand(
         BlockedReason::IdentityMismatch,
         format!(
-            "etcd lists {member} with this machine's name or address, but its recorded member ID is {}{}: which machine it is cannot be told. \
-             If it is this machine's, assign it with annotation {}: \"{}\"; else give that member another name and address",
+            "etcd member {member} has this machine's name or address, but not its recorded member ID ({}){}. \
+             If the member runs on this machine, set the annotation {}: \"{}\" on the TalosMachine. \
+             Otherwise, give the member a different name and address",
             s.machine
                 .identity
                 .etcd_member_id
                 .as_deref()
                 .unwrap_or("none"),
             owner
-                .map(|owner| format!(", and it belongs to TalosMachine {owner}"))
+                .map(|owner| format!(", and is recorded for TalosMachine {owner}"))
                 .unwrap_or_default(),
             names::ETCD_MEMBER_ID,
             names::format_etcd_id(member.id)

@@ -1,4 +1,4 @@
-//! Removing a machine: read, decide, do one thing, write it down.
+//! Removes a machine: drains its Node, removes its etcd member, wipes it and deletes the Node.
 
 pub(crate) mod checks;
 mod data;

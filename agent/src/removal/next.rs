@@ -1,10 +1,9 @@
-//! The removal's decision: from what a pass knows to the one thing it does next.
-//!
-//! Pure: unit tests, property tests and the model checker call this very function.
+//! Decides the next step of a removal. No I/O, so the model checker can call the same function.
 
 use ichor_api::conditions::{BlockedReason, RemovalStep};
 use ichor_api::names;
 use ichor_rules::etcd::{ListedMember, LiveEtcd, Member, Members, Target, live_etcd};
+use ichor_rules::shell::Command;
 use ichor_rules::unique::same_address;
 use ichor_rules::{Rule, Verdict};
 
@@ -19,6 +18,8 @@ use super::members::{
     is_own, joined_again, listed_members, looks_like_target, own_member, owned_by_another,
 };
 use super::settle::{configured_again, settle, skip_reset_ignored};
+use crate::commands::{annotate, talosctl};
+use crate::operation::minutes;
 
 /// Why a machine is let go without (further) work on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -150,7 +151,7 @@ pub fn next(s: &Snapshot) -> Step {
         ClusterState::TeardownReset { turn: false } => {
             return stand(
                 BlockedReason::Yielded,
-                "the cluster is being torn down and its workers are reset first; this goes on by itself then",
+                "the TalosCluster is being deleted; waiting for its workers to be reset first",
             );
         }
         _ => {}
@@ -187,12 +188,12 @@ pub fn next(s: &Snapshot) -> Step {
             BlockedReason::CredentialsInvalid,
             if others_accept {
                 format!(
-                    "whoever answers at this machine's address does not accept the Talos credentials, and the other control planes do: {why}. \
-                     It is a machine of another cluster: correct spec.address"
+                    "the machine at spec.address rejects the Talos credentials that the control planes accept, so it belongs to another cluster: {why}. \
+                     Correct spec.address"
                 )
             } else {
                 format!(
-                    "the Talos credentials cannot be used: {why}. Put a valid talosconfig into the Secret that spec.talos.credentialsSecretRef names"
+                    "the Talos credentials are unusable: {why}. Put a valid talosconfig in the Secret named by spec.talos.credentialsSecretRef"
                 )
             },
         );
@@ -247,23 +248,28 @@ fn without_cluster(s: &Snapshot) -> Step {
         return let_go(s, LetGo::Cancelled);
     }
     let cancel = format!(
-        "let this object go and leave the node as it is: {}",
+        "delete only the TalosMachine and leave the machine unchanged: {}",
         s.machine.cancel()
     );
     match &s.governing {
         ClusterState::Replaced { uid } => stand(
             BlockedReason::ClusterReplaced,
             format!(
-                "the TalosCluster was created anew since this machine was adopted (UID {uid}). If it is the same cluster, say so: \
-                 kubectl annotate tm {} {}={uid} --overwrite -n {}. Else {cancel}",
-                s.machine.name,
-                names::ADOPT_CLUSTER,
-                s.machine.namespace
+                "the TalosCluster was recreated after this machine was adopted (new UID {uid}). \
+                 If it is the same cluster, adopt the machine again: {}. \
+                 Otherwise, {cancel}",
+                annotate(
+                    &s.machine.name,
+                    &s.machine.namespace,
+                    names::ADOPT_CLUSTER,
+                    uid
+                )
+                .words("--overwrite")
             ),
         ),
         _ => stand(
             BlockedReason::ClusterMissing,
-            format!("there is no TalosCluster of that name. Create it again, or {cancel}"),
+            format!("the machine's TalosCluster does not exist. Recreate it, or {cancel}"),
         ),
     }
 }
@@ -277,7 +283,7 @@ fn taken_back_or_held(s: &Snapshot) -> Option<Step> {
         return Some(stand(
             BlockedReason::Held,
             format!(
-                "the object is being deleted without annotation {}: \"true\". Set it to let the removal go on, or take the removal back: {}",
+                "the TalosMachine was deleted without the annotation {}: \"true\". Set the annotation to start the removal, or cancel the removal: {}",
                 names::ALLOW_DELETE,
                 s.machine.cancel()
             ),
@@ -289,10 +295,11 @@ fn taken_back_or_held(s: &Snapshot) -> Option<Step> {
         return Some(stand(
             BlockedReason::Held,
             format!(
-                "the removal was refused for {} minutes and now waits for you. To go on: kubectl ichor remove {} -n {}. To take it back: {}",
-                s.limits.hold_after.as_secs() / 60,
-                s.machine.name,
-                s.machine.namespace,
+                "the removal was blocked for {} and needs to be confirmed again. To continue: {}. To cancel: {}",
+                minutes(s.limits.hold_after),
+                Command::new("kubectl ichor remove")
+                    .arg(&s.machine.name)
+                    .namespace(&s.machine.namespace),
                 s.machine.cancel()
             ),
         ));
@@ -324,7 +331,7 @@ fn never_identified(s: &Snapshot) -> Step {
         return stand(
             BlockedReason::IdentityMismatch,
             format!(
-                "etcd member {member} is healthy, but nothing answers at {}. Correct spec.address, or take the removal back: {}",
+                "etcd member {member} is healthy, but the Talos API at {} is unreachable. Correct spec.address, or cancel the removal: {}",
                 s.machine.address,
                 s.machine.cancel()
             ),
@@ -351,8 +358,9 @@ fn untold(s: &Snapshot, ran_at: &str) -> Step {
     stand(
         BlockedReason::IdentityMismatch,
         format!(
-            "a machine in maintenance mode answers at {}, but this one ran at {ran_at}, and Ichor has not wiped it. Correct spec.address. \
-             If it was wiped by hand and has moved since: {}",
+            "the machine at {} is in maintenance mode, but this TalosMachine last ran at {ran_at} and Ichor has not wiped it. \
+             Correct spec.address. \
+             If you wiped the machine yourself and its address changed, run: {}",
             s.machine.address,
             s.machine.consent(names::SKIP_RESET)
         ),
@@ -361,7 +369,7 @@ fn untold(s: &Snapshot, ran_at: &str) -> Step {
 
 /// The first rule that stands in the way.
 fn refused(s: &Snapshot) -> Option<Step> {
-    let check = s.checks.iter().find(|c| c.verdict != Verdict::Proceed)?;
+    // Even if the rules pass now: the limit may have been reached while no agent ran.
     if s.waits
         .refused
         .is_some_and(|refused| refused >= s.limits.hold_after)
@@ -369,6 +377,7 @@ fn refused(s: &Snapshot) -> Option<Step> {
     {
         return Some(Step::BeginHold);
     }
+    let check = s.checks.iter().find(|c| c.verdict != Verdict::Proceed)?;
     Some(Step::Blocked {
         reason: check.reason.unwrap_or(BlockedReason::Held),
         message: check.to_string(),
@@ -384,7 +393,7 @@ fn drain(s: &Snapshot) -> Step {
                 return stand(
                     BlockedReason::Yielded,
                     format!(
-                        "the drain is blocked, and {waiter} is more urgent: this makes way and starts again by itself afterwards. {message}"
+                        "the drain is blocked, so {waiter} runs first and this removal restarts afterward: {message}"
                     ),
                 );
             }
@@ -401,7 +410,7 @@ fn drain(s: &Snapshot) -> Step {
             _ => stand(
                 BlockedReason::NodeUnknown,
                 format!(
-                    "there is no Node {name}, and Talos does not confirm that this is the machine's node name. Correct spec.nodeName, or power the machine off"
+                    "Node {name} does not exist, and Talos does not confirm that Node name. Correct spec.nodeName, or power the machine off"
                 ),
             ),
         },
@@ -443,9 +452,10 @@ fn leave(s: &Snapshot) -> Step {
         TargetFact::Silent { why } if !s.dead => stand(
             BlockedReason::NodeUnreachable,
             format!(
-                "the machine's Talos API does not answer ({why}). Repair it, or power the machine off: {} minutes later this goes on by itself. \
-                 To take the removal back: {}",
-                s.limits.dead_after.as_secs().div_ceil(60),
+                "the machine's Talos API is unreachable ({why}). \
+                 Fix the connection, or power the machine off so that the removal continues after {}. \
+                 To cancel the removal: {}",
+                minutes(s.limits.dead_after),
                 s.machine.cancel()
             ),
         ),
@@ -453,8 +463,8 @@ fn leave(s: &Snapshot) -> Step {
         _ => stand(
             BlockedReason::IdentityMismatch,
             format!(
-                "etcd member {member} has this machine's ID, but neither its name ({}) nor its address, so it is not removed. \
-                 Take the removal back, and the agent looks again: {}",
+                "etcd member {member} was not removed: it has this machine's recorded ID, but neither its name ({}) nor its address. \
+                 Cancel the removal so that Ichor identifies the member again: {}",
                 s.machine
                     .identity
                     .etcd_member_name
@@ -521,7 +531,7 @@ fn reset(s: &Snapshot) -> Step {
                 if rebooted && !etcd_cannot_start(answer) {
                     return stand(
                         BlockedReason::Rejoining,
-                        "the machine rebooted after it left etcd, so Talos is about to join it again; when it is listed it leaves again, then the removal goes on by itself",
+                        "the machine rebooted after leaving etcd and is about to rejoin. Ichor will remove the new member and continue",
                     );
                 }
             }
@@ -529,10 +539,9 @@ fn reset(s: &Snapshot) -> Step {
                 return stand(
                     BlockedReason::NoPartitions,
                     format!(
-                        "the machine shows no partition to wipe; is its disk broken? (talosctl -n {} get volumestatus) \
-                         If so, power it off, wait {} minutes, and then: {}{}",
-                        s.machine.address,
-                        s.limits.dead_after.as_secs().div_ceil(60),
+                        "the machine reports no partition to wipe, so its disk may have failed (to check: {}). If so, power the machine off, wait {}, and run: {}{}",
+                        talosctl(&s.machine.address, "get volumestatus"),
+                        minutes(s.limits.dead_after),
                         s.machine.consent(names::SKIP_RESET),
                         skip_reset_ignored(s)
                     ),
@@ -578,7 +587,9 @@ fn gone_or_waiting(s: &Snapshot, why: &str) -> Step {
         return stand(
             BlockedReason::NodeUnreachable,
             format!(
-                "the machine is to be wiped, but does not answer ({why}). Power it on or repair its Talos API: this goes on by itself then. Or power it off for good"
+                "the machine cannot be wiped because its Talos API is unreachable ({why}). \
+                 The removal continues when the API is reachable. \
+                 If the machine has failed, leave it powered off"
             ),
         );
     }
@@ -591,8 +602,8 @@ fn gone_or_waiting(s: &Snapshot, why: &str) -> Step {
     stand(
         BlockedReason::SkipResetNeeded,
         format!(
-            "the machine is dead and was not wiped: it could come back with its old data. Power it on so that it is wiped, \
-             or let it go with its data: {}",
+            "the machine is down and has not been wiped, so it could return with its old data and keys. \
+             Power it on so that Ichor can wipe it, or finish the removal without a wipe: {}",
             s.machine.consent(names::SKIP_RESET)
         ),
     )

@@ -1,4 +1,4 @@
-//! Does the one thing that a pass decided, and writes down that it did.
+//! Performs one step of a removal and records it in the machine's status.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ use crate::controllers::cluster::restore;
 use crate::operation::engine::Pass;
 use crate::operation::lock;
 use crate::operation::memory::Memory;
-use crate::operation::{Outcome, PassError, deadline};
+use crate::operation::{Outcome, PassError, deadline, hold_token};
 use crate::status::{again, begin, finish, moving, standing, write};
 use crate::{events, failpoint, finalizers};
 
@@ -79,7 +79,9 @@ pub(super) async fn perform(
         Step::BeginHold => {
             let token = hold_token(&key.uid);
             write(&ctx.client, &gathered.machine, |status| {
-                status.removal.get_or_insert_default().hold = Some(token);
+                let removal = status.removal.get_or_insert_default();
+                removal.hold = Some(token);
+                removal.blocked_since = None;
             })
             .await?;
             Outcome::Again
@@ -118,7 +120,7 @@ pub(super) async fn perform(
                     status,
                     generation,
                     RemovalStep::Reset,
-                    "the machine is out of etcd; it is wiped next",
+                    "the machine has left etcd and will be wiped next",
                 );
             })
             .await?;
@@ -132,7 +134,7 @@ pub(super) async fn perform(
             tracing::warn!(
                 machine = key.name,
                 member = names::format_etcd_id(member_id),
-                "the machine joined etcd again: it leaves once more"
+                "the machine rejoined etcd; removing its new member"
             );
             let assigned = ichor_rules::owners::assigned_member_id(&gathered.machine);
             write(&ctx.client, &gathered.machine, |status| {
@@ -165,7 +167,11 @@ pub(super) async fn perform(
             Outcome::Again
         }
         Step::WithdrawIntent { leave_by_id, why } => {
-            tracing::info!(machine = key.name, why, "took an intent back");
+            tracing::info!(
+                machine = key.name,
+                why,
+                "cleared the record of a request that had no effect"
+            );
             write(&ctx.client, &gathered.machine, |status| {
                 status.intent = None;
                 if let Some(removal) = &mut status.removal {
@@ -200,11 +206,11 @@ pub(super) async fn perform(
                     generation,
                     RemovalStep::Finish,
                     if confirmed {
-                        "the machine was seen in maintenance mode: it is wiped"
+                        "the machine's system partitions are wiped, and it is in maintenance mode"
                     } else if not_wiped {
-                        "let go without being wiped, by consent"
+                        "the machine was not wiped, as the skip-reset annotation allows"
                     } else {
-                        "the reset was seen to run; the machine itself was not seen again"
+                        "the reset started, but the machine did not come back online to confirm the wipe"
                     },
                 );
             })
@@ -238,16 +244,6 @@ pub fn record_left(status: &mut TalosMachineStatus, boot_id: Option<String>, mem
     removal.left_member_id = member.map(names::format_etcd_id);
 }
 
-/// What a person has to repeat for the operation `uid` to go on: another word each time.
-pub(crate) fn hold_token(uid: &str) -> String {
-    use sha2::Digest;
-    let digest = sha2::Sha256::digest(format!("{uid}{}", Timestamp::now()));
-    format!(
-        "{:08x}",
-        u32::from_be_bytes([digest[0], digest[1], digest[2], digest[3]])
-    )
-}
-
 #[allow(clippy::too_many_arguments)] // one call site; a struct would only name them twice
 async fn stand(
     ctx: &Context,
@@ -267,6 +263,14 @@ async fn stand(
     let starts_again = !keep_lock && !past_leave && gathered.snapshot.intent.is_none();
     write(&ctx.client, &gathered.machine, |status| {
         standing(status, generation, reason.as_str(), message);
+        if gathered.is_refused && starts_again {
+            let removal = status.removal.get_or_insert_default();
+            removal
+                .blocked_since
+                .get_or_insert(deadline(Duration::ZERO));
+        } else if let Some(removal) = &mut status.removal {
+            removal.blocked_since = None;
+        }
         if let Some(removal) = &mut status.removal {
             let waits_for_death = matches!(
                 reason,
@@ -324,7 +328,7 @@ pub(crate) fn answering(status: &mut TalosMachineStatus, generation: Option<i64>
                 && (was(Reason::NodeUnreachable)
                     || (was(Reason::NodeNotReady) && matches!(node, NodeFact::Present { .. }))) =>
         {
-            (Reason::Healthy, "it answers".to_owned())
+            (Reason::Healthy, "the machine is healthy".to_owned())
         }
         _ => return,
     };
@@ -393,12 +397,13 @@ async fn acquire(
         let begun = |status: &mut TalosMachineStatus| {
             again(status, &[RemovalStep::Check, RemovalStep::Drain]);
             finish(status, RemovalStep::Lock);
+            status.removal.get_or_insert_default().blocked_since = None;
             begin(status, RemovalStep::Check);
             moving(
                 status,
                 generation,
                 RemovalStep::Check,
-                "nothing else changes the cluster now; counting its machines once more",
+                "acquired the cluster lock; checking the safety rules again",
             );
         };
         let mut written = write(&ctx.client, &gathered.machine, begun).await;
@@ -559,11 +564,11 @@ async fn let_go(
     tracing::info!(
         machine = key.name,
         ?why,
-        "letting the machine go without work on it"
+        "removing the finalizer without changing the machine"
     );
     if let Err(error) = uncordon(key, gathered).await {
         // A cordon that stays is marked with our operation; the object must not stay for it.
-        tracing::warn!(machine = key.name, error = %error, "failed to undo the cordon");
+        tracing::warn!(machine = key.name, error = %error, "failed to uncordon the Node");
         if why == LetGo::Cancelled {
             return Err(error);
         }
@@ -588,7 +593,7 @@ async fn let_go(
         && why != LetGo::NamespaceTerminating
     {
         let message = format!(
-            "the removal is taken back as soon as the cluster lock can be given back, which fails: {error}. It is tried again by itself"
+            "the removal cannot be canceled yet because releasing the cluster lock failed: {error}. The agent keeps retrying"
         );
         write(&ctx.client, &gathered.machine, |status| {
             let reason = BlockedReason::ClusterLockHeld.as_str();
@@ -613,7 +618,7 @@ async fn let_go(
         events::ended(ctx, &cluster, key).await;
         failpoint::hit("taken-back-gone");
         if let Err(error) = restore::restore(ctx, &cluster).await {
-            tracing::warn!(machine = key.name, %error, "not created again yet: the cluster's next look does it");
+            tracing::warn!(machine = key.name, %error, "failed to recreate the TalosMachine; the cluster controller will retry");
             ctx.wake_cluster(&key.namespace, &key.cluster);
         }
     }
@@ -637,10 +642,10 @@ pub fn call_begins(status: &mut TalosMachineStatus, generation: Option<i64>, cal
             names::format_etcd_id(*member_id)
         ),
         Call::RemoveMember { member_id } => format!(
-            "removing member {} through another node",
+            "removing etcd member {} through another control plane",
             names::format_etcd_id(*member_id)
         ),
-        Call::Reset { wipe, .. } => format!("wiping {}", wipe.join(", ")),
+        Call::Reset { wipe, .. } => format!("wiping the partitions {}", wipe.join(", ")),
     };
     moving(status, generation, step, &message);
 }

@@ -1,4 +1,4 @@
-//! The removal's calls: out of etcd, and the wipe.
+//! Connects removals to the engine, and makes their Talos calls: leaving etcd and resetting.
 
 use std::time::Duration;
 
@@ -115,7 +115,7 @@ impl Procedure for Removal<'_> {
     fn withdraw(before: &Gathered, why: &Unsent, status: &mut TalosMachineStatus) {
         call_taken_back(status, before.machine.status.as_ref());
         if let Unsent::Refused(reason, why) = why {
-            let message = format!("{why}. It is tried again by itself");
+            let message = format!("{why}. The agent keeps retrying");
             let generation = before.machine.metadata.generation;
             standing(status, generation, reason.as_str(), &message);
         }
@@ -188,10 +188,14 @@ fn ready(
 ) -> Result<Ready, Unsent> {
     let decision = next(&now.snapshot);
     if decision != Step::Send(call.clone()) {
-        return Err(Unsent::Changed(format!("a last look gave {decision:?}")));
+        return Err(Unsent::Changed(format!(
+            "the final check changed the next step to {decision:?}"
+        )));
     }
     if !same_boot(&before.snapshot.target, &now.snapshot.target) {
-        return Err(Unsent::Changed("the machine has rebooted since".to_owned()));
+        return Err(Unsent::Changed(
+            "the machine rebooted during the final check".to_owned(),
+        ));
     }
     // The very connection over which the machine was looked at.
     let own = now.talos.clone();
@@ -203,7 +207,7 @@ fn ready(
         Call::Reset { wipe, reboot } => {
             let partitions = Partitions::new(wipe.clone()).map_err(|error| {
                 let why = format!(
-                    "a partition that the machine shows cannot be named in a reset: {error}"
+                    "the reset was not sent because the machine reports an invalid partition: {error}"
                 );
                 Unsent::Refused(BlockedReason::Held, why)
             })?;
@@ -216,7 +220,7 @@ fn ready(
     };
     ready.ok_or_else(|| {
         let why = format!(
-            "{} was not sent: there is no other control plane to send it through",
+            "{} was not sent because no other healthy control plane is available to receive it",
             call.word()
         );
         Unsent::Refused(BlockedReason::EtcdUnreachable, why)
@@ -282,9 +286,9 @@ pub async fn forfeit(ctx: &Context, lock: &DisruptiveLock, client: &TalosClient)
         .forfeit_leadership(lock, ctx.settings.forfeit_deadline)
         .await
     {
-        Ok(leader) => tracing::info!(%address, ?leader, "gave up etcd's leadership"),
+        Ok(leader) => tracing::info!(%address, ?leader, "transferred etcd leadership"),
         Err(error) => {
-            tracing::warn!(%address, error = %error, "did not give up etcd's leadership; etcd elects by itself");
+            tracing::warn!(%address, error = %error, "failed to transfer etcd leadership; etcd will elect a new leader");
         }
     }
 }
@@ -339,7 +343,10 @@ async fn follow_reset(
         },
         ResetStart::NotSeen => {}
         ResetStart::Failed(why) => {
-            tracing::warn!(why, "the reset failed; the machine reboots un-wiped");
+            tracing::warn!(
+                why,
+                "the reset failed; the machine reboots without being wiped"
+            );
         }
     }
 }

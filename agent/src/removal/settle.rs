@@ -1,9 +1,9 @@
-//! Settling: what became of a call whose outcome is not recorded. Pure, like
-//! the decision that it is part of.
+//! Determines the outcome of a removal's Talos call from the machine and etcd. No I/O.
 
 use ichor_api::conditions::{BlockedReason, RemovalStep};
 use ichor_api::names;
 use ichor_rules::etcd::LiveEtcd;
+use ichor_rules::shell::Command;
 
 use super::facts::{Answer, IntentCall, IntentFacts, NodeFact, Snapshot, TargetFact};
 use super::identity::{another_machine, boot_id, in_maintenance, is_recorded, same_machine};
@@ -15,7 +15,7 @@ pub(super) fn settle(s: &Snapshot, intent: &IntentFacts) -> Step {
     if intent.never_sent {
         return Step::WithdrawIntent {
             leave_by_id: s.machine.leave_by_id,
-            why: "it was never sent".into(),
+            why: "the request was never sent".into(),
         };
     }
     match intent.call {
@@ -24,11 +24,11 @@ pub(super) fn settle(s: &Snapshot, intent: &IntentFacts) -> Step {
         // The removal has taken it over; what it did changes nothing for it.
         IntentCall::Other if intent.settle_due && !intent.sender_may_live => Step::WithdrawIntent {
             leave_by_id: s.machine.leave_by_id,
-            why: "another operation's call has had its deadline and the settling time".into(),
+            why: "another operation's request has expired".into(),
         },
         IntentCall::Other => stand(
             BlockedReason::OutcomeUnknown,
-            "another operation's call to this machine is not settled yet; this goes on by itself when its deadline and the settling time have passed",
+            "waiting for another operation's request to this machine to take effect or expire",
         ),
     }
 }
@@ -40,7 +40,7 @@ fn settle_leave(s: &Snapshot, intent: &IntentFacts) -> Step {
         Err(_) if is_teardown(s) && intent.settle_due => {
             return Step::WithdrawIntent {
                 leave_by_id: true,
-                why: "the cluster is being torn down and its etcd lists nobody".into(),
+                why: "the TalosCluster is being deleted and etcd is unavailable".into(),
             };
         }
         Err(step) => return step,
@@ -70,23 +70,22 @@ fn settle_leave(s: &Snapshot, intent: &IntentFacts) -> Step {
         return Step::Wait {
             step: RemovalStep::LeaveEtcd,
             message:
-                "the leave was answered; waiting until the survivors no longer list the member"
+                "Talos accepted the request to leave etcd; waiting for the other control planes to confirm it"
                     .into(),
         };
     }
     if intent.settle_due && (!intent.sender_may_live || died_with_its_boot) {
         return Step::WithdrawIntent {
             leave_by_id: true,
-            why: "the member is still listed after the call's deadline and the settling time"
-                .into(),
+            why: "the machine is still an etcd member after the request expired".into(),
         };
     }
     if intent.settle_due {
         return stand(
             BlockedReason::OutcomeUnknown,
             format!(
-                "another agent pod (its UID is in status.intent.instance) may still be taking the machine out of etcd. \
-                 This goes on by itself when the member or that pod is gone{}",
+                "another agent pod (UID in status.intent.instance) may still be removing the machine from etcd. \
+                 The removal continues when the etcd member or that pod is gone{}",
                 if intent.call == IntentCall::Leave {
                     ", or the machine has rebooted"
                 } else {
@@ -97,7 +96,7 @@ fn settle_leave(s: &Snapshot, intent: &IntentFacts) -> Step {
     }
     stand(
         BlockedReason::OutcomeUnknown,
-        "the machine was told to leave etcd and is still listed. This goes on by itself, within minutes",
+        "the request to leave etcd got no response, and the machine is still a member. Ichor retries when the request has expired",
     )
 }
 
@@ -160,13 +159,13 @@ fn settle_answering(s: &Snapshot, intent: &IntentFacts, answer: &Answer) -> Step
     {
         return Step::WithdrawIntent {
             leave_by_id: s.machine.leave_by_id,
-            why: "the machine runs on as if no reset had been asked for: it did not start".into(),
+            why: "the machine kept running, so the reset did not start".into(),
         };
     }
     Step::Wait {
         step: RemovalStep::Confirm,
         message: format!(
-            "the reset was sent; the machine is at stage {}{}",
+            "the reset was sent; the machine is in the Talos stage {}{}",
             answer.stage,
             skip_reset_ignored(s)
         ),
@@ -206,27 +205,29 @@ fn settle_silent(s: &Snapshot, intent: &IntentFacts, why: &str) -> Step {
             not_wiped: true,
         };
     }
-    let moved = format!(
-        "If its address has changed: kubectl patch tm {} -n {} --type=merge -p '{{\"spec\":{{\"address\":\"ADDRESS\"}}}}'",
-        s.machine.name, s.machine.namespace
-    );
-    let minutes = done_after.as_secs().div_ceil(60);
+    let patch = Command::new("kubectl patch tm")
+        .arg(&s.machine.name)
+        .namespace(&s.machine.namespace)
+        .words(r#"--type=merge -p '{"spec":{"address":"ADDRESS"}}'"#);
+    let moved = format!("If its address has changed: {patch}");
+    let minutes = crate::operation::minutes(done_after);
     stand(
         BlockedReason::AwaitingWipe,
         if stays_off {
             format!(
-                "the machine was seen to reset, after which it powers off: it counts as wiped once it has been silent for {minutes} minutes and its Node is not Ready. This goes on by itself"
+                "the machine started its reset and will power off. The removal finishes when the machine has been unreachable for {minutes} and its Node is not Ready"
             )
         } else if intent.seen_stopping {
             format!(
-                "the machine began its reset and has not come back at {}. {moved}. \
-                 Otherwise this goes on by itself after {minutes} minutes of silence, if its Node is not Ready",
+                "the machine started its reset but has not come back at {}. {moved}. \
+                 Otherwise, the removal finishes when the machine has been unreachable for {minutes} and its Node is not Ready",
                 s.machine.address
             )
         } else {
             format!(
-                "the machine has not come back at {} after its reset ({why}). If it is off, power it on. {moved}. \
-                 To stop waiting for it: {}",
+                "the machine has not come back at {} after its reset ({why}). \
+                 If the machine is off, power it on. {moved}. \
+                 To finish the removal without confirming the wipe: {}",
                 s.machine.address,
                 s.machine.consent(names::SKIP_RESET)
             )
@@ -238,7 +239,7 @@ fn settle_silent(s: &Snapshot, intent: &IntentFacts, why: &str) -> Step {
 pub(super) fn skip_reset_ignored(s: &Snapshot) -> String {
     if s.machine.consent.skip_reset {
         format!(
-            ". Annotation {} is ignored while the machine answers",
+            ". The annotation {} is ignored while the machine is reachable",
             names::SKIP_RESET
         )
     } else {
@@ -261,11 +262,12 @@ pub(super) fn configured_again(s: &Snapshot, answer: &Answer) -> Step {
     stand(
         BlockedReason::Rejoined,
         format!(
-            "the machine was wiped, then joined this cluster again (Talos node ID {}){}. Reset it by hand. \
-             Or, once it is out of etcd, keep it for a new TalosMachine: {}{}",
+            "the machine was wiped, but then rejoined this cluster (Talos node ID {}){}. \
+             Reset it with talosctl. \
+             To keep it for a new TalosMachine instead, make sure that it is not an etcd member, then run: {}{}",
             answer.node_id,
             listed
-                .map(|m| format!(", and etcd lists {m}"))
+                .map(|m| format!(" as etcd member {m}"))
                 .unwrap_or_default(),
             s.machine.consent(names::ACCEPT_REJOIN),
             skip_reset_ignored(s)

@@ -1,4 +1,4 @@
-//! What a drain that stands still waits for, and who it makes way for.
+//! Decides when a timed-out drain is retried, and which operations take priority over a blocked drain.
 
 use ichor_api::conditions::{BlockedReason, REMOVAL};
 use ichor_api::machine::DrainPodStatus;
@@ -85,12 +85,12 @@ pub(crate) async fn urgent_waiter(
     cluster_uid: &str,
 ) -> Option<String> {
     if cluster.is_some_and(TalosCluster::is_being_deleted) {
-        return Some("the cluster's teardown".into());
+        return Some("the deletion of the TalosCluster".into());
     }
     for other in machines {
         if other.is_control_plane() && join::is_under_way(other) {
             let name = other.metadata.name.as_deref().unwrap_or_default();
-            return Some(format!("control plane {name}, which joins,"));
+            return Some(format!("the join of control plane {name}"));
         }
         if !waits_for_lock(other) || other.metadata.uid == machine.metadata.uid {
             continue;
@@ -98,7 +98,7 @@ pub(crate) async fn urgent_waiter(
         let name = other.metadata.name.as_deref().unwrap_or_default();
         if leave_confirmed(other) {
             return Some(format!(
-                "the removal of {name}, which is out of etcd already,"
+                "the removal of {name}, which has already left etcd,"
             ));
         }
         if !other.is_control_plane() {

@@ -1,4 +1,4 @@
-//! Running the checker, and the one question that it cannot be asked.
+//! Runs the model checker and the checks that it cannot express itself.
 
 use std::collections::HashMap;
 

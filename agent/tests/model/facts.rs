@@ -1,4 +1,4 @@
-//! What a pass reads of the world: the snapshot that the shipping decision is asked with.
+//! Builds the production code's snapshot from the model's state.
 
 use std::time::Duration;
 

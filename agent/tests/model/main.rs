@@ -1,6 +1,5 @@
-//! The removal under the checker: two machines being removed from four control planes, by one
-//! agent or by two that both believe they lead, while agents die, stand still, lose answers,
-//! and machines reboot, join again, lose power or fail.
+//! Model-checks two removals from four control planes, with one agent or two that both act as
+//! leader. Agents crash, freeze and lose responses; machines reboot, rejoin, lose power and fail.
 //!
 //! # What is real
 //!

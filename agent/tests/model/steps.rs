@@ -1,4 +1,4 @@
-//! Who may do what next, and what comes of it.
+//! The model's actions and their effects.
 
 use ichor_agent::removal::facts::{Call, Snapshot};
 use ichor_agent::removal::next::{Step, next};

@@ -204,7 +204,7 @@ impl Agents {
         let all = futures::future::join_all(ended);
         if tokio::time::timeout(limit, all).await.is_err() {
             return Err(BedError::Refused(format!(
-                "the agent has been told to stop and has not ended after {} s: it waits for a call that is in flight, or it is frozen",
+                "the agent did not exit within {} s: it is frozen, or is waiting for a Talos call",
                 limit.as_secs()
             )));
         }
@@ -372,7 +372,7 @@ fn choose<'a>(
             known: known.join(", "),
         }),
         None if chosen.is_empty() => Err(BedError::Refused(
-            "no agent runs in this bed: it was put up with --agents 0".to_owned(),
+            "no agent is running: the playground was started with --agents 0".to_owned(),
         )),
         _ => Ok(chosen),
     }

@@ -148,7 +148,7 @@ impl Replica {
         if let Some(process) = &self.process
             && let Err(error) = process.signal(Signal::TERM)
         {
-            tracing::warn!(%error, "the agent could not be told to end");
+            tracing::warn!(%error, "failed to stop the agent");
         }
         *self.told.insert(Instant::now())
     }
@@ -162,7 +162,7 @@ impl Replica {
         }
         if let Some(process) = self.process.take() {
             let exit = process.exit_text();
-            tracing::warn!(pod = self.name, exit, log = %process.log().display(), "the agent has ended");
+            tracing::warn!(pod = self.name, exit, log = %process.log().display(), "the agent exited");
             self.last_exit = Some(exit);
             self.ended_at = Some(Instant::now());
             if self.wanted
@@ -171,7 +171,7 @@ impl Replica {
                 tracing::warn!(
                     pod = self.name,
                     point,
-                    "it was set to end there; `agent start` starts it again"
+                    "the agent reached its fail point; restart it with `agent start`"
                 );
                 self.wanted = false;
             }

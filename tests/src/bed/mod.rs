@@ -1,9 +1,10 @@
-//! Everything together: control plane, nodes, kubelets, proxy, the cluster `demo`, agents.
+//! The test cluster, called a bed: control plane, simulated machines, kubelets, proxy and agents.
 
 mod api_service;
 mod nodes;
 pub mod objects;
 mod options;
+mod restore;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -86,18 +87,18 @@ impl Bed {
     pub async fn start(options: BedOptions) -> Result<Self> {
         if options.control_planes == 0 && options.real.is_none() {
             return Err(BedError::Refused(
-                "a cluster has at least one control plane".to_owned(),
+                "a cluster needs at least one control plane".to_owned(),
             ));
         }
         if options.agents > 2 {
             return Err(BedError::Refused(format!(
-                "{} agents: the Deployment ships two replicas, more are not tried",
+                "cannot run {} agents: at most two replicas are supported",
                 options.agents
             )));
         }
         let version = TalosVersion::parse(&options.talos).ok_or_else(|| {
             BedError::Refused(format!(
-                "no Talos {}: 1.13 and 1.14 are simulated",
+                "Talos {} is not supported: the simulator has 1.13 and 1.14",
                 options.talos
             ))
         })?;
@@ -172,7 +173,7 @@ impl Bed {
         let publisher = objects::scale(&client, "ichor-webhook-ca", 0).await?;
         objects::bind_users(&client).await?;
         if options.agents == 0 {
-            say("no agents: the webhook configuration is taken away, or nothing could be written");
+            say("removing the webhook configuration, because no agent serves it");
             objects::remove_webhooks(&client).await?;
         }
 
@@ -201,7 +202,7 @@ impl Bed {
         let (mut gitops, mut real_gitops) = (None, None);
         let manager = options.gitops;
         if manager != Manager::None {
-            say("starting the Git host and declaring what deploys from it");
+            say("starting the Git host and creating the GitOps resources");
             let own = |node: &&NodeInfo| node.name == gitops::APPROVED;
             let tracked: Vec<_> = nodes.iter().filter(own).chain(&pending).cloned().collect();
             match options.gitops_parts {
@@ -370,7 +371,7 @@ impl Bed {
             .map(|node| machine(node, true));
         let pending = self.spare.iter().map(|node| machine(node, false));
         let machines: Vec<Machine> = approved.chain(pending).collect();
-        (self.options.progress)("declaring the cluster and its machines");
+        (self.options.progress)("creating the TalosCluster and its TalosMachines");
         let (count, spec) = (
             self.options.declared_count(),
             self.gitops
@@ -384,7 +385,7 @@ impl Bed {
         }
         if let Some(real) = &mut self.real_gitops {
             (self.options.progress)(
-                "starting what deploys from Git, and waiting for its first sync",
+                "starting the GitOps controller and waiting for its first sync",
             );
             let say = Arc::clone(&self.options.progress);
             real.deploy(client, &self.supervisor, |line| say(line))
@@ -446,14 +447,14 @@ impl Bed {
                     match status.and_then(|s| find_condition(&s.conditions, HEALTHY)) {
                         Some(c) if c.status == ConditionStatus::True => {}
                         Some(c) => return Err(c.message.clone()),
-                        None => return Err("nobody has looked yet".to_owned()),
+                        None => return Err("the agent has not reported a status yet".to_owned()),
                     }
                 }
                 Ok(())
             },
         );
         if let Err(error) = healthy.await {
-            tracing::info!(%error, "the bed is ready, its cluster is not");
+            tracing::info!(%error, "the test cluster started, but its TalosCluster is not healthy");
         }
         Ok(())
     }
@@ -486,7 +487,9 @@ impl Bed {
     /// The agents; an error in a bed without.
     pub fn agents(&self) -> Result<&Agents> {
         self.agents.as_ref().ok_or_else(|| {
-            BedError::Refused("no agent runs in this bed: it was put up with --agents 0".to_owned())
+            BedError::Refused(
+                "no agent is running: the playground was started with --agents 0".to_owned(),
+            )
         })
     }
 
@@ -510,7 +513,7 @@ impl Bed {
     pub fn gitops(&self) -> Result<&GitOps> {
         self.gitops.as_ref().ok_or_else(|| {
             BedError::Refused(
-                "nothing deploys from Git here: it was put up with --gitops none".to_owned(),
+                "no Git host is running: the playground was started with --gitops none".to_owned(),
             )
         })
     }

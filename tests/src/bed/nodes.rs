@@ -1,5 +1,4 @@
-//! The simulated machines as the rest of the bed sees them: kubelets that follow them,
-//! and what can be done to them.
+//! Connects the simulated machines to their kubelets, and applies faults to them.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -136,7 +135,9 @@ impl Bed {
                     Place::Lost => AfterWipe::Lost,
                 });
                 if place == Place::Elsewhere {
-                    return Ok(format!("{name} answers at {elsewhere} once it is wiped\n"));
+                    return Ok(format!(
+                        "{name} will have the address {elsewhere} after a wipe\n"
+                    ));
                 }
             }
             NodeAction::Cloud => node.set_platform_config(true),

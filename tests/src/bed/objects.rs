@@ -1,5 +1,4 @@
-//! What stands in the cluster: the shipped manifests, rights for the bed's users, and
-//! the cluster `demo` with its machines.
+//! Installs the shipped manifests, the test users' permissions and the cluster `demo`.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What a bed is made of.
+//! The options of a test cluster.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,20 +14,20 @@ use super::NodeInfo;
 /// Where the API server stores.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum EtcdMode {
-    /// In an etcd of its own: the simulated cluster may lose its quorum, the API stays.
+    /// In a separate etcd, so the API stays available if the simulated cluster loses quorum.
     #[default]
     Separate,
-    /// In the very etcd that the simulated control planes run.
+    /// In the etcd of the simulated control planes.
     Shared,
 }
 
 /// On which nodes the agent's pods are.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum AgentPlacement {
-    /// On a Node of the bed's own, which no machine is: a removal never meets them.
+    /// On an extra Node that Ichor does not manage.
     #[default]
     Aside,
-    /// Where the scheduler puts them: on the cluster's own nodes, as in production.
+    /// On the managed machines, as in production.
     Nodes,
 }
 

@@ -1,4 +1,4 @@
-//! The tour: everything that the README promises of a removal, on loopback, step by step.
+//! `make demo`: replaces a control plane in a local test cluster, step by step.
 //!
 //! The API server stores in the very etcd that the simulated control planes run: if a
 //! removal broke quorum, the API would be gone and the tour would fail.
@@ -27,7 +27,9 @@ const LIMIT: Duration = Duration::from_secs(90);
 
 fn main() -> ExitCode {
     if std::env::args().len() > 1 {
-        println!("demo takes no arguments: it shows a removal on loopback, in about two minutes");
+        println!(
+            "demo takes no arguments. It replaces a control plane in a local test cluster, in about two minutes"
+        );
         return ExitCode::SUCCESS;
     }
     if rustls::crypto::ring::default_provider()
@@ -47,7 +49,7 @@ fn main() -> ExitCode {
     match runtime.block_on(tour()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("\nerror: the tour failed: {error}");
+            eprintln!("\nerror: the demo failed: {error}");
             ExitCode::FAILURE
         }
     }
@@ -164,7 +166,7 @@ async fn until_removal(bed: &Bed, name: &str, reason: &str) -> Result<(), Error>
         if found.as_deref() == Some(reason) {
             Ok(())
         } else {
-            Err(format!("it stands at {found:?}"))
+            Err(format!("the current reason is {found:?}"))
         }
     })
     .await?;
@@ -173,7 +175,7 @@ async fn until_removal(bed: &Bed, name: &str, reason: &str) -> Result<(), Error>
 
 async fn until_gone(bed: &Bed, name: &str) -> Result<(), Error> {
     let api: Api<TalosMachine> = Api::namespaced(bed.client("admin").await?, "default");
-    wait::until(LIMIT, &format!("the end of {name}"), || async {
+    wait::until(LIMIT, &format!("the removal of {name}"), || async {
         match api.get_opt(name).await {
             Ok(None) => Ok(()),
             Ok(Some(m)) => Err(format!("{:?}", m.condition(REMOVAL).map(|c| &c.message))),
@@ -186,7 +188,7 @@ async fn until_gone(bed: &Bed, name: &str) -> Result<(), Error> {
 
 async fn members(bed: &Bed) -> Result<usize, Error> {
     let members = bed.etcd_members().await?;
-    println!("\netcd's own member list:");
+    println!("\netcd members:");
     for member in &members {
         println!(
             "  {}  {:<6} {}{}",
@@ -225,7 +227,7 @@ spec:
 async fn tour() -> Result<(), Error> {
     let began = Instant::now();
     say(
-        "A cluster: three control planes, two workers, one agent. The API server stores in the etcd of those control planes.",
+        "Starting three control planes, two workers and the agent. The API server uses the control planes' etcd, so a loss of quorum would end this demo.",
     );
     let options = BedOptions {
         etcd: EtcdMode::Shared,
@@ -241,29 +243,31 @@ async fn tour() -> Result<(), Error> {
     let before = members(bed).await?;
 
     say(
-        "cp-1 is to be removed. Without the annotation nobody deletes it, not a GitOps prune either.",
+        "We want to remove cp-1. Without the allow-delete annotation, neither a user nor a GitOps prune can delete it.",
     );
     shell.is_refused("kubectl delete tm cp-1", "allow-delete")?;
 
-    say("With the annotation it is admitted, and then waits: three declared, so never 3 to 2.");
+    say(
+        "With the annotation, the deletion is accepted. The removal waits, because the cluster must keep three control planes.",
+    );
     shell.succeeds("kubectl ichor plan remove cp-1; test $? -eq 4")?;
     shell.succeeds("kubectl annotate tm cp-1 cp-2 ichor.maesh.dev/allow-delete=true")?;
     shell.succeeds("kubectl delete tm cp-1 --wait=false")?;
     until_removal(bed, "cp-1", "BelowDeclaredCount").await?;
 
     say(
-        "Somebody else removes cp-2 at the same time. Each is legal alone; together they would leave one of three.",
+        "Another administrator tries to remove cp-2 as well. That would leave one of three control planes, so it is refused.",
     );
     shell.is_refused("kubectl delete tm cp-2 --wait=false", "quorum")?;
 
-    say("A shop runs on cp-1, and its budget allows no disruption.");
+    say("We deploy an application on cp-1, with a PodDisruptionBudget that allows no eviction.");
     let file = bed.state().join("shop.yaml");
     std::fs::write(&file, WORKLOAD)?;
     shell.succeeds(&format!("kubectl apply -f {}", file.display()))?;
     shell.succeeds("kubectl wait --for=condition=Ready pod -l app=shop --timeout=60s")?;
 
     say(
-        "A fourth control plane joins and is approved: now cp-1 may go. The budget blocks its drain.",
+        "A fourth control plane joins and is approved, so the removal of cp-1 starts. The PodDisruptionBudget blocks the drain.",
     );
     bed.node_action("cp-4", NodeAction::Join).await?;
     println!("\n(cp-4 was configured, joined etcd as a learner, and was promoted)");
@@ -271,40 +275,38 @@ async fn tour() -> Result<(), Error> {
     until_removal(bed, "cp-1", "DrainFailed").await?;
     shell.succeeds("kubectl ichor drain status cp-1")?;
 
-    say(
-        "A second removal at the same moment: worker-1. It waits for the cluster to be stable again.",
-    );
+    say("We also remove worker-1. That removal waits until the control plane change has finished.");
     shell.succeeds("kubectl annotate tm worker-1 ichor.maesh.dev/allow-delete=true")?;
     shell.succeeds("kubectl delete tm worker-1 --wait=false")?;
     until_removal(bed, "worker-1", "ClusterTransitioning").await?;
     shell.succeeds("kubectl ichor status")?;
 
     say(
-        "The budget is freed. The agent is killed in the middle: after cp-1 was told to leave etcd, before that is on record.",
+        "We delete the PodDisruptionBudget, and kill the agent after it asks cp-1 to leave etcd but before it records the result.",
     );
     bed.agents()?.failpoint("leave-after-call", None).await?;
     shell.succeeds("kubectl delete pdb shop")?;
     let agents = bed.agents()?;
-    wait::until(LIMIT, "the agent's death", || async {
+    wait::until(LIMIT, "the agent to crash", || async {
         if agents.status().await.iter().all(|a| a.state == "Stopped") {
             Ok(())
         } else {
-            Err("it lives".to_owned())
+            Err("the agent is still running".to_owned())
         }
     })
     .await?;
-    println!("\nThe agent is dead. What it left:");
+    println!("\nThe agent has crashed. It recorded this intent before sending the request:");
     shell.succeeds("kubectl get tm cp-1 -o jsonpath='{.status.intent}{\"\\n\"}'")?;
     members(bed).await?;
-    println!("\nIts pod is started again, and resumes by looking at what is true:");
+    println!("\nThe agent restarts, reads etcd's member list, and continues the removal.");
     bed.agents()?.start_again(None).await?;
     until_gone(bed, "cp-1").await?;
     until_gone(bed, "worker-1").await?;
 
-    say("Done. Both machines are gone, drained and wiped; three voters, and the API never failed.");
+    say("Both machines are drained, wiped and removed, and etcd has three voting members.");
     shell.succeeds("kubectl ichor status")?;
     let after = members(bed).await?;
-    println!("\nWhat cp-1 was told, in this order:");
+    println!("\nTalos requests that changed cp-1, in order:");
     let mut resets = 0;
     for call in bed.calls(Some("cp-1"))? {
         let irreversible = [
@@ -323,7 +325,7 @@ async fn tour() -> Result<(), Error> {
     // What fails from here on fails because the API server is ended.
     drop(writes);
     println!(
-        "\n{} writes to the API during the tour: {again} needed a second try, {failed} failed.",
+        "\n{} API writes during the demo: {again} needed one retry, {failed} failed.",
         done + again + failed
     );
     if before != 3 || after != 3 || resets != 1 {
@@ -333,9 +335,9 @@ async fn tour() -> Result<(), Error> {
         .into());
     }
     if failed > 0 {
-        return Err(format!("{failed} writes failed: the API lost its etcd").into());
+        return Err(format!("{failed} writes failed because etcd was unavailable").into());
     }
     playground.down().await?;
-    println!("\nThe tour took {} s.", began.elapsed().as_secs());
+    println!("\nThe demo took {} s.", began.elapsed().as_secs());
     Ok(())
 }

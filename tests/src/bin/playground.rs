@@ -1,4 +1,4 @@
-//! The test bed for people: a whole cluster on loopback, and a hand on its weather.
+//! The `playground` command, which runs a local test cluster and injects faults into it.
 
 use std::io::{IsTerminal as _, Write as _};
 use std::path::PathBuf;
@@ -13,8 +13,8 @@ use ichor_tests::kubelet::KubeletOptions;
 use ichor_tests::playground::{Playground, command, send};
 use tokio::signal::unix::{SignalKind, signal};
 
-/// A whole cluster on loopback: a real control plane, simulated Talos nodes over real
-/// etcd, and the agent.
+/// Run a local test cluster: a real Kubernetes control plane and etcd, simulated Talos
+/// machines, and the Ichor agent.
 #[derive(Debug, Parser)]
 #[command(name = "playground", version)]
 struct Cli {
@@ -24,16 +24,16 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum What {
-    /// Put one up and hold it until it is told to end (SIGTERM, Ctrl-C).
+    /// Start a playground and run it until Ctrl-C or SIGTERM.
     ///
     /// Prints one line of JSON on standard output when it is ready; everything else goes
     /// to standard error.
     Up(Up),
-    /// Change one that is up, or ask it.
+    /// Inspect a running playground, or inject faults.
     ///
-    /// Exits with 0, with 1, or with 2 for an unknown name.
+    /// Exits with 0 on success, 1 on failure, and 2 for an unknown name.
     Ctl {
-        /// The folder that it was put up in.
+        /// The directory that was passed to `up --state`.
         #[arg(long)]
         state: PathBuf,
         #[command(subcommand)]
@@ -43,41 +43,41 @@ enum What {
 
 #[derive(Debug, clap::Args)]
 struct Up {
-    /// Folder for everything that it writes: kubeconfig, programs, logs, disks.
+    /// The directory for the kubeconfig, programs, logs and disks.
     #[arg(long)]
     state: PathBuf,
-    /// Approved control planes; a spare one is always there besides.
+    /// The number of control planes. One spare machine is always added.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=9))]
     control_planes: u8,
-    /// Workers.
+    /// The number of workers.
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u8).range(0..=50))]
     workers: u8,
-    /// The Talos release that the nodes behave like.
+    /// The Talos version to simulate.
     #[arg(long, default_value = "1.14", value_parser = ["1.13", "1.14"])]
     talos: String,
-    /// Whether the API server has an etcd of its own, or stores in the control planes'.
+    /// Where the API server stores its objects.
     #[arg(long, value_enum, default_value_t)]
     etcd: EtcdMode,
-    /// What deploys from Git: then there are also m1, an approved worker, and m2, a pending
-    /// one, both tracked, and a Git host. Nothing syncs by itself: `ctl git` does.
+    /// The GitOps controller to simulate. Adds a Git host and two workers that Git manages: m1
+    /// (approved) and m2 (pending). Sync with `ctl git sync`.
     #[arg(long, value_enum, default_value_t)]
     gitops: Manager,
-    /// How many agents run, 0 to 2.
+    /// The number of agent replicas, 0 to 2.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(0..=2))]
     agents: u8,
-    /// Where the agent's pods are: on a Node of the playground's own, or among the cluster's.
+    /// Where the agent's pods run.
     #[arg(long, value_enum, default_value_t)]
     agent_placement: AgentPlacement,
-    /// Divide every duration that the agent waits by.
+    /// Divide the agent's timeouts and intervals by this factor.
     #[arg(long)]
     divide_durations: Option<u32>,
-    /// A further argument of the agent, such as --agent-arg=--retry=2s; may be given often.
+    /// An extra agent argument, such as --agent-arg=--retry=2s. Can be repeated.
     #[arg(long = "agent-arg", value_name = "ARG", allow_hyphen_values = true)]
     agent_args: Vec<String>,
-    /// Seconds without a sign of life until a Node is Unknown.
+    /// Seconds without a heartbeat before a Node's status is Unknown.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(2..))]
     node_grace: u64,
-    /// Seconds that pods take at most to end.
+    /// The maximum time, in seconds, that a pod takes to terminate.
     #[arg(long, default_value_t = 1)]
     stop_time: u64,
 }
@@ -160,7 +160,7 @@ async fn hold(up: Up) -> ExitCode {
             Err(error) => return fail(&error),
         },
         () = told() => {
-            eprintln!("playground: told to end before it was up");
+            eprintln!("playground: interrupted during startup");
             return ExitCode::FAILURE;
         }
     };
@@ -177,8 +177,7 @@ async fn hold(up: Up) -> ExitCode {
         }
     }
     eprintln!(
-        "playground: ready; it ends with SIGTERM or Ctrl-C. In another terminal:\n\n  \
-         export KUBECONFIG={} PATH={}:$PATH\n  kubectl ichor status\n",
+        "playground: ready. Press Ctrl-C to stop. In another terminal, run:\n\n  export KUBECONFIG={} PATH={}:$PATH\n  kubectl ichor status\n",
         playground.bed().kubeconfig().display(),
         playground.ready().path.display()
     );
@@ -194,11 +193,11 @@ async fn hold(up: Up) -> ExitCode {
         () = told() => {}
         error = watch => {
             eprintln!("error: {error}");
-            eprintln!("playground: it stays as it is until it is told to end");
+            eprintln!("playground: the remaining processes keep running for inspection. Press Ctrl-C to stop");
             told().await;
         }
     }
-    eprintln!("playground: ending");
+    eprintln!("playground: stopping");
     match playground.down().await {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => fail(&error),

@@ -1,5 +1,5 @@
-//! A stand-in for the kubelets of all nodes: it registers Nodes, gives signs of life,
-//! runs pods (that is: says that they run) and finishes their deletion.
+//! Simulates the kubelets: registers Nodes, sends heartbeats, and reports pods as started or
+//! stopped.
 //!
 //! A pod may say what should become of it by annotations: `ichor-bed/ready: "false"`
 //! (it runs, but is not ready) and `ichor-bed/ends: "never"` (it ignores being stopped).

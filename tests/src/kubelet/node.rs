@@ -1,4 +1,4 @@
-//! A Node and its signs of life.
+//! Registers a simulated Node and sends its heartbeats.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! Pods: brought to Running and Ready, and ended when they are deleted.
+//! Marks simulated pods as Running and Ready, and completes their deletion.
 
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -1,4 +1,4 @@
-//! The weather between a client and the API server.
+//! The faults that the proxy can inject between a client and the API server.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -63,7 +63,7 @@ impl Matcher {
                     .cloned();
                 Some(found.ok_or_else(|| {
                     BedError::Refused(format!(
-                        "{name} is no HTTP method: --match takes 'METHOD PATH-REGEX', such as 'PATCH /talosmachines/'"
+                        "{name} is not an HTTP method. --match takes 'METHOD PATH-REGEX', such as 'PATCH /talosmachines/'"
                     ))
                 })?)
             }
@@ -72,7 +72,9 @@ impl Matcher {
             .filter(|p| !p.is_empty())
             .map(Regex::new)
             .transpose()
-            .map_err(|e| BedError::Refused(format!("--match has no valid expression: {e}")))?;
+            .map_err(|e| {
+                BedError::Refused(format!("--match has an invalid regular expression: {e}"))
+            })?;
         Ok(Self { method, path })
     }
 

@@ -1,4 +1,4 @@
-//! What went through the proxy: an account of API calls for tests and benches.
+//! Records the API requests that pass through the proxy.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};

@@ -294,7 +294,7 @@ fn status(code: u16, when: &str) -> Result<Response<Body>, BoxError> {
     };
     let body = serde_json::json!({
         "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure",
-        "message": format!("the test bed answers {code} to this request, {when}"),
+        "message": format!("injected fault: status {code} for this request, {when}"),
         "reason": reason, "code": code,
     });
     let mut response = Response::builder()

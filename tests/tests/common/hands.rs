@@ -1,4 +1,4 @@
-//! What a person does: with kubectl, with talosctl, and at the machines.
+//! An administrator's actions in tests: kubectl, talosctl and terminal input.
 
 use std::io::{Seek as _, Write as _};
 use std::path::Path;

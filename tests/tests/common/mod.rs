@@ -1,4 +1,4 @@
-//! The stage of the end-to-end tests: a whole bed, and hands for a person's part in it.
+//! The fixture of the end-to-end tests, called a stage: a test cluster in a known state.
 //!
 //! Tests that share a bed run one after another. Each begins on the same
 //! stage: three approved control planes that vote, one in maintenance with an unapproved

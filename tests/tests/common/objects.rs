@@ -1,4 +1,4 @@
-//! Writing Ichor's resources, as a person does.
+//! Creates, patches and deletes Ichor's resources as an administrator.
 
 use ichor_api::conditions::JOINED;
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, names};

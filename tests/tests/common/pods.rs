@@ -1,4 +1,4 @@
-//! Pods on the machines, and budgets over them, in a namespace of their own.
+//! Creates pods and PodDisruptionBudgets in a test namespace.
 
 use ichor_tests::bed::Bed;
 use k8s_openapi::api::apps::v1::StatefulSet;

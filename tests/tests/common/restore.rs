@@ -1,4 +1,4 @@
-//! Sets the stage anew, whatever the test before left, even one that failed.
+//! Resets a shared test cluster to its initial state before each test.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

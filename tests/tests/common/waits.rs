@@ -1,4 +1,4 @@
-//! Waiting for what the agent says.
+//! Waits for the conditions that the agent reports.
 
 use std::fmt::Write as _;
 

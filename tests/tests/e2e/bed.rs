@@ -1,4 +1,4 @@
-//! The test bed keeps its own promises: what the other tests rely on.
+//! Tests the behavior of the test cluster that other tests rely on.
 
 use std::collections::BTreeMap;
 use std::process::Stdio;
@@ -494,7 +494,7 @@ fn a_child_that_an_earlier_bed_left_is_killed() {
     other.kill().unwrap();
     other.wait().unwrap();
     let again = Supervisor::new(state.path(), &[]).unwrap_err();
-    assert!(again.to_string().contains("lives in"), "{again}");
+    assert!(again.to_string().contains("already running"), "{again}");
     drop(supervisor);
     Supervisor::new(state.path(), &[]).unwrap();
 }

@@ -1,4 +1,4 @@
-//! The program `playground`, as a person or a script uses it.
+//! Tests the `playground` command and the manual's playground steps.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader};

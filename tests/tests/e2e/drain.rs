@@ -1,5 +1,4 @@
-//! The drain against a real API server, with live budgets, under the agent's own
-//! ServiceAccount and exactly the shipped rights.
+//! Tests drains against a real API server, with the agent's shipped permissions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

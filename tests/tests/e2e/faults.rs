@@ -1,5 +1,5 @@
-//! The agent killed at every named point between two writes of a removal, plain and
-//! crossed with a fault: it resumes to the same end.
+//! Kills the agent at each fail point of a removal, with and without a second fault, and checks
+//! that the removal completes safely.
 
 use std::time::Duration;
 

@@ -1,6 +1,4 @@
-//! Credentials that do not fit, machines that are not who they should be, and objects
-//! that a person wrote by hand: each is told with its cause and the next step, and
-//! nothing irreversible is done.
+//! Tests invalid credentials, unexpected machines and manually edited objects.
 
 mod credentials;
 mod members;

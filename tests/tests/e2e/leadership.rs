@@ -1,4 +1,4 @@
-//! Two agents, of which one leads: what becomes of leadership that is lost.
+//! Tests leader election and failover between two agents.
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! A removal from its beginning to its end, and what stands in its way at its beginning.
+//! Tests complete removals, and the rules that block one from starting.
 
 mod order;
 mod refusals;

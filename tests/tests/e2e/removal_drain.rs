@@ -1,4 +1,4 @@
-//! A removal whose drain takes its time, and people who change their minds meanwhile.
+//! Tests removals that are blocked or canceled during their drain.
 
 mod blocked;
 mod data;

@@ -1,4 +1,4 @@
-//! A removal whose machine does not play along: dead, silent, rebooted, configured again.
+//! Tests the removal of machines that are down, unreachable, rebooted or reconfigured.
 
 mod dead;
 mod reset;

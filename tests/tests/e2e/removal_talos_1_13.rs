@@ -1,4 +1,4 @@
-//! The release before: no boot ID among its resources, and the same removal.
+//! Tests a removal on Talos 1.13, which has no boot ID resource.
 
 use ichor_talos::Stage as At;
 use ichor_tests::bed::BedOptions;

@@ -79,7 +79,10 @@ fn three_replacements_at_once_go_one_after_the_other_and_three_voters_are_left()
         // A fourth would leave two.
         stage.delete(new[0]).await;
         let message = stage.stands(new[0], "BelowDeclaredCount").await;
-        assert!(message.contains("fewer than the 3"), "{message}");
+        assert!(
+            message.contains("spec.controlPlane.count is 3"),
+            "{message}"
+        );
         assert_eq!(stage.changing_calls().len(), calls.len() + forfeits(stage));
     });
 }

@@ -1,5 +1,5 @@
-//! `kubectl ichor why`: every reason for standing still is staged, told by `why`, and ended by the
-//! command that it prints, or by what it says that a person has to do elsewhere.
+//! Reproduces each blocking reason, and checks that following the advice of `kubectl ichor why`
+//! resolves it.
 
 mod cluster;
 mod etcd;
@@ -113,8 +113,10 @@ fn act_of(why: Why) -> Option<Act> {
             | C::TearingDown
             | C::NoMachines,
         ) => Act::Cluster,
-        // tests/reboot.rs stages it.
-        Why::Removal(R::OtherMayLeave) | Why::Machine(M::Healthy) | Why::Cluster(C::AllHealthy) => {
+        // Covered by reboot.rs, restore.rs and joining.rs.
+        Why::Removal(R::OtherMayLeave | R::Restored | R::CannotRejoin)
+        | Why::Machine(M::Healthy)
+        | Why::Cluster(C::AllHealthy) => {
             return None;
         }
     };

@@ -1,4 +1,4 @@
-//! The end of a cluster, of its namespace, and of a removal that somebody broke off.
+//! Tests the deletion of a cluster or its namespace, and abandoned removals.
 
 mod abandoned;
 mod cluster;

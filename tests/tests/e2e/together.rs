@@ -1,5 +1,5 @@
-//! Several removals at once, in the mode in which the API server lives in the very etcd
-//! that is worked on: if quorum broke, the API would be gone.
+//! Tests concurrent operations while the API server uses the managed etcd, so that a loss of quorum
+//! fails the test.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -1,4 +1,4 @@
-//! Taking a removal back, in time and too late.
+//! Tests canceling a removal before and after the point of no return.
 
 use super::*;
 
@@ -8,18 +8,21 @@ fn until_the_intent_of_the_leave_is_written_taking_allow_delete_off_holds_the_re
         for s in [at(phase), worker_at(phase)] {
             let name = s.machine.name.clone();
             let s = with(s, |s| s.machine.consent.allow_delete = false);
-            gives(
+            stands(
                 &s,
-                Step::Blocked {
-                    reason: BlockedReason::Held,
-                    message: format!(
-                        "the object is being deleted without annotation ichor.maesh.dev/allow-delete: \"true\". Set it to let the removal go on, or take the removal back: kubectl ichor remove {name} --cancel -n default"
-                    ),
-                    keep_lock: false,
-                    // The cordon stays.
-                    undo_cordon: false,
-                },
+                BlockedReason::Held,
+                &[
+                    "ichor.maesh.dev/allow-delete",
+                    &format!("kubectl ichor remove {name} --cancel -n default"),
+                ],
             );
+            assert!(matches!(
+                next(&s),
+                Step::Blocked {
+                    undo_cordon: false,
+                    ..
+                }
+            ));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Step 2: the rules, asked without the lock and again under it.
+//! Tests the safety rules before and after the lock is acquired.
 
 use super::*;
 
@@ -13,7 +13,8 @@ fn a_refusal_stands_with_the_rules_reason_and_text_undoes_the_cordon_and_gives_t
                 &s,
                 Step::Blocked {
                     reason: *reason,
-                    message: "4 now, 3 after: this goes on by itself [rule: live-etcd]".into(),
+                    message: "4 now, 3 after: this continues automatically [rule: live-etcd]"
+                        .into(),
                     keep_lock: false,
                     undo_cordon: true,
                 },
@@ -287,7 +288,7 @@ fn credentials_that_cannot_be_used_are_said_before_anything_is_done() {
         stands(
             &with(s, |s| s.etcd = four()),
             BlockedReason::CredentialsInvalid,
-            &["correct spec.address"],
+            &["spec.address"],
         );
     }
 }

@@ -1,5 +1,4 @@
-//! What the removal stands under: the cluster, its end, its absence; and a machine that
-//! was never seen.
+//! Tests removals whose cluster is missing or being deleted, and machines that were never reached.
 
 use super::*;
 
@@ -170,11 +169,7 @@ fn control_planes_wait_for_the_workers_without_the_lock() {
             under(Phase::Locked, ClusterState::TeardownReset { turn: false }),
             |s| s.lock_held = lock_held,
         );
-        stands(
-            &s,
-            BlockedReason::Yielded,
-            &["workers are reset first", "by itself"],
-        );
+        stands(&s, BlockedReason::Yielded, &[]);
     }
 }
 

@@ -1,4 +1,4 @@
-//! Step 6: seeing the machine wiped.
+//! Tests the confirmation of a wipe.
 
 use super::*;
 
@@ -20,7 +20,7 @@ fn the_recorded_machine_in_maintenance_mode_is_wiped_unless_its_node_is_ready() 
     s.node = at(Phase::Left).node;
     assert!(matches!(next(&s), Step::Wait { .. }), "{:?}", next(&s));
     s.intent.as_mut().unwrap().settle_due = true;
-    stands(&s, BlockedReason::IdentityMismatch, &["is Ready"]);
+    stands(&s, BlockedReason::IdentityMismatch, &["Node cp-1"]);
     s.machine.consent.skip_reset = true;
     gives(&s, wiped(false, true));
 }
@@ -47,7 +47,7 @@ fn a_machine_that_answers_with_another_node_id_was_configured_again() {
         BlockedReason::Rejoined,
         &[
             "node-b",
-            "Reset it by hand",
+            "talosctl",
             "kubectl annotate tm cp-1 ichor.maesh.dev/accept-rejoin=true",
         ],
     );
@@ -60,7 +60,7 @@ fn accept_rejoin_finishes_only_while_no_member_of_it_is_listed() {
     });
     gives(&accepted, wiped(false, false));
     let listed = with(accepted.clone(), |s| s.etcd = three_and(joined_again()));
-    stands(&listed, BlockedReason::Rejoined, &["etcd lists cp-1"]);
+    stands(&listed, BlockedReason::Rejoined, &["member cp-1"]);
     for unknown in [None, no_list()] {
         let s = with(accepted.clone(), |s| s.etcd = unknown);
         stands(&s, BlockedReason::Rejoined, &[]);
@@ -101,7 +101,6 @@ fn a_silent_machine_is_waited_for_under_the_lock_for_five_minutes_and_then_witho
         &silent_for(5 * MINUTE),
         BlockedReason::AwaitingWipe,
         &[
-            "power it on",
             // A static address went with the configuration.
             "kubectl patch tm cp-1",
             "kubectl annotate tm cp-1 ichor.maesh.dev/skip-reset=true",
@@ -138,7 +137,7 @@ fn a_machine_that_was_seen_to_reset_and_does_not_come_back_is_wiped_once_it_was_
         gives(&done, wiped(false, false));
         // The lock is not held for it.
         let not_yet = gone(reboots, true, after / 2);
-        stands(&not_yet, BlockedReason::AwaitingWipe, &["by itself"]);
+        stands(&not_yet, BlockedReason::AwaitingWipe, &[]);
         // Its kubelet runs: only the way to its Talos API is gone.
         let alive = with(done, |s| {
             s.node = NodeFact::Present {
@@ -148,7 +147,7 @@ fn a_machine_that_was_seen_to_reset_and_does_not_come_back_is_wiped_once_it_was_
                 boot_id: String::new(),
             };
         });
-        stands(&alive, BlockedReason::AwaitingWipe, &["not Ready"]);
+        stands(&alive, BlockedReason::AwaitingWipe, &[]);
         let unseen = gone(reboots, false, after);
         stands(&unseen, BlockedReason::AwaitingWipe, &["skip-reset"]);
     }

@@ -1,4 +1,4 @@
-//! Step 3: which Node is drained, and when a blocked drain makes way.
+//! Tests which Node is drained, and when a blocked drain yields the lock.
 
 use super::*;
 

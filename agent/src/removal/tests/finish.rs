@@ -1,4 +1,4 @@
-//! Step 7: the last look, and the end.
+//! Tests the final check of a removal.
 
 use ichor_api::names;
 

@@ -1,4 +1,4 @@
-//! What holds of every snapshot whatever, sensible or not.
+//! Property tests of invariants that hold for every snapshot.
 
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -297,8 +297,10 @@ fn names_a_next_step(message: &str) -> bool {
         "kubectl ",
         "talosctl ",
         "ichor.maesh.dev/",
-        "by itself",
-        "continues automatically",
+        "waiting for",
+        "continue",
+        "retries",
+        "finishes when",
         "spec.",
         // Of the rules' texts, where something else has to come before.
         " first",

@@ -79,8 +79,7 @@ fn a_silent_talos_api_of_a_live_node_stops_it_and_names_the_ways_out() {
         BlockedReason::NodeUnreachable,
         &[
             "connection refused",
-            "Repair",
-            "power the machine off",
+            "5 minutes",
             "kubectl ichor remove cp-1 --cancel",
         ],
     );

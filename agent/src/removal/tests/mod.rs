@@ -1,4 +1,4 @@
-//! `next` held against the specification, sentence by sentence.
+//! Table tests of the removal decision, `next`.
 //!
 //! The fixture is a healthy removal from four control planes to three: `cp-1` goes,
 //! `cp-2` leads. [`at`] gives the snapshot of a phase; a test changes what it is about.
@@ -217,7 +217,7 @@ fn refusal(reason: BlockedReason) -> Check {
         ichor_rules::Rule::LiveEtcd,
         reason,
         Some((4, 3)),
-        "4 now, 3 after: this goes on by itself",
+        "4 now, 3 after: this continues automatically",
     )
 }
 
@@ -439,6 +439,7 @@ fn every_step_and_every_reason_that_can_be_given_is_given_by_some_test_snapshot(
         R::LeaveFailed,
         R::ResetFailed,
         R::ReadsTooSlow,
+        R::Restored,
         // An operation's.
         R::OtherMayLeave,
         // Given by a check of the rules, whose reason is passed on as it is.
@@ -450,6 +451,7 @@ fn every_step_and_every_reason_that_can_be_given_is_given_by_some_test_snapshot(
         R::UnknownMember,
         R::LastWorker,
         R::LocalData,
+        R::CannotRejoin,
     ];
     let mut seen: Vec<R> = samples()
         .iter()
@@ -589,4 +591,18 @@ fn samples() -> Vec<Snapshot> {
         }),
     ]);
     all
+}
+
+#[test]
+fn blocked_messages() {
+    let messages: std::collections::BTreeSet<String> = samples()
+        .iter()
+        .filter_map(|s| match next(s) {
+            Step::Blocked {
+                reason, message, ..
+            } => Some(format!("{reason}: {message}\n")),
+            _ => None,
+        })
+        .collect();
+    insta::assert_snapshot!(String::from_iter(messages));
 }

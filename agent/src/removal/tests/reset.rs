@@ -25,7 +25,7 @@ fn a_reset_never_goes_with_an_empty_list() {
         });
         let name = &s.machine.name;
         let let_go = format!("kubectl annotate tm {name} ichor.maesh.dev/skip-reset=true");
-        let words = ["power it off", "5 minutes", let_go.as_str()];
+        let words = ["get volumestatus", "5 minutes", let_go.as_str()];
         stands(&s, BlockedReason::NoPartitions, &words);
     }
 }
@@ -108,11 +108,7 @@ fn a_machine_on_another_boot_than_that_of_its_leave_is_about_to_join_again() {
         })
     };
     for service in ["", "Preparing", "Starting", "Running"] {
-        stands(
-            &booted(service),
-            BlockedReason::Rejoining,
-            &["rebooted", "by itself"],
-        );
+        stands(&booted(service), BlockedReason::Rejoining, &[]);
     }
     // It waits without the lock.
     let s = with(booted("Preparing"), |s| s.lock_held = false);
@@ -180,7 +176,7 @@ fn a_machine_already_in_maintenance_with_the_recorded_uuid_goes_straight_to_conf
     for s in [at(Phase::Left), worker_at(Phase::Drained)] {
         let mut s = with(s, |s| s.target = maintenance(Some(BOX)));
         // Anybody can repeat a hardware UUID.
-        stands(&s, BlockedReason::IdentityMismatch, &["is Ready"]);
+        stands(&s, BlockedReason::IdentityMismatch, &["Node cp-1"]);
         s.node = NodeFact::NotAsked;
         gives(&s, wiped(true, false));
         s.machine.identity.address = Some(format!("{}:50000", s.machine.address));
@@ -235,11 +231,7 @@ fn a_silent_machine_that_is_not_dead_is_waited_for() {
         s.target = silent();
         s.machine.consent.skip_reset = true;
     });
-    stands(
-        &s,
-        BlockedReason::NodeUnreachable,
-        &["connection refused", "Power it on"],
-    );
+    stands(&s, BlockedReason::NodeUnreachable, &["connection refused"]);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! What became of a call whose outcome is not recorded.
+//! Tests calls whose outcome is unknown.
 
 use super::*;
 
@@ -138,7 +138,7 @@ fn only_the_recorded_machine_and_node_is_the_target_joined_again() {
 fn a_leave_whose_outcome_is_unknown_stops_everything_after_it() {
     for lock_held in [true, false] {
         let s = with(leave(|_| {}), |s| s.lock_held = lock_held);
-        stands(&s, BlockedReason::OutcomeUnknown, &["by itself"]);
+        stands(&s, BlockedReason::OutcomeUnknown, &[]);
     }
 }
 
@@ -326,11 +326,7 @@ fn a_call_of_another_kind_that_this_removal_took_over_ends_with_its_settling_tim
             });
         })
     };
-    stands(
-        &other(false, false),
-        BlockedReason::OutcomeUnknown,
-        &["by itself"],
-    );
+    stands(&other(false, false), BlockedReason::OutcomeUnknown, &[]);
     stands(&other(true, true), BlockedReason::OutcomeUnknown, &[]);
     assert_eq!(withdraws(&other(true, false)), Some(false));
 }

@@ -1,4 +1,4 @@
-//! What a thousand machines need of fifty patches, on one core.
+//! Benchmarks configuration planning for 1,000 machines and 50 patches on one core.
 
 use std::time::Instant;
 
@@ -61,7 +61,7 @@ pub fn run(size: Size) -> Result<Vec<Row>> {
         }
     }
     Ok(vec![Row {
-        what: format!("what {machines} machines need of {count} patches"),
+        what: format!("planning {machines} machines with {count} patches"),
         unit: "s",
         peer: None,
         ours: began.elapsed().as_secs_f64(),

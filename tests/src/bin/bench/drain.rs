@@ -1,4 +1,4 @@
-//! Emptying a node of many ready pods, against `kubectl drain` on the same API server.
+//! Benchmarks a drain against `kubectl drain` on the same API server.
 //!
 //! Wall time is taken straight at the API server. Calls are counted in a second run through
 //! the bed's proxy, which both pay alike; beside them stands what the API server counts

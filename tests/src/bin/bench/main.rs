@@ -1,5 +1,4 @@
-//! How fast, and at what cost: Ichor against what an administrator has without it, on the
-//! same machine in the same run. Prints a table; only the ratios carry over to another one.
+//! Runs the benchmarks and prints each result, with its ratio to the equivalent kubectl command.
 
 mod command;
 mod configuration;
@@ -14,7 +13,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
-/// Ichor against kubectl, as ratios.
+/// Benchmark Ichor and print its ratios to kubectl.
 #[derive(Debug, Parser)]
 #[command(name = "bench", version)]
 struct Cli {
@@ -44,7 +43,7 @@ impl Size {
 
 #[derive(Debug, Subcommand)]
 enum What {
-    /// Everything, with its defaults.
+    /// Run all benchmarks with their defaults.
     All,
     #[command(flatten)]
     One(Part),
@@ -52,17 +51,17 @@ enum What {
 
 #[derive(Debug, Subcommand)]
 enum Part {
-    /// Emptying a node of many ready pods, against `kubectl drain`.
+    /// Drain a Node with many pods, compared with `kubectl drain`.
     Drain(drain::Options),
-    /// The cluster at a glance, against `kubectl get` of the same objects.
+    /// Run `status`, compared with `kubectl get` of the same objects.
     Status,
-    /// A change for Git, in a large repository.
+    /// Prepare a pull request in a large repository.
     Propose,
-    /// What patches mean for many machines.
+    /// Plan the configuration of many machines.
     Configuration,
-    /// A removal's own time and API calls.
+    /// Measure the time and API calls of a removal and a reboot.
     Removal,
-    /// The agent with 500 machines, 50 patches and nothing to do.
+    /// Measure the idle agent's memory with 500 machines and 50 patches.
     Idle,
     /// Admission reviews, and `override check` against `kubectl auth can-i`.
     Webhook,

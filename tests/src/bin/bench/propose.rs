@@ -1,4 +1,4 @@
-//! What it costs to work out a change for Git in a large repository.
+//! Benchmarks the preparation of a pull request in a large repository.
 
 use std::sync::Arc;
 

@@ -1,5 +1,4 @@
-//! What a removal and a reboot cost of their own: wall time and API calls, with 3 and with 1,000
-//! machines; and what the agent needs while it does nothing.
+//! Benchmarks the time and API calls of a removal and a reboot, and the idle agent's memory.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

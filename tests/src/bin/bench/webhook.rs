@@ -1,5 +1,4 @@
-//! What admission costs: reviews on one core with the lookups answered at once, a write
-//! through the real API server with and without the webhook, and `override check`.
+//! Benchmarks admission reviews, a write with and without the webhook, and `override check`.
 
 use std::convert::Infallible;
 use std::sync::Arc;

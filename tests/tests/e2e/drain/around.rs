@@ -1,4 +1,4 @@
-//! What belongs to a drain besides evictions: cordon, own pods, Event, volumes.
+//! Tests cordoning, the agent's own pods, Events and volumes during a drain.
 
 use ichor_agent::drain::{self, DrainOutcome, Uncordon, announce_blocked, blocked_note, uncordon};
 use ichor_api::common::DrainOptions;

@@ -1,4 +1,4 @@
-//! What budgets let go, and what is said where they do not.
+//! Tests drains under PodDisruptionBudgets.
 
 use ichor_agent::drain::{DrainOutcome, Uncordon, uncordon};
 use ichor_tests::kubelet::{NodeRole, READY};
@@ -65,15 +65,31 @@ fn a_blocked_pod_is_named_with_its_budget_and_goes_when_that_is_relaxed() {
 
         // The very first round evicts what may go, whatever stands before it.
         let first = drain.pass().await;
-        assert_eq!(reasons(&first), BTreeMap::from([("a-web", "Budget"), ("c-web", "Budget")]));
+        assert_eq!(
+            reasons(&first),
+            BTreeMap::from([("a-web", "Budget"), ("c-web", "Budget")])
+        );
         let second = drain.pass().await;
         assert!(
-            blocked(&second).contains("one-blocked/a-web, one-blocked/c-web: blocked by budget one-blocked/web (allows 0 disruptions; 2 healthy, 2 needed), which asks for all of its 2 pods"),
+            [
+                "one-blocked/a-web, one-blocked/c-web",
+                "PodDisruptionBudget one-blocked/web"
+            ]
+            .iter()
+            .all(|name| blocked(&second).contains(name)),
             "{}",
             blocked(&second)
         );
         let budget = second.status.pods[0].budget.clone().unwrap();
-        assert_eq!((budget.name.as_str(), budget.allowed, budget.current, budget.desired), ("web", 0, 2, 2));
+        assert_eq!(
+            (
+                budget.name.as_str(),
+                budget.allowed,
+                budget.current,
+                budget.desired
+            ),
+            ("web", 0, 2, 2)
+        );
         assert_eq!(second.status.pods[0].since, first.status.pods[0].since);
         for _ in 0..5 {
             blocked(&drain.pass().await);
@@ -86,9 +102,15 @@ fn a_blocked_pod_is_named_with_its_budget_and_goes_when_that_is_relaxed() {
         let operation = drain.operation();
         let limit = drain.limits.read;
         let undo = async |operation: &str| {
-            uncordon(&drain.client, "one-blocked", pass.node_uid.as_deref(), operation, limit)
-                .await
-                .unwrap()
+            uncordon(
+                &drain.client,
+                "one-blocked",
+                pass.node_uid.as_deref(),
+                operation,
+                limit,
+            )
+            .await
+            .unwrap()
         };
         assert_eq!(undo("op-another").await, Uncordon::NotOurs);
         assert!(drain.unschedulable().await);
@@ -245,10 +267,7 @@ fn a_budget_that_can_never_allow_says_so_and_time_is_no_way_past_it() {
         let mut drain = Drain::of(bed, &workload)
             .await
             .options(json!({ "timeout": 60 }));
-        assert!(
-            blocked(&drain.pass().await)
-                .contains("which the disruption controller cannot work out")
-        );
+        assert!(blocked(&drain.pass().await).contains("found no controllers"));
         drain.elapsed = Duration::from_secs(61);
         let pass = drain.pass().await;
         assert!(
@@ -284,8 +303,8 @@ fn pods_of_a_dead_node_that_are_marked_deleted_count_as_gone_and_budgets_hold() 
         let pass = drain.pass().await;
         assert_eq!(reasons(&pass), BTreeMap::from([("unready", "Budget")]));
         let message = blocked(&pass);
-        assert!(message.contains("0 healthy, 1 needed"), "{message}");
-        assert!(message.contains("The node is unreachable"), "{message}");
+        assert!(message.contains("0 healthy, 1 required"), "{message}");
+        assert!(message.contains("unhealthyPodEvictionPolicy"), "{message}");
         // The way out that the message names.
         let budgets = workload.api::<PodDisruptionBudget>();
         let always =

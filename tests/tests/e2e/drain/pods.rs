@@ -1,4 +1,4 @@
-//! Pods of every kind: what is evicted, what stays, what is waited for.
+//! Tests which pods a drain evicts, skips and waits for.
 
 use ichor_agent::drain::{self, DrainOutcome};
 use ichor_tests::kubelet::{ENDS, NodeRole};
@@ -39,7 +39,7 @@ fn a_bare_pod_stops_the_drain_and_a_finished_one_does_not() {
             panic!("{:?}", pass.outcome);
         };
         assert!(
-            message.contains("bare/bare: has no controller"),
+            message.contains("bare/bare") && message.contains("spec.drain.unmanaged"),
             "{message}"
         );
         assert_eq!(
@@ -150,11 +150,7 @@ fn a_pod_in_a_long_grace_period_is_waited_for_and_not_called_blocked() {
         let pass = drain.pass().await;
         assert_eq!(pass.outcome, DrainOutcome::Progressing);
         assert_eq!(reasons(&pass), BTreeMap::from([("slow", "GracePeriod")]));
-        assert!(
-            pass.status.pods[0]
-                .message
-                .contains("grace period is 600 s")
-        );
+        assert!(pass.status.pods[0].message.contains("600 s"));
         // The wait ends when it goes, not by a poll.
         drain.limits.retry = Duration::from_secs(3600);
         let (client, limits) = (drain.client.clone(), drain.limits.clone());

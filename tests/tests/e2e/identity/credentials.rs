@@ -1,4 +1,4 @@
-//! The talosconfig.
+//! Tests invalid and expired Talos credentials.
 
 use ichor_api::conditions::READY;
 use ichor_api::{ConditionStatus, names};

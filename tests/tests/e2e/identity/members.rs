@@ -1,4 +1,4 @@
-//! Member lists that do not add up.
+//! Tests etcd member lists that do not match the TalosMachines.
 
 use ichor_api::{TalosMachine, names};
 use ichor_tests::sim::Member;
@@ -126,7 +126,7 @@ fn a_member_that_is_healthy_stays_when_a_machine_that_never_answered_is_given_it
         taken_on(stage, "ghost").await;
         stage.delete("ghost").await;
         let message = stage.stands("ghost", "IdentityMismatch").await;
-        assert!(message.contains("is healthy"), "{message}");
+        assert!(message.contains("spec.address"), "{message}");
         stage
             .annotate("ghost", names::CANCEL_REMOVAL, Some("true"))
             .await;

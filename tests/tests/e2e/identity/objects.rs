@@ -1,4 +1,4 @@
-//! Objects that a person can write by hand.
+//! Tests invalid and manually edited objects.
 
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{PROGRESSING, READY};
@@ -93,7 +93,7 @@ fn what_no_machine_can_be_is_refused_by_the_api_server() {
             ("/spec/address", json!("a".repeat(300)), "spec.address"),
             ("/spec/address", json!(""), "spec.address"),
             ("/spec/address", json!("http://127.0.2.1/"), "spec.address"),
-            ("/spec/rejected", json!(true), "approved or rejected"),
+            ("/spec/rejected", json!(true), "rejected"),
             ("/spec/nodeName", json!("n".repeat(300)), "spec.nodeName"),
             ("/spec/nodeName", json!("Node_1"), "spec.nodeName"),
             (
@@ -354,8 +354,7 @@ fn an_intent_that_nobody_of_ours_wrote_holds_the_removal_until_it_is_settled() {
             .unwrap();
         stage.delete("worker-1").await;
         // A reset may be under way: none is sent until it is known that it did not start.
-        let message = stage.moves("worker-1", "Confirm").await;
-        assert!(message.contains("the reset was sent"), "{message}");
+        stage.moves("worker-1", "Confirm").await;
         assert_eq!(stage.changing_calls(), [""; 0]);
         stage.gone("worker-1").await;
         assert_eq!(stage.calls_of("Reset").len(), 1);

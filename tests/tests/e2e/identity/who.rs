@@ -1,4 +1,4 @@
-//! Which machine answers, and what for.
+//! Tests machines whose identity or role differs from their TalosMachine.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -446,11 +446,14 @@ fn a_node_name_that_is_another_machines_or_nobodys_is_found_out() {
                 "IdentityMismatch",
             )
             .await;
-        assert!(message.contains("is Node worker-1"), "{message}");
+        assert!(
+            message.contains("spec.nodeName") && message.contains("worker-1"),
+            "{message}"
+        );
         stage.delete("worker-1").await;
         let message = stage.stands("worker-1", "NodeUnknown").await;
         assert!(
-            message.contains("Correct it") && message.contains("--cancel"),
+            message.contains("spec.nodeName") && message.contains("--cancel"),
             "{message}"
         );
         stage.until_cordoned(AGENT_NODE, false).await;

@@ -94,7 +94,7 @@ fn a_patch_that_breaks_the_kubelet_is_reverted_before_its_trial_expires() {
 fn the_only_node_is_rebooted_without_a_cordon_or_drain() {
     on_single_node(async |stage| {
         stage.blocked_pod("cp-1").await;
-        stage.kubectl(&["ichor", "reboot", "cp-1"]).await;
+        stage.kubectl(&["ichor", "reboot", "cp-1", "--queue"]).await;
         let names_the_flag = async || {
             let why = stage.kubectl(&["ichor", "why"]).await.stdout;
             why.contains("--override").then_some(()).ok_or(why)

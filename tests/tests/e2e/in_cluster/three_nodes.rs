@@ -75,7 +75,7 @@ fn a_failed_read_does_not_release_the_lock_during_a_trial() {
 fn a_reboot_waits_for_the_api_servers_of_the_other_control_planes() {
     on_three_nodes(async |stage| {
         stage.machine_of("cp-2").hold_api_server(true);
-        stage.kubectl(&["ichor", "reboot", "cp-3"]).await;
+        stage.kubectl(&["ichor", "reboot", "cp-3", "--queue"]).await;
         let name = "get talosoperations -o jsonpath={.items[?(@.spec.node.machineRef.name=='cp-3')].metadata.name}";
         let name = kubectl(stage, name).await;
         let is_blocked = |operation: &TalosOperation| {

@@ -1,4 +1,4 @@
-//! The order of the steps, and what is left of the machine at the end.
+//! Tests the order of a removal's steps and the machine's final state.
 
 use ichor_api::cluster::RemovalOutcome;
 use ichor_api::{ConditionStatus, TalosMachine, names};

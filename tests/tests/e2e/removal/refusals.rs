@@ -1,5 +1,4 @@
-//! What keeps a removal from beginning, at admission and under the lock: nothing is sent,
-//! nothing stays cordoned, nobody holds the lock, and it goes on by itself where it can.
+//! Tests that a refused removal sends nothing and leaves no cordon or lock.
 
 use std::time::Duration;
 
@@ -49,7 +48,7 @@ fn three_to_two_stands_at_the_declared_count_and_goes_on_when_a_fourth_is_approv
         stage.delete(name).await;
         let message = stage.stands(name, "BelowDeclaredCount").await;
         assert!(
-            message.contains("it would have 2, fewer than the 3"),
+            message.contains("2 of 3") && message.contains("spec.controlPlane.count is 3"),
             "{message}"
         );
         nothing_is_begun(stage, name).await;
@@ -57,7 +56,7 @@ fn three_to_two_stands_at_the_declared_count_and_goes_on_when_a_fourth_is_approv
         // A second one at the same time is refused at once: it would leave one of three.
         stage.allow_delete(&stage.voters[1]).await;
         let refused = stage.refused_delete(&stage.voters[1]).await;
-        assert!(refused.contains("leave 1 of 2"), "{refused}");
+        assert!(refused.contains("1 of 2"), "{refused}");
 
         stage.join_spare().await;
         stage.gone(name).await;
@@ -90,7 +89,10 @@ fn four_approved_with_three_voters_is_three_to_two() {
         let name = stage.voters[1].as_str();
         stage.delete(name).await;
         let message = stage.stands(name, "BelowDeclaredCount").await;
-        assert!(message.contains("fewer than the 3"), "{message}");
+        assert!(
+            message.contains("spec.controlPlane.count is 3"),
+            "{message}"
+        );
         nothing_is_begun(stage, name).await;
         stage.join(&stage.spare).await;
         stage.gone(name).await;
@@ -106,7 +108,7 @@ fn a_healthy_control_plane_stands_until_the_dead_one_has_gone() {
         let [healthy, dead, _] = &stage.voters;
         stage.machine_of(dead).etcd_stop();
         stage.delete(healthy).await;
-        let why = format!("another voter is unhealthy ({dead} ");
+        let why = format!("({dead} ");
         stage.stands_saying(healthy, "EtcdUnhealthy", &why).await;
         nothing_is_begun(stage, healthy).await;
         stage
@@ -145,10 +147,7 @@ fn with_two_of_four_dead_it_says_restore_and_removes_nothing() {
             assert!(message.contains(&address), "{message}");
         }
         let message = stage.stands(one, "QuorumLost").await;
-        assert!(
-            message.contains("restore etcd from a snapshot"),
-            "{message}"
-        );
+        assert!(message.contains("snapshot"), "{message}");
         nothing_is_begun(stage, one).await;
 
         // They come back: the removal goes on by itself.
@@ -283,7 +282,7 @@ fn the_last_worker_goes_only_under_override() {
             Api::default_namespaced(stage.bed.client("editor").await.unwrap());
         stage.allow_delete("worker-2").await;
         let refused = denied(editor.delete("worker-2", &DeleteParams::default()).await);
-        assert!(refused.contains("last worker that runs"), "{refused}");
+        assert!(refused.contains("[rule: last-worker]"), "{refused}");
 
         // A holder of the verb simply deletes it, and that is on record.
         stage.try_delete("worker-2").await.unwrap();
@@ -414,7 +413,7 @@ fn the_last_control_plane_is_not_deleted_nor_a_second_one_approved_where_one_is_
             })
             .await;
         let refused = denied(machines.delete("first", &DeleteParams::default()).await);
-        assert!(refused.contains("last control plane"), "{refused}");
+        assert!(refused.contains("1 now, 0 after"), "{refused}");
 
         // The whole cluster may go, for nothing was ever seen of it.
         let allow =
@@ -451,7 +450,7 @@ fn the_declared_count_does_not_go_to_one_and_an_approval_is_not_taken_back() {
             .patch("demo", &PatchParams::default(), &count)
             .await;
         let refused = answer.expect_err("three to one").to_string();
-        assert!(refused.contains("never lowered to 1"), "{refused}");
+        assert!(refused.contains("spec.controlPlane.count"), "{refused}");
         let answer = stage
             .try_patch(&stage.voters[0], json!({"spec": {"approved": false}}))
             .await;

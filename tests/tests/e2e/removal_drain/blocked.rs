@@ -1,4 +1,4 @@
-//! What blocks a drain is named, and nothing is forced.
+//! Tests that a blocked drain names its cause and forces no eviction.
 
 use ichor_api::ConditionStatus;
 use k8s_openapi::api::apps::v1::ReplicaSet;
@@ -185,7 +185,7 @@ fn a_workload_that_names_the_node_itself_is_said_to_come_back() {
         let message = stage
             .until_machine("worker-1", "say what comes back", |machine| {
                 let condition = machine.condition("Removal").ok_or("nothing yet")?;
-                if condition.message.contains("keep coming back") {
+                if condition.message.contains("spec.nodeName") {
                     Ok(condition.message.clone())
                 } else {
                     Err(condition.message.clone())
@@ -280,7 +280,7 @@ fn a_second_removal_says_who_holds_the_lock() {
         stage.delete("worker-2").await;
         let message = stage.stands("worker-2", "ClusterLockHeld").await;
         assert!(message.contains("TalosMachine worker-1"), "{message}");
-        assert!(message.contains(" lock since 20"), "{message}");
+        assert!(message.contains(" since 20"), "{message}");
         assert!(!message.contains("ClusterLockHeld"), "twice: {message}");
         stage.free("worker-1").await;
         stage.gone("worker-1").await;
@@ -308,7 +308,7 @@ fn a_budget_holds_though_somebody_deletes_the_node_object() {
             .await
             .unwrap();
         let message = stage
-            .stands_saying("worker-1", "DrainFailed", "There is no Node worker-1")
+            .stands_saying("worker-1", "DrainFailed", "Node worker-1 no longer")
             .await;
         assert!(message.contains("budget-worker-1"), "{message}");
         assert_eq!(stage.changing_calls(), [""; 0]);

@@ -1,4 +1,4 @@
-//! Data that lies on the machine alone.
+//! Tests the removal of a machine that holds the only copy of a volume.
 
 use ichor_api::names;
 use k8s_openapi::api::apps::v1::StatefulSet;

@@ -1,4 +1,4 @@
-//! The cluster lock's Lease, as people and other programs may leave it.
+//! Tests removals whose Lease is edited, deleted or unwritable.
 
 use ichor_api::conditions::HEALTHY;
 use ichor_api::{ConditionStatus, names};
@@ -163,7 +163,7 @@ fn a_removal_is_taken_back_once_its_lock_can_be_given_back_and_is_not_called_aba
             .annotate("worker-1", names::CANCEL_REMOVAL, Some("true"))
             .await;
         let message = stage.stands("worker-1", "ClusterLockHeld").await;
-        assert!(message.contains("taken back"), "{message}");
+        assert!(message.contains("cancel"), "{message}");
         stage.until_cordoned("worker-1", false).await;
 
         stage.bed.proxy().faults().clear();

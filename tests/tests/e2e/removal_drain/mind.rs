@@ -1,4 +1,4 @@
-//! Changing one's mind: before the leave, too late, half-heartedly, and for too long.
+//! Tests canceling a removal at each stage, and the hold after a long block.
 
 use std::process::Stdio;
 
@@ -187,7 +187,7 @@ fn a_removal_that_was_refused_for_an_hour_goes_on_only_when_it_is_asked_for_agai
         stage.delete(name).await;
         stage.stood(name, "BelowDeclaredCount").await;
         let message = stage.stands(name, "Held").await;
-        assert!(message.contains("now waits for you"), "{message}");
+        assert!(message.contains("--cancel"), "{message}");
         // Somebody adds a sibling: that alone wipes nothing.
         stage.join_spare().await;
         stage
@@ -224,7 +224,10 @@ fn the_plugin_writes_nothing_where_a_removal_would_wait_unless_told_to() {
         untouched().await;
         let plan = stage.kubectl(&["ichor", "plan", "remove", name]).await;
         assert_eq!(plan.code, 4, "{plan:?}");
-        assert!(plan.stdout.contains("this cluster declares 3"), "{plan:?}");
+        assert!(
+            plan.stdout.contains("spec.controlPlane.count is 3"),
+            "{plan:?}"
+        );
         let waits = stage.kubectl(&["ichor", "remove", name, "--yes"]).await;
         assert_eq!(waits.code, 4, "{waits:?}");
         untouched().await;

@@ -1,4 +1,4 @@
-//! A machine that is dead, or whose Talos API or etcd is.
+//! Tests the removal of a machine whose power, Talos API or etcd has failed.
 
 use std::time::Duration;
 
@@ -123,7 +123,7 @@ fn a_dead_worker_that_comes_back_is_wiped_after_all() {
         stage
             .until_machine("worker-1", "be silent", |machine| {
                 let ready = machine.condition(READY).ok_or("nothing yet")?;
-                let silent = ready.message.contains("no connection within");
+                let silent = ready.message.contains("timed out");
                 let said = format!("{}: {}", ready.reason, ready.message);
                 (silent && ready.reason == "NodeUnreachable")
                     .then_some(())

@@ -1,4 +1,4 @@
-//! The reset, and what the machine makes of it.
+//! Tests each possible outcome of a reset.
 
 use ichor_api::{ConditionStatus, names};
 use ichor_talos::Stage as At;
@@ -181,7 +181,7 @@ fn a_machine_whose_static_address_was_wiped_is_found_where_it_is_now() {
         stage.delete("worker-1").await;
         let message = stage.stood("worker-1", "AwaitingWipe").await;
         assert!(
-            message.contains("kubectl patch tm worker-1") && message.contains("by itself"),
+            message.contains("kubectl patch tm worker-1") && !message.contains("skip-reset"),
             "{message}"
         );
         stage.until_unlocked().await;
@@ -219,7 +219,7 @@ fn a_machine_with_a_broken_disk_is_let_go_by_the_way_that_it_names() {
         stage.delete("worker-1").await;
         let message = stage.stands("worker-1", "NoPartitions").await;
         assert!(
-            message.contains("power it off") && message.contains("ignored while"),
+            message.contains("get volumestatus") && message.matches("skip-reset").count() == 2,
             "{message}"
         );
         stage.until_unlocked().await;

@@ -1,4 +1,4 @@
-//! Clusters that are too many, or on their way out, and what a removal left behind.
+//! Tests the advice for duplicate clusters, cluster deletion and abandoned removals.
 
 use ichor_api::conditions::{ClusterReason as Cluster, MachineReadyReason as Machine};
 use ichor_api::names;

@@ -1,4 +1,4 @@
-//! Control planes, their members, and who waits for them.
+//! Tests the advice for control planes and etcd.
 
 use ichor_api::conditions::{
     BlockedReason as Removal, ClusterReason as Cluster, JOINED, MachineReadyReason as Machine,

@@ -1,4 +1,4 @@
-//! Workers that are drained and wiped, and what becomes of them meanwhile.
+//! Tests the advice for blocked drains and wipes.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A removal that cannot go on, for one reason after the other, and the objects around it.
+//! Tests the advice for identity, credential and lock problems.
 
 use ichor_api::conditions::{
     BlockedReason as Removal, ClusterReason as Cluster, MachineReadyReason as Machine,

@@ -1,4 +1,4 @@
-//! Removals that somebody broke off by force, or that nobody asked for.
+//! Tests removals whose finalizer was removed, or that lack consent.
 
 use ichor_api::conditions::HEALTHY;
 use ichor_api::{ConditionStatus, TalosMachine, names};

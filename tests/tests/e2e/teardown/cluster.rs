@@ -178,7 +178,7 @@ fn the_agents_own_cluster_is_never_reset_and_a_kubeconfig_gets_nothing_of_the_ag
         let token = good.lines().find(|line| line.contains("token:")).unwrap();
         let with = |other: &str| good.replace(token.trim(), other);
         for (key, text, cause) in [
-            ("value", MARK.to_owned(), "it is no kubeconfig"),
+            ("value", MARK.to_owned(), "current-context"),
             (
                 "kubeconfig",
                 with(&exec),

@@ -1,4 +1,4 @@
-//! A cluster that is missing, another one of its name, or a second one of its etcd.
+//! Tests missing, recreated and duplicate TalosClusters.
 
 use ichor_api::conditions::{HEALTHY, READY};
 use ichor_api::{ConditionStatus, TalosCluster, names};

@@ -1,4 +1,4 @@
-//! Every answer of a simulated machine held against that of a real one in the same state.
+//! Compares each simulator response with that of real Talos in the same state.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
