@@ -1,0 +1,51 @@
+//! Formats counts and untrusted text for messages.
+
+use std::borrow::Cow;
+use std::fmt::Display;
+
+/// Whether the character controls a terminal, ends a line, or hides or reorders text.
+pub fn is_unprintable(character: char) -> bool {
+    character.is_control()
+        || matches!(
+            character,
+            '\u{061c}'
+                | '\u{200b}'
+                | '\u{200e}'..='\u{200f}'
+                | '\u{2028}'..='\u{202e}'
+                | '\u{2066}'..='\u{2069}'
+                | '\u{feff}'
+        )
+}
+
+/// Escapes unprintable characters, line breaks included, so that text from an object cannot
+/// control the terminal or forge a line of output.
+pub fn printable(text: &str) -> Cow<'_, str> {
+    if !text.contains(is_unprintable) {
+        return Cow::Borrowed(text);
+    }
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        if is_unprintable(character) {
+            escaped.extend(character.escape_default());
+        } else {
+            escaped.push(character);
+        }
+    }
+    Cow::Owned(escaped)
+}
+
+/// A number with its noun: "1 pod", "2 pods", "2 patches", "0 entries".
+pub fn count(number: impl Display, noun: &str) -> String {
+    let number = number.to_string();
+    if number == "1" {
+        format!("1 {noun}")
+    } else if let Some(stem) = noun.strip_suffix('y')
+        && !stem.ends_with(['a', 'e', 'o'])
+    {
+        format!("{number} {stem}ies")
+    } else if noun.ends_with("ch") || noun.ends_with('s') {
+        format!("{number} {noun}es")
+    } else {
+        format!("{number} {noun}s")
+    }
+}
