@@ -1,16 +1,18 @@
-//! `plan`: what would come of a removal or a reboot, rule by rule and pod by pod, before
-//! anything is done.
+//! Predicts the result of a removal, reboot or shutdown without changing anything.
 //!
-//! [`gather`] reads, [`judge`] and [`pods`] decide without I/O, [`render`] shows.
+//! [`gather`] reads the cluster, [`judge`], [`pods`] and [`reset`] evaluate it without I/O, and
+//! [`render`] prints the result.
 
 pub mod gather;
 pub mod judge;
 pub mod pods;
 pub mod render;
+pub mod reset;
 #[cfg(test)]
 mod tests;
 
 use ichor_api::conditions::BlockedReason;
+use ichor_api::operation::NodeAction;
 use ichor_rules::{Check, Verdict};
 use serde::Serialize;
 
@@ -27,6 +29,9 @@ pub const CLUSTER: &str = "cluster";
 /// The name of the check of the other control planes' pods.
 pub const CONTROL_PLANE: &str = "control-plane";
 
+/// The name of the check for a hold after an etcd restore.
+pub const RESTORED: &str = "restored";
+
 /// One answer, as it stands in `plan -o json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct PlanCheck {
@@ -40,9 +45,24 @@ pub struct PlanCheck {
     pub after: Option<i64>,
     /// What, with the numbers, and what to do.
     pub message: String,
-    /// What a removal stands still for while this is in the way.
-    #[serde(skip)]
+    /// The condition reason that the agent reports while this check blocks.
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        serialize_with = "reason_name"
+    )]
     pub reason: Option<BlockedReason>,
+}
+
+#[allow(
+    clippy::ref_option,
+    clippy::trivially_copy_pass_by_ref,
+    reason = "serde requires this signature"
+)]
+fn reason_name<S: serde::Serializer>(
+    reason: &Option<BlockedReason>,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    reason.map(BlockedReason::as_str).serialize(serializer)
 }
 
 impl From<Check> for PlanCheck {
@@ -94,7 +114,10 @@ pub struct PlanPod {
     pub detail: String,
     /// Whether it keeps files in a directory of the machine.
     #[serde(skip)]
-    pub loses_files: bool,
+    pub has_local_files: bool,
+    /// Whether several PodDisruptionBudgets cover the pod.
+    #[serde(skip)]
+    pub overlapping_budgets: bool,
 }
 
 /// The answer.
@@ -104,9 +127,12 @@ pub struct Plan {
     pub machine: String,
     /// The highest of the checks' verdicts.
     pub verdict: Verdict,
-    /// Whether it is rebooted, and not removed.
+    /// A reboot or shutdown. `None` is a removal.
     #[serde(skip)]
-    pub reboot: bool,
+    pub action: Option<NodeAction>,
+    /// What a removal does to the machine's disks and power, if it resets the machine.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reset: Option<reset::Reset>,
     /// Each rule's answer, in the order in which they are asked.
     pub checks: Vec<PlanCheck>,
     /// The pods of its Node.
@@ -118,7 +144,7 @@ pub struct Plan {
     #[serde(skip)]
     pub lost: Vec<String>,
     /// What to do next.
-    #[serde(skip)]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub next: Option<Advice>,
 }
 
@@ -133,7 +159,8 @@ impl Plan {
         Self {
             machine: machine.to_owned(),
             verdict: highest(&checks),
-            reboot: false,
+            action: None,
+            reset: None,
             checks,
             pods,
             unseen,

@@ -1,4 +1,7 @@
-//! `kubectl ichor plan [remove|reboot] MACHINE`.
+//! `kubectl ichor plan [remove|reboot|shutdown] MACHINE`: checks an operation without starting it.
+
+use ichor_api::operation::NodeAction;
+use ichor_rules::text::printable;
 
 use crate::cli::Output;
 use crate::commands::removal;
@@ -12,14 +15,14 @@ use crate::session::Session;
 pub async fn run(
     session: &Session,
     machine: &str,
-    reboot: bool,
+    action: Option<NodeAction>,
     output: Option<Output>,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     output::only(output, &[Output::Json, Output::Yaml, Output::Wide], "plan")?;
     let planned = async {
         let machine = removal::find(session, machine).await?;
-        gather::plan_for(session, &machine, reboot).await
+        gather::plan_for(session, &machine, action).await
     };
     let planned = planned.await;
     session.tell(io);
@@ -28,7 +31,7 @@ pub async fn run(
         Some(form @ (Output::Json | Output::Yaml)) => {
             // The document has its fixed shape: what could not be seen goes beside it.
             for unseen in &plan.unseen {
-                io.note(&format!("not seen: {unseen}"));
+                io.note(&format!("Not checked: {}", printable(unseen)));
             }
             output::document(io, form, &plan)?;
         }

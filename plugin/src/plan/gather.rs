@@ -1,10 +1,11 @@
-//! What a plan stands on, read in as few round trips as it takes.
+//! Reads the objects that a plan needs, builds the plan and suggests the next command.
 
 use std::collections::BTreeMap;
 
 use futures::future::join_all;
 use ichor_api::conditions::BlockedReason;
 use ichor_api::machine::{BudgetStatus, DrainPodStatus};
+use ichor_api::operation::NodeAction;
 use ichor_api::{MachineRole, TalosCluster, TalosMachine, names};
 use ichor_rules::belonging::{Belonging, belonging};
 use ichor_rules::count::{Basis, count, counts_as_approved};
@@ -12,6 +13,7 @@ use ichor_rules::drain::DrainPolicy;
 use ichor_rules::etcd::nobody_else_leaves;
 use ichor_rules::local_data::{self, Seen as Kept};
 use ichor_rules::reader::{DirectReader, ReadError};
+use ichor_rules::shell::Command;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -24,18 +26,21 @@ use crate::hold::hold;
 use crate::percent::encode;
 use crate::plan::judge::{self, Facts, Lock};
 use crate::plan::pods::{self, BudgetKey, Seen, Tried};
-use crate::plan::{DRAIN, Plan, PlanCheck};
+use crate::plan::reset::Reset;
+use crate::plan::{DRAIN, Plan, PlanCheck, PlanPod, RESTORED};
 use crate::resources::{name_of, node_of};
 use crate::session::Session;
 use crate::view::advice::{self, Advice};
 use crate::view::status::{self, Group};
+use crate::view::trouble;
 
-/// Plans the removal of `machine`, or its reboot.
+/// Plans the removal of `machine`, or `action` if one is given.
 pub async fn plan_for(
     session: &Session,
     machine: &TalosMachine,
-    reboot: bool,
+    action: Option<NodeAction>,
 ) -> Result<Plan, Error> {
+    let reboot = action.is_some();
     let namespace = &session.namespace;
     let cluster_name = &machine.spec.cluster_ref.name;
     let reader = session.reader();
@@ -65,7 +70,7 @@ pub async fn plan_for(
     };
     if matches!(lock, Lock::Reported) {
         unseen.push(format!(
-            "the Lease {} (what the agent reports of the lock is shown)",
+            "Lease {}: permission denied, so the lock state comes from the TalosCluster's status",
             names::lease_name(cluster_name)
         ));
     }
@@ -75,8 +80,8 @@ pub async fn plan_for(
             .iter()
             .any(|c| c.rule == "last-worker" && c.verdict == ichor_rules::Verdict::Refuse);
     let review = access::override_of(session, "talosmachines", name);
-    // "Cannot tell" is no.
-    if refused_as_last_worker && access::may(session, &review).await.unwrap_or(false) {
+    // The verb alone waives the rule for a deletion. A reboot or shutdown also needs --override.
+    if !reboot && refused_as_last_worker && access::may(session, &review).await.unwrap_or(false) {
         facts.may_override = true;
         checks = judge::checks(&facts);
     }
@@ -97,14 +102,20 @@ pub async fn plan_for(
             // The Node is another API server's: a Node of that name here is not it.
             seen = Seen::default();
             unseen = vec![
-                "pods, budgets and volumes: spec.kubernetes names another cluster, whose Nodes these machines are".to_owned(),
+                "pods, PodDisruptionBudgets and volumes: they are in the remote cluster that spec.kubernetes refers to".to_owned(),
             ];
         } else if !undrained {
             if let Ok(policy) = DrainPolicy::new(&options) {
                 seen.tried = try_budgets(session, &seen, &policy).await;
             }
             if machine.is_control_plane() {
-                let leaving = cordoned(&reader, &machines, name).await;
+                let leaving = match cordoned(&reader, &machines, name).await {
+                    Err(error) if error.is_forbidden() => {
+                        unseen.push("cordons on the other control planes: you do not have permission to get Nodes".to_owned());
+                        Vec::new()
+                    }
+                    other => other?,
+                };
                 checks.push(nobody_else_leaves(name, &leaving).into());
             }
             if !reboot {
@@ -116,7 +127,7 @@ pub async fn plan_for(
         }
         let (check, judged) = if undrained {
             let message = format!(
-                "{name} is the only Node, so it is neither cordoned nor drained: its pods stop until it is back"
+                "{name} is the only Node, so it is neither cordoned nor drained: its pods stop until it boots again"
             );
             (
                 PlanCheck::own(DRAIN, ichor_rules::Verdict::Proceed, message),
@@ -130,14 +141,36 @@ pub async fn plan_for(
     } else {
         unseen.clear();
     }
+    let groups = status::group(cluster.as_ref(), machines.iter(), None);
+    if let Some(lasting) = groups.first().and_then(|g| g.agents_silence(facts.clock))
+        && governed
+        && touched
+    {
+        unseen.push(format!(
+            "the current health of the machines: the agent has not reported{lasting}"
+        ));
+    }
+    if let Some(hold) = groups.first().and_then(trouble::restore_hold)
+        && governed
+        && touched
+    {
+        let check = PlanCheck::own(RESTORED, ichor_rules::Verdict::Wait, hold.on.message);
+        checks.insert(
+            0,
+            PlanCheck {
+                reason: Some(BlockedReason::Restored),
+                ..check
+            },
+        );
+    }
     let plan = Plan {
-        reboot,
+        action,
+        reset: Reset::of(machine).filter(|_| !reboot && governed && touched),
         ..Plan::new(name, checks, pods, unseen)
     };
-    let groups = status::group(cluster.as_ref(), machines.iter(), None);
     let format = Format::plain(session.clock(), session.given.clone());
     let next = match blocked_pod(&plan) {
-        Some(pod) => Some(advice::drain(&pod, &hold(session, &pod).await, &format)),
+        Some(pod) => Some(unblock(session, pod, &format).await),
         None => groups
             .first()
             .map(|group| next(&plan, machine, group, &format)),
@@ -158,87 +191,131 @@ async fn is_only_node(session: &Session, node: Option<&str>, machines: usize) ->
     }
 }
 
-/// The first pod that a budget keeps, where nothing but the drain is in the way.
-fn blocked_pod(plan: &Plan) -> Option<DrainPodStatus> {
-    plan.blocking()
-        .first()
+/// The first pod that a PodDisruptionBudget blocks, if the drain is the first thing to fix. The
+/// lock is ignored, because the operation whose drain is blocked holds it.
+fn blocked_pod(plan: &Plan) -> Option<&PlanPod> {
+    let mut blocking = plan.blocking().into_iter();
+    blocking
+        .find(|check| check.reason != Some(BlockedReason::ClusterLockHeld))
         .filter(|check| check.rule == DRAIN)?;
-    let mut pods = plan.pods.iter().filter(|pod| pod.action == "Evict");
-    let pod = pods.find(|pod| pod.blocked_by.is_some())?;
-    Some(DrainPodStatus {
+    plan.pods
+        .iter()
+        .find(|pod| pod.action == "Evict" && pod.blocked_by.is_some())
+}
+
+async fn unblock(session: &Session, pod: &PlanPod, format: &Format) -> Advice {
+    if pod.overlapping_budgets {
+        return Advice::run(
+            "Change the PodDisruptionBudgets so that only one selects each pod. To list them:",
+            Command::new("kubectl get pdb"),
+            &format.given.named(&pod.namespace),
+        );
+    }
+    let pod = DrainPodStatus {
         namespace: pod.namespace.clone(),
         name: pod.name.clone(),
-        budget: Some(BudgetStatus {
-            name: pod.blocked_by.clone()?,
+        budget: pod.blocked_by.clone().map(|name| BudgetStatus {
+            name,
             ..BudgetStatus::default()
         }),
         ..DrainPodStatus::default()
-    })
+    };
+    advice::drain(&pod, &hold(session, &pod).await, format)
 }
 
-/// What to do with this answer.
+/// The command that carries out the plan, or that removes its first obstacle.
 fn next(plan: &Plan, machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Advice {
     let here = format.given.at(group.namespace);
-    let run = |text: &str, command: &str, flag: &str| Advice {
-        text: text.to_owned(),
-        command: Some(format!(
-            "kubectl ichor {command} {}{flag}{here}",
-            plan.machine
-        )),
+    let (subcommand, noun, watch) = match plan.action {
+        None => ("remove", "removal", ""),
+        Some(NodeAction::Shutdown) => ("shutdown", "shutdown", "-w"),
+        Some(_) => ("reboot", "reboot", "-w"),
+    };
+    let run = |text: &str, flag| {
+        let command = Command::new("kubectl ichor")
+            .words(subcommand)
+            .arg(&plan.machine);
+        Advice::run(text, command.words(flag).words(watch), &here)
     };
     let Some(check) = plan.blocking().into_iter().next() else {
-        return if plan.reboot {
-            run("To reboot it:", "reboot", " -w")
-        } else {
-            run("To remove it:", "remove", "")
-        };
+        return run(&format!("To start the {noun}:"), "");
     };
-    match check.reason {
-        // `before` is the number of etcd voters.
-        Some(BlockedReason::EtcdUnhealthy) if plan.reboot && check.before == Some(1) => run(
-            "To accept the downtime, which requires the override verb:",
-            "reboot",
-            " --override -w",
-        ),
-        Some(reason) => advice::standstill(reason, machine, group, format),
+    // For etcd, `before` is the number of voters.
+    let causes_downtime = check.reason == Some(BlockedReason::LastWorker)
+        || (check.reason == Some(BlockedReason::EtcdUnhealthy) && check.before == Some(1));
+    if plan.action.is_some() && causes_downtime {
+        return run(
+            "To accept the downtime, which requires the RBAC verb override:",
+            "--override",
+        );
+    }
+    match check
+        .reason
+        .filter(|reason| *reason != BlockedReason::ClusterLockHeld)
+    {
+        Some(reason) => advice::blocked(reason, machine, group, format),
         None if machine.is_being_deleted() => advice::removal(machine, group, format),
-        None if group.agents_silence(format.clock).is_some() => Advice {
-            text: "See whether the agent runs:".to_owned(),
-            command: Some(format!("kubectl ichor doctor{here}")),
-        },
-        None if plan.reboot => run("To ask for it all the same, and wait:", "reboot", " -w"),
+        None if group.agents_silence(format.clock).is_some() => Advice::run(
+            "Check whether the agent is running:",
+            Command::new("kubectl ichor doctor"),
+            &here,
+        ),
+        None if plan.verdict == ichor_rules::Verdict::Refuse => Advice::run(
+            "To see the state of the machine:",
+            Command::new("kubectl ichor why").arg(&plan.machine),
+            &here,
+        ),
         None => run(
-            "To begin all the same, and wait there:",
-            "remove",
-            " --wait",
+            &format!("To queue the {noun}, which continues when it is no longer blocked:"),
+            "--queue",
         ),
     }
 }
 
-/// The control planes beside `name` that somebody else has cordoned, as far as the caller may see
-/// their Nodes.
-async fn cordoned(reader: &DirectReader, machines: &[TalosMachine], name: &str) -> Vec<String> {
+/// The control planes other than `name` that were cordoned outside Ichor.
+async fn cordoned(
+    reader: &DirectReader,
+    machines: &[TalosMachine],
+    name: &str,
+) -> Result<Vec<String>, ReadError> {
     let others = machines
         .iter()
         .filter(|m| counts_as_approved(m) && name_of(&m.metadata) != name);
     let each = others.map(async |machine| {
-        let node_name = node_of(machine)?;
-        let node = reader.get_cluster::<Node>(&node_name).await.ok()??;
-        let by_us = node.metadata.annotations.unwrap_or_default();
-        let cordoned = node.spec?.unschedulable == Some(true);
-        (cordoned && !by_us.contains_key(names::CORDONED_BY)).then(|| {
-            let name = name_of(&machine.metadata);
-            format!("{name} is cordoned (if for nothing: kubectl uncordon {node_name})")
-        })
+        let Some(node_name) = node_of(machine) else {
+            return Ok(None);
+        };
+        let node = reader
+            .get_cluster::<Node>(&node_name)
+            .await?
+            .unwrap_or_default();
+        let annotations = node.metadata.annotations.unwrap_or_default();
+        let cordoned = node
+            .spec
+            .is_some_and(|spec| spec.unschedulable == Some(true));
+        Ok(
+            (cordoned && !annotations.contains_key(names::CORDONED_BY)).then(|| {
+                let name = name_of(&machine.metadata);
+                let uncordon = Command::new("kubectl uncordon").arg(&node_name);
+                format!("{name} is cordoned (to undo that: {uncordon})")
+            }),
+        )
     });
-    join_all(each).await.into_iter().flatten().collect()
+    join_all(each)
+        .await
+        .into_iter()
+        .filter_map(Result::transpose)
+        .collect()
 }
 
 /// What the Node alone keeps.
 async fn kept(reader: &DirectReader, node: Option<&str>) -> Result<Kept, ReadError> {
     match node {
         Some(node) => local_data::read(reader, node).await,
-        None => Ok(Kept::default()),
+        None => Ok(Kept {
+            unseen: vec!["volumes (the Node name is unknown)".to_owned()],
+            ..Kept::default()
+        }),
     }
 }
 
@@ -259,7 +336,7 @@ async fn node_pods(session: &Session, node: Option<&str>) -> Result<(Seen, Vec<S
     let Some(node) = node else {
         return Ok((
             Seen::default(),
-            vec!["pods: which Node is this machine's is not known yet".to_owned()],
+            vec!["pods: the agent has not identified the machine's Node yet".to_owned()],
         ));
     };
     let selector = format!(
@@ -281,8 +358,11 @@ async fn node_pods(session: &Session, node: Option<&str>) -> Result<(Seen, Vec<S
     let mut unseen = Vec::new();
     let mut allowed = |found: Error, what: &str, resource: &str| {
         if found.is_forbidden() {
+            let check = Command::new("kubectl auth can-i list")
+                .arg(resource)
+                .words("--all-namespaces");
             unseen.push(format!(
-                "{what}: you may not list them in all namespaces (kubectl auth can-i list {resource} --all-namespaces)"
+                "{what}: you do not have permission to list them in all namespaces ({check})"
             ));
             Ok(())
         } else {
@@ -299,7 +379,7 @@ async fn node_pods(session: &Session, node: Option<&str>) -> Result<(Seen, Vec<S
     let budgets = match budgets {
         Ok(budgets) => Some(budgets),
         Err(error) => {
-            allowed(error, "budgets", "poddisruptionbudgets")?;
+            allowed(error, "PodDisruptionBudgets", "poddisruptionbudgets")?;
             None
         }
     };

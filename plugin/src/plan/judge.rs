@@ -1,4 +1,4 @@
-//! The rules over what was read. Pure.
+//! Evaluates the safety rules for a plan, without I/O.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use ichor_rules::deletion::{self, TargetHealth};
 use ichor_rules::etcd::{self, Alarm, Health, ListedMember, LiveEtcd, Member, Members, Target};
 use ichor_rules::owners::{member_id_of, owners_on_record};
 use ichor_rules::verdict::Rule;
-use ichor_rules::{ApprovedControlPlanes, Verdict, count, local_data, transition, workers};
+use ichor_rules::{ApprovedControlPlanes, Verdict, count, local_data, text, transition, workers};
 use k8s_openapi::api::coordination::v1::Lease;
 
 use crate::age::{Clock, human, seconds_between};
@@ -66,7 +66,7 @@ pub fn checks(facts: &Facts<'_>) -> Vec<PlanCheck> {
             CLUSTER,
             Verdict::Proceed,
             format!(
-                "TalosCluster {} is being deleted: its machines go with it, and the rules of a removal do not apply",
+                "TalosCluster {} is being deleted with all its TalosMachines, so the removal rules do not apply",
                 facts.machine.spec.cluster_ref.name
             ),
         )],
@@ -75,7 +75,7 @@ pub fn checks(facts: &Facts<'_>) -> Vec<PlanCheck> {
             because(
                 BlockedReason::ClusterMissing,
                 format!(
-                    "there is no TalosCluster {}: nothing would be done to the machine",
+                    "TalosCluster {} does not exist, so the agent does not act on the machine",
                     facts.machine.spec.cluster_ref.name
                 ),
             ),
@@ -85,7 +85,7 @@ pub fn checks(facts: &Facts<'_>) -> Vec<PlanCheck> {
             because(
                 BlockedReason::ClusterReplaced,
                 format!(
-                    "TalosCluster {} is another one (UID {uid}) than this machine recorded: nothing would be done to the machine",
+                    "TalosCluster {} was recreated (UID {uid}) after the machine was adopted, so the agent does not act on the machine",
                     facts.machine.spec.cluster_ref.name
                 ),
             ),
@@ -104,13 +104,13 @@ fn because(reason: BlockedReason, message: String) -> PlanCheck {
 }
 
 fn allow_delete(facts: &Facts<'_>) -> PlanCheck {
-    let (name, key) = (name_of(&facts.machine.metadata), names::ALLOW_DELETE);
+    let key = names::ALLOW_DELETE;
     // Not a refusal: `remove` sets it. Plain `kubectl delete` would be refused.
     let message = if facts.machine.consents(key) {
-        format!("{key} is set")
+        format!("annotation {key} is set")
     } else {
         format!(
-            "annotation {key} is not set: kubectl ichor remove {name} sets it, kubectl delete would be refused without it"
+            "annotation {key} is not set; kubectl ichor remove sets it, and kubectl delete is rejected without it"
         )
     };
     PlanCheck::own(Rule::AllowDelete.as_str(), Verdict::Proceed, message)
@@ -127,7 +127,7 @@ fn governed(facts: &Facts<'_>) -> Vec<PlanCheck> {
             let why = if machine.is_being_deleted() {
                 "is being removed"
             } else {
-                "was never seen as a machine of this cluster"
+                "has not been identified as a member of this cluster"
             };
             return vec![PlanCheck::own(
                 REMOVAL,
@@ -156,7 +156,7 @@ fn governed(facts: &Facts<'_>) -> Vec<PlanCheck> {
                 REMOVAL,
                 Verdict::Proceed,
                 format!(
-                    "{name} was never approved: only the object goes, nothing is done to the machine"
+                    "{name} was never approved, so only this TalosMachine is deleted and the machine is not changed"
                 ),
             ),
         ];
@@ -170,7 +170,7 @@ fn governed(facts: &Facts<'_>) -> Vec<PlanCheck> {
                     PlanCheck::own(
                         REMOVAL,
                         Verdict::Proceed,
-                        "another TalosMachine has this machine: only the object goes, nothing is done to the machine".to_owned(),
+                        "another TalosMachine manages this machine, so only this TalosMachine is deleted and the machine is not changed".to_owned(),
                     ),
                 ];
             }
@@ -277,7 +277,7 @@ fn last_worker(facts: &Facts<'_>, cluster: &TalosCluster) -> PlanCheck {
     let mut check = PlanCheck::from(check);
     if facts.may_override && !waived {
         check.message = format!(
-            "{} is the last worker; you hold the verb override, which waives this rule when you delete it",
+            "{} is the last worker, so workloads will have no Node to run on. The removal is allowed because you have the RBAC verb override",
             name_of(&machine.metadata)
         );
     }
@@ -294,9 +294,10 @@ pub fn local_data(machine: &TalosMachine, seen: &local_data::Seen) -> (PlanCheck
         .is_some_and(|c| c.reason == MachineReadyReason::NodeUnreachable.as_str());
     if silent && !is_cut_off(machine) && check.verdict != Verdict::Proceed {
         check.verdict = Verdict::Proceed;
+        check.reason = None;
         check.message = format!(
-            "{name} does not answer: the only copy of {} volumes is on its disk, which is wiped only if it comes back",
-            seen.kept.len()
+            "{name} has the only copy of {}, but is unreachable; the agent checks again if the machine comes back online",
+            text::count(seen.kept.len(), "volume")
         );
         return (check, Vec::new());
     }
@@ -322,7 +323,7 @@ impl Seen {
                     endpoints: Vec::new(),
                     no_leader_for_long: false,
                 },
-                too_old: Some("the agent has not reported etcd yet".to_owned()),
+                too_old: Some("the agent has not reported the etcd status yet".to_owned()),
                 age: String::new(),
                 unhealthy_long: BTreeSet::new(),
             };
@@ -332,9 +333,9 @@ impl Seen {
             .as_ref()
             .map(|at| seconds_between(at, facts.clock.now));
         let too_old = match seconds {
-            None => Some("the agent did not say as of when it saw etcd".to_owned()),
+            None => Some("the etcd status has no timestamp".to_owned()),
             Some(age) if age > ETCD_STALE_AFTER => Some(format!(
-                "what is known of etcd is {} old, more than 2 minutes",
+                "the etcd status is stale ({} old; the limit is 2m)",
                 human(age)
             )),
             Some(_) => None,
@@ -387,7 +388,7 @@ fn live(status: &EtcdStatus, cluster: &TalosCluster, facts: &Facts<'_>) -> LiveE
                     Health::Unknown
                 } else {
                     Health::Unhealthy(if m.message.is_empty() {
-                        "the agent reports it unhealthy".to_owned()
+                        "reported unhealthy by the agent".to_owned()
                     } else {
                         m.message.clone()
                     })
@@ -465,7 +466,7 @@ fn live_etcd(seen: &Seen, target: Target<'_>, declared: i32, facts: &Facts<'_>) 
         return PlanCheck::own(
             Rule::LiveEtcd.as_str(),
             Verdict::Wait,
-            format!("{why}. A removal asks etcd itself before anything is done"),
+            format!("{why}. The agent checks etcd directly before it removes a machine"),
         );
     }
     if !facts.counted.target_counts()
@@ -499,7 +500,7 @@ fn transitioning(facts: &Facts<'_>, seen: &Seen) -> PlanCheck {
         return PlanCheck::own(
             Rule::Transitioning.as_str(),
             Verdict::Wait,
-            format!("whether the cluster is transitioning cannot be told: {why}"),
+            format!("cannot determine whether a control plane is joining or leaving: {why}"),
         );
     }
     check.into()
@@ -518,14 +519,14 @@ fn lock(facts: &Facts<'_>, cluster: &TalosCluster) -> PlanCheck {
                 "this machine's own removal holds the cluster lock",
             );
         }
-        PlanCheck::own(
-            rule,
-            Verdict::Wait,
-            format!(
-                "the cluster lock is {}{renewed}: this waits until it is free, and goes on by itself then",
-                lock_line(Some(lock), facts.clock)
-            ),
-        )
+        let message = format!(
+            "the cluster lock is {}{renewed}",
+            lock_line(Some(lock), facts.clock)
+        );
+        PlanCheck {
+            reason: Some(BlockedReason::ClusterLockHeld),
+            ..PlanCheck::own(rule, Verdict::Wait, message)
+        }
     };
     match facts.lock {
         Lock::Reported => match reported {
@@ -536,7 +537,11 @@ fn lock(facts: &Facts<'_>, cluster: &TalosCluster) -> PlanCheck {
                         name_of(&facts.machine.metadata)
                     ));
                 let identity = if own { uid } else { "" };
-                held(lock, identity, ", as the agent reports".to_owned())
+                held(
+                    lock,
+                    identity,
+                    ", according to the TalosCluster's status".to_owned(),
+                )
             }
             _ => free(),
         },
@@ -596,19 +601,22 @@ fn under_way(facts: &Facts<'_>) -> Option<PlanCheck> {
             REMOVAL,
             Verdict::Wait,
             format!(
-                "it is being removed and stands still ({}): {}",
+                "the removal has already started and is blocked ({}): {}",
                 c.reason, c.message
             ),
         ),
         Some(c) => PlanCheck::own(
             REMOVAL,
             Verdict::Proceed,
-            format!("it is being removed already: {}", c.reason),
+            format!(
+                "the removal has already started and is at step {}",
+                c.reason
+            ),
         ),
         None => PlanCheck::own(
             REMOVAL,
             Verdict::Proceed,
-            "it is being deleted already; the agent has not begun",
+            "the removal is already requested, but the agent has not started it",
         ),
     })
 }

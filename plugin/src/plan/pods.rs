@@ -1,4 +1,4 @@
-//! The Node's pods: what a drain would do with each, and what would block it. Pure.
+//! Predicts what a drain does with each pod on a Node, and which pods block it.
 
 use std::collections::BTreeMap;
 
@@ -8,6 +8,7 @@ use ichor_rules::drain::{
     Disposition, DrainContext, DrainPolicy, Forecast, blocked_by, budgets_of, classify, explain,
     forecast, is_agent_pod,
 };
+use ichor_rules::text;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 
@@ -75,7 +76,7 @@ pub fn judge(seen: &Seen, options: &DrainOptions) -> (PlanCheck, Vec<PlanPod>) {
                     DRAIN,
                     Verdict::Wait,
                     format!(
-                        "spec.drain.skipSelector: {error}. No drain begins with it: correct it first"
+                        "the drain cannot start because spec.drain.skipSelector is invalid: {error}"
                     ),
                 ),
                 Vec::new(),
@@ -87,7 +88,7 @@ pub fn judge(seen: &Seen, options: &DrainOptions) -> (PlanCheck, Vec<PlanPod>) {
             PlanCheck::own(
                 DRAIN,
                 Verdict::Proceed,
-                "the Node's pods could not be seen from here: a drain may be held up all the same",
+                "The Node's pods could not be listed, so the drain might still be blocked",
             ),
             Vec::new(),
         );
@@ -120,11 +121,11 @@ fn judge_pod(
     tried: &BTreeMap<BudgetKey, Tried>,
     policy: &DrainPolicy,
 ) -> PlanPod {
-    let mut loses_files = false;
+    let mut has_local_files = false;
     let (action, blocked_by_name, detail) = match classify(pod, policy, DrainContext::default()) {
-        Disposition::Skip(why) => ("Skip", None, format!("stays: {}", why.as_str())),
-        Disposition::Gone => ("Skip", None, "is gone".to_owned()),
-        Disposition::Terminating => ("Wait", None, "ends already".to_owned()),
+        Disposition::Skip(why) => ("Skip", None, format!("not evicted: {}", why.as_str())),
+        Disposition::Gone => ("Skip", None, "already deleted".to_owned()),
+        Disposition::Terminating => ("Wait", None, "already terminating".to_owned()),
         Disposition::Refuse(why) => (
             "Refuse",
             Some(why.as_str().to_owned()),
@@ -133,9 +134,11 @@ fn judge_pod(
         Disposition::Evict => {
             let (blocked, mut detail) = eviction(pod, budgets, tried);
             if let Some(path) = own_directory(pod) {
-                loses_files = true;
+                has_local_files = true;
                 let end = if detail.is_empty() { "" } else { "; " };
-                detail = format!("{detail}{end}loses its files in {path} of this machine");
+                detail = format!(
+                    "{detail}{end}its files in hostPath {path} do not move to another Node"
+                );
             }
             ("Evict", blocked, detail)
         }
@@ -145,7 +148,10 @@ fn judge_pod(
         namespace: pod.metadata.namespace.clone().unwrap_or_default(),
         name: pod.metadata.name.clone().unwrap_or_default(),
         action,
-        loses_files,
+        has_local_files,
+        overlapping_budgets: action == "Evict"
+            && blocked_by_name.is_some()
+            && budgets_of(pod, budgets).len() > 1,
         blocked_by: blocked_by_name,
         detail: match (agent, detail.is_empty()) {
             (false, _) => detail,
@@ -192,8 +198,11 @@ fn eviction(
             (
                 None,
                 format!(
-                    "under budget {} (allows {}; {} healthy, {} needed)",
-                    numbers.name, numbers.allowed, numbers.current, numbers.desired
+                    "covered by PodDisruptionBudget {} ({} allowed; {} healthy, {} required)",
+                    numbers.name,
+                    text::count(numbers.allowed, "disruption"),
+                    numbers.current,
+                    numbers.desired
                 ),
             )
         }
@@ -211,7 +220,7 @@ fn eviction(
                 .collect::<Vec<_>>()
                 .join(", ");
             let detail = format!(
-                "covered by {} budgets at once ({names}), which the eviction API always refuses: leave it one",
+                "covered by {} PodDisruptionBudgets ({names}); Kubernetes cannot evict a pod that has more than one",
                 budgets_of(pod, budgets).len()
             );
             (Some(names), detail)
@@ -230,20 +239,18 @@ fn summary(pods: &[PlanPod], budgets_seen: bool) -> PlanCheck {
     check.before = Some(must_go);
     check.after = Some(blocked);
     if blocked == 0 {
-        let pods_move = if must_go == 1 {
-            "pod moves"
-        } else {
-            "pods move"
-        };
-        check.message = format!("{must_go} {pods_move}, none is blocked");
+        check.message = format!("{} to evict, none blocked", text::count(must_go, "pod"));
         if !budgets_seen {
             check
                 .message
-                .push_str(" as far as can be seen without the budgets");
+                .push_str(" (PodDisruptionBudgets were not checked)");
         }
         return check;
     }
     check.verdict = Verdict::Wait;
-    check.message = format!("{blocked} of {must_go} pods are blocked now");
+    check.message = format!(
+        "{blocked} of {} cannot be evicted",
+        text::count(must_go, "pod")
+    );
     check
 }

@@ -1,9 +1,10 @@
-//! A plan as a person reads it.
+//! Renders a plan as text.
 
 use anstyle::AnsiColor;
+use ichor_api::operation::NodeAction;
 use ichor_rules::{Rule, Verdict};
 
-use crate::format::Format;
+use crate::format::{Format, abridged, escaped};
 use crate::plan::{DRAIN, Plan, PlanCheck};
 use crate::table::Table;
 
@@ -38,26 +39,24 @@ pub fn lines(plan: &Plan, format: &Format, wide: bool) -> Vec<String> {
 /// something. `wide`: each rule and each pod.
 pub fn answer(plan: &Plan, format: &Format, wide: bool) -> Vec<String> {
     let name = &plan.machine;
-    let done = if plan.reboot { "rebooted" } else { "removed" };
-    let blocking = plan.blocking();
-    let mut lines = match (plan.verdict, blocking.first()) {
-        (Verdict::Proceed, _) | (_, None) if plan.unseen.is_empty() => {
-            let yes = format.paint(AnsiColor::Green, "Yes");
-            vec![format!("{yes}: {name} can be {done}.")]
-        }
-        (Verdict::Proceed, _) | (_, None) => {
-            let yes = format.paint(AnsiColor::Green, "Yes, as far as can be seen");
-            vec![format!("{yes}: {name} can be {done}.")]
-        }
-        (Verdict::Wait, Some(first)) => {
-            let word = format.paint(AnsiColor::Yellow, "Not yet");
-            vec![format!("{word}: {}.", first.message)]
-        }
-        (Verdict::Refuse, Some(first)) => {
-            let word = format.paint(AnsiColor::Red, "No");
-            vec![format!("{word}: {}.", first.message)]
-        }
+    let done = match plan.action {
+        None => "removed",
+        Some(NodeAction::Shutdown) => "shut down",
+        Some(_) => "rebooted",
     };
+    let blocking = plan.blocking();
+    let (colour, word) = match plan.verdict {
+        Verdict::Proceed if plan.unseen.is_empty() => (AnsiColor::Green, "Yes"),
+        Verdict::Proceed => (AnsiColor::Green, "Yes, but some checks were skipped"),
+        Verdict::Wait => (AnsiColor::Yellow, "Not yet"),
+        Verdict::Refuse => (AnsiColor::Red, "No"),
+    };
+    let rest = match blocking.first() {
+        Some(first) => format!(": {}.", first.message),
+        None => format!(": {name} can be {done}."),
+    };
+    let headline = format.headline(colour, word, &rest);
+    let mut lines = Vec::new();
     if wide {
         lines.push(String::new());
         lines.extend(tables(plan));
@@ -71,7 +70,7 @@ pub fn answer(plan: &Plan, format: &Format, wide: bool) -> Vec<String> {
         lines.extend(worth_knowing.map(|check| format!("{}.", check.message)));
         let mut named: Vec<(&str, Vec<String>)> = Vec::new();
         for pod in &plan.pods {
-            if pod.blocked_by.is_none() && !pod.loses_files {
+            if pod.blocked_by.is_none() && !pod.has_local_files {
                 continue;
             }
             let name = format!("{}/{}", pod.namespace, pod.name);
@@ -81,20 +80,22 @@ pub fn answer(plan: &Plan, format: &Format, wide: bool) -> Vec<String> {
             }
         }
         for (why, pods) in named {
-            let more = match pods.len().saturating_sub(PODS) {
-                0 => String::new(),
-                more => format!(" and {more} more"),
-            };
-            let shown = pods.get(..PODS).unwrap_or(&pods).join(", ");
-            lines.push(format!("  {shown}{more}: {why}"));
+            lines.push(format!("  {}: {why}", abridged(&pods, PODS)));
         }
     }
     lines.extend(
         plan.unseen
             .iter()
-            .map(|unseen| format!("Not seen: {unseen}")),
+            .map(|unseen| format!("Not checked: {unseen}")),
     );
-    lines
+    if let Some(reset) = plan
+        .reset
+        .as_ref()
+        .filter(|_| plan.verdict != Verdict::Refuse)
+    {
+        lines.extend(reset.lines(name));
+    }
+    [vec![headline], escaped(lines)].concat()
 }
 
 fn tables(plan: &Plan) -> Vec<String> {

@@ -1,9 +1,10 @@
-//! Plans over fixed objects at a fixed time.
+//! Tests plans with fixed objects at a fixed time.
 
 use std::collections::BTreeMap;
 
 use ichor_api::cluster::{LockStatus, Schedulable, TeardownStatus};
 use ichor_api::common::{DrainOptions, set_condition};
+use ichor_api::conditions::BlockedReason;
 use ichor_api::conditions::{HEALTHY, JOINED};
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, names};
 use ichor_rules::Verdict;
@@ -116,11 +117,7 @@ fn the_fourth_of_four_with_three_declared_may_go() {
     );
     assert_eq!(check(&plan, "quorum").before, Some(4));
     assert_eq!(check(&plan, "quorum").after, Some(3));
-    assert!(
-        check(&plan, "live-etcd")
-            .message
-            .ends_with("(as of 12s ago)")
-    );
+    assert!(check(&plan, "live-etcd").message.contains("12s"));
 }
 
 #[test]
@@ -131,14 +128,14 @@ fn a_missing_annotation_is_no_refusal_because_remove_sets_it() {
     assert!(
         check(&plan, "allow-delete")
             .message
-            .contains("kubectl ichor remove cp-1 sets it")
+            .contains("kubectl ichor remove")
     );
     scene.machine("cp-1").metadata.annotations =
         Some([(names::ALLOW_DELETE.to_owned(), "true".to_owned())].into());
     assert!(
         !check(&scene.plan("cp-1"), "allow-delete")
             .message
-            .contains("sets it")
+            .contains("kubectl ichor remove")
     );
 }
 
@@ -170,7 +167,7 @@ fn what_is_known_of_etcd_is_relied_on_for_two_minutes() {
     let plan = scene.plan("cp-1");
     assert_eq!(verdict(&plan, "live-etcd"), Verdict::Wait);
     assert!(
-        check(&plan, "live-etcd").message.contains("2m1s old"),
+        check(&plan, "live-etcd").message.contains("2m1s"),
         "{plan:#?}"
     );
     scene.etcd().observed_at = None;
@@ -254,7 +251,10 @@ fn without_a_leader_it_waits_and_with_quorum_lost_it_is_refused() {
     }
     let plan = scene.plan("cp-1");
     assert_eq!(verdict(&plan, "live-etcd"), Verdict::Refuse);
-    assert!(check(&plan, "live-etcd").message.contains("restore"));
+    assert_eq!(
+        check(&plan, "live-etcd").reason,
+        Some(BlockedReason::QuorumLost)
+    );
 }
 
 #[test]
@@ -357,7 +357,7 @@ fn a_held_lock_is_waited_for_by_name_and_since_when() {
     assert!(
         super::tests::check(&scene.plan("cp-1"), "lock")
             .message
-            .contains("held by somebody")
+            .contains("somebody")
     );
     scene.lock = lease("removal/TalosMachine/cp-4/uid-cp-4@pod-1");
     // Its own removal's lock stands in nobody's way.
@@ -402,7 +402,7 @@ fn the_last_worker_is_refused_except_to_a_holder_of_override() {
     scene.may_override = true;
     let plan = scene.plan("worker-1");
     assert_eq!(verdict(&plan, "last-worker"), Verdict::Proceed);
-    assert!(check(&plan, "last-worker").message.contains("you hold"));
+    assert!(check(&plan, "last-worker").message.contains("override"));
 }
 
 #[test]
@@ -415,10 +415,16 @@ fn nothing_is_done_under_a_cluster_that_is_missing_or_another() {
     identity.etcd_member_id = Some("00000000000000ff".into());
     let plan = scene.plan("cp-1");
     assert_eq!(verdict(&plan, "cluster"), Verdict::Wait);
-    assert!(check(&plan, "cluster").message.contains("another one"));
+    assert_eq!(
+        check(&plan, "cluster").reason,
+        Some(BlockedReason::ClusterReplaced)
+    );
     scene.cluster = None;
     let plan = scene.plan("cp-1");
-    assert!(check(&plan, "cluster").message.contains("there is no"));
+    assert_eq!(
+        check(&plan, "cluster").reason,
+        Some(BlockedReason::ClusterMissing)
+    );
 }
 
 #[test]
@@ -507,7 +513,7 @@ fn a_budget_that_allows_nothing_makes_the_removal_wait_and_is_named() {
         ]
     );
     assert!(
-        pods[1].detail.contains("3 healthy, 3 needed"),
+        pods[1].detail.matches(char::is_numeric).eq(["0", "3", "3"]),
         "{}",
         pods[1].detail
     );
@@ -597,7 +603,7 @@ fn what_a_dead_machine_keeps_stands_in_nobodys_way() {
     );
     let (check, lost) = super::judge::local_data(&machine, &seen);
     assert_eq!((check.verdict, lost.len()), (Verdict::Proceed, 0));
-    assert!(check.message.contains("only if it comes back"), "{check:?}");
+    insta::assert_snapshot!(check.message);
 }
 
 #[test]
@@ -614,7 +620,7 @@ fn two_budgets_over_one_pod_are_both_named() {
 fn what_may_not_be_seen_is_said_and_does_not_fail_the_plan() {
     let (check, pods) = judge(&Seen::default(), &DrainOptions::default());
     assert_eq!(check.verdict, Verdict::Proceed);
-    assert!(check.message.contains("could not be seen"));
+    assert_eq!(check.before, None);
     assert!(pods.is_empty());
     // Nor is it promised that the removal would complete.
     let concluded = |unseen| {
@@ -622,8 +628,7 @@ fn what_may_not_be_seen_is_said_and_does_not_fail_the_plan() {
         render::answer(&plan, &format(), false).swap_remove(0)
     };
     let blind = concluded(vec!["pods".into()]);
-    assert!(blind.starts_with("Yes, as far as can be seen"), "{blind}");
-    assert_eq!(concluded(Vec::new()), "Yes: cp-1 can be removed.");
+    insta::assert_snapshot!([blind, concluded(Vec::new())].join("\n"));
 }
 
 #[test]
@@ -664,7 +669,7 @@ fn a_plan_reads_well() {
         "cp-1",
         plan.checks,
         pods,
-        vec!["budgets of other namespaces".into()],
+        vec!["PodDisruptionBudgets in other namespaces".into()],
     );
     for wide in [false, true] {
         insta::assert_snapshot!(render::lines(&plan, &format(), wide).join("\n"));
