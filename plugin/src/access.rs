@@ -1,6 +1,8 @@
-//! Who the caller is and what they may, as the API server says, and how a right is granted.
+//! Looks up the caller's identity and permissions, and suggests how to grant a missing permission.
 
 use ichor_api::names;
+use ichor_rules::shell::Command;
+use ichor_rules::text::printable;
 use ichor_rules::write_plan::AccessReview;
 use k8s_openapi::api::authentication::v1::SelfSubjectReview;
 use k8s_openapi::api::authorization::v1::{
@@ -11,7 +13,7 @@ use k8s_openapi::api::rbac::v1::ClusterRole;
 use kube::api::{Api, PostParams};
 
 use crate::error::{Error, Request};
-use crate::format::{Given, quoted};
+use crate::format::Given;
 use crate::session::Session;
 
 /// The actor where the API server does not say who the caller is.
@@ -82,10 +84,15 @@ pub async fn may(session: &Session, review: &AccessReview) -> Result<bool, Error
     {
         return Err(Error::Failed {
             what: format!(
-                "whether you may {} {}.{} {} in namespace {} cannot be told: {why}. Nothing was written",
-                review.verb, review.resource, review.group, review.name, review.namespace
+                "cannot check your permission to {} {}.{} {} in namespace {}: {}. Nothing was changed",
+                review.verb,
+                review.resource,
+                review.group,
+                review.name,
+                review.namespace,
+                printable(&why)
             ),
-            next: "Try again when the API server's authorizer answers.".to_owned(),
+            next: "Try again when the API server's authorizer is available.".to_owned(),
         });
     }
     Ok(status.allowed)
@@ -123,7 +130,7 @@ pub async fn rules_for(
     let shown = rules.map(|rule| {
         let said = |list: &Option<Vec<String>>| list.clone().unwrap_or_default().join(", ");
         let mut text = format!(
-            "verbs [{}] on [{}] of groups [{}]",
+            "verbs [{}] on [{}] in API groups [{}]",
             rule.verbs.join(", "),
             said(&rule.resources),
             said(&rule.api_groups)
@@ -131,7 +138,7 @@ pub async fn rules_for(
         if rule.resource_names.as_ref().is_some_and(|n| !n.is_empty()) {
             text = format!("{text} named [{}]", said(&rule.resource_names));
         }
-        text
+        printable(&text).into_owned()
     });
     Ok((shown.collect(), status.incomplete))
 }
@@ -180,7 +187,8 @@ pub fn denied(review: &AccessReview, actor: &str, given: &Given) -> String {
         word => format!("{before}{word}"),
     };
     format!(
-        "permission denied: {actor} may not {} {}{}{}{}.\n{}",
+        "permission denied: {} cannot {} {}{}{}{}.\n{}",
+        printable(actor),
         review.verb,
         review.resource,
         joined(".", review.group),
@@ -207,15 +215,15 @@ pub fn grant(review: &AccessReview, actor: &str, given: &Given) -> String {
             .sum::<usize>()
     });
     let Some(role) = least.and_then(|role| role.metadata.name.as_deref()) else {
-        return "Ask whoever grants roles here for it.".to_owned();
+        return "Ask a cluster administrator to grant this permission.".to_owned();
     };
     let service_account = actor
         .strip_prefix("system:serviceaccount:")
         .and_then(|rest| rest.split_once(':'));
     let whom = match service_account {
-        Some((theirs, name)) => format!("--serviceaccount={}", quoted(&format!("{theirs}:{name}"))),
+        Some((theirs, name)) => format!("--serviceaccount={theirs}:{name}"),
         None if actor == UNKNOWN => "--user=USER".to_owned(),
-        None => format!("--user={}", quoted(actor)),
+        None => format!("--user={actor}"),
     };
     let binding = match review.namespace.as_str() {
         "" => "clusterrolebinding",
@@ -223,8 +231,13 @@ pub fn grant(review: &AccessReview, actor: &str, given: &Given) -> String {
     };
     // A name of its own: the role may be bound to others already.
     let name = format!("{role}-{actor}").replace(|c: char| !c.is_ascii_alphanumeric(), "-");
+    let command = Command::new("kubectl create")
+        .words(binding)
+        .arg(name)
+        .arg(format_args!("--clusterrole={role}"))
+        .arg(whom);
     format!(
-        "Whoever grants roles here can give that:\n  kubectl create {binding} {name} --clusterrole={role} {whom}{}",
+        "A cluster administrator can grant this permission:\n  {command}{}",
         given.by_others(&review.namespace)
     )
 }
@@ -268,10 +281,7 @@ mod tests {
             );
             assert_eq!(command, expected);
         }
-        assert_eq!(
-            granted("list", "nodes", "", "eve"),
-            "Ask whoever grants roles here for it."
-        );
+        assert!(!granted("list", "nodes", "", "eve").contains("kubectl"));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Ages as kubectl prints them.
+//! Formats ages and durations like kubectl.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;

@@ -1,10 +1,12 @@
-//! For whom a command writes: their terminal, what time it is there, and how they reach the
-//! cluster.
+//! Output settings: terminal width, colors, the current time and the connection flags that
+//! suggested commands repeat.
 
 use std::path::Path;
 
 use anstyle::AnsiColor;
 use ichor_rules::forecast::Forecast;
+use ichor_rules::shell::Command;
+use ichor_rules::text::printable;
 
 use crate::age::Clock;
 use crate::cli::ConnectionFlags;
@@ -29,31 +31,33 @@ impl Given {
         };
         // Without the token: it does not belong on a screen.
         let single = [
-            ("kubeconfig", path(&flags.kubeconfig)),
-            ("context", flags.context.clone()),
-            ("cluster", flags.cluster.clone()),
-            ("user", flags.user.clone()),
-            ("server", flags.server.clone()),
-            ("tls-server-name", flags.tls_server_name.clone()),
-            ("certificate-authority", path(&flags.certificate_authority)),
-            ("client-certificate", path(&flags.client_certificate)),
-            ("client-key", path(&flags.client_key)),
+            ("--kubeconfig", path(&flags.kubeconfig)),
+            ("--context", flags.context.clone()),
+            ("--cluster", flags.cluster.clone()),
+            ("--user", flags.user.clone()),
+            ("--server", flags.server.clone()),
+            ("--tls-server-name", flags.tls_server_name.clone()),
+            (
+                "--certificate-authority",
+                path(&flags.certificate_authority),
+            ),
+            ("--client-certificate", path(&flags.client_certificate)),
+            ("--client-key", path(&flags.client_key)),
         ];
-        let written = |flags: &mut dyn Iterator<Item = (&str, &String)>| {
-            flags.fold(String::new(), |text, (flag, value)| {
-                format!("{text} --{flag} {}", quoted(value))
-            })
+        let written = |flags: &mut dyn Iterator<Item = (&'static str, &String)>| {
+            let append = |suffix: Command, (flag, value)| suffix.flag(flag, value);
+            flags.fold(Command::new(""), append).to_string()
         };
         let single = single.iter().map(|(flag, value)| (*flag, value.as_ref()));
         let mut place = written(&mut single.filter_map(|(flag, value)| Some((flag, value?))));
         if flags.insecure_skip_tls_verify {
             place.push_str(" --insecure-skip-tls-verify");
         }
-        let user = flags.as_user.iter().map(|user| ("as", user));
-        let uid = flags.as_uid.iter().map(|uid| ("as-uid", uid));
-        let groups = flags.as_group.iter().map(|group| ("as-group", group));
+        let user = flags.as_user.iter().map(|user| ("--as", user));
+        let uid = flags.as_uid.iter().map(|uid| ("--as-uid", uid));
+        let groups = flags.as_group.iter().map(|group| ("--as-group", group));
         let extra = flags.as_user_extra.iter();
-        let extra = extra.map(|extra| ("as-user-extra", extra));
+        let extra = extra.map(|extra| ("--as-user-extra", extra));
         Self {
             place,
             impersonation: written(&mut user.chain(uid).chain(groups).chain(extra)),
@@ -73,14 +77,14 @@ impl Given {
 
     /// The same where the command has to name its namespace.
     pub fn named(&self, namespace: &str) -> String {
-        format!(" -n {namespace}{}", self.flags())
+        Command::new("").namespace(namespace).to_string() + &self.flags()
     }
 
     /// The same for what somebody else runs, as themselves; an empty `namespace` is none.
     pub fn by_others(&self, namespace: &str) -> String {
         match namespace {
             "" => self.place.clone(),
-            namespace => format!(" -n {namespace}{}", self.place),
+            namespace => Command::new("").namespace(namespace).to_string() + &self.place,
         }
     }
 
@@ -91,6 +95,11 @@ impl Given {
         } else {
             forecast.notice
         }
+    }
+
+    /// Whether the user passed `--as` or a related flag.
+    pub fn impersonates(&self) -> bool {
+        !self.impersonation.is_empty()
     }
 
     /// Whether `namespace` is the one that is asked where none is named.
@@ -104,9 +113,20 @@ impl Given {
     }
 }
 
-/// `word` as a shell takes it for one.
-pub fn quoted(word: &str) -> String {
-    shlex::try_quote(word).map_or_else(|_| word.to_owned(), String::from)
+/// Lists the first `shown` names and counts the rest: "a, b and 3 more".
+pub fn abridged(names: &[impl std::borrow::Borrow<str>], shown: usize) -> String {
+    match names.split_at_checked(shown) {
+        Some((first, rest @ [_, ..])) => format!("{} and {} more", first.join(", "), rest.len()),
+        _ => names.join(", "),
+    }
+}
+
+/// Escapes each line, so that text from an object cannot add lines or colors.
+pub fn escaped(lines: impl IntoIterator<Item = String>) -> Vec<String> {
+    lines
+        .into_iter()
+        .map(|line| printable(&line).into_owned())
+        .collect()
 }
 
 /// How to write for whoever reads it.
@@ -135,11 +155,17 @@ impl Format {
 
     /// `text` in bold and `colour`, where that is shown.
     pub fn paint(&self, colour: AnsiColor, text: &str) -> String {
+        let text = printable(text);
         if !self.colour {
-            return text.to_owned();
+            return text.into_owned();
         }
         let style = colour.on_default().bold();
         format!("{style}{text}{style:#}")
+    }
+
+    /// A line that starts with a highlighted `head`. Both parts are escaped.
+    pub fn headline(&self, colour: AnsiColor, head: &str, rest: &str) -> String {
+        self.paint(colour, head) + &printable(rest)
     }
 
     /// As much of a plain `line` as one line of the terminal shows.

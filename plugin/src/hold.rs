@@ -1,9 +1,10 @@
-//! What keeps a budget from letting a pod go, so that the one command can be named that frees it.
+//! Determines why a PodDisruptionBudget allows no eviction, so that a fix can be suggested.
 
 use ichor_api::machine::DrainPodStatus;
 use serde_json::Value;
 
 use crate::error::Request;
+use crate::percent::encode;
 use crate::session::Session;
 use crate::view::advice::Hold;
 
@@ -16,7 +17,12 @@ async fn seen_hold(session: &Session, pod: &DrainPodStatus) -> Option<Hold> {
     let namespace = pod.namespace.as_str();
     let get = async |api: &str, resource: &'static str, name: &str| -> Option<Value> {
         let plural = resource.split('.').next().unwrap_or_default();
-        let path = format!("{api}/namespaces/{namespace}/{plural}/{name}");
+        // Names of PodDisruptionBudgets and owners can contain URL syntax.
+        let path = format!(
+            "{api}/namespaces/{}/{plural}/{}",
+            encode(namespace),
+            encode(name)
+        );
         let request = Request::one("get", resource, namespace, name);
         session.get(request, &path).await.ok()
     };

@@ -1,10 +1,14 @@
-//! What the program is given: its environment and its three streams. Nothing below
-//! reads the process directly, so a test can stand in for it.
+//! The plugin's environment and standard streams, which tests can replace.
+//!
+//! Control characters are escaped here as a last defense. Line breaks are kept, so callers pass
+//! text from objects through [`printable`] first.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::io::{BufRead, Write};
 use std::path::PathBuf;
+
+use ichor_rules::text::{is_unprintable, printable};
 
 /// The environment as the program sees it.
 #[derive(Clone, Debug, Default)]
@@ -65,6 +69,10 @@ pub struct Io<'a> {
     pub colour: bool,
     /// The size of the terminal that results go to.
     pub size: fn() -> Option<Size>,
+    /// Sends `out_lines` to stderr, because stdout is reserved for documents or names.
+    pub lines_to_stderr: bool,
+    /// Whether a document has been printed, so that the next YAML document needs a separator.
+    pub printed_document: bool,
     closed: bool,
     lost: Option<std::io::Error>,
 }
@@ -91,6 +99,8 @@ impl<'a> Io<'a> {
             in_is_terminal: false,
             colour: false,
             size: || None,
+            lines_to_stderr: false,
+            printed_document: false,
             closed: false,
             lost: None,
         }
@@ -144,15 +154,24 @@ impl<'a> Io<'a> {
     pub fn out_lines<S: AsRef<str>>(&mut self, lines: impl IntoIterator<Item = S>) {
         let mut text = String::new();
         for line in lines {
-            text.push_str(harmless(line.as_ref()).trim_end());
+            text.push_str(line.as_ref().trim_end());
             text.push('\n');
         }
-        self.out(&text);
+        if self.lines_to_stderr {
+            self.write_err(&text);
+        } else {
+            self.out(&escape(&text, self.colour && self.out_is_terminal));
+        }
     }
 
     /// Writes a note for the person, one line or several.
     pub fn note(&mut self, text: &str) {
-        let _ = writeln!(self.err, "{}", harmless(text));
+        self.write_err(&format!("{text}\n"));
+    }
+
+    fn write_err(&mut self, text: &str) {
+        let text = escape(text, self.colour && self.err_is_terminal);
+        let _ = self.err.write_all(text.as_bytes());
         let _ = self.err.flush();
     }
 
@@ -168,8 +187,7 @@ impl<'a> Io<'a> {
 
     /// Asks on the error stream and reads a line. `None`: no answer is to be had.
     pub fn ask(&mut self, question: &str) -> Option<String> {
-        let _ = write!(self.err, "{}", harmless(question));
-        let _ = self.err.flush();
+        self.write_err(question);
         let mut line = String::new();
         match self.input.read_line(&mut line) {
             Ok(read) if read > 0 => Some(line.trim().to_owned()),
@@ -178,24 +196,34 @@ impl<'a> Io<'a> {
     }
 }
 
-/// `text` without what a terminal obeys: of an object or an error, anybody may have written it.
-/// What we mark with ourselves stays: bold, underlined, red, green, yellow.
+/// Escapes control characters for a terminal. Line breaks, tabs and the plugin's own styles (bold,
+/// underline, red, green and yellow) are kept.
 pub fn harmless(text: &str) -> Cow<'_, str> {
-    let is_obeyed = |c: char| c.is_control() && c != '\n' && c != '\t';
-    if !text.contains(is_obeyed) {
+    escape(text, true)
+}
+
+fn escape(text: &str, keep_styles: bool) -> Cow<'_, str> {
+    let is_unsafe = |c: char| is_unprintable(c) && c != '\n' && c != '\t';
+    if !text.contains(is_unsafe) {
         return Cow::Borrowed(text);
     }
-    let mut parts = text.split('\x1b');
-    let mut shown = parts.next().unwrap_or_default().replace(is_obeyed, " ");
-    for part in parts {
-        let style = part.strip_prefix('[').and_then(|rest| rest.split_once('m'));
-        let is_colour = |code: &str| matches!(code, "" | "0" | "1" | "4" | "31" | "32" | "33");
-        if style.is_some_and(|(codes, _)| codes.split(';').all(is_colour)) {
-            shown.push('\x1b');
+    let (mut escaped, mut copied) = (String::new(), 0);
+    for (at, character) in text.match_indices(is_unsafe) {
+        if !(keep_styles && starts_with_style(&text[at..])) {
+            escaped.push_str(&text[copied..at]);
+            escaped.push_str(&printable(character));
+            copied = at + character.len();
         }
-        shown.push_str(&part.replace(is_obeyed, " "));
     }
-    Cow::Owned(shown)
+    Cow::Owned(escaped + &text[copied..])
+}
+
+fn starts_with_style(text: &str) -> bool {
+    let style = text
+        .strip_prefix("\x1b[")
+        .and_then(|rest| rest.split_once('m'));
+    let is_own = |code: &str| matches!(code, "" | "0" | "1" | "4" | "31" | "32" | "33");
+    style.is_some_and(|(codes, _)| codes.split(';').all(is_own))
 }
 
 fn terminal_size() -> Option<Size> {
@@ -223,9 +251,13 @@ mod tests {
     #[test]
     fn what_others_wrote_does_not_move_hide_or_retitle_anything() {
         let hostile = "m1 \x1b]0;t\x07\x1b[2J\x1b[8m\u{9b}2J\rx";
-        assert_eq!(harmless(hostile), "m1 ]0;t [2J[8m 2J x");
+        assert_eq!(
+            harmless(hostile),
+            r"m1 \u{1b}]0;t\u{7}\u{1b}[2J\u{1b}[8m\u{9b}2J\rx"
+        );
         let ours = "\x1b[1m\x1b[31mdemo\x1b[0m\n\tx";
         assert_eq!(harmless(ours), ours);
+        assert!(!escape(ours, false).contains('\x1b'));
     }
 
     #[test]

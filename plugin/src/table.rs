@@ -1,4 +1,6 @@
-//! Tables as kubectl draws them: upper-case headers, three blanks, no borders.
+//! Renders tables like kubectl: uppercase headers, three spaces between columns and no borders.
+
+use ichor_rules::text::printable;
 
 const GAP: &str = "   ";
 
@@ -27,8 +29,7 @@ impl Table {
                     if cell.is_empty() {
                         "<none>".to_owned()
                     } else {
-                        // A row is a line, whatever an object says.
-                        cell.replace(char::is_control, " ")
+                        printable(&cell).into_owned()
                     }
                 })
                 .collect(),

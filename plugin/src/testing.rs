@@ -2,7 +2,7 @@
 
 use ichor_api::cluster::{EtcdMemberStatus, EtcdStatus, RoleCounts};
 use ichor_api::common::set_condition;
-use ichor_api::conditions::{READY, REMOVAL};
+use ichor_api::conditions::{READY, REMOVAL, SCHEDULABLE};
 use ichor_api::machine::MachineIdentity;
 use ichor_api::{ConditionStatus, MachineRole, TalosCluster, TalosMachine, names};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -82,7 +82,17 @@ pub(crate) fn control_plane(name: &str) -> TalosMachine {
 
 /// A healthy worker.
 pub(crate) fn worker(name: &str) -> TalosMachine {
-    machine(name, MachineRole::Worker, name)
+    let mut worker = machine(name, MachineRole::Worker, name);
+    set_condition(
+        &mut worker.status.get_or_insert_default().conditions,
+        SCHEDULABLE,
+        ConditionStatus::True,
+        "AcceptsPods",
+        "",
+        None,
+        ago(3600).0,
+    );
+    worker
 }
 
 /// The same, with its deletion begun.

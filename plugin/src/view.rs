@@ -1,7 +1,7 @@
-//! From objects to what a person reads. Pure: fixed objects and a fixed time give the
-//! same text.
+//! Renders objects as text and reports. These modules do no I/O.
 
 pub mod advice;
+pub mod config;
 pub mod doctor;
 pub mod drain;
 pub mod history;

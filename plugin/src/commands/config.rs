@@ -1,19 +1,30 @@
-//! `kubectl ichor config diff [MACHINE]` and `config apply MACHINE`.
+//! `kubectl ichor config diff` and `config apply`: report and overwrite configuration drift.
 
-use ichor_api::machine::EntryState;
 use ichor_api::{TalosConfigPatch, TalosMachine, names};
-use ichor_rules::configuration::{Difference, Said, differences, is_sealed};
+use ichor_rules::configuration::{Said, differences};
+use ichor_rules::shell::Command;
 use kube::api::{Api, ListParams, Patch, PatchParams};
 use serde_json::json;
 
 use super::removal::find;
+use crate::cli::Output;
 use crate::error::{Error, Request, exit};
 use crate::io::Io;
+use crate::output;
 use crate::resources::{self, MACHINES, PATCHES, name_of};
 use crate::session::Session;
+use crate::view::advice::Advice;
+use crate::view::config::{Machine, Report, Setting};
+use crate::view::status;
 
-/// Shows where machines do not have what their patches say.
-pub async fn diff(session: &Session, name: Option<&str>, io: &mut Io<'_>) -> Result<u8, Error> {
+/// Exits with 4 if a machine differs from its patches.
+pub async fn diff(
+    session: &Session,
+    name: Option<&str>,
+    output: Option<Output>,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
+    output::only(output, &output::DOCUMENTS, "config diff")?;
     let namespace = &session.namespace;
     let one = match name {
         Some(name) => Some(find(session, name).await?),
@@ -27,7 +38,7 @@ pub async fn diff(session: &Session, name: Option<&str>, io: &mut Io<'_>) -> Res
         .await;
     session.tell(io);
     let patches: Vec<Said> = patches?.items.into_iter().map(Said::by).collect();
-    let mut lines = Vec::new();
+    let mut report = Report::default();
     let (mut theirs, mut waits) = (None, false);
     let others: Vec<&TalosMachine> = all.iter().collect();
     let asked = one.as_ref().map_or(all.as_slice(), std::slice::from_ref);
@@ -38,62 +49,69 @@ pub async fn diff(session: &Session, name: Option<&str>, io: &mut Io<'_>) -> Res
             continue;
         }
         let name = name_of(&machine.metadata);
-        lines.push(format!("{name} does not have all that its patches say:"));
-        lines.extend(all.iter().map(line));
+        let differences = all.into_iter().map(Setting::from).collect();
+        report.machines.push(Machine { name, differences });
         waits |= machine.waits_for_boot();
         theirs = theirs.or_else(|| machine.conflict().map(|_| name));
     }
-    if lines.is_empty() {
-        io.out_lines([
-            "Nothing is still to come, and nobody else has changed what patches set.".to_owned(),
-        ]);
-        return Ok(exit::DONE);
+    // The comparison works without permission to list clusters.
+    let clusters = resources::clusters(session, Some(namespace), None)
+        .await
+        .unwrap_or_default();
+    for group in status::group(&clusters, asked, None) {
+        if let Some(lasting) = group.agents_silence(session.clock())
+            && !group.machines.is_empty()
+        {
+            report.stale = true;
+            io.note(&format!("Warning: the agent has not reported on TalosCluster {}{lasting}, so this comparison may be stale.", group.name));
+        }
     }
+    let code = if report.machines.is_empty() {
+        exit::DONE
+    } else {
+        exit::WAIT
+    };
+    if let Some(form) = output {
+        output::document(io, form, &report)?;
+        return Ok(code);
+    }
+    io.out_lines(report.lines());
     let here = session.given.at(namespace);
     if waits {
-        lines.push("To have those rebooted that wait for it, one after the other:".to_owned());
-        lines.push(format!("  kubectl ichor reboot --pending{here}"));
+        let text = "To reboot the machines that require it, one at a time:";
+        io.out_lines(
+            Advice::run(text, Command::new("kubectl ichor reboot --pending"), &here).lines(),
+        );
     }
     if let Some(name) = theirs {
-        lines.push("To overwrite what somebody else has set there:".to_owned());
-        lines.push(format!("  kubectl ichor config apply {name}{here}"));
+        let text = format!("To overwrite the changes made outside Ichor on {name}:");
+        io.out_lines(
+            Advice::run(
+                text,
+                Command::new("kubectl ichor config apply").arg(name),
+                &here,
+            )
+            .lines(),
+        );
     }
-    io.out_lines(lines);
-    Ok(exit::WAIT)
+    Ok(code)
 }
 
-fn line(one: &Difference) -> String {
-    let said = |value: &Option<String>| match value {
-        Some(document) if is_sealed(document) => "what nobody may read".to_owned(),
-        Some(document) if document.starts_with('{') => document.clone(),
-        Some(value) => format!("{value:?}"),
-        None => "nothing".to_owned(),
-    };
-    let (title, wanted) = (&one.title, said(&one.wanted));
-    match one.state {
-        EntryState::Conflict => {
-            let found = said(&one.found);
-            format!("  {title}: {wanted}, and somebody else has set {found}")
-        }
-        EntryState::Failed => {
-            format!("  {title}: {wanted}, which it has tried and was not well with")
-        }
-        EntryState::Staged => format!("  {title}: {wanted}, with the next boot"),
-        _ if one.wanted.is_none() => format!("  {title}: still to be taken back"),
-        _ => format!("  {title}: {wanted}, still to come"),
-    }
-}
-
-/// Has what somebody else has set on a machine overwritten by what its patches say.
-pub async fn apply(session: &Session, name: &str, io: &mut Io<'_>) -> Result<u8, Error> {
+/// Asks the agent to overwrite settings that were changed outside Ichor.
+pub async fn apply(
+    session: &Session,
+    name: &str,
+    output: Option<Output>,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
+    output::only(output, &output::CHANGES, "config apply")?;
     let machine = find(session, name).await;
     session.tell(io);
     let machine = machine?;
     let (name, namespace) = (name_of(&machine.metadata), &session.namespace);
     let Some(conflict) = machine.conflict() else {
-        io.out_lines([format!(
-            "Nobody else has changed on {name} what its patches set."
-        )]);
+        let message = format!("{name} is unchanged: the agent has reported no drift to overwrite.");
+        output::changed(session, output, "config-apply", &machine, &message, io).await?;
         return Ok(exit::DONE);
     };
     let patch = json!({"metadata": {
@@ -107,6 +125,7 @@ pub async fn apply(session: &Session, name: &str, io: &mut Io<'_>) -> Result<u8,
         .bounded(request, api.patch(name, &params, &patch))
         .await?;
     session.tell(io);
-    io.out_lines([format!("{name} is given what its patches say.")]);
+    let message = format!("Overwrite requested: the agent will reapply the patches to {name}.");
+    output::changed(session, output, "config-apply", &machine, &message, io).await?;
     Ok(exit::DONE)
 }

@@ -1,4 +1,4 @@
-//! `kubectl ichor doctor`: is all well with the installation.
+//! `kubectl ichor doctor`: reads the installation and runs the checks.
 
 mod evidence;
 
@@ -31,7 +31,7 @@ pub async fn run(
     output: Option<Output>,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    output::only(output, &[Output::Json, Output::Yaml], "doctor")?;
+    output::only(output, &output::DOCUMENTS, "doctor")?;
     let started = Instant::now();
     let mut announced = BTreeSet::new();
     let checks = loop {
@@ -66,7 +66,7 @@ fn seen<T>(answer: Result<T, Error>) -> Result<Seen<T>, Error> {
         Err(error) if error.is_not_found() => Ok(Ok(None)),
         Err(error) => match &error {
             Error::Api { request, .. } if error.is_forbidden() => {
-                Ok(Err(format!("you may not {request}")))
+                Ok(Err(format!("you do not have permission to {request}")))
             }
             _ => Err(error),
         },
@@ -154,7 +154,7 @@ async fn silence(session: &Session) -> Result<Seen<String>, Error> {
     const OPERATIONS: &str = "talosoperations.ichor.maesh.dev";
     let operation = json!({
         "metadata": {"name": "ichor-doctor"},
-        "spec": {"clusterRef": {"name": "none"}, "upgrade": {"image": "none"}},
+        "spec": {"clusterRef": {"name": "none"}, "reboot": {"target": {"role": "worker"}}},
     });
     let operation = serde_json::from_value(operation).map_err(kube::Error::SerdeError);
     let api: Api<ichor_api::TalosOperation> =

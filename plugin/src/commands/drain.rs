@@ -1,9 +1,14 @@
-//! `kubectl ichor drain [status] NODE|MACHINE [-w]`: from status alone.
+//! `kubectl ichor drain NODE|MACHINE`: reports or watches a drain. It never starts one.
 
+use futures::StreamExt as _;
+use futures::stream::select;
 use ichor_api::TalosMachine;
 use kube::api::Api;
 use kube::runtime::watcher;
+use serde_json::json;
 
+use super::removal::Around;
+use super::status::{Either, Known, operations};
 use crate::cli::Output;
 use crate::error::{Error, exit};
 use crate::follow::{self, Change, Frame};
@@ -29,15 +34,16 @@ pub async fn run(
     let found = resources::find_machine(session, name).await;
     session.tell(io);
     let machine = found?;
+    let around = Around::of(session, &machine).await;
     if watch {
-        output::only(output, &[Output::Wide], "drain status --watch")?;
-        return follow_drain(session, &machine, io).await;
+        return follow_drain(session, &machine, around, output, io).await;
     }
+    let group = around.group(&machine);
     match output {
         Some(form @ (Output::Json | Output::Yaml)) => {
-            output::document(io, form, &drain::report(&machine))?;
+            output::document(io, form, &drain::report(&machine, &group))?;
         }
-        _ => io.out_lines(drain::lines(&machine, &session.format(io))),
+        _ => io.out_lines(drain::lines(&machine, &group, &session.format(io))),
     }
     Ok(exit::DONE)
 }
@@ -45,6 +51,8 @@ pub async fn run(
 async fn follow_drain(
     session: &Session,
     machine: &TalosMachine,
+    mut around: Around,
+    output: Option<Output>,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     let name = name_of(&machine.metadata).to_owned();
@@ -52,30 +60,50 @@ async fn follow_drain(
     let namespace = session.namespace.clone();
     let api: Api<TalosMachine> = Api::namespaced(session.client(), &namespace);
     let config = watcher::Config::default().fields(&format!("metadata.name={name}"));
-    let changes = follow::changes(api, config, MACHINES, Some(&namespace));
-    let mut latest: Option<TalosMachine> = None;
-    let gone = || Frame::End(vec![format!("{name} is gone.")]);
+    let machines = follow::changes(api, config, MACHINES, Some(&namespace))
+        .map(|c| c.map(|c| Either::Machines(Box::new(c))));
+    let changes = select(machines, operations(session, Some(&namespace)))
+        .map(|change| change.map(Either::change));
+    let (mut known_machines, mut known_operations) = (Known(None), Known(None));
+    let mut was_draining = false;
     follow::run(session, io, changes, |change, format| {
         match change {
-            Some(Change::All(all)) => match all.into_iter().find(|m| m.metadata.uid == uid) {
-                Some(found) => latest = Some(found),
-                None => return gone(),
-            },
-            Some(Change::Applied(found)) if found.metadata.uid == uid => latest = Some(found),
-            Some(Change::Gone(found)) if found.metadata.uid == uid => return gone(),
+            Some(Change::Applied(Either::Machines(change))) => known_machines.take(*change),
+            Some(Change::Applied(Either::Operations(change))) => {
+                known_operations.take(*change);
+                around.set_operations(&known_operations);
+            }
             _ => {}
         }
-        let Some(machine) = &latest else {
+        let Some(machines) = &known_machines.0 else {
             return Frame::NotYet;
         };
-        let lines = drain::lines(machine, format);
+        let Some(machine) = machines.values().find(|m| m.metadata.uid == uid) else {
+            let gone = json!({"machine": name, "draining": false, "exists": false});
+            return match output {
+                Some(form @ (Output::Json | Output::Yaml)) => Frame::document(form, &gone).last(),
+                _ => Frame::End(vec![format!("TalosMachine {name} no longer exists.")]),
+            };
+        };
+        let group = around.group(machine);
+        let is_draining = drain::by_operation(machine, &group).is_some();
+        let operation_moved_on = std::mem::replace(&mut was_draining, is_draining) && !is_draining;
+        let frame = match output {
+            Some(form @ (Output::Json | Output::Yaml)) => {
+                Frame::document(form, &drain::report(machine, &group))
+            }
+            _ if operation_moved_on => {
+                Frame::Show(vec![format!("{name} is no longer being drained.")])
+            }
+            _ => Frame::Show(drain::lines(machine, &group, format)),
+        };
         let nothing_left = machine
             .drain_under_way()
             .is_some_and(|d| d.remaining == 0 && d.last_pass_at.is_some());
-        if nothing_left || machine.is_drained() {
-            Frame::End(lines)
+        if nothing_left || machine.is_drained() || operation_moved_on {
+            frame.last()
         } else {
-            Frame::Show(lines)
+            frame
         }
     })
     .await?;

@@ -1,4 +1,4 @@
-//! `kubectl ichor history [-A]`: from TalosClusters' status alone.
+//! `kubectl ichor history`: lists the removals recorded in the status of each TalosCluster.
 
 use crate::cli::Output;
 use crate::error::{Error, exit};
@@ -15,7 +15,7 @@ pub async fn run(
     output: Option<Output>,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    output::only(output, &[Output::Json, Output::Yaml], "history")?;
+    output::only(output, &output::DOCUMENTS, "history")?;
     let namespace = (!all).then(|| session.namespace.clone());
     let clusters = resources::clusters(session, namespace.as_deref(), None).await;
     session.tell(io);
@@ -24,7 +24,7 @@ pub async fn run(
     if let Some(form) = output {
         output::document(io, form, &removals)?;
     } else if removals.is_empty() {
-        let none = "No removal has ended yet.";
+        let none = "No finished removals found.";
         io.note(&resources::or_elsewhere(session, all, none, "history").await);
     } else {
         io.out_lines(history::lines(&removals, session.clock()));

@@ -1,4 +1,4 @@
-//! `kubectl ichor init [CLUSTER] [--apply]`: declares a cluster that runs already.
+//! `kubectl ichor init [CLUSTER]`: prints or creates the objects for a running cluster.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::Node;
 use kube::api::{Api, ApiResource, DynamicObject, PostParams};
 use kube::core::GroupVersionKind;
 use serde::de::IgnoredAny;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::cli::{InitArgs, Output};
 use crate::error::{Error, Request, exit};
@@ -28,7 +28,7 @@ pub async fn run(
     output: Option<Output>,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    output::only(output, &[Output::Yaml], "init")?;
+    output::only(output, &[Output::Json, Output::Yaml, Output::Name], "init")?;
     let mut declared = if args.only_namespace {
         init::namespace(namespace.unwrap_or(names::CLUSTERS_NAMESPACE))
     } else {
@@ -47,20 +47,32 @@ pub async fn run(
     session.tell(io);
     if !declared.there.is_empty() {
         let there = declared.there.join(", ");
-        io.note(&format!("There already, and left as it is: {there}."));
+        io.note(&format!("Existing objects, left unchanged: {there}."));
     }
     let mut account = None;
+    let mut items = Vec::new();
+    // Also start the first YAML document with a separator, so that it can be appended to a file.
+    io.printed_document = true;
     for (place, object) in missing {
         if args.apply {
-            place.create(session, object).await?;
-            io.out_lines([format!("{} created", place.title)]);
-            if place.resource == TALOS_ACCOUNTS {
-                account = Some(place);
-            }
-        } else {
-            io.out("---\n");
-            output::document(io, Output::Yaml, &object)?;
+            place.create(session, object.clone()).await?;
         }
+        match output {
+            Some(Output::Name) => io.out(&format!("{}\n", place.reference)),
+            Some(Output::Json) => items.push(object),
+            None if args.apply => {}
+            _ => output::document(io, Output::Yaml, &object)?,
+        }
+        if args.apply && output != Some(Output::Name) {
+            io.out_lines([format!("{} created", place.title)]);
+        }
+        if args.apply && place.resource == TALOS_ACCOUNTS {
+            account = Some(place);
+        }
+    }
+    if output == Some(Output::Json) {
+        let list = json!({"apiVersion": "v1", "kind": "List", "items": items});
+        output::document(io, Output::Json, &list)?;
     }
     for note in declared.notes {
         io.note(&note);
@@ -74,7 +86,7 @@ pub async fn run(
     if args.apply {
         let flags = session.given.flags();
         io.note(&format!(
-            "See whether all is well:\n  kubectl ichor doctor{flags}"
+            "To check the installation:\n  kubectl ichor doctor{flags}"
         ));
     }
     Ok(exit::DONE)
@@ -132,6 +144,8 @@ struct Place {
     namespace: Option<String>,
     name: String,
     title: String,
+    /// The name as `-o name` prints it.
+    reference: String,
 }
 
 impl Place {
@@ -160,6 +174,10 @@ impl Place {
             namespace: namespace.map(str::to_owned),
             name: name.to_owned(),
             title: format!("{kind} {name}"),
+            reference: match group {
+                "" => format!("{}/{name}", kind.to_lowercase()),
+                group => format!("{}.{group}/{name}", kind.to_lowercase()),
+            },
         }
     }
 

@@ -1,10 +1,12 @@
-//! One machine's story, and following its removal to the end.
+//! `kubectl ichor status MACHINE`: shows one machine, or watches it until its removal ends.
 
 use futures::StreamExt as _;
 use futures::stream::select;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
+use ichor_rules::shell::Command;
 use kube::api::Api;
 use kube::runtime::watcher;
+use serde_json::json;
 
 use super::status::{Either, Known, operations};
 use crate::cli::{Output, RemovalAction};
@@ -47,14 +49,20 @@ pub async fn show(
         && let Some(became) = became(session, name).await
     {
         session.tell(io);
-        io.out_lines([format!("{name} is gone. {became}")]);
+        report_removed(
+            session,
+            name,
+            format!("TalosMachine {name} no longer exists. {became}"),
+            output,
+            io,
+        )
+        .await?;
         return Ok(exit::DONE);
     }
     session.tell(io);
     let found = found?;
     if watch {
-        output::only(output, &[Output::Wide], "status MACHINE --watch")?;
-        follow_removal(session, &found, io).await?;
+        Box::pin(watch_machine(session, &found, output, io)).await?;
         return Ok(exit::DONE);
     }
     let around = Around::of(session, &found).await;
@@ -92,6 +100,10 @@ impl Around {
             machines: machines.unwrap_or_default(),
             operations: operations.unwrap_or_default(),
         }
+    }
+
+    pub(super) fn set_operations(&mut self, known: &Known<TalosOperation>) {
+        self.operations = known.0.iter().flatten().map(|(_, o)| o.clone()).collect();
     }
 
     /// All of them with `machine`, which may have changed since.
@@ -147,7 +159,7 @@ fn leftover(cluster: &TalosCluster, machine: &str, given: &Given) -> Option<Stri
         .any(|entry| entry.machine == machine)
     {
         return Some(format!(
-            "{machine} was let go WITHOUT being wiped. What to do:\n  kubectl ichor why{here}"
+            "{machine} was removed WITHOUT being wiped. For next steps:\n  kubectl ichor why{here}"
         ));
     }
     status
@@ -156,7 +168,7 @@ fn leftover(cluster: &TalosCluster, machine: &str, given: &Given) -> Option<Stri
         .any(|entry| entry.machine == machine)
         .then(|| {
             format!(
-                "The removal of {machine} was broken off by force. What to do:\n  kubectl ichor why{here}"
+                "The removal of {machine} was abandoned because its finalizer was removed. For next steps:\n  kubectl ichor why{here}"
             )
         })
 }
@@ -165,6 +177,42 @@ fn leftover(cluster: &TalosCluster, machine: &str, given: &Given) -> Option<Stri
 pub async fn follow_removal(
     session: &Session,
     machine: &TalosMachine,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
+    Box::pin(watch_machine(session, machine, None, io)).await
+}
+
+/// Reports on a TalosMachine that no longer exists.
+async fn report_removed(
+    session: &Session,
+    name: &str,
+    message: String,
+    output: Option<Output>,
+    io: &mut Io<'_>,
+) -> Result<(), Error> {
+    let Some(form @ (Output::Json | Output::Yaml)) = output else {
+        io.out_lines([message]);
+        return Ok(());
+    };
+    let clusters = resources::clusters(session, Some(&session.namespace), None)
+        .await
+        .unwrap_or_default();
+    let removals = history::removals(&clusters);
+    let last = removals.iter().find(|removal| removal.machine() == name);
+    let report = json!({
+        "machine": name,
+        "namespace": session.namespace,
+        "exists": false,
+        "outcome": last.map(history::Removal::outcome),
+        "message": message,
+    });
+    output::document(io, form, &report)
+}
+
+async fn watch_machine(
+    session: &Session,
+    machine: &TalosMachine,
+    output: Option<Output>,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     let name = name_of(&machine.metadata).to_owned();
@@ -197,26 +245,34 @@ pub async fn follow_removal(
             },
             Some(Change::Applied(Either::Operations(change))) => {
                 known.take(*change);
-                around.operations = known.0.iter().flatten().map(|(_, o)| o.clone()).collect();
+                around.set_operations(&known);
             }
             _ => {}
         }
-        match &latest {
-            None => Frame::NotYet,
-            Some(machine) => Frame::Show(removal::lines(machine, &around.group(machine), format)),
+        let Some(machine) = &latest else {
+            return Frame::NotYet;
+        };
+        let group = around.group(machine);
+        match output {
+            Some(form @ (Output::Json | Output::Yaml)) => {
+                Frame::document(form, &removal::report(machine, &group, format))
+            }
+            _ => Frame::Show(removal::lines(machine, &group, format)),
         }
     })
     .await;
     let last = latest.as_ref().unwrap_or(machine);
     if matches!(followed, Err(Error::Interrupted)) && last.is_being_deleted() {
         let here = session.given.at(&namespace);
+        let watch = Command::new("kubectl ichor status").arg(&name).words("-w");
+        let cancel = Command::new("kubectl ichor remove")
+            .arg(&name)
+            .words("--cancel");
         io.note(&format!(
-            "\nThe removal of {name} goes on. To follow it again:\n  kubectl ichor status {name} -w{here}"
+            "\nThe removal of {name} continues. To watch it again:\n  {watch}{here}"
         ));
         if !last.is_past_return() {
-            io.note(&format!(
-                "To take it back:\n  kubectl ichor remove {name} --cancel{here}"
-            ));
+            io.note(&format!("To cancel it:\n  {cancel}{here}"));
         }
     }
     followed?;
@@ -224,14 +280,15 @@ pub async fn follow_removal(
         return Ok(exit::DONE);
     }
     if last.consents(names::CANCEL_REMOVAL) && !last.is_past_return() {
-        let taken_back = "was taken back: the node was not touched.";
-        io.out_lines([format!("The removal of {name} {taken_back}")]);
+        let message = format!("The removal of {name} was canceled. The machine was not wiped.");
+        report_removed(session, &name, message, output, io).await?;
         return Ok(exit::ERROR);
     }
     let cluster = resources::clusters(session, Some(&namespace), Some(&last.spec.cluster_ref.name))
         .await
         .unwrap_or_default();
-    io.out_lines([ending(&name, last, cluster.first(), &session.given)]);
+    let message = ending(&name, last, cluster.first(), &session.given);
+    report_removed(session, &name, message, output, io).await?;
     Ok(exit::DONE)
 }
 
@@ -243,10 +300,17 @@ fn ending(
     given: &Given,
 ) -> String {
     if let Some(left) = cluster.and_then(|cluster| leftover(cluster, name, given)) {
-        return format!("{name} is gone. {left}");
+        return format!("TalosMachine {name} no longer exists. {left}");
     }
     let removal = last.status.as_ref().and_then(|s| s.removal.as_ref());
-    let wiped = removal.is_some_and(|removal| removal.confirmed == Some(true));
-    let wiped = if wiped { " and wiped" } else { "" };
-    format!("{name} is removed{wiped}.")
+    match removal
+        .filter(|removal| !removal.not_wiped)
+        .and_then(|removal| removal.confirmed)
+    {
+        Some(true) => format!("{name} was removed and wiped."),
+        Some(false) => format!(
+            "{name} was removed and reset, and has not come back online. Power it on to reuse it."
+        ),
+        None => format!("{name} was removed."),
+    }
 }

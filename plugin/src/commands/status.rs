@@ -1,4 +1,4 @@
-//! `kubectl ichor status [CLUSTER|MACHINE] [-w] [-A]`.
+//! `kubectl ichor status [CLUSTER|MACHINE]`: reads or watches the objects that the summary shows.
 
 use std::collections::BTreeMap;
 
@@ -34,15 +34,12 @@ pub async fn run(
         return removal::show(session, name, args.watch, output, io).await;
     }
     if args.watch {
-        output::only(output, &[Output::Wide], "status --watch")?;
-        return Box::pin(watch(
-            session,
-            args,
-            namespace.as_deref(),
-            output.is_some(),
-            io,
-        ))
-        .await;
+        output::only(
+            output,
+            &[Output::Json, Output::Yaml, Output::Wide],
+            "status --watch",
+        )?;
+        return Box::pin(watch(session, args, namespace.as_deref(), output, io)).await;
     }
     let only = args.name.as_deref();
     // All lists at once: one round trip in all.
@@ -175,7 +172,7 @@ async fn watch(
     session: &Session,
     args: &StatusArgs,
     namespace: Option<&str>,
-    wide: bool,
+    output: Option<Output>,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     let only = args.name.as_deref();
@@ -214,13 +211,16 @@ async fn watch(
         };
         let operations = known_operations.0.iter().flat_map(BTreeMap::values);
         let groups = status::group_all(clusters.values(), machines.values(), operations, only);
+        if let Some(form @ (Output::Json | Output::Yaml)) = output {
+            return Frame::document(form, &status::report(&groups));
+        }
         if groups.is_empty() {
             return Frame::Show(vec![match only {
-                Some(name) => format!("TalosCluster {name} is not there."),
+                Some(name) => format!("TalosCluster {name} not found."),
                 None => none_found(namespace),
             }]);
         }
-        Frame::Show(status::lines(&groups, format, wide))
+        Frame::Show(status::lines(&groups, format, output == Some(Output::Wide)))
     }))
     .await?;
     Ok(exit::DONE)

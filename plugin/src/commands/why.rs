@@ -1,22 +1,24 @@
-//! `kubectl ichor why [MACHINE]`: why does it not go on, and which command mends that.
+//! `kubectl ichor why [MACHINE]`: explains what is blocked and how to fix it.
 
+use ichor_api::TalosMachine;
 use ichor_api::conditions::BlockedReason;
 use ichor_api::machine::DrainPodStatus;
 
 use crate::cli::Output;
 use crate::commands::removal;
 use crate::error::{Error, exit};
+use crate::format::Format;
 use crate::hold::hold;
 use crate::io::Io;
 use crate::output;
 use crate::resources::{self, name_of};
 use crate::session::Session;
 use crate::view::advice::{self, Advice};
-use crate::view::status::group_all;
-use crate::view::trouble::{Subject, Trouble, matters, told_once, unready};
+use crate::view::status::{Group, group_all};
+use crate::view::trouble::{self, Subject, Trouble};
 use crate::view::why;
 
-/// Runs it; 0 only where nobody has to do anything.
+/// Exits with 4 if anything needs attention.
 pub async fn run(
     session: &Session,
     name: Option<&str>,
@@ -24,7 +26,7 @@ pub async fn run(
     output: Option<Output>,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    output::only(output, &[], "why")?;
+    output::only(output, &output::DOCUMENTS, "why")?;
     // One that is gone may have left something behind.
     let mut gone = None;
     let machine = match name {
@@ -49,59 +51,20 @@ pub async fn run(
     session.tell(io);
     let (clusters, machines, operations) = (clusters?, machines?, operations.unwrap_or_default());
     let format = session.format(io);
-    let mut lines: Vec<String> = Vec::new();
-    let mut code = exit::DONE;
+    let mut paragraphs = Vec::new();
+    let mut report = why::Report::default();
     for group in group_all(&clusters, &machines, &operations, None) {
-        let mut told: Vec<String> = Vec::new();
-        let mut matters = matters(&group);
-        matters.retain(|matter| name.is_none_or(|name| matter.on.name == name));
-        // One that waits for approval is no trouble, until it is asked about.
-        let ours = machine.filter(|m| m.spec.cluster_ref.name == group.name && matters.is_empty());
-        matters.extend(ours.and_then(unready));
-        told_once(&mut matters);
-        for matter in &matters {
-            if matter.wants_somebody() {
-                code = exit::WAIT;
-            }
-            let advice = match blocking_pod(matter) {
-                Some(pod) => {
-                    let hold = hold(session, pod).await;
-                    advice::drain(pod, &hold, &format)
-                }
-                None if matches!(matter.subject, Subject::Machine(_))
-                    && matter.on.reason == BlockedReason::DrainFailed.as_str() =>
-                {
-                    Advice {
-                        text: "It is tried again by itself.".to_owned(),
-                        command: None,
-                    }
-                }
-                None => advice::of(matter, &group, &format),
-            };
-            // What one act ends is told once: the rest follows from the first.
-            let act = advice.command.as_ref().unwrap_or(&advice.text).clone();
-            if told.contains(&act) {
-                continue;
-            }
-            told.push(act);
-            if !lines.is_empty() {
-                lines.push(String::new());
-            }
-            lines.extend(why::lines(matter, advice, &format));
+        let mut matters = select(&group, name, machine, &format);
+        if output.is_none() {
+            matters = trouble::merged(&matters);
         }
-        let silence = group
-            .agents_silence(format.clock)
-            .filter(|_| name.is_none());
-        if let Some(since) = silence {
-            code = exit::WAIT;
-            let here = format.given.at(group.namespace);
-            let told = Advice {
-                text: format!("The agent has not been heard of{since}. See why:"),
-                command: Some(format!("kubectl ichor doctor{here}")),
-            };
-            let apart = (!lines.is_empty()).then(String::new);
-            lines.splice(0..0, told.lines().chain(apart));
+        let mut explained = Vec::new();
+        for matter in matters {
+            let advice = advise(session, &matter, &group, &format).await;
+            report.add(&group, matter.clone(), advice.clone());
+            explained.push((matter, advice));
         }
+        paragraphs.extend(why::paragraphs(&explained, &format));
     }
     if clusters.is_empty() && machines.is_empty() {
         let elsewhere = match namespace {
@@ -109,24 +72,71 @@ pub async fn run(
             None => None,
         };
         return Err(Error::Failed {
-            what: "there are no TalosClusters here".to_owned(),
+            what: "no TalosClusters found".to_owned(),
             next: elsewhere.unwrap_or_else(|| {
                 let here = session.given.at(&session.namespace);
-                format!("To declare this one:\n  kubectl ichor init{here}")
+                format!("To generate one for this Kubernetes cluster:\n  kubectl ichor init{here}")
             }),
         });
     }
-    if lines.is_empty() {
-        if let Some(missing) = gone {
-            return Err(missing);
-        }
-        lines.push(match name {
-            Some(name) => format!("{name} is healthy: nothing stands still."),
-            None => "Nothing stands still.".to_owned(),
-        });
+    if let Some(missing) = gone.filter(|_| paragraphs.is_empty()) {
+        return Err(missing);
     }
-    io.out_lines(lines);
-    Ok(code)
+    match (output, name) {
+        (Some(form), _) => output::document(io, form, &report)?,
+        _ if !paragraphs.is_empty() => io.out_lines(paragraphs.join(&String::new())),
+        (None, Some(name)) => io.out_lines([format!("{name} is healthy. Nothing is blocked.")]),
+        (None, None) => io.out_lines(["Nothing is blocked."]),
+    }
+    Ok(if report.needs_attention {
+        exit::WAIT
+    } else {
+        exit::DONE
+    })
+}
+
+/// Everything to report about `group`, or about the machine `name`, which may no longer exist.
+fn select<'a>(
+    group: &Group<'a>,
+    name: Option<&str>,
+    machine: Option<&'a TalosMachine>,
+    format: &Format,
+) -> Vec<Trouble<'a>> {
+    let mut matters = trouble::matters(group);
+    let agent = trouble::agent(group, format.clock);
+    let Some(name) = name else {
+        return agent.into_iter().chain(matters).collect();
+    };
+    matters.retain(|matter| matter.on.name == name);
+    let Some(machine) = machine.filter(|m| m.spec.cluster_ref.name == group.name) else {
+        return matters;
+    };
+    // A machine that is waiting for approval is reported only on request.
+    if matters.is_empty() {
+        matters.extend(trouble::unready(machine));
+    }
+    let is_held = matters.iter().any(|matter| matter.is_held(group))
+        || group.held().iter().any(|work| work.name == name);
+    matters.extend(trouble::restore_hold(group).filter(|_| is_held));
+    matters.extend(agent);
+    matters
+}
+
+async fn advise(
+    session: &Session,
+    matter: &Trouble<'_>,
+    group: &Group<'_>,
+    format: &Format,
+) -> Advice {
+    let is_draining = matches!(matter.subject, Subject::Machine(_))
+        && matter.on.reason == BlockedReason::DrainFailed.as_str();
+    if !is_draining || matter.is_held(group) {
+        return advice::of(matter, group, format);
+    }
+    match blocking_pod(matter) {
+        Some(pod) => advice::drain(pod, &hold(session, pod).await, format),
+        None => Advice::note("The agent keeps retrying the drain."),
+    }
 }
 
 /// The first pod that holds a drain up.
@@ -134,8 +144,7 @@ fn blocking_pod<'a>(matter: &Trouble<'a>) -> Option<&'a DrainPodStatus> {
     let Subject::Machine(machine) = matter.subject else {
         return None;
     };
-    let blocked = matter.on.reason == BlockedReason::DrainFailed.as_str();
-    let drain = machine.drain_under_way().filter(|_| blocked)?;
+    let drain = machine.drain_under_way()?;
     let stays = |pod: &&DrainPodStatus| pod.budget.is_some();
     drain.pods.iter().find(stays).or(drain.pods.first())
 }

@@ -1,26 +1,37 @@
-//! `drain status`: how far, and what holds it up.
+//! Renders `drain`: the progress of a drain and the pods that block it.
 
 use ichor_api::TalosMachine;
+use ichor_api::conditions::{BlockedReason, RemovalStep};
 use ichor_api::machine::{BudgetStatus, DrainPodStatus, DrainStatus};
+use ichor_rules::shell::Command;
+use ichor_rules::text::count;
 use serde::Serialize;
 
-use crate::format::Format;
+use crate::format::{Format, escaped};
 use crate::resources::{name_of, namespace_of, node_of};
 use crate::table::Table;
+use crate::view::advice;
+use crate::view::status::Group;
+use crate::view::trouble::{self, Subject, Trouble};
 
 /// A budget with its numbers, as a person reads them.
 pub fn budget(budget: &BudgetStatus) -> String {
     format!(
-        "{} (allows {}; {} healthy, {} needed)",
-        budget.name, budget.allowed, budget.current, budget.desired
+        "{} ({} allowed; {} healthy, {} required)",
+        budget.name,
+        count(budget.allowed, "disruption"),
+        budget.current,
+        budget.desired
     )
 }
 
 /// What is left of the drain, for one line.
 pub fn totals(drain: &DrainStatus) -> String {
     format!(
-        "{} of {} pods gone, {} left",
-        drain.evicted, drain.total, drain.remaining
+        "{} of {} evicted, {} left",
+        drain.evicted,
+        count(drain.total, "pod"),
+        drain.remaining
     )
 }
 
@@ -35,8 +46,28 @@ fn urgency(pod: &DrainPodStatus) -> u8 {
     }
 }
 
-/// Everything about the drain of `machine`, as lines.
-pub fn lines(machine: &TalosMachine, format: &Format) -> Vec<String> {
+/// The reboot or shutdown that is draining `machine`.
+pub fn by_operation<'a>(machine: &TalosMachine, group: &Group<'a>) -> Option<Trouble<'a>> {
+    let reasons = [
+        RemovalStep::Drain.as_str(),
+        BlockedReason::DrainFailed.as_str(),
+    ];
+    trouble::of_an_operation(machine, group).filter(|matter| {
+        !machine.is_being_deleted() && reasons.contains(&matter.on.reason.as_str())
+    })
+}
+
+/// Describes the drain of `machine`.
+pub fn lines(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Vec<String> {
+    let Some(matter) = by_operation(machine, group) else {
+        return escaped(for_removal(machine, format));
+    };
+    let mut lines = vec![matter.headline(format), matter.cause()];
+    lines.extend(advice::of(&matter, group, format).lines());
+    lines
+}
+
+fn for_removal(machine: &TalosMachine, format: &Format) -> Vec<String> {
     let clock = format.clock;
     let name = name_of(&machine.metadata);
     let here = format.given.at(namespace_of(&machine.metadata));
@@ -48,20 +79,20 @@ pub fn lines(machine: &TalosMachine, format: &Format) -> Vec<String> {
             "is not being drained yet"
         } else {
             return vec![format!(
-                "{name} (Node {node}) is not being drained for a removal."
+                "{name} (Node {node}) is not being drained by Ichor. This command only reports drains."
             )];
         };
         return vec![
-            format!("{name} (Node {node}) {state}. See how its removal stands:"),
-            format!("  kubectl ichor status {name}{here}"),
+            format!("{name} (Node {node}) {state}. To see the progress of its removal:"),
+            format!("  {}{here}", Command::new("kubectl ichor status").arg(name)),
         ];
     };
     let mut head = format!("{name} (Node {node}): {}", totals(drain));
     if let Some(at) = &drain.started_at {
-        head = format!("{head}; begun {}", clock.ago(at));
+        head = format!("{head}; started {}", clock.ago(at));
     }
     if let Some(at) = drain.last_pass_at.as_ref().filter(|_| !clock.absolute) {
-        head = format!("{head}, looked {}", clock.ago(at));
+        head = format!("{head}, last checked {}", clock.ago(at));
     }
     let mut lines = vec![head];
     if drain.pods.is_empty() {
@@ -88,8 +119,8 @@ pub fn lines(machine: &TalosMachine, format: &Format) -> Vec<String> {
     }
     lines.extend([
         String::new(),
-        "See what frees them:".to_owned(),
-        format!("  kubectl ichor why {name}{here}"),
+        "To see how to unblock the drain:".to_owned(),
+        format!("  {}{here}", Command::new("kubectl ichor why").arg(name)),
     ]);
     lines
 }
@@ -102,16 +133,35 @@ pub struct Report<'a> {
     node: Option<String>,
     draining: bool,
     #[serde(flatten)]
-    drain: DrainStatus,
+    operation: Option<OperationDrain<'a>>,
+    #[serde(flatten)]
+    drain: Option<DrainStatus>,
+}
+
+/// An operation reports its drain in a condition, without a list of pods.
+#[derive(Serialize)]
+struct OperationDrain<'a> {
+    operation: &'a str,
+    reason: String,
+    message: String,
 }
 
 /// The report that `-o json` prints.
-pub fn report(machine: &TalosMachine) -> Report<'_> {
+pub fn report<'a>(machine: &'a TalosMachine, group: &Group<'a>) -> Report<'a> {
+    let operation = by_operation(machine, group).and_then(|matter| match matter.subject {
+        Subject::Operation(operation) => Some(OperationDrain {
+            operation: name_of(&operation.metadata),
+            reason: matter.on.reason,
+            message: matter.on.message,
+        }),
+        _ => None,
+    });
     let drain = machine.drain_under_way().cloned();
     Report {
         machine: name_of(&machine.metadata),
         node: node_of(machine),
-        draining: drain.is_some(),
-        drain: drain.unwrap_or_default(),
+        draining: drain.is_some() || operation.is_some(),
+        drain: operation.is_none().then(|| drain.unwrap_or_default()),
+        operation,
     }
 }

@@ -1,7 +1,8 @@
-//! `history`: the removals that have ended.
+//! Renders `history`: the finished removals.
 
 use ichor_api::TalosCluster;
-use ichor_api::cluster::RemovalRecord;
+use ichor_api::cluster::{RemovalOutcome, RemovalRecord};
+use ichor_rules::text::printable;
 use serde::Serialize;
 
 use crate::age::{Clock, human, seconds_between};
@@ -23,13 +24,28 @@ impl Removal<'_> {
         &self.record.machine
     }
 
-    /// All that is known of it.
+    /// How the removal ended.
+    pub fn outcome(&self) -> RemovalOutcome {
+        self.record.outcome
+    }
+
+    /// Describes when and how the removal ended.
     pub fn sentence(&self, clock: Clock) -> String {
         let record = self.record;
         let by = record.requested_by.as_ref();
-        let by = by.map_or_else(String::new, |user| format!(", as {user} asked"));
+        let by = by.map_or_else(String::new, |user| {
+            format!(" requested by {}", printable(user))
+        });
         let ago = clock.ago(&record.finished_at);
-        format!("Its removal ended {ago}{by}: {}.", record.outcome.as_str())
+        let meaning = match record.outcome {
+            RemovalOutcome::NotSeenAgain => {
+                " The machine was reset and has not come back online. Power it on to reuse it."
+            }
+            RemovalOutcome::TakenBack => " The removal was canceled.",
+            RemovalOutcome::Wiped | RemovalOutcome::NotWiped => "",
+        };
+        let outcome = record.outcome.as_str();
+        format!("The removal{by} ended {ago} with the outcome {outcome}.{meaning}")
     }
 }
 

@@ -1,4 +1,4 @@
-//! `init`: the objects that declare a running cluster, made of its Nodes.
+//! Builds the objects that `init` creates from a running cluster's Nodes.
 
 use ichor_api::{MachineRole, TalosCluster, TalosMachine, names};
 use k8s_openapi::api::core::v1::Node;
@@ -72,11 +72,11 @@ pub fn declare(found: &Found, at: Option<&str>, name: Option<&str>) -> Result<De
     {
         return Err(Error::Failed {
             what: format!(
-                "TalosCluster {cluster} in namespace {namespace} stands for this Kubernetes cluster already"
+                "TalosCluster {cluster} in namespace {namespace} already manages this Kubernetes cluster"
             ),
             next: format!(
-                "To declare the machines that it lacks:\n  kubectl ichor init -n {namespace}{}",
-                found.given.flags()
+                "To generate the missing TalosMachines:\n  kubectl ichor init{}",
+                found.given.named(namespace)
             ),
         });
     }
@@ -91,7 +91,7 @@ pub fn declare(found: &Found, at: Option<&str>, name: Option<&str>) -> Result<De
         let name = name_of(&node.metadata);
         let info = node.status.as_ref().and_then(|s| s.node_info.as_ref());
         if !info.is_some_and(|info| info.os_image.starts_with("Talos")) {
-            let note = format!("Node {name} does not run Talos and is left out.");
+            let note = format!("Node {name} was skipped because it does not run Talos.");
             declared.notes.push(note);
             continue;
         }
@@ -100,8 +100,8 @@ pub fn declare(found: &Found, at: Option<&str>, name: Option<&str>) -> Result<De
         let mut not_wiped = statuses.flat_map(|status| &status.not_wiped);
         if not_wiped.any(|entry| Some(entry.hardware_uuid.to_lowercase()) == hardware) {
             let note = format!(
-                "Node {name} was let go without being wiped, and is left out. What to do:\n  kubectl ichor why -n {at}{}",
-                found.given.flags()
+                "Node {name} was skipped because it was removed earlier without being wiped. For next steps:\n  kubectl ichor why{}",
+                found.given.named(at)
             );
             declared.notes.push(note);
             continue;
@@ -111,7 +111,9 @@ pub fn declare(found: &Found, at: Option<&str>, name: Option<&str>) -> Result<De
             .iter()
             .flat_map(|s| s.addresses.iter().flatten());
         let Some(address) = addresses.find(|a| a.type_ == "InternalIP") else {
-            let note = format!("Node {name} has no InternalIP: write its TalosMachine by hand.");
+            let note = format!(
+                "Node {name} was skipped because it has no InternalIP. Create its TalosMachine manually."
+            );
             declared.notes.push(note);
             continue;
         };
@@ -142,7 +144,7 @@ pub fn declare(found: &Found, at: Option<&str>, name: Option<&str>) -> Result<De
         return Err(Error::Failed {
             what: format!("no Node that runs Talos has the label {CONTROL_PLANE}"),
             next: format!(
-                "Is this a Talos cluster, and the right context?\n  kubectl get nodes -o wide{}",
+                "Check that the current context points to a Talos cluster:\n  kubectl get nodes -o wide{}",
                 found.given.flags()
             ),
         });
@@ -167,7 +169,7 @@ pub fn declare(found: &Found, at: Option<&str>, name: Option<&str>) -> Result<De
             let commands =
                 advice::new_talosconfig(at, &secret, &control_planes, &found.given.flags());
             declared.notes.push(format!(
-                "The agent needs a talosconfig. Once the above is applied, make it one:\n  {}",
+                "The agent needs a talosconfig. After these objects are applied, create one:\n  {}",
                 commands.join("\n  ")
             ));
         }
@@ -254,7 +256,7 @@ mod tests {
         );
         let notes = declared.notes.join("\n");
         for part in [
-            "Node virtual does not run Talos",
+            "Node virtual",
             "\n  talosctl -n 192.0.2.1 config new",
             "\n  kubectl create secret generic prod-talosconfig -n ichor-clusters",
             "\n  kubectl label secret prod-talosconfig -n ichor-clusters",
@@ -274,7 +276,10 @@ mod tests {
         assert_eq!(account["apiVersion"], "talos.dev/v1alpha1");
         assert_eq!(account["metadata"]["name"], "main-talosconfig");
         let notes = declared.notes.join("\n");
-        assert!(notes.contains("os:admin in namespace shop"), "{notes}");
+        assert!(
+            notes.contains("os:admin") && notes.contains("shop"),
+            "{notes}"
+        );
         assert!(!notes.contains("secret"), "{notes}");
     }
 

@@ -2,6 +2,7 @@
 
 use ichor_api::conditions::{MachineReadyReason, NODE_READY, READY};
 use ichor_api::{ConditionStatus, TalosMachine};
+use ichor_rules::shell::Command;
 
 use crate::resources::name_of;
 use crate::view::advice::Advice;
@@ -32,7 +33,8 @@ pub fn advice(machine: &TalosMachine, here: &str) -> Advice {
         format!(
             "The Node of {name} is Ready, but the agent cannot reach its Talos API. Unless it stopped within the last two minutes, check spec.address, and that its firewall allows the pod subnet. To see the rule:"
         ),
-        format!("kubectl ichor doctor{here}"),
+        Command::new("kubectl ichor doctor"),
+        here,
     )
 }
 

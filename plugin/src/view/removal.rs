@@ -1,13 +1,14 @@
-//! `status MACHINE`: how it stands, how far its removal is, what it waits for, what to do.
+//! Renders `status MACHINE`: the machine's state, the progress of its removal and the next step.
 
 use anstyle::AnsiColor;
 use ichor_api::conditions::{READY, REMOVAL};
 use ichor_api::machine::{Intent, RemovalStatus};
 use ichor_api::{Condition, ConditionStatus, TalosMachine};
+use ichor_rules::shell::Command;
 use serde::Serialize;
 
 use crate::age::{Clock, human, point, seconds_between};
-use crate::format::Format;
+use crate::format::{Format, escaped};
 use crate::resources::{name_of, namespace_of, node_of};
 use crate::table::Table;
 use crate::view::advice::{self, Advice};
@@ -18,14 +19,21 @@ use crate::view::trouble;
 /// What a person can do now, where there is something.
 fn next_step(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Option<Advice> {
     if let Some(since) = group.agents_silence(format.clock) {
-        let text = format!("Nothing goes on: the agent has not been heard of{since}. See why:");
+        let text = format!(
+            "The agent has not reported{since}, so this status is stale. To check the agent:"
+        );
         let here = format.given.at(group.namespace);
-        return Some(Advice::run(text, format!("kubectl ichor doctor{here}")));
+        return Some(Advice::run(
+            text,
+            Command::new("kubectl ichor doctor"),
+            &here,
+        ));
     }
     if machine.is_being_deleted() {
         return Some(advice::removal(machine, group, format));
     }
-    let trouble = trouble::unready(machine)
+    let trouble = trouble::awaiting_power_on(machine, group)
+        .or_else(|| trouble::unready(machine))
         .or_else(|| trouble::control_plane(machine))
         .or_else(|| trouble::configuration(machine))?;
     Some(advice::of(&trouble, group, format))
@@ -35,30 +43,32 @@ fn headline(machine: &TalosMachine, format: &Format) -> String {
     let name = name_of(&machine.metadata);
     let (colour, told, condition) = if machine.is_being_deleted() {
         match machine.condition(REMOVAL) {
-            None => return format!("{name} is being deleted; the agent has not begun."),
+            None => {
+                return format!("{name} is being deleted; the agent has not started the removal.");
+            }
             Some(c) if c.status == ConditionStatus::True => {
                 (AnsiColor::Green, "is being removed", c)
             }
-            Some(c) => (AnsiColor::Yellow, "stands still", c),
+            Some(c) => (AnsiColor::Yellow, "is blocked", c),
         }
     } else {
         let ready = machine.condition(READY);
         let unready = ready.filter(|c| c.status != ConditionStatus::True);
         match unready.or(machine.unready_control_plane()).or(ready) {
             None if !machine.spec.approved => return format!("{name} is not approved."),
-            None => return format!("{name} is new: the agent has not looked at it yet."),
+            None => return format!("{name} is new: the agent has not checked it yet."),
             Some(c) if c.status == ConditionStatus::True => {
                 let told = format!("{name} is healthy");
                 return format!("{}.", format.paint(AnsiColor::Green, &told));
             }
-            Some(c) => (AnsiColor::Yellow, "wants attention", c),
+            Some(c) => (AnsiColor::Yellow, "needs attention", c),
         }
     };
     let lasting = format
         .clock
         .lasting(Some(trouble::since(machine, condition)));
-    let told = format.paint(colour, &format!("{name} {told}"));
-    format!("{told}: {}{lasting}", condition.reason)
+    let rest = format!(": {}{lasting}", condition.reason);
+    format.headline(colour, &format!("{name} {told}"), &rest)
 }
 
 /// Where and what it is.
@@ -112,13 +122,14 @@ pub fn lines(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Vec<
     let clock = format.clock;
     if !machine.is_being_deleted()
         && let Some(matter) = trouble::of_an_operation(machine, group)
+            .or_else(|| trouble::awaiting_power_on(machine, group))
     {
         let advice = advice::of(&matter, group, format);
         let told = [matter.headline(format), matter.cause()];
         let last = [place(machine, group), String::new()];
-        return told.into_iter().chain(last).chain(advice.lines()).collect();
+        return escaped(told.into_iter().chain(last).chain(advice.lines()));
     }
-    let mut lines = vec![headline(machine, format)];
+    let mut lines = Vec::new();
     let type_ = if machine.is_being_deleted() {
         REMOVAL
     } else {
@@ -131,12 +142,12 @@ pub fn lines(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Vec<
         .unready_control_plane()
         .filter(|_| !machine.is_being_deleted())
     {
-        lines.push(format!("Its control plane is not ready: {}", pods.message));
+        lines.push(format!("Control plane not ready: {}", pods.message));
     }
     if trouble::unready(machine).is_none()
         && let Some(matter) = trouble::configuration(machine)
     {
-        lines.push(format!("Its configuration: {}", matter.on.message));
+        lines.push(format!("Configuration: {}", matter.on.message));
     }
     lines.push(place(machine, group));
     let status = machine.status.as_ref();
@@ -155,8 +166,9 @@ pub fn lines(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Vec<
                     "Partitions to wipe: {}{}",
                     removal.wiped.join(", "),
                     match removal.confirmed {
-                        Some(true) => " (confirmed: the machine is in maintenance)",
-                        Some(false) => " (not confirmed: the machine was not seen since)",
+                        Some(true) => " (confirmed: the machine is in maintenance mode)",
+                        Some(false) =>
+                            " (not confirmed: the machine has been unreachable since the reset)",
                         None => "",
                     }
                 ));
@@ -167,7 +179,7 @@ pub fn lines(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Vec<
         }
         if let Some(intent) = status.and_then(|s| s.intent.as_ref()) {
             lines.push(format!(
-                "{} was sent, and its result is waited for.",
+                "{} request sent; waiting for the result.",
                 intent.step
             ));
         }
@@ -181,13 +193,15 @@ pub fn lines(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Vec<
         .is_some_and(|c| c.status == ConditionStatus::False);
     if machine.is_being_deleted() && stands && !machine.is_past_leave() {
         let here = format.given.at(namespace_of(&machine.metadata));
-        lines.push("Or take the removal back:".to_owned());
-        lines.push(format!(
-            "  kubectl ichor remove {} --cancel{here}",
-            name_of(&machine.metadata)
-        ));
+        let cancel = Command::new("kubectl ichor remove")
+            .arg(name_of(&machine.metadata))
+            .words("--cancel");
+        let cancel = format!("  {cancel}{here}");
+        if !lines.contains(&cancel) {
+            lines.extend(["To cancel the removal:".to_owned(), cancel]);
+        }
     }
-    lines
+    [vec![headline(machine, format)], escaped(lines)].concat()
 }
 
 /// `-o json` and `-o yaml`.
@@ -196,6 +210,7 @@ pub fn lines(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Vec<
 pub struct Report<'a> {
     machine: &'a str,
     namespace: &'a str,
+    exists: bool,
     deleting: bool,
     condition: Option<&'a Condition>,
     removal: Option<&'a RemovalStatus>,
@@ -210,6 +225,7 @@ pub fn report<'a>(machine: &'a TalosMachine, group: &Group<'_>, format: &Format)
     Report {
         machine: name_of(&machine.metadata),
         namespace: namespace_of(&machine.metadata),
+        exists: true,
         deleting: machine.is_being_deleted(),
         condition: machine.condition(REMOVAL),
         removal: status.and_then(|s| s.removal.as_ref()),

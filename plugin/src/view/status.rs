@@ -1,4 +1,4 @@
-//! `status`: a cluster at a glance.
+//! Renders `status`: a summary of each cluster and its machines.
 
 use std::collections::BTreeMap;
 
@@ -8,14 +8,18 @@ use ichor_api::cluster::{
 };
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{ClusterReason, READY, REMOVAL, TRANSITIONING};
+use ichor_api::operation::NodeAction;
+use ichor_api::restore::HeldWork;
 use ichor_api::{
     Condition, ConditionStatus, MachineRole, TalosCluster, TalosMachine, TalosOperation, names,
 };
 use ichor_rules::count::counts_as_approved;
+use ichor_rules::shell::Command;
+use ichor_rules::text::{count, printable};
 use serde::Serialize;
 
 use crate::age::{Clock, seconds_between};
-use crate::format::{Format, Given};
+use crate::format::{Format, Given, abridged, escaped};
 use crate::resources::{name_of, namespace_of, node_of};
 use crate::table::Table;
 use crate::view::trouble::{self, Activity, Subject, Trouble};
@@ -42,7 +46,15 @@ pub struct Group<'a> {
     pub operations: Vec<&'a TalosOperation>,
 }
 
-impl Group<'_> {
+impl<'a> Group<'a> {
+    /// The work that is held after a possible etcd restore.
+    pub fn held(&self) -> &'a [HeldWork] {
+        let record = self.cluster.and_then(TalosCluster::restore_detection);
+        record
+            .filter(|record| record.hold.is_some())
+            .map_or(&[], |record| &record.held)
+    }
+
     /// Its name, with the namespace where that is not the one that is asked by default.
     pub fn title(&self, given: &Given) -> String {
         if given.is_default(self.namespace) {
@@ -254,14 +266,14 @@ fn counts(group: &Group<'_>, role: MachineRole) -> String {
 
 fn etcd_line(etcd: Option<&EtcdStatus>, clock: Clock) -> String {
     let Some(etcd) = etcd else {
-        return "not seen yet by the agent".to_owned();
+        return "not yet reported by the agent".to_owned();
     };
     let mut parts = vec![
-        format!("{} voters", etcd.voters),
+        count(etcd.voters, "voter"),
         format!("{} healthy", etcd.healthy),
     ];
     if etcd.learners > 0 {
-        parts.push(format!("{} not voting yet", etcd.learners));
+        parts.push(count(etcd.learners, "learner"));
     }
     parts.push(match &etcd.leader {
         Some(leader) => format!("leader {leader}"),
@@ -290,11 +302,10 @@ fn etcd_line(etcd: Option<&EtcdStatus>, clock: Clock) -> String {
 fn as_of(etcd: &EtcdStatus, clock: Clock) -> String {
     match &etcd.observed_at {
         _ if clock.absolute => String::new(),
-        None => " (nobody knows as of when)".to_owned(),
-        Some(at) if seconds_between(at, clock.now) > ETCD_STALE_AFTER => format!(
-            " (as of {}: too old to rely on; does the agent run?)",
-            clock.ago(at)
-        ),
+        None => " (age unknown)".to_owned(),
+        Some(at) if seconds_between(at, clock.now) > ETCD_STALE_AFTER => {
+            format!(" (stale: last updated {})", clock.ago(at))
+        }
         Some(at) => format!(" (as of {})", clock.ago(at)),
     }
 }
@@ -358,6 +369,7 @@ fn details(group: &Group<'_>, cluster: &TalosCluster, clock: Clock) -> Vec<Strin
 
 /// The machines that have something to tell: `wide` lists all of them, with more of each.
 fn machine_table(
+    group: &Group<'_>,
     machines: &[&TalosMachine],
     etcd: Option<&EtcdStatus>,
     format: &Format,
@@ -371,8 +383,10 @@ fn machine_table(
             .chain(wide.then_some(WIDE).into_iter().flatten()),
     );
     for machine in machines {
-        let state = match removal_word(machine) {
-            Some(removal) => removal,
+        let operation =
+            trouble::running_operation(machine, group).map(|o| operation_words(o).0.to_owned());
+        let state = match removal_word(machine).or(operation) {
+            Some(state) => state,
             None if is_ready(machine) => machine
                 .unready_control_plane()
                 .map_or("Ready", |pods| &pods.reason)
@@ -412,13 +426,11 @@ fn machine_table(
 /// How the cluster stands, in one line.
 fn verdict(group: &Group<'_>, matters: &[Trouble<'_>], format: &Format) -> String {
     let name = group.title(&format.given);
-    let told = |colour, word: &str, rest: &str| {
-        let head = format.paint(colour, &format!("{name}: {word}"));
-        format!("{head}{rest}")
-    };
+    let told =
+        |colour, word: &str, rest: &str| format.headline(colour, &format!("{name}: {word}"), rest);
     let Some(cluster) = group.cluster else {
-        let rest = ": nothing is done to these machines.";
-        return told(AnsiColor::Red, "THERE IS NO SUCH TALOSCLUSTER", rest);
+        let rest = ": the agent does not manage these machines.";
+        return told(AnsiColor::Red, "TALOSCLUSTER NOT FOUND", rest);
     };
     let of_role = |role| {
         let all = group
@@ -439,11 +451,7 @@ fn verdict(group: &Group<'_>, matters: &[Trouble<'_>], format: &Format) -> Strin
     );
     if let Some(since) = group.agents_silence(format.clock) {
         let word = format!("NO CONTACT WITH THE AGENT{since}");
-        return told(
-            AnsiColor::Red,
-            &word,
-            ". Everything below is from before that.",
-        );
+        return told(AnsiColor::Red, &word, ". The information below is stale.");
     }
     let is_unchecked = |m: &&TalosMachine| m.spec.approved && m.condition(READY).is_none();
     let is_adopting = matters.is_empty()
@@ -453,32 +461,56 @@ fn verdict(group: &Group<'_>, matters: &[Trouble<'_>], format: &Format) -> Strin
         return told(
             AnsiColor::Yellow,
             "new",
-            ": the agent looks at it in a moment.",
+            ": waiting for the agent's first report.",
         );
     }
     if let Some(rest) = without_quorum(group, matters) {
         return told(AnsiColor::Red, "NO QUORUM", &rest);
     }
-    let mut names: Vec<&str> = Vec::new();
-    let of_a_machine = |m: &&Trouble<'_>| !matches!(m.subject, Subject::Cluster);
-    let wanting = || matters.iter().filter(|matter| matter.wants_somebody());
-    // The cluster itself is named where none of its machines is.
-    let machines_alone = wanting().any(|matter| of_a_machine(&matter));
-    for matter in wanting().filter(|matter| !machines_alone || of_a_machine(matter)) {
-        if !names.contains(&matter.on.name.as_str()) {
-            names.push(&matter.on.name);
-        }
-    }
+    let (of_cluster, of_machines): (Vec<_>, Vec<_>) = matters
+        .iter()
+        .filter(|matter| matter.wants_somebody())
+        .partition(|matter| matches!(matter.subject, Subject::Cluster));
+    let mut names: Vec<&str> = of_machines.iter().map(|m| m.on.name.as_str()).collect();
     if names.is_empty() {
-        return told(AnsiColor::Green, "healthy", &format!(", {size}"));
+        names.extend(of_cluster.iter().map(|m| m.on.reason.as_str()));
     }
-    let more = match names.len().saturating_sub(3) {
-        0 => String::new(),
-        more => format!(" and {more} more"),
-    };
-    names.truncate(3);
-    let rest = format!(": {}{more}{}", names.join(", "), still_has_quorum(cluster));
-    told(AnsiColor::Yellow, "wants attention", &rest)
+    names.dedup();
+    let quorum = still_has_quorum(cluster);
+    if !names.is_empty() {
+        let rest = format!(": {}{quorum}", abridged(&names, 3));
+        return told(AnsiColor::Yellow, "needs attention", &rest);
+    }
+    match activity(group) {
+        Some(activity) => told(AnsiColor::Green, &activity, &quorum),
+        None => told(AnsiColor::Green, "healthy", &format!(", {size}")),
+    }
+}
+
+/// The STATE column and the verb for a running operation.
+fn operation_words(operation: &TalosOperation) -> (&'static str, &'static str) {
+    match &operation.spec.node {
+        Some(node) if node.action == NodeAction::Shutdown => ("ShuttingDown", "shutting down"),
+        _ => ("Rebooting", "rebooting"),
+    }
+}
+
+/// The running reboot or shutdown, with the progress of a rolling reboot.
+fn activity(group: &Group<'_>) -> Option<String> {
+    group.machines.iter().find_map(|machine| {
+        let operation = trouble::running_operation(machine, group)?;
+        let activity = format!(
+            "{} {}",
+            operation_words(operation).1,
+            name_of(&machine.metadata)
+        );
+        let machines = &operation.status.as_ref()?.machines;
+        let done = machines.iter().filter(|m| m.phase.is_over()).count();
+        Some(match machines.len() {
+            0 | 1 => activity,
+            all => format!("{activity} ({done}/{all} machines done)"),
+        })
+    })
 }
 
 /// How many voters may still fail, where some have.
@@ -488,11 +520,11 @@ fn still_has_quorum(cluster: &TalosCluster) -> String {
         return String::new();
     };
     let more = match etcd.healthy - (etcd.voters / 2 + 1) {
-        ..=0 => "no other may fail".to_owned(),
-        more => format!("{more} more may fail"),
+        ..=0 => "another failure would lose quorum".to_owned(),
+        more => format!("etcd tolerates {}", count(more, "more failure")),
     };
     let (healthy, voters) = (etcd.healthy, etcd.voters);
-    format!(". etcd has its quorum: {healthy} of {voters} voters are healthy, {more}")
+    format!(". {healthy} of {voters} etcd voters are healthy; {more}")
 }
 
 /// Whether etcd has lost its quorum, and who brings it back.
@@ -516,9 +548,14 @@ fn without_quorum(group: &Group<'_>, matters: &[Trouble<'_>]) -> Option<String> 
     let back = if silent.is_empty() {
         "Restore etcd from a snapshot".to_owned()
     } else {
-        format!("Bring back {}", silent.join(" or "))
+        format!("Bring {} back online", silent.join(" or "))
     };
-    lost.then(|| format!(": {answering} of {all} control planes answer. {back}."))
+    lost.then(|| {
+        format!(
+            ": {answering} of {} reachable. {back}.",
+            count(all, "control plane")
+        )
+    })
 }
 
 /// Everything about every group, as lines: the verdict, the trouble, the machines, and what
@@ -531,8 +568,8 @@ pub fn lines(groups: &[Group<'_>], format: &Format, wide: bool) -> Vec<String> {
         if !lines.is_empty() {
             lines.push(String::new());
         }
-        let mut matters = trouble::matters(group);
-        trouble::told_once(&mut matters);
+        let all = trouble::matters(group);
+        let matters = trouble::merged(&all);
         lines.push(verdict(group, &matters, format));
         let silent = group.agents_silence(format.clock).is_some();
         is_agent_silent |= silent;
@@ -542,7 +579,7 @@ pub fn lines(groups: &[Group<'_>], format: &Format, wide: bool) -> Vec<String> {
         let shown = if wide { matters.len() } else { MATTERS };
         for matter in matters.iter().take(shown) {
             let message = if wide {
-                matter.on.message.clone()
+                printable(&matter.on.message).into_owned()
             } else {
                 matter.cause()
             };
@@ -553,9 +590,21 @@ pub fn lines(groups: &[Group<'_>], format: &Format, wide: bool) -> Vec<String> {
         if let more @ 1.. = matters.len().saturating_sub(shown) {
             lines.push(format!("  and {more} more"));
         }
+        let held: Vec<_> = group.held().iter().map(ToString::to_string).collect();
+        if !held.is_empty() {
+            lines.push(format!("  Held: {}", printable(&abridged(&held, MATTERS))));
+        }
+        if trouble::restore_hold(group).is_some() {
+            let resume =
+                Command::new("kubectl ichor resume").arg(format_args!("tcl/{}", group.name));
+            let here = format.given.at(group.namespace);
+            lines.push(format!(
+                "  Cancel any unwanted work, then release the rest: {resume}{here}"
+            ));
+        }
         if wide && let Some(cluster) = group.cluster {
             lines.push(String::new());
-            lines.extend(details(group, cluster, format.clock));
+            lines.extend(escaped(details(group, cluster, format.clock)));
         }
         let status = group.cluster.and_then(|cluster| cluster.status.as_ref());
         let etcd = status.and_then(|status| status.etcd.as_ref());
@@ -564,13 +613,17 @@ pub fn lines(groups: &[Group<'_>], format: &Format, wide: bool) -> Vec<String> {
             !wide
                 && machine.spec.role == MachineRole::Worker
                 && is_ready(machine)
-                && !matters.iter().any(|matter| matter.on.name == name)
+                && !all.iter().any(|matter| {
+                    matter.on.name == name
+                        && (matter.wants_somebody()
+                            || !matches!(matter.subject, Subject::Configuration(_)))
+                })
         };
         let (quiet, telling): (Vec<_>, Vec<_>) = group.machines.iter().partition(|m| is_quiet(m));
         if !telling.is_empty() {
             lines.push(String::new());
             let width = if wide { None } else { format.width };
-            lines.extend(machine_table(&telling, etcd, format, wide).fitting(width));
+            lines.extend(machine_table(group, &telling, etcd, format, wide).fitting(width));
         }
         match quiet.as_slice() {
             [] => {}
@@ -581,14 +634,10 @@ pub fn lines(groups: &[Group<'_>], format: &Format, wide: bool) -> Vec<String> {
     if trouble_in.is_empty() {
         let waits = |group: &Group<'_>| {
             let roles = [MachineRole::ControlPlane, MachineRole::Worker];
-            let name = roles
+            let machine = roles
                 .iter()
                 .find_map(|role| advice::pending(*role, group))?;
-            let here = format.given.at(group.namespace);
-            Some([
-                format!("{name} waits for approval. To let it in:"),
-                format!("  kubectl ichor approve {name}{here}"),
-            ])
+            Some(advice::approve(machine, group, format).lines())
         };
         if let Some(told) = groups.iter().find_map(waits) {
             lines.push(String::new());
@@ -603,15 +652,11 @@ pub fn lines(groups: &[Group<'_>], format: &Format, wide: bool) -> Vec<String> {
     };
     if let Some(here) = here {
         let command = if is_agent_silent {
-            format!("doctor{}", format.given.flags())
+            format!("  kubectl ichor doctor{}", format.given.flags())
         } else {
-            format!("why{here}")
+            format!("  kubectl ichor why{here}")
         };
-        lines.extend([
-            String::new(),
-            "What to do:".to_owned(),
-            format!("  kubectl ichor {command}"),
-        ]);
+        lines.extend([String::new(), "For causes and fixes:".to_owned(), command]);
     }
     lines
 }
@@ -637,6 +682,8 @@ struct ClusterReport<'a> {
     etcd: Option<&'a EtcdStatus>,
     machines: Vec<MachineReport<'a>>,
     going_on: Vec<Activity>,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    held: &'a [HeldWork],
     not_wiped: &'a [NotWiped],
     abandoned: &'a [AbandonedRemoval],
 }
@@ -691,6 +738,7 @@ fn cluster_report<'a>(group: &'a Group<'a>) -> ClusterReport<'a> {
             .into_iter()
             .map(|matter| matter.on)
             .collect(),
+        held: group.held(),
         not_wiped: status.map_or(&[], |s| &s.not_wiped),
         abandoned: status.map_or(&[], |s| &s.abandoned),
     }

@@ -1,6 +1,10 @@
 //! Talos ServiceAccounts, for which Talos issues and renews a talosconfig.
 
+use ichor_rules::shell::Command;
+use ichor_rules::text::printable;
 use serde_json::{Value, json};
+
+use crate::view::advice::talosctl;
 
 /// Why Talos does not issue a talosconfig, and how to fix that.
 #[derive(Debug)]
@@ -18,12 +22,22 @@ pub fn rejection(account: &Value, control_planes: &[&str], flags: &str) -> Optio
         .filter(|reason| !reason.is_empty())?;
     let name = account["metadata"]["name"].as_str()?;
     let namespace = account["metadata"]["namespace"].as_str()?;
-    let object = format!("serviceaccounts.talos.dev {name} -n {namespace}{flags}");
-    let cause = format!("Talos does not issue or renew the talosconfig ({reason})");
+    let kubectl = |verb| {
+        Command::new("kubectl")
+            .words(verb)
+            .object("serviceaccounts.talos.dev", name)
+            .namespace(namespace)
+            .to_string()
+            + flags
+    };
+    let cause = format!(
+        "Talos does not issue or renew the talosconfig ({})",
+        printable(reason)
+    );
     if !reason.contains("not allowed") {
         return Some(Rejection {
             message: cause,
-            commands: vec![format!("kubectl describe {object}")],
+            commands: vec![kubectl("describe")],
         });
     }
     let mut field =
@@ -33,20 +47,17 @@ pub fn rejection(account: &Value, control_planes: &[&str], flags: &str) -> Optio
     let field = json!({"machine": {"features": {"kubernetesTalosAPIAccess": field}}});
     document["apiVersion"] = json!("v1alpha1");
     document["kind"] = json!("KubeTalosAPIAccessConfig");
-    let patch = format!(
-        "talosctl -n {} patch machineconfig --patch",
-        control_planes.join(",")
-    );
+    let patch = |patch: Value| {
+        talosctl(&control_planes.join(","), "patch machineconfig").flag("--patch", patch)
+    };
+    let delete = kubectl("delete");
     Some(Rejection {
         message: format!(
             "{cause}.\n\
              Warning: the patch below also gives os:admin, which is root on all machines, to every namespace that is already allowed.\n\
-             To use a Secret instead, run \"kubectl delete {object}\", then \"kubectl ichor doctor{flags}\".\n\
+             To use a Secret instead, run \"{delete}\", then \"kubectl ichor doctor{flags}\".\n\
              Talos accepts only the form of the patch that the machine configuration already uses:"
         ),
-        commands: vec![
-            format!("{patch} '{field}' ||"),
-            format!("{patch} '{document}'"),
-        ],
+        commands: vec![format!("{} ||", patch(field)), patch(document).into()],
     })
 }

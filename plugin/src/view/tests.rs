@@ -1,4 +1,4 @@
-//! Renderings of fixed objects at a fixed time.
+//! Tests the views with fixed objects at a fixed time.
 
 use ichor_api::cluster::{
     AbandonedRemoval, AlarmKind, EtcdAlarm, LockStatus, NotWiped, RemovalOutcome, RemovalRecord,
@@ -24,6 +24,11 @@ fn joined(lines: &[String]) -> String {
 fn story(machine: &TalosMachine) -> Vec<String> {
     let groups = status::group(None, [machine], None);
     removal::lines(machine, &groups[0], &format())
+}
+
+fn drain_text(machine: &TalosMachine) -> String {
+    let groups = status::group(None, [machine], None);
+    joined(&drain::lines(machine, &groups[0], &format()))
 }
 
 /// A cluster in the middle of things: cp-1 being drained, cp-4 joined, worker-2 away.
@@ -57,7 +62,7 @@ fn busy() -> (TalosCluster, Vec<TalosMachine>) {
         HEALTHY,
         ConditionStatus::False,
         "AbandonedRemoval",
-        "the removal of cp-0 was broken off by force",
+        "the removal of cp-0 was abandoned",
     );
     status.not_wiped.push(NotWiped {
         machine: "worker-9".into(),
@@ -80,7 +85,7 @@ fn busy() -> (TalosCluster, Vec<TalosMachine>) {
         &mut leaving,
         ConditionStatus::False,
         "DrainFailed",
-        "pod default/web-1 is held by budget web (allows 0; 3 healthy, 3 needed)",
+        "pod default/web-1 is blocked by PodDisruptionBudget web (allows 0; 3 healthy, 3 needed)",
     );
     let mut away = worker("worker-2");
     set(
@@ -88,7 +93,7 @@ fn busy() -> (TalosCluster, Vec<TalosMachine>) {
         READY,
         ConditionStatus::False,
         "NodeUnreachable",
-        "its Talos API does not answer at 192.0.2.1:50000",
+        "the Talos API is unreachable at 192.0.2.1:50000",
     );
     let mut machines = vec![worker("worker-10"), away, leaving];
     machines.extend(["cp-2", "cp-3", "cp-4"].map(control_plane));
@@ -115,7 +120,7 @@ fn a_busy_cluster_at_a_glance_at_each_width() {
     }
     let coloured = joined(&status::lines(&groups, &at(80, true), false));
     assert!(
-        coloured.starts_with("\u{1b}[1m\u{1b}[33mdemo: wants attention\u{1b}[0m"),
+        coloured.starts_with("\u{1b}[1m\u{1b}[33mdemo: needs attention\u{1b}[0m"),
         "{coloured:?}"
     );
 }
@@ -174,25 +179,16 @@ fn the_first_line_says_the_worst() {
         let groups = status::group(&clusters, &machines, None);
         status::lines(&groups, &format(), false).swap_remove(0)
     };
-    assert_eq!(
-        first(&|_, machines| silent(&mut machines[0])),
-        "demo: wants attention: cp-1"
-    );
-    assert_eq!(
-        first(&|cluster, machines| {
-            without_etcd(cluster);
-            machines[1..].iter_mut().for_each(silent);
-        }),
-        "demo: NO QUORUM: 1 of 3 control planes answer. Bring back cp-2 or cp-3."
-    );
+    let one_down = first(&|_, machines| silent(&mut machines[0]));
+    let two_down = first(&|cluster, machines| {
+        without_etcd(cluster);
+        machines[1..].iter_mut().for_each(silent);
+    });
     let old: Change = |cluster, _| {
         let etcd = cluster.status.as_mut().unwrap().etcd.as_mut();
         etcd.unwrap().observed_at = Some(ago(240));
     };
-    assert_eq!(
-        first(&old),
-        "demo: NO CONTACT WITH THE AGENT for 4m. Everything below is from before that."
-    );
+    insta::assert_snapshot!(joined(&[one_down, two_down, first(&old)]));
 }
 
 #[test]
@@ -213,7 +209,10 @@ fn what_stops_every_machine_is_told_once() {
     let groups = status::group(&clusters, &machines, None);
     let said = joined(&status::lines(&groups, &format(), false));
     assert_eq!(said.matches("has expired").count(), 1, "{said}");
-    assert!(said.starts_with("demo: wants attention: demo\n"), "{said}");
+    assert!(
+        said.starts_with("demo: needs attention: CredentialsInvalid\n"),
+        "{said}"
+    );
 }
 
 #[test]
@@ -221,12 +220,11 @@ fn why_names_the_cause_and_the_command_of_each_matter() {
     let (cluster, machines) = busy();
     let clusters = [cluster];
     let groups = status::group(&clusters, &machines, None);
-    let mut told = Vec::new();
-    for matter in trouble::matters(&groups[0]) {
+    let explained = trouble::matters(&groups[0]).into_iter().map(|matter| {
         let advice = advice::of(&matter, &groups[0], &format());
-        told.extend(why::lines(&matter, advice, &format()));
-        told.push(String::new());
-    }
+        (matter, advice)
+    });
+    let told = why::paragraphs(&explained.collect::<Vec<_>>(), &format()).join(&String::new());
     insta::assert_snapshot!(joined(&told));
 }
 
@@ -236,7 +234,7 @@ fn another_programs_finalizer_is_named() {
     machine.metadata.finalizers = Some(vec!["example.com/never".into()]);
     let groups = status::group(None, [&machine], None);
     let found = trouble::matters(&groups[0]);
-    assert!(found[0].cause().contains("finalizer example.com/never"));
+    assert!(found[0].cause().contains("example.com/never"));
     let command = advice::of(&found[0], &groups[0], &format()).command;
     let expected = r#"kubectl patch tm cp-1 --type merge -p '{"metadata":{"finalizers":null}}'"#;
     assert_eq!(command.as_deref(), Some(expected));
@@ -323,7 +321,7 @@ fn draining() -> TalosMachine {
         &mut machine,
         ConditionStatus::True,
         "Drain",
-        "emptying Node cp-1",
+        "draining Node cp-1",
     );
     let pod =
         |name: &str, reason: &str, budget: Option<BudgetStatus>, message: &str| DrainPodStatus {
@@ -365,15 +363,12 @@ fn draining() -> TalosMachine {
 
 #[test]
 fn a_blocked_drain_names_pod_budget_and_numbers_first() {
-    insta::assert_snapshot!(joined(&drain::lines(&draining(), &format())));
+    insta::assert_snapshot!(drain_text(&draining()));
 }
 
 #[test]
 fn a_machine_that_is_not_drained_says_so() {
-    assert_eq!(
-        drain::lines(&control_plane("cp-1"), &format()),
-        ["cp-1 (Node cp-1) is not being drained for a removal."]
-    );
+    insta::assert_snapshot!(drain_text(&control_plane("cp-1")));
 }
 
 fn resetting() -> TalosMachine {
@@ -382,7 +377,7 @@ fn resetting() -> TalosMachine {
         &mut machine,
         ConditionStatus::False,
         "OutcomeUnknown",
-        "the answer to the reset was lost",
+        "the response to the reset was lost",
     );
     let status = machine.status.as_mut().unwrap();
     status.drain.as_mut().unwrap().remaining = 0;
@@ -456,7 +451,7 @@ fn there_is_a_way_back_until_the_leave_is_intended_and_none_after() {
 #[test]
 fn counts_of_a_drain_that_is_finished_are_no_news() {
     let mut machine = draining();
-    assert!(joined(&drain::lines(&machine, &format())).contains("28 left"));
+    assert!(drain_text(&machine).contains("28"));
     let removal = machine
         .status
         .as_mut()
@@ -464,11 +459,15 @@ fn counts_of_a_drain_that_is_finished_are_no_news() {
         .removal
         .get_or_insert_default();
     removal.steps = resetting().status.unwrap().removal.unwrap().steps;
-    let said = joined(&drain::lines(&machine, &format()));
-    assert!(said.contains("is drained"), "{said}");
+    let said = drain_text(&machine);
+    insta::assert_snapshot!(said);
     let all = said + &joined(&story(&machine));
     assert!(!all.contains("28"), "{all}");
-    let report = serde_json::to_value(drain::report(&machine)).unwrap();
+    let report = serde_json::to_value(drain::report(
+        &machine,
+        &status::group(None, [&machine], None)[0],
+    ))
+    .unwrap();
     assert_eq!(report["draining"], false);
 }
 
@@ -548,11 +547,11 @@ fn a_machine_tells_what_is_done_to_it_beside_its_removal() {
     );
     for (reason, says, does) in [
         ("RebootPending", "demo: healthy", "ichor reboot --pending"),
-        ("Sending", "demo: healthy", "by itself"),
-        ("NotWell", "demo: wants attention: worker-1", "get tcp"),
+        ("Sending", "demo: healthy", advice::AUTOMATIC),
+        ("NotWell", "demo: needs attention: worker-1", "get tcp"),
         (
             "Conflict",
-            "demo: wants attention: worker-1",
+            "demo: needs attention: worker-1",
             "ichor config diff",
         ),
     ] {
@@ -572,26 +571,26 @@ fn a_machine_tells_what_is_done_to_it_beside_its_removal() {
         (
             &well,
             operation("Reboot", "Running", "Drain"),
-            "demo: healthy",
+            "demo: rebooting worker-1",
             "delete talosoperation op-1",
         ),
         (
             &well,
             operation("Reboot", "Running", "DrainFailed"),
-            "demo: wants attention: worker-1",
+            "demo: needs attention: worker-1",
             "ichor plan reboot worker-1",
         ),
         (
             &well,
             operation("Reboot", "Paused", "NodeUnreachable"),
-            "demo: wants attention: worker-1",
+            "demo: needs attention: worker-1",
             "ichor resume op-1",
         ),
         (
             &off,
             operation("Shutdown", "Complete", "Complete"),
             "demo: healthy",
-            "Power it on",
+            "PoweredOff",
         ),
         (
             &well,

@@ -1,21 +1,22 @@
-//! What is going on in a cluster, what stands still, and what was left behind.
+//! Collects what `status` and `why` report: work in progress, blocked work, unhealthy objects and
+//! machines that were left unwiped.
 
-use std::collections::BTreeMap;
-
-use ichor_api::cluster::{AbandonedRemoval, NotWiped};
+use ichor_api::cluster::{AbandonedRemoval, NotWiped, RemovalOutcome};
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{
     BlockedReason as Reason, CONFIG_APPLIED, ClusterReason, ConfigurationReason, HEALTHY, JOINING,
-    MachineReadyReason, PROGRESSING, READY, REMOVAL, TRANSITIONING,
+    MachineReadyReason, PROGRESSING, READY, REMOVAL, RESTORED, TRANSITIONING,
 };
 use ichor_api::machine::DrainStatus;
 use ichor_api::operation::{NodeAction, OperationPhase};
+use ichor_api::restore::HeldWorkKind;
 use ichor_api::{Condition, ConditionStatus, TalosMachine, TalosOperation};
+use ichor_rules::text::{count, printable};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::Serialize;
 
-use crate::age::seconds_between;
-use crate::format::Format;
+use crate::age::{Clock, seconds_between};
+use crate::format::{Format, abridged};
 use crate::resources::name_of;
 use crate::view::drain;
 use crate::view::status::Group;
@@ -34,13 +35,17 @@ pub struct Activity {
     /// Since when.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since: Option<Time>,
-    /// What goes on and what it waits for.
+    /// The cause, or the current step.
     pub message: String,
 }
 
 /// Whose matter it is.
 #[derive(Clone, Copy, Debug)]
 pub enum Subject<'a> {
+    /// The agent, which has stopped updating the cluster's status.
+    Agent,
+    /// A machine that has not booted since its removal reset it.
+    PowerOn(&'a TalosMachine),
     /// The cluster's.
     Cluster,
     /// A machine's.
@@ -80,6 +85,24 @@ fn goes_on_by_itself(reason: &str) -> bool {
 }
 
 impl Trouble<'_> {
+    /// Whether this is the hold after an etcd restore, or work that it holds.
+    pub fn is_held(&self, group: &Group<'_>) -> bool {
+        let holds = |kind, machine: &TalosMachine| {
+            let mut held = group.held().iter();
+            held.any(|work| work.kind == kind && work.name == name_of(&machine.metadata))
+        };
+        match self.subject {
+            _ if self.on.reason == Reason::Restored.as_str() => true,
+            Subject::Configuration(machine) => {
+                self.on.moving && holds(HeldWorkKind::Configuration, machine)
+            }
+            Subject::Machine(machine) => {
+                holds(HeldWorkKind::Join, machine) || holds(HeldWorkKind::Removal, machine)
+            }
+            _ => false,
+        }
+    }
+
     /// Whether a person has to do something.
     pub fn wants_somebody(&self) -> bool {
         let by_itself = match self.subject {
@@ -113,19 +136,30 @@ impl Trouble<'_> {
             let budget = drain.pods.iter().find_map(|pod| pod.budget.as_ref())?;
             let (budget, left) = (drain::budget(budget), drain.remaining);
             Some(format!(
-                "budget {budget} holds {left} of {} pods",
-                drain.total
+                "PodDisruptionBudget {budget} blocks the drain, with {left} of {} left",
+                count(drain.total, "pod")
             ))
         };
-        drain
-            .and_then(held)
-            .unwrap_or_else(|| self.on.message.clone())
+        printable(drain.and_then(held).as_ref().unwrap_or(&self.on.message)).into_owned()
     }
 
     /// What and since when, without why.
     pub fn headline(&self, format: &Format) -> String {
         let lasting = format.clock.lasting(self.on.since.as_ref());
-        format!("{}: {}{lasting}", self.on.name, self.on.reason)
+        let is_paused =
+            matches!(self.subject, Subject::Operation(o) if o.phase() == OperationPhase::Paused);
+        let state = if is_paused {
+            " (paused)"
+        } else if self.on.reason == Reason::DrainFailed.as_str() {
+            " (retrying)"
+        } else {
+            ""
+        };
+        printable(&format!(
+            "{}: {}{lasting}{state}",
+            self.on.name, self.on.reason
+        ))
+        .into_owned()
     }
 }
 
@@ -161,7 +195,7 @@ pub fn going_on<'a>(group: &Group<'a>) -> Vec<Trouble<'a>> {
                 moving: false,
                 since: machine.metadata.deletion_timestamp.clone(),
                 message: format!(
-                    "Ichor is done with it, but the object stays, and does not count, for the finalizer {}",
+                    "Ichor no longer counts this machine, but another controller's finalizer blocks the deletion of the TalosMachine: {}",
                     finalizers.join(", ")
                 ),
             }
@@ -181,10 +215,12 @@ pub fn going_on<'a>(group: &Group<'a>) -> Vec<Trouble<'a>> {
                     reason: "Deleting".to_owned(),
                     moving: false,
                     since: machine.metadata.deletion_timestamp.clone(),
-                    message: format!("the agent has not begun to remove {name}"),
+                    message: format!("the agent has not started the removal of {name}"),
                 },
             }
-        } else if let Some(matter) = of_an_operation(machine, group) {
+        } else if let Some(matter) =
+            of_an_operation(machine, group).or_else(|| awaiting_power_on(machine, group))
+        {
             found.push(matter);
             continue;
         } else if let Some(trouble) = unready(machine)
@@ -237,12 +273,12 @@ pub fn of_an_operation<'a>(machine: &TalosMachine, group: &Group<'a>) -> Option<
                 "Pending",
                 true,
                 since,
-                format!("its {word} is asked for"),
+                format!("{word} requested; waiting for the agent"),
             ));
         };
         let blocked = Reason::parse(&condition.reason).is_some();
         let moving = operation.phase() == OperationPhase::Running && !blocked;
-        let message = format!("its {word}: {}", condition.message);
+        let message = format!("{word}: {}", condition.message);
         let since = Some(condition.last_transition_time.clone());
         return Some(on(operation, &condition.reason, moving, since, message));
     }
@@ -255,9 +291,115 @@ pub fn of_an_operation<'a>(machine: &TalosMachine, group: &Group<'a>) -> Option<
     all().find_map(|o| {
         let off = node(o)?.action == NodeAction::Shutdown && o.phase() == OperationPhase::Complete;
         let at = o.status.as_ref()?.finished_at.clone().filter(|_| off)?;
-        let message = format!("{} shut it down", name_of(&o.metadata));
+        let message = format!("shut down by TalosOperation {}", name_of(&o.metadata));
         (seconds_between(&at, silent) < NOTICED)
             .then(|| on(o, "PoweredOff", false, Some(at.clone()), message))
+    })
+}
+
+/// The plugin's subcommand for `operation`.
+pub fn subcommand(operation: &TalosOperation) -> &'static str {
+    match &operation.spec.node {
+        Some(node) if node.action == NodeAction::Shutdown => "shutdown",
+        _ => "reboot",
+    }
+}
+
+/// The reboot or shutdown of `machine` that is running and not blocked.
+pub fn running_operation<'a>(
+    machine: &TalosMachine,
+    group: &Group<'a>,
+) -> Option<&'a TalosOperation> {
+    match of_an_operation(machine, group)
+        .filter(|matter| matter.on.moving)?
+        .subject
+    {
+        Subject::Operation(operation) if operation.phase() == OperationPhase::Running => {
+            Some(operation)
+        }
+        _ => None,
+    }
+}
+
+/// Whether etcd's only fault is one member whose machine Ichor is rebooting or shutting down.
+fn is_planned_outage(group: &Group<'_>) -> bool {
+    let etcd = group.cluster.and_then(|c| c.status.as_ref()?.etcd.as_ref());
+    let Some(etcd) = etcd.filter(|etcd| etcd.leader.is_some() && etcd.alarms.is_empty()) else {
+        return false;
+    };
+    let mut unhealthy = etcd.members.iter().filter(|member| !member.healthy);
+    let (Some(member), None) = (unhealthy.next(), unhealthy.next()) else {
+        return false;
+    };
+    let mut machines = group.machines.iter();
+    machines.any(|m| m.metadata.name == member.machine && running_operation(m, group).is_some())
+}
+
+/// The hold on all work after a possible etcd restore.
+pub fn restore_hold<'a>(group: &Group<'a>) -> Option<Trouble<'a>> {
+    let cluster = group.cluster.filter(|c| c.restore_hold().is_some())?;
+    let condition = find_condition(&cluster.status.as_ref()?.conditions, RESTORED);
+    let message = condition.map_or(
+        "all work is held because etcd may have been restored",
+        |c| &c.message,
+    );
+    let on = Activity {
+        kind: "TalosCluster",
+        name: group.name.to_owned(),
+        reason: Reason::Restored.to_string(),
+        moving: false,
+        since: condition.map(|c| c.last_transition_time.clone()),
+        message: message.to_owned(),
+    };
+    Some(Trouble {
+        on,
+        subject: Subject::Cluster,
+    })
+}
+
+/// An agent that has stopped updating the cluster's status.
+pub fn agent<'a>(group: &Group<'a>, clock: Clock) -> Option<Trouble<'a>> {
+    let lasting = group.agents_silence(clock)?;
+    let on = Activity {
+        kind: "TalosCluster",
+        name: group.name.to_owned(),
+        reason: "AgentNotReporting".to_owned(),
+        moving: false,
+        since: None,
+        message: format!(
+            "the agent has not updated the cluster's status{lasting}, so this report may be stale"
+        ),
+    };
+    Some(Trouble {
+        on,
+        subject: Subject::Agent,
+    })
+}
+
+/// A machine that was declared again after its removal, and has not been seen since the reset.
+pub fn awaiting_power_on<'a>(machine: &'a TalosMachine, group: &Group<'_>) -> Option<Trouble<'a>> {
+    let name = name_of(&machine.metadata);
+    let removals = group.cluster?.status.as_ref()?.removals.iter();
+    let last = removals
+        .filter(|r| r.machine == name)
+        .max_by_key(|r| r.finished_at.0)?;
+    let reason = MachineReadyReason::parse(&machine.condition(READY)?.reason)?;
+    let is_unseen = matches!(
+        reason,
+        MachineReadyReason::NotApproved | MachineReadyReason::NodeUnreachable
+    ) && machine.status.as_ref()?.maintenance.is_none()
+        && machine.condition(JOINING).is_none()
+        && machine.identity().node_id.is_none();
+    (is_unseen && last.outcome == RemovalOutcome::NotSeenAgain).then(|| Trouble {
+        on: Activity {
+            kind: "TalosMachine",
+            name: name.to_owned(),
+            reason: "AwaitingPowerOn".to_owned(),
+            moving: false,
+            since: Some(last.finished_at.clone()),
+            message: format!("{name} has not appeared in maintenance mode at {} since its reset, and is probably powered off", machine.spec.address),
+        },
+        subject: Subject::PowerOn(machine),
     })
 }
 
@@ -316,7 +458,7 @@ fn missing(group: &Group<'_>) -> Option<Activity> {
         reason: MISSING.to_owned(),
         moving: false,
         since: None,
-        message: format!("{there} of {declared} declared control planes are there"),
+        message: format!("the cluster has only {there} of its {declared} declared control planes"),
     })
 }
 
@@ -325,13 +467,15 @@ fn clusters_own<'a>(group: &Group<'a>) -> Vec<Trouble<'a>> {
         return Vec::new();
     };
     let mut found: Vec<Activity> = Vec::new();
+    found.extend(restore_hold(group).map(|hold| hold.on));
     found.extend(missing(group));
     for type_ in [READY, HEALTHY] {
         if let Some(condition) = find_condition(&status.conditions, type_)
             && condition.status == ConditionStatus::False
             // The teardown says it itself.
             && condition.reason != ClusterReason::TearingDown.as_str()
-            && found.iter().all(|on| on.message != condition.message)
+            && !(condition.reason == ClusterReason::EtcdUnhealthy.as_str() && is_planned_outage(group))
+&& found.iter().all(|on| on.message != condition.message)
         {
             found.push(from_condition("TalosCluster", group.name, condition, false));
         }
@@ -359,23 +503,30 @@ fn clusters_own<'a>(group: &Group<'a>) -> Vec<Trouble<'a>> {
     found.into_iter().map(matter).collect()
 }
 
-/// Each cause once, those first that want somebody: bad credentials stop every machine.
-pub fn told_once(matters: &mut Vec<Trouble<'_>>) {
-    matters.sort_by_key(|matter| !matter.wants_somebody());
-    let mut told: BTreeMap<String, usize> = BTreeMap::new();
-    matters.retain(|matter| {
-        // What is done about a machine that was left behind is done to that one.
-        let is_left = matches!(matter.subject, Subject::NotWiped(_) | Subject::Abandoned(_));
-        let count = told.entry(matter.on.message.clone()).or_default();
-        *count += 1;
-        is_left || matter.on.message.is_empty() || *count == 1
-    });
+/// Lists each cause once, starting with those that need attention. A cause that the cluster
+/// reports is not repeated, and machines with the same configuration state share one entry.
+pub fn merged<'a>(matters: &[Trouble<'a>]) -> Vec<Trouble<'a>> {
+    let mut causes: Vec<(&Trouble<'a>, Vec<&str>)> = Vec::new();
     for matter in matters {
-        let count = told[&matter.on.message];
-        if count > 1 && matches!(matter.subject, Subject::Configuration(_)) {
-            matter.on.message = format!("{} ({count} machines)", matter.on.message);
+        let same = causes.iter_mut().find(|(first, _)| {
+            first.on.message == matter.on.message && !first.on.message.is_empty()
+        });
+        match same {
+            Some((first, _)) if matches!(first.subject, Subject::Cluster) => {}
+            // Any other subject has its own command.
+            Some((first, names)) if matches!(first.subject, Subject::Configuration(_)) => {
+                names.push(&matter.on.name)
+            }
+            _ => causes.push((matter, vec![&matter.on.name])),
         }
     }
+    causes.sort_by_key(|(matter, _)| !matter.wants_somebody());
+    let named = causes.into_iter().map(|(matter, names)| {
+        let mut matter = matter.clone();
+        matter.on.name = abridged(&names, 5);
+        matter
+    });
+    named.collect()
 }
 
 /// Everything that a person may want to know of: what is going on, and what was left behind.
@@ -409,7 +560,8 @@ pub fn matters<'a>(group: &Group<'a>) -> Vec<Trouble<'a>> {
             "" => String::new(),
             step => format!(" at step {step}"),
         };
-        let message = format!("its removal was broken off by force{at}{node}");
+        let message =
+            format!("the removal was abandoned{at} because its finalizer was removed{node}");
         found.push(Trouble {
             on: on(&entry.machine, "Abandoned", &entry.since, message),
             subject: Subject::Abandoned(entry),
@@ -421,14 +573,14 @@ pub fn matters<'a>(group: &Group<'a>) -> Vec<Trouble<'a>> {
                 "SeenAgain",
                 &entry.seen_again_at,
                 format!(
-                    "it was let go with its data, and answers at {}",
+                    "the machine was removed without being wiped, and is running again at {}",
                     entry.address
                 ),
             ),
             None => (
                 "NotWiped",
                 &entry.since,
-                "it was let go with this cluster's data and credentials".to_owned(),
+                "the machine was removed without being wiped, so its disk still has cluster data and credentials".to_owned(),
             ),
         };
         found.push(Trouble {

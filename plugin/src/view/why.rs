@@ -1,13 +1,89 @@
-//! `why`: the cause of each standstill, and the one command that mends it.
+//! Renders `why`: the cause of each problem and the command that fixes it.
 
-use crate::format::Format;
+use ichor_api::restore::HeldWork;
+use serde::Serialize;
+
+use crate::format::{Format, abridged, escaped};
+use crate::resources::name_of;
 use crate::view::advice::Advice;
-use crate::view::trouble::Trouble;
+use crate::view::status::Group;
+use crate::view::trouble::{Activity, Subject, Trouble};
 
-/// One matter: what and since when, the cause, and what to do.
-pub fn lines(matter: &Trouble<'_>, advice: Advice, format: &Format) -> Vec<String> {
-    let mut lines = vec![matter.headline(format)];
-    lines.extend(Some(matter.cause()).filter(|cause| !cause.is_empty()));
-    lines.extend(advice.lines());
-    lines
+/// How many causes are shown in full when they share their advice.
+const CAUSES: usize = 5;
+
+/// One paragraph for each distinct piece of advice, after the causes that it addresses.
+pub fn paragraphs(explained: &[(Trouble<'_>, Advice)], format: &Format) -> Vec<Vec<String>> {
+    let mut grouped: Vec<(&Advice, Vec<&Trouble<'_>>)> = Vec::new();
+    for (matter, advice) in explained {
+        let is_same = |other: &Advice| {
+            other == advice || (advice.command.is_some() && other.command == advice.command)
+        };
+        match grouped.iter_mut().find(|(other, _)| is_same(other)) {
+            Some((_, matters)) => matters.push(matter),
+            None => grouped.push((advice, vec![matter])),
+        }
+    }
+    let paragraphs = grouped.into_iter().map(|(advice, matters)| {
+        let causes = matters
+            .iter()
+            .take(CAUSES)
+            .flat_map(|m| [m.headline(format), m.cause()]);
+        let mut lines: Vec<_> = causes.filter(|line| !line.is_empty()).collect();
+        let others: Vec<_> = matters
+            .iter()
+            .skip(CAUSES)
+            .map(|m| m.on.name.as_str())
+            .collect();
+        if !others.is_empty() {
+            lines.push(format!("Also affected: {}", abridged(&others, 20)));
+        }
+        lines.extend(advice.clone().lines());
+        escaped(lines)
+    });
+    paragraphs.collect()
+}
+
+/// The document that `-o json` and `-o yaml` print.
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Report<'a> {
+    /// Whether any item needs attention.
+    pub needs_attention: bool,
+    items: Vec<Item<'a>>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Item<'a> {
+    namespace: &'a str,
+    cluster: &'a str,
+    #[serde(flatten)]
+    activity: Activity,
+    needs_attention: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    operation: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    held: Option<&'a [HeldWork]>,
+    advice: Advice,
+}
+
+impl<'a> Report<'a> {
+    /// Adds one item.
+    pub fn add(&mut self, group: &Group<'a>, matter: Trouble<'a>, advice: Advice) {
+        let is_hold = matches!(matter.subject, Subject::Cluster) && matter.is_held(group);
+        self.needs_attention |= matter.wants_somebody();
+        self.items.push(Item {
+            namespace: group.namespace,
+            cluster: group.name,
+            needs_attention: matter.wants_somebody(),
+            operation: match matter.subject {
+                Subject::Operation(operation) => Some(name_of(&operation.metadata)),
+                _ => None,
+            },
+            held: is_hold.then(|| group.held()),
+            activity: matter.on,
+            advice,
+        });
+    }
 }

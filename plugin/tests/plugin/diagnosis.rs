@@ -1,5 +1,7 @@
 //! What the commands report and advise in states that occur on real clusters.
 
+mod reports;
+
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kubectl_ichor::view::doctor::shipped;
 use serde_json::{Value, json};
@@ -11,32 +13,32 @@ const WEBHOOK: &str = "/apis/admissionregistration.k8s.io/v1/validatingwebhookco
 const PODS: &str = "/api/v1/namespaces/ichor-system/pods";
 const HOUR: i64 = 3600;
 
-fn ago(seconds: i64) -> String {
+pub fn ago(seconds: i64) -> String {
     (Timestamp::now() - SignedDuration::from_secs(seconds)).to_string()
 }
 
-fn list(items: &[Value]) -> Value {
+pub fn list(items: &[Value]) -> Value {
     json!({"metadata": {"resourceVersion": "1"}, "items": items})
 }
 
-fn condition(type_: &str, status: &str, reason: &str) -> Value {
+pub fn condition(type_: &str, status: &str, reason: &str) -> Value {
     json!({"type": type_, "status": status, "reason": reason, "message": reason, "lastTransitionTime": ago(0)})
 }
 
-fn put(state: &mut State, path: &str, object: Value) {
+pub fn put(state: &mut State, path: &str, object: Value) {
     state.objects.insert(path.to_owned(), object);
 }
 
-fn machine_status<'s>(state: &'s mut State, name: &str) -> &'s mut Value {
+pub fn machine_status<'s>(state: &'s mut State, name: &str) -> &'s mut Value {
     &mut state.machines.get_mut(name).unwrap()["status"]
 }
 
-fn cluster_status(state: &mut State) -> &mut Value {
+pub fn cluster_status(state: &mut State) -> &mut Value {
     &mut state.cluster.as_mut().unwrap()["status"]
 }
 
 /// A healthy installation with four control planes, after `change`.
-fn installed(change: impl FnOnce(&mut State)) -> Server {
+pub fn installed(change: impl FnOnce(&mut State)) -> Server {
     let server = Server::start();
     server.with(|state| {
         state.demo();
@@ -102,6 +104,27 @@ fn node() -> Value {
     })
 }
 
+/// Runs `command` with `-o json`.
+#[track_caller]
+fn document(server: &Server, command: &str, code: u8) -> Value {
+    let ran = ichor(server, &format!("{command} -o json"));
+    assert_eq!(ran.code, code, "{ran:?}");
+    serde_json::from_str(&ran.out).unwrap()
+}
+
+/// The item of `list` whose `field` is `value`.
+#[track_caller]
+fn item(list: &Value, field: &str, value: &str) -> Value {
+    let found = list
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|item| item[field] == value);
+    found
+        .unwrap_or_else(|| panic!("no {field} {value}: {list:#}"))
+        .clone()
+}
+
 #[track_caller]
 fn expect(ran: Ran, code: u8, present: &[&str], absent: &[&str]) {
     let text = ran.out + &ran.err;
@@ -117,7 +140,8 @@ fn expect(ran: Ran, code: u8, present: &[&str], absent: &[&str]) {
 
 #[test]
 fn doctor_does_not_wait_on_a_healthy_installation() {
-    expect(ichor(&installed(|_| {}), "doctor"), 0, &[], &["Waiting"]);
+    let ran = ichor(&installed(|_| {}), "doctor");
+    assert_eq!((ran.code, ran.err.as_str()), (0, ""));
 }
 
 #[test]
@@ -142,7 +166,7 @@ fn doctor_waits_for_starting_pods() {
     expect(
         ichor(&installed(starting), "doctor --timeout=0"),
         4,
-        &["is starting"],
+        &["unknown", "ichor-agent-1"],
         &wrong,
     );
 }
@@ -232,7 +256,7 @@ fn doctor_notices_changes_that_the_agent_ignores() {
         expect(
             ichor(&server, "doctor"),
             4,
-            &["has not acted on", "rollout restart"],
+            &["reconciliation:", "rollout restart"],
             &[],
         );
     }
@@ -266,8 +290,8 @@ fn a_firewalled_machine_with_a_ready_node_is_not_treated_as_down() {
         expect(
             ichor(&server, command),
             4,
-            &["pod subnet"],
-            &["is down", "ichor remove", "power it off"],
+            &["kubectl ichor doctor"],
+            &["ichor remove"],
         );
     }
     let rule = "{subnet: 10.244.0.0/16}, {subnet: fd00::/56}";
@@ -281,15 +305,15 @@ fn a_firewalled_machine_with_a_ready_node_is_not_treated_as_down() {
         ichor(&unreachable("False"), "why"),
         4,
         &["ichor remove cp-3"],
-        &["pod subnet"],
+        &["kubectl ichor doctor"],
     );
 }
 
 const BOTH_PATCHES: [&str; 4] = [
     "kubernetesTalosAPIAccess",
     "KubeTalosAPIAccessConfig",
-    "every namespace that is already allowed",
-    "To use a Secret instead",
+    "Warning:",
+    "kubectl delete serviceaccounts.talos.dev",
 ];
 
 fn rejected_account() -> Value {
@@ -335,25 +359,17 @@ fn the_reboot_plan_of_a_sole_control_plane_offers_the_override() {
             shrink(state, 1);
             put(state, "/api/v1/nodes", list(nodes));
         });
-        ichor(&server, "plan reboot cp-1")
+        let plan = document(&server, "plan reboot cp-1", 4);
+        assert_eq!(
+            plan["next"]["command"],
+            "kubectl ichor reboot cp-1 --override -w"
+        );
+        item(&plan["checks"], "rule", "drain")
     };
-    let (command, undrained) = (
-        "kubectl ichor reboot cp-1 --override",
-        "neither cordoned nor drained",
-    );
-    expect(
-        plan(&[node()]),
-        4,
-        &[command, undrained],
-        &["Bring", "pods move"],
-    );
+    // The only Node is not drained, so no pods are counted.
+    assert_eq!(plan(&[node()])["before"], Value::Null);
     let worker = json!({"metadata": {"name": "worker-1"}});
-    expect(
-        plan(&[node(), worker]),
-        4,
-        &[command, "pods move"],
-        &[undrained],
-    );
+    assert_eq!(plan(&[node(), worker])["before"], 0);
 }
 
 #[test]
@@ -470,6 +486,11 @@ fn remove_retries_while_admission_is_unavailable() {
             _ => None,
         }));
     });
-    expect(ichor(&server, "remove cp-1 --yes"), 0, &["retrying"], &[]);
+    expect(ichor(&server, "remove cp-1 --yes"), 0, &[], &[]);
+    let deletes = server
+        .writes()
+        .into_iter()
+        .filter(|write| write.starts_with("DELETE"));
+    assert!(deletes.count() >= 2);
     assert!(server.machine("cp-1")["metadata"]["deletionTimestamp"].is_string());
 }

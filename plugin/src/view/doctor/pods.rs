@@ -1,12 +1,13 @@
-//! Why Ichor's own pods are not ready.
+//! Explains why Ichor's own pods are not ready.
 
+use ichor_rules::shell::Command;
 use k8s_openapi::api::core::v1::{Node, Pod, PodCondition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::{Check, Found, is_recent, starting, wrong};
 use crate::age::Clock;
 use crate::resources::name_of;
-use crate::view::advice::EDIT_THE_PATCH;
+use crate::view::advice::{EDIT_THE_PATCH, talosctl};
 
 /// Seconds that a new pod may take to become ready.
 pub(super) const STARTUP: i64 = 120;
@@ -54,13 +55,9 @@ fn diagnose_pod(found: &Found, title: &str, pod: &Pod, clock: Clock) -> Check {
         let address = addresses
             .find(|a| a.type_ == "InternalIP")
             .map_or(node, |a| &a.address);
-        let message =
-            format!("pod {name} is on Node {node}, which is not Ready.\n{EDIT_THE_PATCH}");
-        return wrong(
-            title,
-            message,
-            format!("talosctl -n {address} logs kubelet"),
-        );
+        let message = format!("pod {name} is on Node {node}, which is not Ready");
+        return wrong(title, message, talosctl(address, "logs kubelet").into())
+            .with_hint(EDIT_THE_PATCH);
     }
     let container = pod
         .status
@@ -79,7 +76,12 @@ fn diagnose_pod(found: &Found, title: &str, pod: &Pod, clock: Clock) -> Check {
         None if running.is_some() => ("its readiness probe fails", "logs"),
         None => ("not running", "describe pod"),
     };
-    let command = found.kubectl(&format!("{verb} -n ichor-system {name}"));
+    let command = found.command(
+        Command::new("kubectl")
+            .words(verb)
+            .words("-n ichor-system")
+            .arg(name),
+    );
     wrong(title, format!("pod {name} is not ready ({state})"), command)
 }
 

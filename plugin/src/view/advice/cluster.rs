@@ -1,0 +1,123 @@
+//! Advice for a TalosCluster's conditions, its credentials and the machines that it left unwiped.
+
+use ichor_api::cluster::{AbandonedRemoval, DeletionPolicy, NotWiped};
+use ichor_api::common::find_condition;
+use ichor_api::conditions::{BlockedReason as Reason, ClusterReason, READY, TransitioningReason};
+use ichor_api::{ConditionStatus, MachineRole, TalosCluster, names};
+use ichor_rules::shell::Command;
+use serde_json::json;
+
+use super::{AUTOMATIC, Advice, Advisor, pending, talosctl, wipe};
+use crate::view::trouble::MISSING;
+
+/// Whether the cluster is Ready, which shows that its machines accept its talosconfig.
+pub fn is_ready(cluster: &TalosCluster) -> bool {
+    let status = cluster.status.as_ref();
+    let ready = status.and_then(|s| find_condition(&s.conditions, READY));
+    ready.is_some_and(|ready| ready.status == ConditionStatus::True)
+}
+
+/// The shell lines that create a talosconfig and store it in the Secret that the agent reads.
+pub fn new_talosconfig(
+    namespace: &str,
+    secret: &str,
+    control_planes: &[&str],
+    flags: &str,
+) -> Vec<String> {
+    let address = control_planes.first().unwrap_or(&"CONTROL-PLANE");
+    // The default file name would overwrite the administrator's own talosconfig.
+    let issue = talosctl(address, "config new --roles os:admin ichor.talosconfig");
+    let create = Command::new("kubectl create secret generic")
+        .arg(secret)
+        .namespace(namespace)
+        .words("--from-file=talosconfig=ichor.talosconfig --dry-run=client -o yaml");
+    let label = Command::new("kubectl label")
+        .object("secret", secret)
+        .namespace(namespace)
+        .words("--overwrite")
+        .arg(format_args!("{}=talos", names::CREDENTIALS));
+    vec![
+        format!("{issue} &&"),
+        format!("{create}{flags} | kubectl apply -f -{flags} &&"),
+        format!("{label}{flags} &&"),
+        "rm ichor.talosconfig".to_owned(),
+    ]
+}
+
+impl Advisor<'_> {
+    pub(super) fn cluster(&self, reason: &str) -> Advice {
+        let role = MachineRole::ControlPlane;
+        match ClusterReason::parse(reason) {
+            Some(reason) => self.unhealthy_cluster(reason),
+            None if reason == MISSING => self.add(role),
+            None if TransitioningReason::parse(reason).is_none() => Advice::note(AUTOMATIC),
+            None if pending(role, self.group).is_some() => self.add(role),
+            None => Advice::note(
+                "Worker removals and reboots wait until the number of control planes is odd and all of them are etcd voters.",
+            ),
+        }
+    }
+
+    fn unhealthy_cluster(&self, reason: ClusterReason) -> Advice {
+        let (name, cluster) = (self.group.name, self.group.cluster);
+        let orphan = Command::new("kubectl patch tcl")
+            .arg(name)
+            .words("--type=merge")
+            .flag("-p", json!({"spec": {"deletionPolicy": "Orphan"}}));
+        let allow = self.annotate_cluster(names::ALLOW_DELETE, "true");
+        let would_reset = cluster.is_some_and(|c| c.spec.deletion_policy == DeletionPolicy::Reset);
+        let is_deleted = cluster.is_some_and(TalosCluster::is_being_deleted);
+        match reason {
+            ClusterReason::EtcdUnhealthy => self.etcd(Reason::EtcdUnhealthy, None),
+            ClusterReason::EtcdUnreachable if !self.lacks_quorum() => self.etcd(Reason::EtcdUnreachable, None),
+            ClusterReason::EtcdUnreachable | ClusterReason::QuorumLost => self.etcd(Reason::QuorumLost, None),
+            ClusterReason::UnknownMember => self.unknown_member(),
+            ClusterReason::CredentialsInvalid if is_deleted => self.run("Renew the cluster's kubeconfig. Or finish the deletion without wiping the machines:", orphan),
+            ClusterReason::CredentialsInvalid => self.credentials(),
+            ClusterReason::DuplicateCluster if would_reset => self.run(format!("If TalosCluster {name} is the duplicate, first make sure that deleting it wipes no machines:"), orphan),
+            ClusterReason::DuplicateCluster => self.run(format!("If TalosCluster {name} is the duplicate, delete it. The machines are not changed:"), allow).and(Command::new("kubectl delete tcl").arg(name), &self.here),
+            ClusterReason::OwnCluster => self.run("To finish the deletion without wiping the machines:", orphan),
+            ClusterReason::KubernetesUnreachable => self.run("The deletion continues when the Kubernetes API is reachable. To finish it without wiping the machines:", orphan),
+            ClusterReason::Held => self.run(format!("To confirm the deletion of TalosCluster {name}:"), allow),
+            ClusterReason::NoMachines => match pending(MachineRole::ControlPlane, self.group) {
+                Some(machine) => self.approve(machine),
+                None => self.declare("Create a TalosMachine for each Node"),
+            },
+            ClusterReason::TearingDown | ClusterReason::AllHealthy | ClusterReason::AbandonedRemoval | ClusterReason::NotWipedSeenAgain => Advice::note(AUTOMATIC),
+        }
+    }
+
+    pub(super) fn credentials(&self) -> Advice {
+        self.doctor("To see the commands that renew the talosconfig:")
+    }
+
+    pub(super) fn not_wiped(&self, entry: &NotWiped) -> Advice {
+        let name = &entry.machine;
+        if entry.seen_again_at.is_some() {
+            return wipe(format!("Wipe {name}:"), &entry.address);
+        }
+        self.run(format!("If {name} comes back online, Ichor shows how to wipe it. If its disk was destroyed, clear this record:"), self.annotate_cluster(names::FORGET, &entry.hardware_uuid))
+    }
+
+    pub(super) fn abandoned(&self, entry: &AbandonedRemoval) -> Advice {
+        let name = &entry.machine;
+        if let Some(address) = &entry.address {
+            return wipe(
+                format!("Check that {name} is not an etcd member, then wipe it:"),
+                address,
+            );
+        }
+        let id = entry.hardware_uuid.as_deref().unwrap_or(&entry.uid);
+        self.run(
+            format!("Remove and wipe {name} manually, then clear this record:"),
+            self.annotate_cluster(names::FORGET, id),
+        )
+    }
+
+    fn annotate_cluster(&self, key: &str, value: &str) -> Command {
+        Command::new("kubectl annotate tcl")
+            .arg(self.group.name)
+            .arg(format_args!("{key}={value}"))
+            .words("--overwrite")
+    }
+}

@@ -1,0 +1,180 @@
+//! Advice for unhealthy, unreachable and unknown etcd members.
+
+use ichor_api::cluster::EtcdStatus;
+use ichor_api::common::find_condition;
+use ichor_api::conditions::{
+    BlockedReason as Reason, ClusterReason, HEALTHY, JOINED, MachineReadyReason as Ready,
+    NotJoinedReason,
+};
+use ichor_api::{MachineRole, TalosMachine, names};
+use ichor_rules::owners::{assigned_member_id, member_id_of};
+use ichor_rules::shell::Command;
+
+use super::machine::ready_reason;
+use super::{Advice, Advisor, ichor, pending, talosctl};
+use crate::resources::name_of;
+use crate::view::reachability::{self, cut_off_control_plane};
+use crate::view::status::{Group, member_of};
+
+/// The control planes whose Talos API is unreachable.
+pub fn silent<'a>(group: &Group<'a>) -> Vec<&'a str> {
+    let is_silent = |machine: &&&TalosMachine| {
+        machine.is_control_plane()
+            && machine.spec.approved
+            && ready_reason(machine) == Some(Ready::NodeUnreachable)
+    };
+    let machines = group.machines.iter().filter(is_silent);
+    machines.map(|machine| name_of(&machine.metadata)).collect()
+}
+
+pub(super) fn has_left_etcd(machine: &TalosMachine) -> bool {
+    let joined = machine.condition(JOINED);
+    joined.is_some_and(|c| NotJoinedReason::parse(&c.reason) == Some(NotJoinedReason::MemberGone))
+}
+
+pub(super) fn rejoin(machine: &TalosMachine) -> Advice {
+    let name = name_of(&machine.metadata);
+    Advice::run(
+        format!("{name} is no longer an etcd member. Reboot it to rejoin etcd:"),
+        talosctl(&machine.spec.address, "reboot"),
+        "",
+    )
+}
+
+impl Advisor<'_> {
+    fn etcd_status(&self) -> Option<&EtcdStatus> {
+        self.group.cluster?.status.as_ref()?.etcd.as_ref()
+    }
+
+    /// Whether etcd has no leader and cannot elect one, so that no member can leave.
+    pub(super) fn lacks_quorum(&self) -> bool {
+        let status = self
+            .group
+            .cluster
+            .and_then(|cluster| cluster.status.as_ref());
+        let Some(status) = status else { return false };
+        let healthy = find_condition(&status.conditions, HEALTHY);
+        let lost = healthy.is_some_and(|c| c.reason == ClusterReason::QuorumLost.as_str());
+        let etcd = status.etcd.as_ref();
+        etcd.is_some_and(|etcd| {
+            let silent = i32::try_from(silent(self.group).len()).unwrap_or(i32::MAX);
+            etcd.voters > 0 && etcd.leader.is_none() && (lost || silent > (etcd.voters - 1) / 2)
+        })
+    }
+
+    pub(super) fn is_down(&self, machine: &TalosMachine) -> bool {
+        let member = self.etcd_status().and_then(|etcd| member_of(machine, etcd));
+        member.is_some_and(|member| !member.healthy)
+            || silent(self.group).contains(&name_of(&machine.metadata))
+    }
+
+    /// `target` is the machine to remove or reboot, which needs no repair.
+    pub(super) fn etcd(&self, reason: Reason, target: Option<&str>) -> Advice {
+        let (group, status) = (self.group, self.etcd_status());
+        if status.is_some_and(|etcd| !etcd.alarms.is_empty()) {
+            return Advice::note("Resolve the etcd alarm. The agent then continues automatically.");
+        }
+        if let Some(running) = cut_off_control_plane(group) {
+            return reachability::advice(running, &self.here);
+        }
+        let down: Vec<&str> = match reason {
+            Reason::EtcdUnhealthy => {
+                let members = status.iter().flat_map(|etcd| &etcd.members);
+                let sick = members.filter(|member| !member.healthy && !member.learner);
+                sick.filter_map(|member| member.machine.as_deref())
+                    .collect()
+            }
+            _ => silent(group),
+        };
+        let down: Vec<&str> = down
+            .into_iter()
+            .filter(|name| Some(*name) != target)
+            .collect();
+        if reason != Reason::EtcdUnhealthy && silent(group).is_empty() {
+            let control_planes = group.machines.iter().filter(|m| m.is_control_plane());
+            let addresses = control_planes.filter(|m| m.spec.approved);
+            let addresses: Vec<&str> = addresses.map(|m| m.spec.address.as_str()).collect();
+            let restore = match reason {
+                Reason::QuorumLost => ", or restore etcd from a snapshot",
+                _ => "",
+            };
+            return Advice::run(
+                format!(
+                    "Every control plane is reachable. Find and fix the failed etcd services{restore}:"
+                ),
+                talosctl(&addresses.join(","), "service etcd"),
+                "",
+            );
+        }
+        if reason == Reason::EtcdUnhealthy
+            && down.is_empty()
+            && status.is_some_and(|etcd| etcd.voters == 2)
+        {
+            // The other voter is healthy, but has no quorum alone.
+            return self.add(MachineRole::ControlPlane);
+        }
+        let repair = match down.as_slice() {
+            [] => "Repair the unhealthy control planes".to_owned(),
+            names => format!("Bring {} back online", names.join(" or ")),
+        };
+        let is_leaving = |name: &str| {
+            let mut machines = group.machines.iter();
+            machines.any(|m| name_of(&m.metadata) == name && m.is_being_deleted())
+        };
+        match (reason, down.first()) {
+            (Reason::EtcdUnhealthy, Some(first)) if is_leaving(first) => Advice::note(format!(
+                "{repair}, or wait for the removal of {first} to finish."
+            )),
+            (Reason::EtcdUnhealthy, Some(first)) => {
+                let text = format!("{repair}. If {first} has failed permanently");
+                match pending(MachineRole::ControlPlane, group) {
+                    Some(new) => self.run(
+                        format!("{text}, replace it:"),
+                        ichor("replace", first).flag("--with", name_of(&new.metadata)),
+                    ),
+                    None => self.run(
+                        format!("{text}, remove it:"),
+                        ichor("remove", first).words("--queue"),
+                    ),
+                }
+            }
+            (Reason::QuorumLost, _) => Advice::note(format!(
+                "{repair}, or restore etcd from a snapshot. Removing members does not restore quorum."
+            )),
+            _ => Advice::note(format!("{repair}. The agent then continues automatically.")),
+        }
+    }
+
+    /// If an annotation assigns a member to a second machine, neither counts as a voter.
+    pub(super) fn claimed_twice(&self) -> Option<Advice> {
+        let twin = |m: &TalosMachine| {
+            let id = assigned_member_id(m)?;
+            let mut others = self.group.machines.iter().copied();
+            others.find(|other| {
+                other.metadata.uid != m.metadata.uid && member_id_of(other) == Some(id)
+            })
+        };
+        let mut assigned = self.group.machines.iter().copied();
+        let (name, other) =
+            assigned.find_map(|m| Some((name_of(&m.metadata), name_of(&twin(m)?.metadata))))?;
+        Some(self.run(format!("An annotation on {name} claims the etcd member of {other}. Remove the annotation:"), Command::new("kubectl annotate tm").arg(name).arg(format_args!("{}-", names::ETCD_MEMBER_ID))))
+    }
+
+    pub(super) fn unknown_member(&self) -> Advice {
+        if let Some(advice) = self.claimed_twice() {
+            return advice;
+        }
+        let Some(machine) = pending(MachineRole::ControlPlane, self.group) else {
+            return self.declare("Create a TalosMachine for the unknown etcd member");
+        };
+        let approve = self.approve(machine);
+        let name = name_of(&machine.metadata);
+        Advice {
+            text: format!(
+                "Check whether the etcd member belongs to {name}. {}",
+                approve.text
+            ),
+            ..approve
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! Advice for a machine that is unhealthy, not yet joined or not fully configured.
+
+use ichor_api::conditions::{
+    BlockedReason, ConfigurationReason, JOINING, MachineReadyReason as Ready, READY,
+};
+use ichor_api::{TalosCluster, TalosMachine, names};
+use ichor_rules::shell::Command;
+
+use super::etcd::{has_left_etcd, rejoin};
+use super::{AUTOMATIC, Advice, Advisor, EDIT_THE_PATCH, annotate, ichor, is_ready, talosctl};
+use crate::resources::{name_of, node_of};
+use crate::view::reachability::{self, is_cut_off};
+
+pub(super) fn ready_reason(machine: &TalosMachine) -> Option<Ready> {
+    Ready::parse(&machine.condition(READY)?.reason)
+}
+
+impl Advisor<'_> {
+    pub(super) fn unready(&self, machine: &TalosMachine) -> Advice {
+        let (name, address) = (name_of(&machine.metadata), &machine.spec.address);
+        let edit = Command::new("kubectl edit tm").arg(name);
+        // The removal is canceled before the deletion, so the machine is never touched.
+        let delete_object = |text: &str| {
+            let consent = annotate(machine, names::CANCEL_REMOVAL)
+                .arg(format_args!("{}=true", names::ALLOW_DELETE));
+            self.run(text, consent)
+                .and(Command::new("kubectl delete tm").arg(name), &self.here)
+        };
+        let is_patched = machine
+            .status
+            .as_ref()
+            .is_some_and(|s| !s.configuration.is_empty());
+        let kubelet_log = talosctl(address, "logs kubelet");
+        match ready_reason(machine) {
+            _ if is_cut_off(machine) => reachability::advice(machine, &self.here),
+            Some(Ready::NodeNotReady) if is_patched => Advice::run(format!("{EDIT_THE_PATCH}. To see the kubelet's log:"), kubelet_log, ""),
+            Some(Ready::NodeUnreachable | Ready::EtcdUnhealthy) if machine.is_control_plane() && self.lacks_quorum() => self.etcd(BlockedReason::QuorumLost, None),
+            Some(Ready::NodeUnreachable) => self.run(format!("Check the power and network of {name}. If the machine has failed permanently, remove it:"), ichor("remove", name).words("--queue")),
+            Some(Ready::NodeNotReady) => Advice::run(format!("Read the kubelet's log ({kubelet_log}), or restart the kubelet:"), talosctl(address, "service kubelet restart"), ""),
+            Some(Ready::EtcdUnhealthy) if has_left_etcd(machine) => rejoin(machine),
+            Some(Ready::EtcdUnhealthy) => Advice::run("Read the etcd log:", talosctl(address, "logs etcd"), ""),
+            Some(Ready::Maintenance) => self.maintenance(machine),
+            Some(Ready::IdentityMismatch | Ready::DuplicateAddress) => self.run("Correct spec.address or spec.nodeName:", edit),
+            Some(Ready::DuplicateMachine | Ready::RoleMismatch) => delete_object("Delete this TalosMachine and leave the machine unchanged:"),
+            Some(Ready::CredentialsInvalid) if self.group.cluster.is_some_and(is_ready) => self.run("Other machines accept the talosconfig. Check that spec.address is correct and is listed in this machine's certificate:", edit),
+            Some(Ready::CredentialsInvalid) => self.credentials(),
+            Some(Ready::ClusterReplaced) => self.adopt(machine),
+            Some(Ready::ClusterMissing) => delete_object("Create the TalosCluster. Or delete this TalosMachine and leave the machine unchanged:"),
+            Some(Ready::NotApproved) => self.approve(machine),
+            Some(Ready::Rejected) => self.run(format!("The agent ignores rejected machines. To approve {name} instead:"), ichor("approve", name)),
+            Some(Ready::NoHardwareUUID) => self.no_hardware_uuid(machine),
+            Some(Ready::Healthy) | None => Advice::note("The agent checks the machine again automatically."),
+        }
+    }
+
+    pub(super) fn power_on(&self, machine: &TalosMachine) -> Advice {
+        let name = name_of(&machine.metadata);
+        self.run(
+            format!(
+                "Power {name} on. When it is in maintenance mode, approve it to join the cluster:"
+            ),
+            ichor("approve", name),
+        )
+    }
+
+    pub(super) fn maintenance(&self, machine: &TalosMachine) -> Advice {
+        let name = name_of(&machine.metadata);
+        if let Some(joining) = machine.condition(JOINING) {
+            return Advice::note(format!("Join status of {name}: {}.", joining.message));
+        }
+        let can_configure = |c: &TalosCluster| c.spec.talos.config_secret_ref.is_some();
+        if self.group.cluster.is_some_and(can_configure) {
+            return self.run(
+                format!("To verify the identity of {name} and join it to the cluster:"),
+                ichor("approve", name),
+            );
+        }
+        let file = format!("{}.yaml", machine.spec.role.as_str());
+        Advice::run(
+            format!("Apply a machine configuration to {name}:"),
+            talosctl(&machine.spec.address, "apply-config --insecure").flag("--file", file),
+            "",
+        )
+    }
+
+    pub(super) fn no_hardware_uuid(&self, machine: &TalosMachine) -> Advice {
+        let (name, address) = (name_of(&machine.metadata), &machine.spec.address);
+        if machine.status.as_ref().and_then(|s| s.platform.as_deref()) != Some("container") {
+            return Advice::run(
+                format!("Assign a hardware UUID so that {name} can be removed:"),
+                talosctl(address, "meta write 0x0f \"$(uuidgen)\""),
+                "",
+            );
+        }
+        let leave = if machine.is_control_plane() {
+            format!(", run {},", talosctl(address, "etcd leave"))
+        } else {
+            String::new()
+        };
+        self.run(format!("Talos in a container cannot be reset or given a hardware UUID. To remove {name}, drain its Node{leave} and delete the container. Then allow a removal without a reset:"), annotate(machine, names::SKIP_RESET))
+    }
+
+    pub(super) fn adopt(&self, machine: &TalosMachine) -> Advice {
+        let uid = self.group.cluster.and_then(|c| c.metadata.uid.as_deref());
+        let annotation = format!("{}={}", names::ADOPT_CLUSTER, uid.unwrap_or("UID"));
+        self.run("If the new TalosCluster describes the same cluster, assign the machine to it. This requires the RBAC verb override:", Command::new("kubectl annotate tm").arg(name_of(&machine.metadata)).arg(annotation))
+    }
+
+    pub(super) fn control_plane_pods(&self, machine: &TalosMachine) -> Advice {
+        let selector = format!("spec.nodeName={}", node_of(machine).unwrap_or_default());
+        Advice::run(
+            "Control plane pods can take two minutes to start. To see their state:",
+            Command::new("kubectl get pods -n kube-system -l tier=control-plane")
+                .flag("--field-selector", selector),
+            &self.format.given.flags(),
+        )
+    }
+
+    pub(super) fn configuration(&self, machine: &TalosMachine, reason: &str) -> Advice {
+        match ConfigurationReason::parse(reason) {
+            Some(ConfigurationReason::RebootPending) => self.run("To reboot the machines that require it, one at a time:", Command::new("kubectl ichor reboot --pending")),
+            Some(ConfigurationReason::Conflict) => self.run("Remove the setting from the patch, or overwrite the change made outside Ichor. To compare the values:", Command::new("kubectl ichor config diff")),
+            Some(ConfigurationReason::Reverted) if machine.boot_failure().is_some() => self.run("Correct or delete the TalosConfigPatch. If the patch did not cause the failure, retry the same value:", ichor("resume", name_of(&machine.metadata))),
+Some(ConfigurationReason::Reverted | ConfigurationReason::Refused | ConfigurationReason::NotWell) => self.run("Correct or delete the TalosConfigPatch. To list the patches:", Command::new("kubectl get tcp")),
+            _ => Advice::note(AUTOMATIC),
+        }
+    }
+}

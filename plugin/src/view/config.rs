@@ -1,0 +1,118 @@
+//! Renders `config diff`: the settings in which machines differ from their patches.
+
+use ichor_api::machine::EntryState;
+use ichor_rules::configuration::{Difference, is_sealed};
+use serde::Serialize;
+
+use crate::format::escaped;
+
+/// The document that `-o json` and `-o yaml` print.
+#[derive(Debug, Default, Serialize)]
+pub struct Report<'a> {
+    /// Whether the agent has stopped reporting, so that the comparison may be outdated.
+    pub stale: bool,
+    /// The machines that differ from their patches.
+    pub machines: Vec<Machine<'a>>,
+}
+
+/// The differences on one machine.
+#[derive(Debug, Serialize)]
+pub struct Machine<'a> {
+    /// The name of the TalosMachine.
+    pub name: &'a str,
+    /// The settings that differ.
+    pub differences: Vec<Setting>,
+}
+
+/// One setting that differs.
+#[derive(Debug, Serialize)]
+pub struct Setting {
+    key: String,
+    state: State,
+    wanted: Option<String>,
+    found: Option<String>,
+    redacted: bool,
+}
+
+#[derive(Clone, Copy, Debug, Serialize)]
+enum State {
+    Pending,
+    Removing,
+    Staged,
+    Conflict,
+    Failed,
+}
+
+const REDACTED: &str = "<redacted>";
+
+impl From<Difference> for Setting {
+    fn from(difference: Difference) -> Self {
+        let Difference {
+            title,
+            wanted,
+            found,
+            state,
+            ..
+        } = difference;
+        let redact = |value: String| {
+            if is_sealed(&value) {
+                REDACTED.to_owned()
+            } else {
+                value
+            }
+        };
+        Self {
+            key: title,
+            state: match state {
+                EntryState::Conflict => State::Conflict,
+                EntryState::Failed => State::Failed,
+                EntryState::Staged => State::Staged,
+                _ if wanted.is_none() => State::Removing,
+                _ => State::Pending,
+            },
+            redacted: wanted.iter().chain(&found).any(|value| is_sealed(value)),
+            wanted: wanted.map(redact),
+            found: found.map(redact),
+        }
+    }
+}
+
+impl Setting {
+    fn line(&self) -> String {
+        let show = |value: &str| {
+            if value.starts_with('{') || value == REDACTED {
+                value.to_owned()
+            } else {
+                format!("{value:?}")
+            }
+        };
+        let wanted = self
+            .wanted
+            .as_deref()
+            .map_or_else(|| "not in any patch".to_owned(), show);
+        let state = match (self.state, &self.found) {
+            (State::Conflict, Some(found)) => &format!("changed to {} outside Ichor", show(found)),
+            (State::Conflict, None) => "removed outside Ichor",
+            (State::Failed, _) => "failed: the machine was unhealthy with this value",
+            (State::Staged, _) => "staged; reboot required",
+            (State::Removing, _) => "not reverted yet",
+            (State::Pending, _) => "not applied yet",
+        };
+        format!("  {}: {wanted} ({state})", self.key)
+    }
+}
+
+impl Report<'_> {
+    /// The report as text.
+    pub fn lines(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        for machine in &self.machines {
+            lines.push(format!("{} differs from its patches:", machine.name));
+            lines.extend(machine.differences.iter().map(Setting::line));
+        }
+        if lines.is_empty() {
+            lines.push("No pending changes or drift as of the agent's last check. The agent checks each reachable machine about once a minute.".to_owned());
+        }
+        escaped(lines)
+    }
+}

@@ -1,0 +1,136 @@
+//! Checks that the agent can read and use the talosconfig of each cluster.
+
+use std::time::Duration;
+
+use ichor_api::TalosCluster;
+use ichor_api::common::find_condition;
+use ichor_api::conditions::{ClusterReason, READY};
+use ichor_rules::shell::Command;
+use serde_json::Value;
+
+use super::{Check, Found, RELOAD, RESTART, Seen, State, check, is_recent, lasts, starting, wrong};
+use crate::age::{Clock, seconds_between};
+use crate::resources::{name_of, namespace_of};
+use crate::view::status::ETCD_STALE_AFTER;
+use crate::view::{advice, talos_account};
+
+/// How long Talos may keep a ServiceAccount's failure after its configuration was patched.
+const TALOS_RESYNC: Duration = Duration::from_secs(10);
+
+pub(super) fn namespaces(found: &Found) -> Vec<Check> {
+    let of = |(namespace, listed): (&String, &Seen<()>)| {
+        let name = format!("namespace {namespace}");
+        match listed {
+            Ok(Some(())) => check(name, State::Ok, "the agent has permission to read Secrets"),
+            Ok(None) => wrong(
+                name,
+                "the agent has no permission to read Secrets in this namespace",
+                found.command(
+                    Command::new("kubectl ichor init --only-namespace --apply")
+                        .namespace(namespace),
+                ),
+            ),
+            Err(why) => check(name, State::Unknown, why),
+        }
+    };
+    found.listed.iter().map(of).collect()
+}
+
+pub(super) fn clusters(found: &Found, clock: Clock) -> Vec<Check> {
+    let clusters = match &found.clusters {
+        Ok(clusters) => clusters.iter().flatten(),
+        Err(why) => return vec![check("clusters", State::Unknown, why)],
+    };
+    // Where the agent may not read the talosconfig, the namespace's check says so.
+    let listed = |c: &&TalosCluster| found.listed.get(namespace_of(&c.metadata)) != Some(&Ok(None));
+    let check = |cluster| talosconfig(found, cluster, clock);
+    clusters.filter(listed).map(check).collect()
+}
+
+/// Whether the agent reports the cluster's talosconfig as unusable or about to expire.
+pub fn needs_credentials(cluster: &TalosCluster, clock: Clock) -> bool {
+    cluster.status.as_ref().is_some_and(|status| {
+        let invalid = ClusterReason::CredentialsInvalid.as_str();
+        let expiry = status.talosconfig_expires_at.as_ref();
+        find_condition(&status.conditions, READY).is_some_and(|c| c.reason == invalid)
+            || expiry.is_some_and(|at| lasts(at.0.as_second(), clock).0 == State::Wrong)
+    })
+}
+
+fn talosconfig(found: &Found, cluster: &TalosCluster, clock: Clock) -> Check {
+    let (namespace, name) = (namespace_of(&cluster.metadata), name_of(&cluster.metadata));
+    let title = format!("talosconfig of {name} in {namespace}");
+    let status = cluster.status.clone().unwrap_or_default();
+    let refused = find_condition(&status.conditions, READY)
+        .filter(|ready| ready.reason == ClusterReason::CredentialsInvalid.as_str());
+    let secret = &cluster.spec.talos.credentials_secret_ref.name;
+    let mut accounts = found.talos_accounts.iter().flatten().flatten();
+    let is_own = |account: &&Value| {
+        let metadata = &account["metadata"];
+        metadata["namespace"] == namespace && metadata["name"] == secret.as_str()
+    };
+    let account = accounts.find(is_own);
+    let machines = found.machines.iter().flatten().flatten().filter(|machine| {
+        namespace_of(&machine.metadata) == namespace
+            && machine.spec.cluster_ref.name == name
+            && machine.is_control_plane()
+            && machine.spec.approved
+    });
+    let control_planes: Vec<_> = machines.map(|m| m.spec.address.as_str()).collect();
+    let flags = found.given.flags();
+    // Reported even while the talosconfig is valid: it expires within hours.
+    if let Some(rejection) =
+        account.and_then(|a| talos_account::rejection(a, &control_planes, &flags))
+    {
+        return Check {
+            commands: rejection.commands,
+            recheck: TALOS_RESYNC,
+            message: rejection.message,
+            ..check(title, State::Wrong, "")
+        };
+    }
+    let (state, message) = match (refused, &status.talosconfig_expires_at) {
+        (Some(refused), _) => (State::Wrong, refused.message.clone()),
+        (None, None) => return check(title, State::Unknown, "not yet read by the agent"),
+        (None, Some(at)) => match lasts(at.0.as_second(), clock) {
+            // Talos renews its own, which live for hours.
+            (_, message) if account.is_some() && at.0 > clock.now => (State::Ok, message),
+            other => other,
+        },
+    };
+    if state == State::Wrong {
+        let written = found
+            .evidence
+            .secrets
+            .get(&(namespace.to_owned(), secret.clone()));
+        if is_recent(written, RELOAD, clock) {
+            return starting(
+                title,
+                format!("Secret {secret} was just written, and the agent has not accepted it yet"),
+            );
+        }
+        if account.is_none() {
+            return Check {
+                commands: advice::new_talosconfig(namespace, secret, &control_planes, &flags),
+                ..check(title, state, message)
+            };
+        }
+        let describe = Command::new("kubectl describe")
+            .object("serviceaccounts.talos.dev", secret)
+            .namespace(namespace);
+        return Check {
+            recheck: TALOS_RESYNC,
+            ..wrong(title, message, found.command(describe))
+        };
+    }
+    match status.etcd.and_then(|etcd| etcd.observed_at) {
+        Some(at) if seconds_between(&at, clock.now) > ETCD_STALE_AFTER => {
+            let told = format!(
+                "{message}, but the agent last updated the cluster's status {}",
+                clock.ago(&at)
+            );
+            wrong(title, told, found.kubectl(RESTART))
+        }
+        _ => check(title, state, message),
+    }
+}

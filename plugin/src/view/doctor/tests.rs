@@ -1,0 +1,219 @@
+//! Tests the checks against a healthy installation and single faults.
+
+use ichor_api::ConditionStatus;
+use serde_json::json;
+
+use super::installation::covers;
+use super::*;
+use crate::testing::{ago, clock, cluster, control_plane};
+
+const ARGO: &str = "system:serviceaccount:argocd:argocd-application-controller";
+
+fn from<T: serde::de::DeserializeOwned>(value: Value) -> T {
+    serde_json::from_value(value).unwrap()
+}
+
+fn account(namespace: &str, name: &str) -> ServiceAccount {
+    from(json!({"metadata": {"namespace": namespace, "name": name}}))
+}
+
+fn certificate_authority() -> k8s_openapi::ByteString {
+    let mut params = rcgen::CertificateParams::default();
+    params.not_before = rcgen::date_time_ymd(2026, 1, 1);
+    params.not_after = rcgen::date_time_ymd(2027, 1, 1);
+    let certificate = params.self_signed(&rcgen::KeyPair::generate().unwrap());
+    k8s_openapi::ByteString(certificate.unwrap().pem().into_bytes())
+}
+
+/// An installation with which all is well.
+fn well() -> Found {
+    let container = json!({"name": "agent", "image": format!("ghcr.io/maesh-dev/ichor-agent:{OWN}"),
+        "env": [{"name": EXEMPT, "value": ARGO}]});
+    let agent = json!({
+        "spec": {"replicas": 2, "selector": {}, "template": {"spec": {"containers": [container]}}},
+        "status": {"readyReplicas": 2},
+    });
+    let webhook = json!({"webhooks": [{"name": "gate", "admissionReviewVersions": ["v1"], "sideEffects": "None",
+        "clientConfig": {"caBundle": certificate_authority()}}]});
+    let mut demo = cluster(&["cp-1"]);
+    demo.status.as_mut().unwrap().talosconfig_expires_at = Some(ago(-265 * DAY));
+    Found {
+        agent: Ok(Some(from(agent))),
+        shipped: shipped()
+            .into_iter()
+            .map(|one| (one.clone(), Ok(Some(one))))
+            .collect(),
+        webhook: Ok(Some(from(webhook))),
+        silence: Ok(None),
+        gitops: Ok(Some(vec![
+            account("argocd", "argocd-application-controller"),
+            account("argocd", "argocd-server"),
+        ])),
+        talos_accounts: Ok(None),
+        clusters: Ok(Some(vec![demo])),
+        machines: Ok(Some(vec![control_plane("cp-1")])),
+        listed: [("default".to_owned(), Ok(Some(())))].into(),
+        given: Given::default(),
+        evidence: Evidence::default(),
+    }
+}
+
+#[test]
+fn an_installation_with_which_all_is_well() {
+    let checks = checks(&well(), clock());
+    assert!(checks.iter().all(|check| check.state == State::Ok));
+    insta::assert_snapshot!(lines(&checks).join("\n").replace(OWN, "VERSION"));
+}
+
+#[test]
+fn what_is_wrong_comes_first_with_the_command_that_mends_it() {
+    fn there<T>(seen: &mut Seen<T>) -> &mut T {
+        seen.as_mut().unwrap().as_mut().unwrap()
+    }
+    fn status(found: &mut Found) -> &mut ichor_api::TalosClusterStatus {
+        there(&mut found.clusters)[0].status.as_mut().unwrap()
+    }
+    type Fault = fn(&mut Found);
+    let faults: [(Fault, &str, &str); 13] = [
+        (|f| f.agent = Ok(None), "agent:", INSTALL),
+        (
+            |f| there(&mut f.agent).status = None,
+            "0/2",
+            "describe -n ichor-system deployment/ichor-agent",
+        ),
+        (
+            |f| {
+                let spec = there(&mut f.agent).spec.as_mut().unwrap();
+                let image = "registry:5000/agent:v99.0.0@sha256:0";
+                spec.template.spec.as_mut().unwrap().containers[0].image = Some(image.into());
+            },
+            "v99.0.0",
+            "kubectl krew upgrade ichor",
+        ),
+        (
+            |f| f.shipped[0].1 = Ok(Some(json!({"kind": "CustomResourceDefinition"}))),
+            "talosclusters.ichor.maesh.dev",
+            INSTALL,
+        ),
+        (|f| f.webhook = Ok(None), "webhook:", INSTALL),
+        (
+            |f| {
+                let webhooks = there(&mut f.webhook).webhooks.as_mut().unwrap();
+                webhooks[0].client_config.ca_bundle = None;
+            },
+            "webhook:",
+            "deployment/ichor-webhook-ca",
+        ),
+        (
+            |f| f.silence = Ok(Some("no endpoints".into())),
+            "no endpoints",
+            RESTART,
+        ),
+        (
+            |f| f.gitops = Ok(Some(vec![account("flux", "kustomize-controller")])),
+            "system:serviceaccount:flux:kustomize-controller",
+            "",
+        ),
+        (
+            |f| f.listed = [("default".to_owned(), Ok(None))].into(),
+            "namespace default:",
+            "kubectl ichor init --only-namespace --apply -n default",
+        ),
+        (
+            |f| f.machines = Ok(None),
+            "machines:",
+            "kubectl ichor init --apply",
+        ),
+        (
+            |f| status(f).talosconfig_expires_at = Some(ago(3 * DAY)),
+            "talosconfig of demo in default:",
+            "talosctl -n 192.0.2.1 config new --roles os:admin ichor.talosconfig",
+        ),
+        (
+            |f| status(f).etcd.as_mut().unwrap().observed_at = Some(ago(600)),
+            "10m ago",
+            RESTART,
+        ),
+        (
+            |f| {
+                let status = there(&mut f.machines)[0].status.as_mut().unwrap();
+                status.conditions[0].status = ConditionStatus::False;
+                status.conditions[0].reason = "NodeUnreachable".into();
+                status.conditions[0].message = "connection refused".into();
+            },
+            "machine cp-1 in default: connection refused",
+            "talosctl -n 192.0.2.1 version",
+        ),
+    ];
+    for (fault, told, command) in faults {
+        let mut found = well();
+        fault(&mut found);
+        let lines = lines(&checks(&found, clock()));
+        assert!(lines[0].starts_with("WRONG"), "{lines:#?}");
+        assert!(lines[0].contains(told), "{told}: {lines:#?}");
+        assert!(lines[1].contains(command), "{command}: {lines:#?}");
+    }
+}
+
+#[test]
+fn what_may_not_be_seen_is_not_taken_for_well() {
+    let mut found = well();
+    found.gitops = Err("User \"eve\" cannot list resource \"serviceaccounts\"".into());
+    let checks = checks(&found, clock());
+    assert_eq!(
+        (checks[0].state, checks[1].state),
+        (State::Unknown, State::Ok)
+    );
+    assert!(checks[0].message.contains("eve"));
+}
+
+#[test]
+fn a_talosconfig_is_renewed_by_hand_in_time_unless_talos_does_it() {
+    let mut found = well();
+    let state = |found: &Found| clusters(found, clock())[0].clone();
+    let expire = |found: &mut Found, left: i64| {
+        let cluster = &mut found.clusters.as_mut().unwrap().as_mut().unwrap()[0];
+        cluster.status.as_mut().unwrap().talosconfig_expires_at = Some(ago(-left));
+    };
+    expire(&mut found, 3600);
+    assert_eq!(state(&found).state, State::Wrong);
+    let mut account = json!({"metadata": {"namespace": "default", "name": "talos"}});
+    found.talos_accounts = Ok(Some(vec![account.clone()]));
+    assert_eq!(state(&found).state, State::Ok);
+    expire(&mut found, 0);
+    assert_eq!(state(&found).state, State::Wrong);
+    account["status"] = json!({"failureReason": "namespace is not allowed"});
+    found.talos_accounts = Ok(Some(vec![account]));
+    let check = state(&found);
+    assert!(check.message.contains("namespace is not allowed"));
+    assert!(
+        check.commands[0].contains("kubernetesTalosAPIAccess"),
+        "{check:?}"
+    );
+}
+
+#[test]
+fn what_the_api_server_adds_or_leaves_out_is_no_difference_and_what_is_missing_is() {
+    let shipped = json!({"rules": [{"verbs": ["get", "list"], "minimum": 0.0, "properties": {}}]});
+    let there = json!({"rules": [{"verbs": ["x"]}, {"verbs": ["list", "get"], "minimum": 0}], "status": {}});
+    assert!(covers(&there, &shipped));
+    assert!(!covers(
+        &json!({"rules": [{"verbs": ["get"], "minimum": 0}]}),
+        &shipped
+    ));
+    assert!(self::shipped().len() > 8);
+}
+
+#[test]
+fn default_gitops_accounts_are_exempt_under_the_shipped_webhook_configuration() {
+    let mut found = well();
+    found.gitops = Ok(Some(vec![account("flux-system", "kustomize-controller")]));
+    assert_eq!(gitops(&found).state, State::Wrong);
+    let shipped: Vec<Value> =
+        serde_saphyr::from_multiple(include_str!("../../../../deploy/base/webhook.yaml")).unwrap();
+    found.webhook = Ok(shipped
+        .into_iter()
+        .find(|object| object["webhooks"].is_array())
+        .map(from));
+    assert_eq!(gitops(&found).state, State::Ok);
+}
