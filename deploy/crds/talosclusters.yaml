@@ -55,91 +55,108 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: "A Kubernetes cluster on Talos Linux: how many control planes it is meant to have, how to reach Talos, and what the agent sees of its etcd."
+        description: >-
+          A TalosCluster holds the credentials and shared settings of a Talos Linux
+          cluster, and reports the health of its etcd.
         properties:
           spec:
-            description: A Talos Linux cluster, as a person declares it.
+            description: The desired state of the cluster.
             properties:
               approval:
                 default: relaxed
-                description: "`relaxed` (default), or `strict`: `kubectl ichor approve` opens a pull request even where nothing tracks the machine. Admission holds nobody to it."
+                description: >-
+                  With `strict`, `kubectl ichor approve` opens a pull request even for a machine
+                  that no GitOps controller manages. Admission allows a direct approval, and
+                  records it as an override if the user has the RBAC verb `override`.
                 enum:
                 - relaxed
                 - strict
                 type: string
               configuration:
-                description: How TalosConfigPatches are applied.
+                description: Settings for the rollout of TalosConfigPatches.
                 nullable: true
                 properties:
                   reboots:
                     default: Manual
-                    description: "Whether the agent reboots machines by itself that wait for a boot: `Manual` (default) or `Automatic`."
+                    description: "Who reboots machines that have staged changes: an administrator (`Manual`), or the agent, one machine at a time (`Automatic`)."
                     enum:
                     - Manual
                     - Automatic
                     type: string
                   settle:
                     description: >-
-                      How long the patches of a machine must have stayed as they are before it is
-                      given them, such as `2m` (default).
+                      How long a machine's patches must stay unchanged before the agent applies them.
+                      Defaults to `2m`.
                     maxLength: 16
                     pattern: ^([0-9]+(ms|s|m|h))+$
                     type: string
                 type: object
               controlPlane:
-                description: The control planes that the cluster is meant to have.
+                description: The desired number of control planes.
                 properties:
                   count:
-                    description: "How many control planes the cluster is meant to have: 1, 3 or 5. A removal that would leave fewer waits. It is never lowered to 1."
+                    description: "The desired number of control planes: 1, 3 or 5. A removal that would leave fewer is blocked. The count cannot be lowered to 1."
                     format: int32
                     type: integer
                     x-kubernetes-validations:
-                    - message: "count is 1, 3 or 5: an even number tolerates no more failures than the odd one below it"
+                    - message: count must be 1, 3 or 5
                       rule: self in [1, 3, 5]
-                    - message: "count is never lowered to 1: going from several control planes to one leaves no quorum on the way"
+                    - message: >-
+                        count cannot be lowered to 1, because going from two control planes to one
+                        risks etcd quorum
                       rule: self != 1 || oldSelf == 1
                 required:
                 - count
                 type: object
               deletionPolicy:
                 default: Orphan
-                description: "What becomes of the machines when this object is deleted: `Orphan` (default) leaves them as they are, `Reset` wipes them. Read when the deletion is first seen."
+                description: "The effect of deleting this object: `Orphan` leaves the machines running, and `Reset` wipes them. The value is recorded when the teardown starts. Setting `Reset` requires the RBAC verb `override`."
                 enum:
                 - Orphan
                 - Reset
                 type: string
               drain:
-                description: How nodes are drained.
+                description: The drain options for all machines of the cluster.
                 nullable: true
                 properties:
                   emptyDir:
-                    description: What becomes of pods with emptyDir volumes in a drain.
+                    description: >-
+                      How a drain treats pods with emptyDir volumes. `Evict` (the default) evicts
+                      them and loses the volumes' data. `Refuse` blocks the drain.
                     enum:
                     - Evict
                     - Refuse
                     nullable: true
                     type: string
                   gracePeriodSeconds:
-                    description: Grace period in seconds for every evicted pod; without it each pod's own.
+                    description: >-
+                      The grace period for evicted pods, in seconds. Defaults to each pod's own grace
+                      period.
                     format: int64
                     maximum: 86400.0
                     minimum: 0.0
                     nullable: true
                     type: integer
                   skipSelector:
-                    description: "Label selector, in kubectl's notation: matching pods are left where they are."
+                    description: >-
+                      A label selector in kubectl syntax. Matching pods are not evicted. Setting it
+                      on a TalosMachine requires the RBAC verb `override`.
                     maxLength: 1024
                     nullable: true
                     type: string
                   timeout:
-                    description: "Seconds after which a drain stands still and says so. 0 (default): never. It never forces."
+                    description: >-
+                      The number of seconds after which an unfinished drain stops and is reported as
+                      blocked. Pods are never deleted by force. Defaults to 0, which means no timeout.
                     format: int64
                     maximum: 604800.0
                     minimum: 0.0
                     nullable: true
                     type: integer
                   unmanaged:
-                    description: What becomes of pods that no controller will make again elsewhere.
+                    description: >-
+                      How a drain treats pods that have no controller. `Refuse` (the default) blocks
+                      the drain. `Evict` evicts them, and nothing recreates them.
                     enum:
                     - Refuse
                     - Evict
@@ -147,21 +164,23 @@ spec:
                     type: string
                 type: object
               gitops:
-                description: Where Git keeps this cluster's objects.
+                description: >-
+                  The Git repository that contains this cluster's objects. The plugin opens pull
+                  requests there.
                 nullable: true
                 properties:
                   branch:
-                    description: Branch that is deployed.
+                    description: The branch that is deployed.
                     maxLength: 255
                     minLength: 1
                     nullable: true
                     type: string
                   credentialsSecretRef:
-                    description: Secret with a token for the Git host.
+                    description: "A Secret with a token for the Git host, in the key `token`. Requires the label `ichor.maesh.dev/credentials: git` and the annotation `ichor.maesh.dev/host`."
                     nullable: true
                     properties:
                       name:
-                        description: Name of the Secret, in this object's namespace.
+                        description: The name of a Secret in the same namespace.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -169,12 +188,12 @@ spec:
                     - name
                     type: object
                   path:
-                    description: Folder in the repository.
+                    description: The directory in the repository.
                     maxLength: 1024
                     nullable: true
                     type: string
                   provider:
-                    description: What kind of Git host the repository is on.
+                    description: The type of Git host. Defaults to the type that the URL indicates.
                     enum:
                     - github
                     - gitlab
@@ -183,7 +202,7 @@ spec:
                     nullable: true
                     type: string
                   repository:
-                    description: URL of the repository.
+                    description: The URL of the repository.
                     maxLength: 2048
                     minLength: 1
                     type: string
@@ -191,15 +210,17 @@ spec:
                 - repository
                 type: object
               kubernetes:
-                description: "The Kubernetes cluster whose Nodes these machines are. Without it: the cluster that the agent runs in."
+                description: >-
+                  The Kubernetes cluster that these machines form. Defaults to the cluster that
+                  the agent runs in.
                 nullable: true
                 properties:
                   credentialsSecretRef:
-                    description: "Secret with a kubeconfig (key `kubeconfig`, else `value`). Without it: the cluster that the agent runs in."
+                    description: "A Secret with a kubeconfig, in the key `kubeconfig` or `value`. Requires the label `ichor.maesh.dev/credentials: kubernetes`. Omit it for the cluster that the agent runs in."
                     nullable: true
                     properties:
                       name:
-                        description: Name of the Secret, in this object's namespace.
+                        description: The name of a Secret in the same namespace.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -209,21 +230,24 @@ spec:
                 type: object
               schedulable:
                 default: auto
-                description: "May ordinary workloads run on control planes: `\"true\"`, `\"false\"` (then the last worker is guarded), `\"auto\"` (default)."
+                description: >-
+                  Whether workloads can run on control planes. If they cannot, the last worker is
+                  protected from removal, reboot and shutdown. `auto` decides from the taints and
+                  cordons of the control plane Nodes.
                 enum:
                 - "true"
                 - "false"
                 - auto
                 type: string
               talos:
-                description: How to reach Talos.
+                description: The Talos API credentials and the configuration for new machines.
                 properties:
                   configSecretRef:
-                    description: "Secret with the machine configurations that new machines are given: keys `controlplane.yaml` and `worker.yaml`, as `talosctl gen config` writes them, or one for a machine alone (`MACHINE.yaml`, `CLUSTER-MACHINE.yaml`)."
+                    description: "A Secret with the Talos configurations for new machines. The agent uses the first key that exists: `MACHINE.yaml`, `CLUSTER-MACHINE.yaml`, then `controlplane.yaml` or `worker.yaml`. Requires the label `ichor.maesh.dev/credentials: configuration`."
                     nullable: true
                     properties:
                       name:
-                        description: Name of the Secret, in this object's namespace.
+                        description: The name of a Secret in the same namespace.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -231,10 +255,10 @@ spec:
                     - name
                     type: object
                   credentialsSecretRef:
-                    description: Secret with a talosconfig (key `talosconfig`, else `config`), role `os:admin`.
+                    description: "A Secret with an `os:admin` talosconfig, in the key `talosconfig` or `config`. Requires the label `ichor.maesh.dev/credentials: talos`, unless a Talos ServiceAccount owns the Secret."
                     properties:
                       name:
-                        description: Name of the Secret, in this object's namespace.
+                        description: The name of a Secret in the same namespace.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -245,16 +269,16 @@ spec:
                 - credentialsSecretRef
                 type: object
               workers:
-                description: How workers are treated.
+                description: Settings for workers.
                 nullable: true
                 properties:
                   maxUnavailable:
                     default: 1
-                    description: "How many workers may be away at once: a number or a percentage. Default 1."
+                    description: "Not implemented: this value has no effect. Reserved for the number or percentage of workers that may be unavailable during a rollout."
                     nullable: true
                     x-kubernetes-int-or-string: true
                     x-kubernetes-validations:
-                    - message: maxUnavailable is a number from 0, or a percentage from 0% to 100%
+                    - message: maxUnavailable must be a non-negative integer or a percentage from 0% to 100%
                       rule: "type(self) == int ? self >= 0 : self.matches('^(100|[1-9]?[0-9])%$')"
                 type: object
             required:
@@ -262,85 +286,91 @@ spec:
             - talos
             type: object
             x-kubernetes-validations:
-            - message: "deletionPolicy Reset needs spec.kubernetes.credentialsSecretRef: a cluster cannot wipe the machines that it runs on"
+            - message: >-
+                deletionPolicy Reset requires spec.kubernetes.credentialsSecretRef, because the
+                agent cannot wipe the cluster that it runs in
               rule: "!has(self.deletionPolicy) || self.deletionPolicy != 'Reset' || (has(self.kubernetes) && has(self.kubernetes.credentialsSecretRef))"
           status:
-            description: What the agent sees of the cluster.
+            description: The observed state of the cluster.
             nullable: true
             properties:
               abandoned:
-                description: Removals that were broken off by force.
+                description: >-
+                  Removals whose TalosMachine disappeared before they finished, for example
+                  because its finalizer was removed.
                 items:
-                  description: A removal that was broken off by force.
+                  description: A removal whose TalosMachine disappeared before the removal finished.
                   properties:
                     address:
-                      description: "Where the machine was, where known: it is looked for there, and found in maintenance mode the entry goes."
+                      description: >-
+                        The machine's last known address. The agent clears this entry when it finds the
+                        machine there in maintenance mode.
                       nullable: true
                       type: string
                     hardwareUUID:
-                      description: SMBIOS UUID of the machine, where known.
+                      description: The machine's SMBIOS UUID, if known.
                       nullable: true
                       type: string
                     machine:
-                      description: Name of the TalosMachine that it was.
+                      description: The name of the deleted TalosMachine.
                       type: string
                     message:
                       default: ""
-                      description: What to do.
+                      description: Instructions for cleaning up.
                       type: string
                     node:
                       description: The Node that is still cordoned.
                       nullable: true
                       type: string
                     since:
-                      description: When it was noticed.
+                      description: When the agent detected the abandoned removal.
                       format: date-time
                       nullable: true
                       type: string
                     step:
                       default: ""
-                      description: The last step that was recorded.
+                      description: The last recorded step of the removal.
                       type: string
                     uid:
                       default: ""
-                      description: UID of the TalosMachine.
+                      description: The UID of the deleted TalosMachine.
                       type: string
                   required:
                   - machine
                   type: object
                 type: array
               conditions:
-                description: "`Ready`, `Transitioning`, `Healthy`."
+                description: The conditions `Ready`, `Healthy`, `Transitioning` and `Restored`.
                 items:
-                  description: One aspect of an object's state, in the shape of `metav1.Condition`.
+                  description: One aspect of an object's state, in the format of `metav1.Condition`.
                   properties:
                     lastTransitionTime:
-                      description: When the status last changed.
+                      description: When the status or the reason last changed.
                       format: date-time
                       type: string
                     message:
-                      description: "Why, for a person: what happened, the numbers, what to do next."
+                      description: A human-readable explanation. The wording can change between versions.
                       maxLength: 32768
                       type: string
                     observedGeneration:
-                      description: The `metadata.generation` that this was judged by.
+                      description: The `metadata.generation` that this condition describes.
                       format: int64
                       nullable: true
                       type: integer
                     reason:
-                      description: Why, as one CamelCase word.
+                      description: A stable CamelCase identifier for the cause.
                       maxLength: 1024
                       minLength: 1
                       type: string
                     status:
-                      description: True, False or Unknown.
+                      description: The status of the condition.
                       enum:
                       - "True"
                       - "False"
                       - Unknown
                       type: string
                     type:
-                      description: Kind of condition, in CamelCase.
+                      description: The type of the condition, in CamelCase.
                       maxLength: 316
                       minLength: 1
                       type: string
@@ -356,101 +386,105 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               controlPlanes:
-                description: "Control planes: declared, approved, healthy."
+                description: The number of desired, approved and healthy control planes.
                 nullable: true
                 properties:
                   approved:
                     default: 0
-                    description: How many are approved.
+                    description: The number of approved machines.
                     format: int32
                     type: integer
                   declared:
-                    description: How many the spec declares (control planes only).
+                    description: The value of `spec.controlPlane.count`. Not set for workers.
                     format: int32
                     nullable: true
                     type: integer
                   healthy:
                     default: 0
-                    description: How many of those are Ready.
+                    description: The number of approved machines that are Ready.
                     format: int32
                     type: integer
                 type: object
               etcd:
-                description: etcd as last seen.
+                description: The last observed state of etcd.
                 nullable: true
                 properties:
                   alarms:
-                    description: "Alarms that stand: etcd takes no writes until they are disarmed."
+                    description: The active alarms. etcd rejects writes until they are disarmed.
                     items:
                       description: An alarm that an etcd member has raised.
                       properties:
                         alarm:
-                          description: What it is about.
+                          description: "The alarm type: the database is full (`NOSPACE`), the member's data is inconsistent (`CORRUPT`), or Ichor does not recognize the alarm (`UNKNOWN`)."
                           enum:
                           - NOSPACE
                           - CORRUPT
                           - UNKNOWN
                           type: string
                         memberID:
-                          description: ID of the member, 16 hex digits.
+                          description: The member ID, as 16 hex digits.
                           type: string
                       required:
                       - alarm
                       - memberID
                       type: object
                     type: array
+                  clusterID:
+                    description: "Deprecated: never set, because Talos does not report the etcd cluster ID."
+                    nullable: true
+                    type: string
                   healthy:
                     default: 0
-                    description: How many voters are healthy.
+                    description: The number of healthy voting members.
                     format: int32
                     type: integer
                   leader:
-                    description: Name of the member that leads.
+                    description: The name of the leader.
                     nullable: true
                     type: string
                   learners:
                     default: 0
-                    description: How many members are learners or have not started.
+                    description: The number of members that are learners or have not started.
                     format: int32
                     type: integer
                   members:
-                    description: Every listed member.
+                    description: All etcd members.
                     items:
-                      description: One etcd member as the agent last saw it.
+                      description: The last observed state of an etcd member.
                       properties:
                         healthy:
                           default: false
-                          description: Whether it is a healthy voter.
+                          description: Whether the member is a healthy voter.
                           type: boolean
                         id:
-                          description: Member ID, 16 hex digits.
+                          description: The member ID, as 16 hex digits.
                           type: string
                         learner:
                           default: false
-                          description: "Whether it is a learner: it has no vote."
+                          description: Whether the member is a learner, which cannot vote.
                           type: boolean
                         machine:
-                          description: The TalosMachine that it belongs to.
+                          description: The name of the TalosMachine that runs the member.
                           nullable: true
                           type: string
                         message:
-                          description: What is wrong with it.
+                          description: Why the member is not healthy.
                           type: string
                         name:
                           default: ""
-                          description: Member name (the host name); empty while it has not started.
+                          description: The member name, which is the host name. Empty until the member has started.
                           type: string
                         peerURLs:
-                          description: Peer URLs.
+                          description: The member's peer URLs.
                           items:
                             type: string
                           type: array
                         started:
                           default: false
-                          description: Whether it has started.
+                          description: Whether the member has started.
                           type: boolean
                         unhealthySince:
-                          description: Since when it has not been a healthy voter.
+                          description: When the member was first observed not to be a healthy voter.
                           format: date-time
                           nullable: true
                           type: string
@@ -462,62 +496,62 @@ spec:
                     - id
                     x-kubernetes-list-type: map
                   message:
-                    description: Why no member list with a leader could be had, where that is so.
+                    description: The error, if no control plane returned a member list with a leader.
                     type: string
                   observedAt:
-                    description: When this was asked. Older than two minutes, it is not relied on.
+                    description: When etcd was last queried. An observation is stale after two minutes.
                     format: date-time
                     nullable: true
                     type: string
                   voters:
                     default: 0
-                    description: How many members vote.
+                    description: The number of voting members.
                     format: int32
                     type: integer
                 type: object
               lock:
-                description: Who holds the cluster lock; absent while nobody does.
+                description: The holder of the cluster lock. Absent while the lock is free.
                 nullable: true
                 properties:
                   holder:
-                    description: The agent instance (pod UID).
+                    description: The UID of the agent pod that holds the lock.
                     type: string
                   operation:
-                    description: "The operation: purpose, kind and name."
+                    description: The purpose, kind and name of the operation that holds the lock.
                     type: string
                   since:
-                    description: Since when.
+                    description: When the lock was acquired.
                     format: date-time
                     nullable: true
                     type: string
                   until:
-                    description: Until when, unless it is renewed.
+                    description: When the lock expires unless it is renewed.
                     format: date-time
                     nullable: true
                     type: string
                 type: object
               notWiped:
-                description: Machines that were let go without being wiped.
+                description: Machines that were removed without a wipe and still hold the cluster's keys.
                 items:
-                  description: A machine that was let go without being wiped.
+                  description: A machine that was removed without a wipe.
                   properties:
                     address:
                       default: ""
-                      description: Where it answered.
+                      description: The machine's last known address.
                       type: string
                     hardwareUUID:
-                      description: SMBIOS UUID of the machine.
+                      description: The machine's SMBIOS UUID.
                       type: string
                     machine:
-                      description: Name of the TalosMachine that it was.
+                      description: The name of the deleted TalosMachine.
                       type: string
                     seenAgainAt:
-                      description: Set where the machine was seen again in this cluster.
+                      description: When the machine was found running in this cluster again.
                       format: date-time
                       nullable: true
                       type: string
                     since:
-                      description: Since when.
+                      description: When the machine was removed.
                       format: date-time
                       nullable: true
                       type: string
@@ -527,38 +561,40 @@ spec:
                   type: object
                 type: array
               observedGeneration:
-                description: The `metadata.generation` that this status was written for.
+                description: The `metadata.generation` that this status describes.
                 format: int64
                 nullable: true
                 type: integer
               overrides:
                 description: The last 50 overrides, oldest first.
                 items:
-                  description: An override that has persisted.
+                  description: A write that used the RBAC verb `override`.
                   properties:
                     changed:
-                      description: "The fields that an update changed, as in `spec.approved: true`. Texts are not quoted."
+                      description: "The fields that an update changed, such as `spec.approved: true`, without text values. For an operation on one machine, the action and the machine."
                       items:
                         type: string
                       type: array
                     kind:
-                      description: Kind of the object.
+                      description: The kind of the object.
                       type: string
                     name:
-                      description: Name of the object.
+                      description: The name of the object.
                       type: string
                     settled:
-                      description: "Set once the manager has found that the object and Git agree again: Git has what was written, or the manager has taken it back."
+                      description: >-
+                        Whether the object matches Git again, because the change was merged or the
+                        GitOps controller reverted it.
                       type: boolean
                     time:
-                      description: When.
+                      description: When the change was made.
                       format: date-time
                       type: string
                     user:
-                      description: Who wrote it, as the API server knows them.
+                      description: The authenticated user who made the change.
                       type: string
                     verb:
-                      description: "`approve`, `reject`, `update` or `delete`; `create` for an operation."
+                      description: "The action: `approve`, `reject`, `create`, `update` or `delete`."
                       type: string
                   required:
                   - kind
@@ -569,7 +605,7 @@ spec:
                   type: object
                 type: array
               removals:
-                description: The last 50 removals that ended, oldest first.
+                description: The last 50 finished or canceled removals, oldest first.
                 items:
                   description: A removal that has ended.
                   properties:
@@ -578,10 +614,10 @@ spec:
                       format: date-time
                       type: string
                     machine:
-                      description: Name of the TalosMachine.
+                      description: The name of the deleted TalosMachine.
                       type: string
                     outcome:
-                      description: How it ended.
+                      description: "The result: the wipe was confirmed (`Wiped`), the reset started but the machine did not respond afterward (`NotSeenAgain`), the machine kept its data (`NotWiped`), or the removal was canceled (`TakenBack`)."
                       enum:
                       - Wiped
                       - NotSeenAgain
@@ -589,17 +625,15 @@ spec:
                       - TakenBack
                       type: string
                     requestedAt:
-                      description: When they did.
+                      description: When the TalosMachine was deleted.
                       format: date-time
                       type: string
                     requestedBy:
-                      description: >-
-                        Who deleted the TalosMachine, as the API server knows them; absent where the
-                        agent was not told.
+                      description: The authenticated user who deleted the TalosMachine, if known.
                       nullable: true
                       type: string
                     uid:
-                      description: UID that the TalosMachine had.
+                      description: The UID of the deleted TalosMachine.
                       type: string
                   required:
                   - finishedAt
@@ -609,88 +643,153 @@ spec:
                   - uid
                   type: object
                 type: array
+              restoreDetection:
+                description: The record that detects an etcd restore, and the work that is held after one.
+                nullable: true
+                properties:
+                  boots:
+                    description: >-
+                      The boot IDs of the control planes. A restore reboots or replaces every control
+                      plane.
+                    items:
+                      description: One boot of a control plane.
+                      properties:
+                        bootID:
+                          description: The kernel's boot ID.
+                          type: string
+                        machine:
+                          description: The name of the TalosMachine.
+                          type: string
+                      required:
+                      - bootID
+                      - machine
+                      type: object
+                    type: array
+                  held:
+                    description: The work that starts or continues when the hold is released.
+                    items:
+                      description: Work that is held after a possible etcd restore.
+                      properties:
+                        kind:
+                          description: The kind of work.
+                          enum:
+                          - Removal
+                          - Operation
+                          - Join
+                          - Configuration
+                          type: string
+                        name:
+                          description: The name of the TalosMachine, or of the TalosOperation for the kind `Operation`.
+                          type: string
+                      required:
+                      - kind
+                      - name
+                      type: object
+                    type: array
+                  hold:
+                    description: |-
+                      Set while work is held. To release the held work, set the annotation
+                      `ichor.maesh.dev/resume` to this token, which requires the RBAC verb `override`.
+                    nullable: true
+                    type: string
+                  raftIndex:
+                    description: A raft index that the etcd leader has reached. Only a restore lowers the index.
+                    format: int64
+                    nullable: true
+                    type: integer
+                type: object
               takenBack:
-                description: Machines whose removal was taken back, until each has its TalosMachine again.
+                description: >-
+                  TalosMachines that the agent will recreate after a canceled removal or a
+                  reinstallation.
                 items:
-                  description: "A machine whose removal was taken back, or that is to join again after its wipe: what its TalosMachine is created from again."
+                  description: >-
+                    A saved TalosMachine that the agent recreates after a canceled removal or a
+                    reinstallation.
                   properties:
                     annotations:
                       additionalProperties:
                         type: string
-                      description: Its annotations, but for those of the removal.
+                      description: The saved annotations, except those that control a removal.
                       type: object
                     configuration:
-                      description: What patches have set in its configuration.
+                      description: The saved `status.configuration`.
                       items:
                         type: object
                         x-kubernetes-preserve-unknown-fields: true
                       type: array
                     identity:
                       default: {}
-                      description: What was recorded of the machine.
+                      description: The saved `status.identity`.
                       properties:
                         address:
-                          description: "`spec.address` when it last answered there with the cluster's keys."
+                          description: The last address at which the machine accepted the cluster's Talos credentials.
                           nullable: true
                           type: string
                         clusterUID:
-                          description: UID of the TalosCluster that it was adopted into.
+                          description: The UID of the TalosCluster that adopted the machine.
+                          nullable: true
+                          type: string
+                        etcdClusterID:
+                          description: "Deprecated: never set, because Talos does not report the etcd cluster ID."
                           nullable: true
                           type: string
                         etcdMemberID:
-                          description: ID of its etcd member, 16 hex digits.
+                          description: The ID of the machine's etcd member, as 16 hex digits.
                           nullable: true
                           type: string
                         etcdMemberName:
-                          description: "Name of its etcd member: the host name."
+                          description: The name of the machine's etcd member.
                           nullable: true
                           type: string
                         etcdPeerURLs:
-                          description: Peer URLs of its etcd member.
+                          description: The peer URLs of the machine's etcd member.
                           items:
                             type: string
                           type: array
                         hardwareUUID:
                           description: >-
-                            SMBIOS UUID of the machine; none where its firmware gives none, or only zeros.
-                            Never overwritten, except by annotation `ichor.maesh.dev/accept-hardware`.
+                            The machine's SMBIOS UUID. Absent if the firmware reports none or only zeros.
+                            Only the annotation `ichor.maesh.dev/accept-hardware` can change a recorded UUID.
                           nullable: true
                           type: string
                         machineType:
-                          description: "Machine type that Talos reports: `controlplane`, `worker`, `init`."
+                          description: "The machine type that Talos reports: `controlplane`, `worker` or `init`."
                           nullable: true
                           type: string
                         nodeID:
-                          description: Talos' node identity; it lies on STATE and is new after a wipe.
+                          description: The Talos node identity, which changes when the machine is wiped.
                           nullable: true
                           type: string
                         nodeName:
-                          description: Name of its Kubernetes Node.
+                          description: The name of the machine's Node.
                           nullable: true
                           type: string
                         nodeUID:
-                          description: UID of its Kubernetes Node.
+                          description: The UID of the machine's Node.
                           nullable: true
                           type: string
                         supersededMemberID:
-                          description: "A member ID that annotation `ichor.maesh.dev/etcd-member-id` still names and that counts no more: the machine joined etcd again under another one since."
+                          description: >-
+                            A value of the annotation `ichor.maesh.dev/etcd-member-id` that is ignored,
+                            because the machine has since rejoined etcd with a new ID.
                           nullable: true
                           type: string
                       type: object
                     labels:
                       additionalProperties:
                         type: string
-                      description: Its labels.
+                      description: The saved labels.
                       type: object
                     name:
-                      description: Name of the TalosMachine.
+                      description: The name of the TalosMachine.
                       type: string
                     spec:
-                      description: Its spec.
+                      description: The saved `spec`.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                     uid:
-                      description: UID of the object that goes.
+                      description: The UID of the deleted TalosMachine.
                       type: string
                   required:
                   - name
@@ -704,53 +803,53 @@ spec:
                 nullable: true
                 type: string
               teardown:
-                description: How the deletion of the cluster goes.
+                description: The progress of the cluster's deletion.
                 nullable: true
                 properties:
                   mayFinish:
                     default: false
-                    description: |-
-                      Whether removals that are past their leave may still be finished. They may for a
-                      while; then they are let go un-wiped.
+                    description: >-
+                      Whether removals that can no longer be canceled still have time to finish.
+                      After that time, their machines are orphaned without a wipe.
                     type: boolean
                   message:
-                    description: What is going on.
+                    description: A description of the teardown's current state.
                     type: string
                   policy:
                     default: Orphan
-                    description: "`deletionPolicy` as it stood when the teardown began."
+                    description: The value of `spec.deletionPolicy` when the teardown started.
                     enum:
                     - Orphan
                     - Reset
                     type: string
                   remaining:
                     default: 0
-                    description: Machines that are left.
+                    description: The number of remaining TalosMachines.
                     format: int32
                     type: integer
                   since:
-                    description: When it began.
+                    description: When the teardown started.
                     format: date-time
                     nullable: true
                     type: string
                 type: object
               workers:
-                description: "Workers: approved, healthy."
+                description: The number of approved and healthy workers.
                 nullable: true
                 properties:
                   approved:
                     default: 0
-                    description: How many are approved.
+                    description: The number of approved machines.
                     format: int32
                     type: integer
                   declared:
-                    description: How many the spec declares (control planes only).
+                    description: The value of `spec.controlPlane.count`. Not set for workers.
                     format: int32
                     nullable: true
                     type: integer
                   healthy:
                     default: 0
-                    description: How many of those are Ready.
+                    description: The number of approved machines that are Ready.
                     format: int32
                     type: integer
                 type: object

@@ -51,18 +51,18 @@ spec:
     schema:
       openAPIV3Schema:
         description: >-
-          Entries of the Talos machine configuration of some of a cluster's machines. One
-          machine after the other is given them; the rest of its configuration stays as it
-          is. No machine reboots by that.
+          A TalosConfigPatch sets part of the Talos configuration on a group of machines.
+          The agent rolls it out gradually and stages changes that require a reboot.
+          Deleting the patch restores the previous values.
         properties:
           spec:
-            description: A change to the machine configuration of some machines, as a person declares it.
+            description: The desired configuration and the machines that receive it.
             properties:
               clusterRef:
-                description: The TalosCluster whose machines are patched. It never changes.
+                description: The TalosCluster whose machines are patched. Immutable.
                 properties:
                   name:
-                    description: Name of the TalosCluster, in this object's namespace.
+                    description: The name of a TalosCluster in the same namespace.
                     maxLength: 253
                     minLength: 1
                     type: string
@@ -73,16 +73,19 @@ spec:
                 - message: "clusterRef is immutable: delete this TalosConfigPatch and create one for the other cluster"
                   rule: self.name == oldSelf.name
               patch:
-                description: "The patch itself: documents of machine configuration in YAML, as `talosctl patch` takes them. It sets entries of `machine.sysctls`, `machine.sysfs`, `machine.nodeLabels` and `machine.nodeAnnotations`, of the kubelet's `extraConfig`, of `extraArgs` of the kubelet, the API server, the controller manager, the scheduler and etcd, and of both `certSANs`, and the documents of the network, of name servers, of time and of registry mirrors, and nothing else."
+                description: >-
+                  A strategic merge patch in YAML, as for `talosctl patch`. Admission rejects
+                  JSON patches (RFC 6902) and settings that Ichor does not support; see
+                  docs/supported-settings.md. Set exactly one of `patch` and `patchFrom`.
                 maxLength: 262144
                 minLength: 1
                 type: string
               patchFrom:
-                description: "The same for documents that hold secrets: `ExtensionServiceConfig`, `RegistryAuthConfig`, `RegistryTLSConfig` and `WireguardConfig`. Each of them counts as a whole."
+                description: "A patch that is stored in a Secret, for documents with credentials: `ExtensionServiceConfig`, `RegistryAuthConfig`, `RegistryTLSConfig` and `WireguardConfig`. Each document is replaced as a whole."
                 nullable: true
                 properties:
                   secretKeyRef:
-                    description: "A Secret in the patch's namespace, labelled `ichor.maesh.dev/credentials: configuration`."
+                    description: "The Secret and key that contain the patch. The Secret requires the label `ichor.maesh.dev/credentials: configuration`."
                     properties:
                       key:
                         description: The key whose value is the patch.
@@ -90,7 +93,7 @@ spec:
                         minLength: 1
                         type: string
                       name:
-                        description: Name of the Secret.
+                        description: The name of a Secret in the same namespace.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -103,16 +106,18 @@ spec:
                 type: object
               priority:
                 default: 0
-                description: "Its place among the patches of a machine: a higher one is laid over a lower one, and of two equal ones the later name over the earlier."
+                description: >-
+                  The merge order. If two patches set the same entry, the higher priority wins.
+                  At equal priority, the name that sorts last wins.
                 format: int32
                 maximum: 1000.0
                 minimum: -1000.0
                 type: integer
               target:
-                description: "Which of the cluster's machines: by role, by name or by label, exactly one of the three."
+                description: The machines to patch. Set exactly one of `role`, `machines` and `selector`.
                 properties:
                   machines:
-                    description: TalosMachines by name, in this object's namespace.
+                    description: Selects TalosMachines in the same namespace by name.
                     items:
                       maxLength: 253
                       minLength: 1
@@ -122,27 +127,29 @@ spec:
                     type: array
                     x-kubernetes-list-type: set
                   role:
-                    description: "Every machine of this role: `controlplane` or `worker`."
+                    description: Selects all machines with this role.
                     enum:
                     - controlplane
                     - worker
                     type: string
                   selector:
-                    description: TalosMachines by their labels.
+                    description: >-
+                      Selects TalosMachines by their labels, not by those of their Nodes. All
+                      requirements must match.
                     properties:
                       matchExpressions:
-                        description: Requirements on labels.
+                        description: Label requirements that must all match.
                         items:
                           description: One requirement on a machine's labels.
                           properties:
                             key:
-                              description: Key of the label.
+                              description: The label key.
                               maxLength: 317
                               minLength: 1
                               pattern: ^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?$
                               type: string
                             operator:
-                              description: "`In`, `NotIn`, `Exists` or `DoesNotExist`."
+                              description: How the label is compared with `values`.
                               enum:
                               - In
                               - NotIn
@@ -150,7 +157,7 @@ spec:
                               - DoesNotExist
                               type: string
                             values:
-                              description: The values that `In` and `NotIn` compare with.
+                              description: The values for `In` and `NotIn`. Must be empty for other operators.
                               items:
                                 maxLength: 63
                                 type: string
@@ -161,7 +168,9 @@ spec:
                           - operator
                           type: object
                           x-kubernetes-validations:
-                          - message: In and NotIn need values; Exists and DoesNotExist take none
+                          - message: >-
+                              values must be set for In and NotIn, and must be empty for Exists and
+                              DoesNotExist
                             rule: "self.operator in ['In', 'NotIn'] ? has(self.values) && size(self.values) > 0 : !has(self.values) || size(self.values) == 0"
                         maxItems: 32
                         type: array
@@ -169,67 +178,69 @@ spec:
                         additionalProperties:
                           maxLength: 63
                           type: string
-                        description: Labels with these very values.
+                        description: Labels that must have exactly these values.
                         maxProperties: 32
                         type: object
                     type: object
                     x-kubernetes-validations:
-                    - message: "an empty selector selects nothing here: to mean every machine of a role, use target.role"
+                    - message: "selector must not be empty: to select all machines of a role, use target.role"
                       rule: >-
                         (has(self.matchLabels) && size(self.matchLabels) > 0) ||
                         (has(self.matchExpressions) && size(self.matchExpressions) > 0)
                 type: object
                 x-kubernetes-validations:
-                - message: target says exactly one of role, machines and selector
+                - message: exactly one of role, machines and selector must be set
                   rule: "[has(self.role), has(self.machines), has(self.selector)].filter(x, x).size() == 1"
             required:
             - clusterRef
             - target
             type: object
             x-kubernetes-validations:
-            - message: a patch says exactly one of patch and patchFrom
+            - message: exactly one of patch and patchFrom must be set
               rule: has(self.patch) != has(self.patchFrom)
           status:
-            description: What the agent has done with the patch.
+            description: The observed state of the rollout.
             nullable: true
             properties:
               applied:
-                description: How many machines run with it.
+                description: The number of machines that run with the patch.
                 format: int32
                 nullable: true
                 type: integer
               conditions:
-                description: "`Ready`: True once every machine that it is meant for runs with it."
+                description: >-
+                  The condition `Ready`, which is True when all target machines run with the
+                  patch.
                 items:
-                  description: One aspect of an object's state, in the shape of `metav1.Condition`.
+                  description: One aspect of an object's state, in the format of `metav1.Condition`.
                   properties:
                     lastTransitionTime:
-                      description: When the status last changed.
+                      description: When the status or the reason last changed.
                       format: date-time
                       type: string
                     message:
-                      description: "Why, for a person: what happened, the numbers, what to do next."
+                      description: A human-readable explanation. The wording can change between versions.
                       maxLength: 32768
                       type: string
                     observedGeneration:
-                      description: The `metadata.generation` that this was judged by.
+                      description: The `metadata.generation` that this condition describes.
                       format: int64
                       nullable: true
                       type: integer
                     reason:
-                      description: Why, as one CamelCase word.
+                      description: A stable CamelCase identifier for the cause.
                       maxLength: 1024
                       minLength: 1
                       type: string
                     status:
-                      description: True, False or Unknown.
+                      description: The status of the condition.
                       enum:
                       - "True"
                       - "False"
                       - Unknown
                       type: string
                     type:
-                      description: Kind of condition, in CamelCase.
+                      description: The type of the condition, in CamelCase.
                       maxLength: 316
                       minLength: 1
                       type: string
@@ -245,26 +256,30 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               machines:
-                description: Every machine that it is meant for, by name, and why each stands where it does.
+                description: The state of the patch on each target machine.
                 items:
-                  description: One machine that the patch is meant for.
+                  description: The state of a patch on one machine.
                   properties:
                     message:
-                      description: "Why, for a person: what Talos said, and what to do next."
+                      description: A human-readable explanation of the state.
                       type: string
                     name:
-                      description: Name of the TalosMachine.
+                      description: The name of the TalosMachine.
                       type: string
                     reason:
-                      description: "Why, as one CamelCase word: `Waiting`, `Conflict`, `NotWell`, …"
+                      description: >-
+                        A CamelCase identifier for the cause, such as `Waiting`, `Conflict` or
+                        `NotWell`.
                       type: string
                     since:
-                      description: Since when it is so.
+                      description: When the machine entered this state.
                       format: date-time
                       nullable: true
                       type: string
                     state:
-                      description: "`Pending`, `Applied`, `Staged` (until its next reboot) or `Refused`."
+                      description: >-
+                        The state of the patch on this machine. A `Staged` patch takes effect at the
+                        next boot.
                       enum:
                       - Pending
                       - Applied
@@ -280,17 +295,17 @@ spec:
                 - name
                 x-kubernetes-list-type: map
               observedGeneration:
-                description: The `metadata.generation` that this status was written for.
+                description: The `metadata.generation` that this status describes.
                 format: int64
                 nullable: true
                 type: integer
               refused:
-                description: How many machines refused it.
+                description: The number of machines on which the patch could not be applied.
                 format: int32
                 nullable: true
                 type: integer
               staged:
-                description: How many machines have it and wait for a reboot.
+                description: The number of machines that need a reboot for the patch to take effect.
                 format: int32
                 nullable: true
                 type: integer

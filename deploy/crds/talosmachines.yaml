@@ -58,15 +58,19 @@ spec:
     schema:
       openAPIV3Schema:
         description: >-
-          A machine running Talos Linux that belongs to a TalosCluster. Deleting an
-          approved one drains it, takes it out of etcd, wipes it and confirms that, in this
-          order and under the cluster's lock.
+          A TalosMachine is one Talos Linux machine in a TalosCluster. Deleting an
+          approved TalosMachine drains its Node, removes its etcd member and wipes its system
+          partitions.
         properties:
           spec:
-            description: A machine running Talos Linux, as a person declares it.
+            description: The desired state of the machine.
             properties:
               address:
-                description: "Where its Talos API answers, and no other machine's: an IP address or a host name, with a port where it is not 50000. It may be corrected at any time: every step compares identities."
+                description: >-
+                  The IP address or host name of this machine's Talos API, with an optional port
+                  (default 50000). Do not use a shared address such as a VIP. The address can be
+                  changed at any time, because the agent verifies the machine's identity before each
+                  step.
                 maxLength: 260
                 minLength: 1
                 pattern: >-
@@ -75,14 +79,14 @@ spec:
               approved:
                 default: false
                 description: >-
-                  Whether a person has accepted this machine into the cluster. Ichor does nothing
-                  to a machine that is not approved.
+                  Whether the machine is approved for the cluster. Ichor does not change a
+                  machine that was never approved.
                 type: boolean
               clusterRef:
-                description: The TalosCluster that this machine belongs to. It never changes.
+                description: The TalosCluster that this machine belongs to. Immutable.
                 properties:
                   name:
-                    description: Name of the TalosCluster, in this object's namespace.
+                    description: The name of a TalosCluster in the same namespace.
                     maxLength: 253
                     minLength: 1
                     type: string
@@ -93,37 +97,49 @@ spec:
                 - message: "clusterRef is immutable: delete this TalosMachine and create one for the other cluster"
                   rule: self.name == oldSelf.name
               drain:
-                description: How its Node is drained, where it differs from the cluster.
+                description: >-
+                  Drain options for this machine. Each field overrides the same field of the
+                  TalosCluster.
                 nullable: true
                 properties:
                   emptyDir:
-                    description: What becomes of pods with emptyDir volumes in a drain.
+                    description: >-
+                      How a drain treats pods with emptyDir volumes. `Evict` (the default) evicts
+                      them and loses the volumes' data. `Refuse` blocks the drain.
                     enum:
                     - Evict
                     - Refuse
                     nullable: true
                     type: string
                   gracePeriodSeconds:
-                    description: Grace period in seconds for every evicted pod; without it each pod's own.
+                    description: >-
+                      The grace period for evicted pods, in seconds. Defaults to each pod's own grace
+                      period.
                     format: int64
                     maximum: 86400.0
                     minimum: 0.0
                     nullable: true
                     type: integer
                   skipSelector:
-                    description: "Label selector, in kubectl's notation: matching pods are left where they are."
+                    description: >-
+                      A label selector in kubectl syntax. Matching pods are not evicted. Setting it
+                      on a TalosMachine requires the RBAC verb `override`.
                     maxLength: 1024
                     nullable: true
                     type: string
                   timeout:
-                    description: "Seconds after which a drain stands still and says so. 0 (default): never. It never forces."
+                    description: >-
+                      The number of seconds after which an unfinished drain stops and is reported as
+                      blocked. Pods are never deleted by force. Defaults to 0, which means no timeout.
                     format: int64
                     maximum: 604800.0
                     minimum: 0.0
                     nullable: true
                     type: integer
                   unmanaged:
-                    description: What becomes of pods that no controller will make again elsewhere.
+                    description: >-
+                      How a drain treats pods that have no controller. `Refuse` (the default) blocks
+                      the drain. `Evict` evicts them, and nothing recreates them.
                     enum:
                     - Refuse
                     - Evict
@@ -131,12 +147,19 @@ spec:
                     type: string
                 type: object
               join:
-                description: "Has the agent give this machine, while it is in maintenance mode, its configuration, and with it the cluster's keys: the fingerprint of the certificate that it shows there (`kubectl ichor approve` writes it), or `Any` for whoever answers at the address, as long as the machine has never run in the cluster. Setting it takes the verb `approve` on this machine."
+                description: >-
+                  Allows the agent to send the configuration, including the cluster's keys, to
+                  this machine in maintenance mode. The value is the machine's certificate
+                  fingerprint, which `kubectl ichor approve` sets. `Any` trusts whichever machine responds at
+                  the address, if this machine has never run in the cluster. Setting this field
+                  requires the RBAC verb `approve`.
                 nullable: true
                 pattern: ^(Any|[A-Za-z0-9+/]{43}=)$
                 type: string
               nodeName:
-                description: Name of its Kubernetes Node. Without it, the name that Talos reports.
+                description: >-
+                  The name of the machine's Node, which is also the host name that a joining
+                  machine receives. Defaults to the name that Talos reports.
                 maxLength: 253
                 minLength: 1
                 nullable: true
@@ -144,10 +167,10 @@ spec:
                 type: string
               rejected:
                 default: false
-                description: Whether a person has turned this machine down.
+                description: Whether an administrator has rejected the machine.
                 type: boolean
               role:
-                description: "`controlplane` or `worker`. It never changes."
+                description: The role of the machine. Immutable.
                 enum:
                 - controlplane
                 - worker
@@ -161,46 +184,93 @@ spec:
             - role
             type: object
             x-kubernetes-validations:
-            - message: a machine is approved or rejected, not both
+            - message: approved and rejected cannot both be true
               rule: "!(self.approved && self.rejected)"
-            - message: "the approval of a control plane is not taken back: delete the TalosMachine instead, so that it leaves etcd in order"
+            - message: "approved cannot be unset on a control plane: to remove the machine from etcd safely, run kubectl ichor remove"
               rule: "!(oldSelf.role == 'controlplane' && oldSelf.approved && !self.approved)"
           status:
-            description: What the agent has seen and done.
+            description: The observed state of the machine.
             nullable: true
             properties:
+              bootFailure:
+                description: >-
+                  The last boot-time change that left this machine unhealthy. No machine receives
+                  the change again until you run `kubectl ichor resume MACHINE`.
+                nullable: true
+                properties:
+                  bootID:
+                    description: >-
+                      The ID of the failed boot. To retry the changes, set the annotation
+                      `ichor.maesh.dev/resume` to this value.
+                    type: string
+                  cause:
+                    description: The health check that failed.
+                    type: string
+                  changes:
+                    description: The changes that took effect in the failed boot.
+                    items:
+                      description: A configuration change that takes effect at boot.
+                      properties:
+                        key:
+                          description: The key, list item or document name.
+                          type: string
+                        map:
+                          description: The field path or document kind.
+                          type: string
+                        value:
+                          description: The new value. Absent if the entry is removed.
+                          nullable: true
+                          type: string
+                      required:
+                      - key
+                      - map
+                      type: object
+                    type: array
+                  operation:
+                    description: The TalosOperation that reboots the machine with its previous values.
+                    nullable: true
+                    type: string
+                  reverted:
+                    description: Whether the machine has booted with its previous values.
+                    type: boolean
+                required:
+                - bootID
+                - cause
+                type: object
               conditions:
-                description: "`Ready`, `Joined`, `Joining`, `Removal`, `ConfigApplied`."
+                description: >-
+                  The conditions `Ready`, `NodeReady`, `ControlPlaneReady`, `Schedulable`,
+                  `Joined`, `Joining`, `ConfigApplied` and `Removal`.
                 items:
-                  description: One aspect of an object's state, in the shape of `metav1.Condition`.
+                  description: One aspect of an object's state, in the format of `metav1.Condition`.
                   properties:
                     lastTransitionTime:
-                      description: When the status last changed.
+                      description: When the status or the reason last changed.
                       format: date-time
                       type: string
                     message:
-                      description: "Why, for a person: what happened, the numbers, what to do next."
+                      description: A human-readable explanation. The wording can change between versions.
                       maxLength: 32768
                       type: string
                     observedGeneration:
-                      description: The `metadata.generation` that this was judged by.
+                      description: The `metadata.generation` that this condition describes.
                       format: int64
                       nullable: true
                       type: integer
                     reason:
-                      description: Why, as one CamelCase word.
+                      description: A stable CamelCase identifier for the cause.
                       maxLength: 1024
                       minLength: 1
                       type: string
                     status:
-                      description: True, False or Unknown.
+                      description: The status of the condition.
                       enum:
                       - "True"
                       - "False"
                       - Unknown
                       type: string
                     type:
-                      description: Kind of condition, in CamelCase.
+                      description: The type of the condition, in CamelCase.
                       maxLength: 316
                       minLength: 1
                       type: string
@@ -217,41 +287,68 @@ spec:
                 x-kubernetes-list-type: map
               configuration:
                 description: >-
-                  What TalosConfigPatches have set in the machine's configuration. All else in
-                  there is not theirs.
+                  The configuration entries that TalosConfigPatches manage on this machine, with
+                  their previous values.
                 items:
                   description: An entry of a machine's configuration that TalosConfigPatches have set.
                   properties:
                     before:
-                      description: "What stood there before; absent: nothing did."
+                      description: >-
+                        The value to restore when no patch sets the entry. Absent if the entry did not
+                        exist. Secret values are encrypted.
                       nullable: true
                       type: string
                     bootID:
-                      description: The boot in which it was written, where it takes effect with the next one.
+                      description: >-
+                        The boot ID when the change was staged. The change takes effect at the
+                        following boot.
                       nullable: true
                       type: string
                     found:
-                      description: "What somebody else has set there, where the state is `Conflict`; absent: they took it out."
+                      description: >-
+                        In the state `Conflict`, the value that was set outside Ichor. Absent if the
+                        entry was removed outside Ichor.
                       nullable: true
                       type: string
                     key:
-                      description: Its key.
+                      description: The key of the entry, or the name of the document.
                       type: string
                     map:
-                      description: "The map that it is in: `machine.sysctls`."
+                      description: >-
+                        The path of the map or list that contains the entry, such as `machine.sysctls`,
+                        or the kind of a document.
                       type: string
                     patch:
-                      description: The TalosConfigPatch that says it.
+                      description: The name of the TalosConfigPatch that sets the entry.
                       type: string
+                    previous:
+                      description: >-
+                        The last working value. Set until the machine has booted healthy with a
+                        boot-time change.
+                      nullable: true
+                      properties:
+                        patch:
+                          description: The TalosConfigPatch that set the value.
+                          type: string
+                        superseded:
+                          description: >-
+                            Whether the machine has booted with another value, so that a revert requires a
+                            reboot.
+                          type: boolean
+                        value:
+                          description: The value. Absent if no patch set the entry.
+                          nullable: true
+                          type: string
+                      type: object
                     replaces:
-                      description: |-
-                        What else of ours may stand there until this is in effect: it may not arrive, or another tool writes from
-                        what the machine runs with.
+                      description: >-
+                        Earlier values from patches that the machine may still have. They are not
+                        reported as drift.
                       items:
                         type: string
                       type: array
                     state:
-                      description: "`Sending`, `Tried`, `Failed`, `Applied`, `Staged`, `Conflict` or `TakenBack`."
+                      description: "The state of the entry: being applied (`Sending`), on trial (`Tried`), reverted after a failure (`Failed`), in effect (`Applied`), waiting for a reboot (`Staged`), changed outside Ichor (`Conflict`) or being reverted (`TakenBack`)."
                       enum:
                       - Sending
                       - Tried
@@ -262,7 +359,9 @@ spec:
                       - TakenBack
                       type: string
                     value:
-                      description: What the patches say.
+                      description: >-
+                        The value that the patches specify. Values from Secrets are not stored in plain
+                        text.
                       type: string
                   required:
                   - key
@@ -272,63 +371,65 @@ spec:
                   type: object
                 type: array
               drain:
-                description: "How far the drain has come: totals, and the first pods that are left with the reason for each."
+                description: The progress of the Node's drain.
                 nullable: true
                 properties:
                   evicted:
                     default: 0
-                    description: Pods that are gone.
+                    description: The number of pods that have left the Node.
                     format: int32
                     type: integer
                   lastPassAt:
-                    description: When the last pass was made.
+                    description: When the agent last checked the remaining pods.
                     format: date-time
                     nullable: true
                     type: string
                   pods:
-                    description: The first 20 of those left, by namespace and name, and why each is.
+                    description: The first 20 remaining pods, sorted by namespace and name.
                     items:
-                      description: A pod that is left on a Node that is being drained, and why.
+                      description: A pod that remains on a draining Node.
                       properties:
                         budget:
-                          description: The budget that blocks its eviction.
+                          description: The PodDisruptionBudget that blocks the pod's eviction.
                           nullable: true
                           properties:
                             allowed:
                               default: 0
-                              description: Disruptions it allows now.
+                              description: The number of disruptions that are currently allowed.
                               format: int32
                               type: integer
                             current:
                               default: 0
-                              description: Healthy pods it counts now.
+                              description: The current number of healthy pods.
                               format: int32
                               type: integer
                             desired:
                               default: 0
-                              description: Healthy pods it asks for.
+                              description: The required number of healthy pods.
                               format: int32
                               type: integer
                             name:
-                              description: Its name, in the pod's namespace.
+                              description: The name of the PodDisruptionBudget, in the pod's namespace.
                               type: string
                           required:
                           - name
                           type: object
                         message:
-                          description: The same for a person.
+                          description: A human-readable explanation of the reason.
                           type: string
                         name:
-                          description: Name of the pod.
+                          description: The name of the pod.
                           type: string
                         namespace:
-                          description: Namespace of the pod.
+                          description: The namespace of the pod.
                           type: string
                         reason:
-                          description: "Why it is left: `Budget`, `Terminating`, `Finalizer`, `Unmanaged`, `EmptyDir`, `Throttled`, `Error`, …"
+                          description: >-
+                            Why the pod remains, such as `Budget` (a PodDisruptionBudget), `Terminating`,
+                            `Finalizer`, `Unmanaged`, `EmptyDir`, `Throttled` or `Error`.
                           type: string
                         since:
-                          description: Since when it has been waited for.
+                          description: When the drain started waiting for the pod.
                           format: date-time
                           nullable: true
                           type: string
@@ -340,130 +441,142 @@ spec:
                     type: array
                   remaining:
                     default: 0
-                    description: Pods that are left.
+                    description: The number of pods that remain.
                     format: int32
                     type: integer
                   startedAt:
-                    description: When the drain began.
+                    description: When the drain started.
                     format: date-time
                     nullable: true
                     type: string
                   total:
                     default: 0
-                    description: Pods that had to go when the drain began.
+                    description: The number of pods to evict when the drain started.
                     format: int32
                     type: integer
                 type: object
               identity:
-                description: What tells this machine from every other one.
+                description: The identifiers that the agent verifies before it acts on the machine.
                 nullable: true
                 properties:
                   address:
-                    description: "`spec.address` when it last answered there with the cluster's keys."
+                    description: The last address at which the machine accepted the cluster's Talos credentials.
                     nullable: true
                     type: string
                   clusterUID:
-                    description: UID of the TalosCluster that it was adopted into.
+                    description: The UID of the TalosCluster that adopted the machine.
+                    nullable: true
+                    type: string
+                  etcdClusterID:
+                    description: "Deprecated: never set, because Talos does not report the etcd cluster ID."
                     nullable: true
                     type: string
                   etcdMemberID:
-                    description: ID of its etcd member, 16 hex digits.
+                    description: The ID of the machine's etcd member, as 16 hex digits.
                     nullable: true
                     type: string
                   etcdMemberName:
-                    description: "Name of its etcd member: the host name."
+                    description: The name of the machine's etcd member.
                     nullable: true
                     type: string
                   etcdPeerURLs:
-                    description: Peer URLs of its etcd member.
+                    description: The peer URLs of the machine's etcd member.
                     items:
                       type: string
                     type: array
                   hardwareUUID:
                     description: >-
-                      SMBIOS UUID of the machine; none where its firmware gives none, or only zeros.
-                      Never overwritten, except by annotation `ichor.maesh.dev/accept-hardware`.
+                      The machine's SMBIOS UUID. Absent if the firmware reports none or only zeros.
+                      Only the annotation `ichor.maesh.dev/accept-hardware` can change a recorded UUID.
                     nullable: true
                     type: string
                   machineType:
-                    description: "Machine type that Talos reports: `controlplane`, `worker`, `init`."
+                    description: "The machine type that Talos reports: `controlplane`, `worker` or `init`."
                     nullable: true
                     type: string
                   nodeID:
-                    description: Talos' node identity; it lies on STATE and is new after a wipe.
+                    description: The Talos node identity, which changes when the machine is wiped.
                     nullable: true
                     type: string
                   nodeName:
-                    description: Name of its Kubernetes Node.
+                    description: The name of the machine's Node.
                     nullable: true
                     type: string
                   nodeUID:
-                    description: UID of its Kubernetes Node.
+                    description: The UID of the machine's Node.
                     nullable: true
                     type: string
                   supersededMemberID:
-                    description: "A member ID that annotation `ichor.maesh.dev/etcd-member-id` still names and that counts no more: the machine joined etcd again under another one since."
+                    description: >-
+                      A value of the annotation `ichor.maesh.dev/etcd-member-id` that is ignored,
+                      because the machine has since rejoined etcd with a new ID.
                     nullable: true
                     type: string
                 type: object
               intent:
                 description: >-
-                  An irreversible call that is about to be sent, or was sent and is not settled
-                  yet.
+                  An irreversible Talos API call whose result is not known yet. The agent records
+                  the call before sending it, so that it can recover after a crash.
                 nullable: true
                 properties:
                   bootID:
-                    description: Boot that the call is meant for.
+                    description: The boot ID of the target machine.
                     nullable: true
                     type: string
                   deadline:
-                    description: When the call ends at the latest, on the sender's wall clock; for people.
+                    description: When the call times out, by the sender's clock. For information only.
                     format: date-time
                     type: string
                   deadlineSeconds:
                     default: 0
-                    description: "How long the call may take, in seconds: waits count from here on the judge's own clock."
+                    description: >-
+                      The call's timeout in seconds. An agent that takes over measures the timeout on
+                      its own clock.
                     format: int64
                     type: integer
                   hardwareUUID:
-                    description: Machine that the call is meant for.
+                    description: The SMBIOS UUID of the target machine.
                     nullable: true
                     type: string
                   instance:
-                    description: "The agent instance that sends it: its pod's UID."
+                    description: The UID of the agent pod that sends the call.
                     type: string
                   leaseTransitions:
                     default: 0
-                    description: "`leaseTransitions` under which it was written: with the UID, the fencing token."
+                    description: >-
+                      The Lease's `leaseTransitions` when the call was recorded. With `leaseUID`,
+                      this forms the fencing token.
                     format: int64
                     type: integer
                   leaseUID:
-                    description: UID of the Lease under which it was written.
+                    description: The UID of the cluster lock's Lease when the call was recorded.
                     nullable: true
                     type: string
                   memberID:
-                    description: etcd member that the call removes, 16 hex digits.
+                    description: The ID of the etcd member to remove, as 16 hex digits.
                     nullable: true
                     type: string
                   nodeID:
-                    description: Talos node identity that the call is meant for.
+                    description: The Talos node identity of the target machine.
                     nullable: true
                     type: string
                   operation:
-                    description: "The operation that it belongs to: kind, name, UID and purpose."
+                    description: The kind, name, UID and purpose of the operation that makes the call.
                     type: string
                   reboot:
                     default: false
-                    description: Whether a reset reboots the machine afterwards.
+                    description: Whether the machine reboots after the reset instead of powering off.
                     type: boolean
                   servicesStopped:
-                    description: "Whether a reset was seen to stop the machine's services: the wipe comes right after that."
+                    description: >-
+                      Whether the agent observed the reset stopping the machine's services, which
+                      immediately precedes the wipe.
                     type: boolean
                   step:
-                    description: "The call: `LeaveEtcd`, `RemoveMember`, `Reset`, …"
+                    description: The call, such as `LeaveEtcd`, `RemoveMember` or `Reset`.
                     type: string
                   wipe:
-                    description: Partitions that a reset wipes.
+                    description: The partitions that the reset wipes.
                     items:
                       type: string
                     type: array
@@ -474,99 +587,170 @@ spec:
                 - step
                 type: object
               kubernetesVersion:
-                description: Kubernetes version that its Node reports.
+                description: The kubelet version that the machine's Node reports.
                 nullable: true
                 type: string
               maintenance:
                 description: >-
-                  Who waits at its address for a configuration; only while the machine is in
-                  maintenance mode.
+                  Unverified information from the machine at `spec.address`. Set only while that
+                  machine is in maintenance mode.
                 nullable: true
                 properties:
                   disks:
-                    description: "Its disks: path, size and model."
+                    description: The path, size and model of each disk.
                     items:
                       type: string
                     type: array
                   fingerprint:
                     description: >-
-                      Fingerprint of its certificate, as it stands on the machine's console. It makes
-                      a new one at each boot, and when its address, host name or clock change.
+                      The certificate fingerprint, which the machine also prints on its console. The
+                      fingerprint changes at each boot, and when the address, host name or clock
+                      changes.
                     type: string
                   hardwareUUID:
-                    description: SMBIOS UUID that it tells.
+                    description: The SMBIOS UUID that the machine reports.
                     nullable: true
                     type: string
                 required:
                 - fingerprint
                 type: object
               observedGeneration:
-                description: The `metadata.generation` that this status was written for.
+                description: The `metadata.generation` that this status describes.
                 format: int64
                 nullable: true
                 type: integer
-              platform:
-                description: Platform that Talos reports, such as `metal`, `aws` or `container`.
+              overwrittenConfiguration:
+                description: >-
+                  An encrypted copy of a configuration that another client wrote while the agent
+                  was applying a change. The agent restores that configuration and clears this
+                  field.
                 nullable: true
                 type: string
-              removal:
-                description: "How far the removal has come: the step it is in and the times of each."
+              pendingBootChanges:
+                description: >-
+                  Boot-time changes that are not staged on this machine yet. They are staged once
+                  another machine of the same role has booted healthy with them, or as part of a
+                  reboot.
+                items:
+                  description: A configuration change that takes effect at boot.
+                  properties:
+                    key:
+                      description: The key, list item or document name.
+                      type: string
+                    map:
+                      description: The field path or document kind.
+                      type: string
+                    value:
+                      description: The new value. Absent if the entry is removed.
+                      nullable: true
+                      type: string
+                  required:
+                  - key
+                  - map
+                  type: object
+                type: array
+              platform:
+                description: The platform that Talos reports, such as `metal`, `aws` or `container`.
+                nullable: true
+                type: string
+              powersOffAfterReset:
+                description: >-
+                  Whether a removal powers the machine off after wiping it, because its platform
+                  or kernel command line could configure it again at the next boot.
+                nullable: true
+                type: boolean
+              rejoinCheck:
+                description: >-
+                  Whether the machine could join the cluster, after a wipe if it is running. Set
+                  only while the annotation `ichor.maesh.dev/check-rejoin` requests the check.
                 nullable: true
                 properties:
+                  message:
+                    description: Why the check failed, and how to fix the cause.
+                    type: string
+                  passed:
+                    description: Whether a join configuration exists and fits the machine.
+                    type: boolean
+                  token:
+                    description: >-
+                      The annotation value that requested this check. The agent checks once for each
+                      value.
+                    type: string
+                required:
+                - passed
+                - token
+                type: object
+              removal:
+                description: The progress of the machine's removal.
+                nullable: true
+                properties:
+                  blockedSince:
+                    description: >-
+                      Since when a safety rule has blocked the removal. The removal is held when this
+                      lasts too long.
+                    format: date-time
+                    nullable: true
+                    type: string
                   confirmed:
                     description: Whether the machine was seen in maintenance mode after the reset.
                     nullable: true
                     type: boolean
                   deadAt:
-                    description: "When the machine counts as dead if it stays silent: a removal that waits for that goes on by itself then."
+                    description: When the machine will be considered dead if it stays unreachable.
                     format: date-time
                     nullable: true
                     type: string
                   hold:
-                    description: "Set while the removal is held for a person: the token that annotation `ichor.maesh.dev/continue-removal` must equal."
+                    description: >-
+                      Set while the removal needs confirmation. To continue, set the annotation
+                      `ichor.maesh.dev/continue-removal` to this token, or run `kubectl ichor remove` again.
                     nullable: true
                     type: string
                   lastWorkerWaivedBy:
-                    description: Who waived the last-worker rule with the verb `override`.
+                    description: The user who waived the last-worker rule with the RBAC verb `override`.
                     nullable: true
                     type: string
                   leaveBootID:
-                    description: Boot in which it left etcd; on another one it joins again by itself.
+                    description: >-
+                      The boot ID when the machine left etcd. After a reboot, Talos rejoins etcd
+                      automatically.
                     nullable: true
                     type: string
                   leaveByID:
-                    description: "Set where a leave was tried and did not happen: it is repeated by member ID, through a survivor."
+                    description: >-
+                      Whether the machine failed to leave etcd, so that the agent removes its member
+                      through another control plane.
                     type: boolean
                   leftMemberID:
-                    description: ID of the member that left, 16 hex digits.
+                    description: The ID of the etcd member that left, as 16 hex digits.
                     nullable: true
                     type: string
                   notWiped:
-                    description: Set where the machine was let go without being wiped.
+                    description: Whether the machine is being removed without a wipe.
                     type: boolean
                   requestedBy:
-                    description: Who deleted the TalosMachine, as the API server knows them.
+                    description: The authenticated user who deleted the TalosMachine, if known.
                     nullable: true
                     type: string
                   step:
-                    description: "The step that the removal is in: Lock, Check, Drain, LeaveEtcd, Reset, Confirm, Finish."
+                    description: "The current step: `Lock`, `Check`, `Drain`, `LeaveEtcd`, `Reset`, `Confirm` or `Finish`."
                     nullable: true
                     type: string
                   steps:
-                    description: Every step so far, with its times.
+                    description: The steps that have started.
                     items:
-                      description: One step of a removal with its times.
+                      description: The start and end of one removal step.
                       properties:
                         finishedAt:
-                          description: When it was done.
+                          description: When the step finished.
                           format: date-time
                           nullable: true
                           type: string
                         name:
-                          description: "Name of the step: Lock, Check, Drain, LeaveEtcd, Reset, Confirm, Finish."
+                          description: The name of the step.
                           type: string
                         startedAt:
-                          description: When it first began.
+                          description: When the step first started.
                           format: date-time
                           type: string
                       required:
@@ -578,13 +762,13 @@ spec:
                     - name
                     x-kubernetes-list-type: map
                   wiped:
-                    description: Partitions that the reset was told to wipe.
+                    description: The partitions that the agent asked Talos to wipe.
                     items:
                       type: string
                     type: array
                 type: object
               talosVersion:
-                description: Talos version that the machine reports.
+                description: The Talos version that the machine reports.
                 nullable: true
                 type: string
             type: object

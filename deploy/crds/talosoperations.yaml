@@ -41,18 +41,21 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: "Something that is done once to a cluster's machines: a reboot, shutdown or reset of one, a reboot, upgrade or rollback of several, a snapshot or restore of etcd. Each machine is dealt with under the cluster's lock; on the first failure the operation pauses."
+        description: >-
+          A TalosOperation requests a reboot or shutdown of one machine, or a rolling
+          reboot of several. It pauses at the first failure. Deleting it cancels the remaining
+          work.
         properties:
           spec:
             description: >-
-              One operation on a cluster's machines, as a person asks for it. It never
-              changes.
+              The requested operation. Set `clusterRef` and exactly one other field.
+              Immutable.
             properties:
               clusterRef:
-                description: The TalosCluster that is operated on.
+                description: The TalosCluster that the machines belong to.
                 properties:
                   name:
-                    description: Name of the TalosCluster, in this object's namespace.
+                    description: The name of a TalosCluster in the same namespace.
                     maxLength: 253
                     minLength: 1
                     type: string
@@ -60,13 +63,13 @@ spec:
                 - name
                 type: object
               etcdRestore:
-                description: A restore of etcd. Needs the verb `override` on the TalosCluster.
+                description: "Not implemented: the operation fails with the reason `NotActedOn`. Use `talosctl bootstrap --recover-from`. Requires the RBAC verb `override` on the TalosCluster."
                 properties:
                   machineRef:
-                    description: The control plane that etcd is recovered on; the others join it anew.
+                    description: The control plane on which to restore etcd.
                     properties:
                       name:
-                        description: Name of the TalosMachine, in this object's namespace.
+                        description: The name of a TalosMachine in the same namespace.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -75,13 +78,15 @@ spec:
                     type: object
                   skipHashCheck:
                     default: false
-                    description: Takes a snapshot without a hash, as a copy of `member/snap/db` is.
+                    description: >-
+                      Accepts a snapshot without an integrity hash, such as a copy of
+                      `member/snap/db`.
                     type: boolean
                   source:
-                    description: Where the snapshot is.
+                    description: The location of the snapshot. Set exactly one of `file` and `s3`.
                     properties:
                       file:
-                        description: "A file under the agent's snapshot folder: a relative path."
+                        description: A path relative to the agent's snapshot directory.
                         maxLength: 1024
                         minLength: 1
                         pattern: ^[A-Za-z0-9_][A-Za-z0-9._-]*(/[A-Za-z0-9_][A-Za-z0-9._-]*)*$
@@ -90,17 +95,15 @@ spec:
                         description: An object in an S3-compatible store.
                         properties:
                           bucket:
-                            description: Bucket.
+                            description: The name of the bucket.
                             maxLength: 255
                             minLength: 1
                             type: string
                           credentialsSecretRef:
-                            description: >-
-                              Secret with the keys `accessKeyID` and `secretAccessKey`, in this object's
-                              namespace.
+                            description: A Secret with the keys `accessKeyID` and `secretAccessKey`.
                             properties:
                               name:
-                                description: Name of the Secret, in this object's namespace.
+                                description: The name of a Secret in the same namespace.
                                 maxLength: 253
                                 minLength: 1
                                 type: string
@@ -108,18 +111,18 @@ spec:
                             - name
                             type: object
                           endpoint:
-                            description: Address of the store; without it, AWS for the region.
+                            description: The URL of the object store. Defaults to the AWS endpoint of the region.
                             maxLength: 2048
                             minLength: 1
                             pattern: ^https?://
                             type: string
                           key:
-                            description: Key of the object.
+                            description: The key of the object.
                             maxLength: 1024
                             minLength: 1
                             type: string
                           region:
-                            description: Region.
+                            description: The region of the bucket.
                             maxLength: 63
                             minLength: 1
                             type: string
@@ -129,20 +132,20 @@ spec:
                         type: object
                     type: object
                     x-kubernetes-validations:
-                    - message: a snapshot's place is exactly one of file and s3
+                    - message: exactly one of file and s3 must be set
                       rule: has(self.file) != has(self.s3)
                 required:
                 - machineRef
                 - source
                 type: object
               etcdSnapshot:
-                description: A snapshot of etcd.
+                description: "Not implemented: the operation fails with the reason `NotActedOn`. Use `talosctl etcd snapshot`."
                 properties:
                   destination:
-                    description: Where it is put.
+                    description: The location of the snapshot. Set exactly one of `file` and `s3`.
                     properties:
                       file:
-                        description: "A file under the agent's snapshot folder: a relative path."
+                        description: A path relative to the agent's snapshot directory.
                         maxLength: 1024
                         minLength: 1
                         pattern: ^[A-Za-z0-9_][A-Za-z0-9._-]*(/[A-Za-z0-9_][A-Za-z0-9._-]*)*$
@@ -151,17 +154,15 @@ spec:
                         description: An object in an S3-compatible store.
                         properties:
                           bucket:
-                            description: Bucket.
+                            description: The name of the bucket.
                             maxLength: 255
                             minLength: 1
                             type: string
                           credentialsSecretRef:
-                            description: >-
-                              Secret with the keys `accessKeyID` and `secretAccessKey`, in this object's
-                              namespace.
+                            description: A Secret with the keys `accessKeyID` and `secretAccessKey`.
                             properties:
                               name:
-                                description: Name of the Secret, in this object's namespace.
+                                description: The name of a Secret in the same namespace.
                                 maxLength: 253
                                 minLength: 1
                                 type: string
@@ -169,18 +170,18 @@ spec:
                             - name
                             type: object
                           endpoint:
-                            description: Address of the store; without it, AWS for the region.
+                            description: The URL of the object store. Defaults to the AWS endpoint of the region.
                             maxLength: 2048
                             minLength: 1
                             pattern: ^https?://
                             type: string
                           key:
-                            description: Key of the object.
+                            description: The key of the object.
                             maxLength: 1024
                             minLength: 1
                             type: string
                           region:
-                            description: Region.
+                            description: The region of the bucket.
                             maxLength: 63
                             minLength: 1
                             type: string
@@ -190,13 +191,15 @@ spec:
                         type: object
                     type: object
                     x-kubernetes-validations:
-                    - message: a snapshot's place is exactly one of file and s3
+                    - message: exactly one of file and s3 must be set
                       rule: has(self.file) != has(self.s3)
                   machineRef:
-                    description: "The control plane that it is taken from. Without it: a healthy one of the agent's choice."
+                    description: >-
+                      The control plane to take the snapshot from. Defaults to any healthy control
+                      plane.
                     properties:
                       name:
-                        description: Name of the TalosMachine, in this object's namespace.
+                        description: The name of a TalosMachine in the same namespace.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -207,24 +210,26 @@ spec:
                 - destination
                 type: object
               node:
-                description: A reboot, a shutdown or a reset of one machine.
+                description: Reboots or shuts down one machine.
                 properties:
                   action:
-                    description: "`Reboot`, `Shutdown` or `Reset`."
+                    description: >-
+                      The action. `Reset` is not implemented and fails with the reason `NotActedOn`;
+                      to wipe a machine, run `kubectl ichor remove`.
                     enum:
                     - Reboot
                     - Shutdown
                     - Reset
                     type: string
                   breakGlassReason:
-                    description: "Deprecated: use `override`. It is never read as text; that it is there, even empty, counts as `override: true`."
+                    description: "Deprecated: use `override`. Any value, even an empty one, means `override: true`."
                     maxLength: 1024
                     type: string
                   machineRef:
-                    description: The TalosMachine.
+                    description: The target TalosMachine.
                     properties:
                       name:
-                        description: Name of the TalosMachine, in this object's namespace.
+                        description: The name of a TalosMachine in the same namespace.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -234,12 +239,12 @@ spec:
                   override:
                     default: false
                     description: >-
-                      Waives the last-worker rule, and the rule on a sole control plane that would be
-                      away. Whoever creates the operation must hold the verb `override` on the
-                      machine. Nothing waives quorum.
+                      Allows downtime of the last worker or the only control plane. Requires the RBAC
+                      verb `override` on the TalosMachine. The etcd quorum check for several control
+                      planes still applies.
                     type: boolean
                   overrideReason:
-                    description: "Deprecated: use `override`. It is never read as text; that it is there, even empty, counts as `override: true`."
+                    description: "Deprecated: use `override`. Any value, even an empty one, means `override: true`."
                     maxLength: 1024
                     type: string
                 required:
@@ -247,13 +252,15 @@ spec:
                 - machineRef
                 type: object
               reboot:
-                description: A reboot of several machines, one at a time.
+                description: Reboots several machines, one at a time.
                 properties:
                   target:
-                    description: Which machines. Those named are rebooted in the order in which they are named.
+                    description: >-
+                      The machines to reboot. Named machines reboot in the given order. Otherwise
+                      workers reboot first.
                     properties:
                       machines:
-                        description: TalosMachines by name, in this object's namespace.
+                        description: Selects TalosMachines in the same namespace by name.
                         items:
                           maxLength: 253
                           minLength: 1
@@ -263,27 +270,29 @@ spec:
                         type: array
                         x-kubernetes-list-type: set
                       role:
-                        description: "Every machine of this role: `controlplane` or `worker`."
+                        description: Selects all machines with this role.
                         enum:
                         - controlplane
                         - worker
                         type: string
                       selector:
-                        description: TalosMachines by their labels.
+                        description: >-
+                          Selects TalosMachines by their labels, not by those of their Nodes. All
+                          requirements must match.
                         properties:
                           matchExpressions:
-                            description: Requirements on labels.
+                            description: Label requirements that must all match.
                             items:
                               description: One requirement on a machine's labels.
                               properties:
                                 key:
-                                  description: Key of the label.
+                                  description: The label key.
                                   maxLength: 317
                                   minLength: 1
                                   pattern: ^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?$
                                   type: string
                                 operator:
-                                  description: "`In`, `NotIn`, `Exists` or `DoesNotExist`."
+                                  description: How the label is compared with `values`.
                                   enum:
                                   - In
                                   - NotIn
@@ -291,7 +300,7 @@ spec:
                                   - DoesNotExist
                                   type: string
                                 values:
-                                  description: The values that `In` and `NotIn` compare with.
+                                  description: The values for `In` and `NotIn`. Must be empty for other operators.
                                   items:
                                     maxLength: 63
                                     type: string
@@ -302,7 +311,9 @@ spec:
                               - operator
                               type: object
                               x-kubernetes-validations:
-                              - message: In and NotIn need values; Exists and DoesNotExist take none
+                              - message: >-
+                                  values must be set for In and NotIn, and must be empty for Exists and
+                                  DoesNotExist
                                 rule: "self.operator in ['In', 'NotIn'] ? has(self.values) && size(self.values) > 0 : !has(self.values) || size(self.values) == 0"
                             maxItems: 32
                             type: array
@@ -310,30 +321,30 @@ spec:
                             additionalProperties:
                               maxLength: 63
                               type: string
-                            description: Labels with these very values.
+                            description: Labels that must have exactly these values.
                             maxProperties: 32
                             type: object
                         type: object
                         x-kubernetes-validations:
-                        - message: "an empty selector selects nothing here: to mean every machine of a role, use target.role"
+                        - message: "selector must not be empty: to select all machines of a role, use target.role"
                           rule: >-
                             (has(self.matchLabels) && size(self.matchLabels) > 0) ||
                             (has(self.matchExpressions) && size(self.matchExpressions) > 0)
                     type: object
                     x-kubernetes-validations:
-                    - message: target says exactly one of role, machines and selector
+                    - message: exactly one of role, machines and selector must be set
                       rule: "[has(self.role), has(self.machines), has(self.selector)].filter(x, x).size() == 1"
                 required:
                 - target
                 type: object
               rollback:
-                description: A return to the Talos that ran before.
+                description: "Not implemented: the operation fails with the reason `NotActedOn`. Use `talosctl rollback`. Requires the RBAC verb `override` on the TalosCluster."
                 properties:
                   target:
-                    description: Which machines.
+                    description: The machines to roll back.
                     properties:
                       machines:
-                        description: TalosMachines by name, in this object's namespace.
+                        description: Selects TalosMachines in the same namespace by name.
                         items:
                           maxLength: 253
                           minLength: 1
@@ -343,27 +354,29 @@ spec:
                         type: array
                         x-kubernetes-list-type: set
                       role:
-                        description: "Every machine of this role: `controlplane` or `worker`."
+                        description: Selects all machines with this role.
                         enum:
                         - controlplane
                         - worker
                         type: string
                       selector:
-                        description: TalosMachines by their labels.
+                        description: >-
+                          Selects TalosMachines by their labels, not by those of their Nodes. All
+                          requirements must match.
                         properties:
                           matchExpressions:
-                            description: Requirements on labels.
+                            description: Label requirements that must all match.
                             items:
                               description: One requirement on a machine's labels.
                               properties:
                                 key:
-                                  description: Key of the label.
+                                  description: The label key.
                                   maxLength: 317
                                   minLength: 1
                                   pattern: ^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?$
                                   type: string
                                 operator:
-                                  description: "`In`, `NotIn`, `Exists` or `DoesNotExist`."
+                                  description: How the label is compared with `values`.
                                   enum:
                                   - In
                                   - NotIn
@@ -371,7 +384,7 @@ spec:
                                   - DoesNotExist
                                   type: string
                                 values:
-                                  description: The values that `In` and `NotIn` compare with.
+                                  description: The values for `In` and `NotIn`. Must be empty for other operators.
                                   items:
                                     maxLength: 63
                                     type: string
@@ -382,7 +395,9 @@ spec:
                               - operator
                               type: object
                               x-kubernetes-validations:
-                              - message: In and NotIn need values; Exists and DoesNotExist take none
+                              - message: >-
+                                  values must be set for In and NotIn, and must be empty for Exists and
+                                  DoesNotExist
                                 rule: "self.operator in ['In', 'NotIn'] ? has(self.values) && size(self.values) > 0 : !has(self.values) || size(self.values) == 0"
                             maxItems: 32
                             type: array
@@ -390,24 +405,24 @@ spec:
                             additionalProperties:
                               maxLength: 63
                               type: string
-                            description: Labels with these very values.
+                            description: Labels that must have exactly these values.
                             maxProperties: 32
                             type: object
                         type: object
                         x-kubernetes-validations:
-                        - message: "an empty selector selects nothing here: to mean every machine of a role, use target.role"
+                        - message: "selector must not be empty: to select all machines of a role, use target.role"
                           rule: >-
                             (has(self.matchLabels) && size(self.matchLabels) > 0) ||
                             (has(self.matchExpressions) && size(self.matchExpressions) > 0)
                     type: object
                     x-kubernetes-validations:
-                    - message: target says exactly one of role, machines and selector
+                    - message: exactly one of role, machines and selector must be set
                       rule: "[has(self.role), has(self.machines), has(self.selector)].filter(x, x).size() == 1"
                 required:
                 - target
                 type: object
               upgrade:
-                description: An upgrade of Talos.
+                description: "Not implemented: the operation fails with the reason `NotActedOn`. Use `talosctl upgrade`. Requires the RBAC verb `override` on the TalosCluster."
                 properties:
                   image:
                     description: The installer image, with its tag or digest.
@@ -416,10 +431,10 @@ spec:
                     pattern: ^[A-Za-z0-9][A-Za-z0-9._:/@-]*$
                     type: string
                   target:
-                    description: "Which machines. Without it: every approved machine of the cluster."
+                    description: The machines to upgrade. Defaults to all approved machines.
                     properties:
                       machines:
-                        description: TalosMachines by name, in this object's namespace.
+                        description: Selects TalosMachines in the same namespace by name.
                         items:
                           maxLength: 253
                           minLength: 1
@@ -429,27 +444,29 @@ spec:
                         type: array
                         x-kubernetes-list-type: set
                       role:
-                        description: "Every machine of this role: `controlplane` or `worker`."
+                        description: Selects all machines with this role.
                         enum:
                         - controlplane
                         - worker
                         type: string
                       selector:
-                        description: TalosMachines by their labels.
+                        description: >-
+                          Selects TalosMachines by their labels, not by those of their Nodes. All
+                          requirements must match.
                         properties:
                           matchExpressions:
-                            description: Requirements on labels.
+                            description: Label requirements that must all match.
                             items:
                               description: One requirement on a machine's labels.
                               properties:
                                 key:
-                                  description: Key of the label.
+                                  description: The label key.
                                   maxLength: 317
                                   minLength: 1
                                   pattern: ^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?$
                                   type: string
                                 operator:
-                                  description: "`In`, `NotIn`, `Exists` or `DoesNotExist`."
+                                  description: How the label is compared with `values`.
                                   enum:
                                   - In
                                   - NotIn
@@ -457,7 +474,7 @@ spec:
                                   - DoesNotExist
                                   type: string
                                 values:
-                                  description: The values that `In` and `NotIn` compare with.
+                                  description: The values for `In` and `NotIn`. Must be empty for other operators.
                                   items:
                                     maxLength: 63
                                     type: string
@@ -468,7 +485,9 @@ spec:
                               - operator
                               type: object
                               x-kubernetes-validations:
-                              - message: In and NotIn need values; Exists and DoesNotExist take none
+                              - message: >-
+                                  values must be set for In and NotIn, and must be empty for Exists and
+                                  DoesNotExist
                                 rule: "self.operator in ['In', 'NotIn'] ? has(self.values) && size(self.values) > 0 : !has(self.values) || size(self.values) == 0"
                             maxItems: 32
                             type: array
@@ -476,18 +495,18 @@ spec:
                             additionalProperties:
                               maxLength: 63
                               type: string
-                            description: Labels with these very values.
+                            description: Labels that must have exactly these values.
                             maxProperties: 32
                             type: object
                         type: object
                         x-kubernetes-validations:
-                        - message: "an empty selector selects nothing here: to mean every machine of a role, use target.role"
+                        - message: "selector must not be empty: to select all machines of a role, use target.role"
                           rule: >-
                             (has(self.matchLabels) && size(self.matchLabels) > 0) ||
                             (has(self.matchExpressions) && size(self.matchExpressions) > 0)
                     type: object
                     x-kubernetes-validations:
-                    - message: target says exactly one of role, machines and selector
+                    - message: exactly one of role, machines and selector must be set
                       rule: "[has(self.role), has(self.machines), has(self.selector)].filter(x, x).size() == 1"
                 required:
                 - image
@@ -497,47 +516,56 @@ spec:
             type: object
             x-kubernetes-validations:
             - message: >-
-                an operation is exactly one of node, reboot, upgrade, rollback, etcdSnapshot
-                and etcdRestore
+                exactly one of node, reboot, upgrade, rollback, etcdSnapshot and etcdRestore
+                must be set
               rule: "[has(self.node), has(self.reboot), has(self.upgrade), has(self.rollback), has(self.etcdSnapshot), has(self.etcdRestore)].filter(x, x).size() == 1"
-            - message: "the spec of a TalosOperation never changes: create another one"
+            - message: "spec is immutable: create a new TalosOperation instead"
               rule: self == oldSelf
           status:
-            description: How far the operation has come.
+            description: The observed state of the operation.
             nullable: true
             properties:
+              blockedSince:
+                description: >-
+                  When a safety rule started blocking the current machine. By default, the
+                  operation pauses after an hour.
+                format: date-time
+                nullable: true
+                type: string
               conditions:
-                description: "`Progressing`, and at the end `Complete` or `Failed`."
+                description: >-
+                  The condition `Progressing`, and `Complete` or `Failed` after the operation has
+                  ended.
                 items:
-                  description: One aspect of an object's state, in the shape of `metav1.Condition`.
+                  description: One aspect of an object's state, in the format of `metav1.Condition`.
                   properties:
                     lastTransitionTime:
-                      description: When the status last changed.
+                      description: When the status or the reason last changed.
                       format: date-time
                       type: string
                     message:
-                      description: "Why, for a person: what happened, the numbers, what to do next."
+                      description: A human-readable explanation. The wording can change between versions.
                       maxLength: 32768
                       type: string
                     observedGeneration:
-                      description: The `metadata.generation` that this was judged by.
+                      description: The `metadata.generation` that this condition describes.
                       format: int64
                       nullable: true
                       type: integer
                     reason:
-                      description: Why, as one CamelCase word.
+                      description: A stable CamelCase identifier for the cause.
                       maxLength: 1024
                       minLength: 1
                       type: string
                     status:
-                      description: True, False or Unknown.
+                      description: The status of the condition.
                       enum:
                       - "True"
                       - "False"
                       - Unknown
                       type: string
                     type:
-                      description: Kind of condition, in CamelCase.
+                      description: The type of the condition, in CamelCase.
                       maxLength: 316
                       minLength: 1
                       type: string
@@ -553,36 +581,40 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               finishedAt:
-                description: When it ended.
+                description: When the operation ended.
                 format: date-time
                 nullable: true
                 type: string
               hold:
-                description: "While it is paused: what annotation `ichor.maesh.dev/resume` has to say for it to go on."
+                description: >-
+                  Set while the operation is paused. To continue, set the annotation
+                  `ichor.maesh.dev/resume` to this token, or run `kubectl ichor resume`.
                 nullable: true
                 type: string
               machines:
-                description: Every machine of the operation, in the order in which they are dealt with.
+                description: The target machines, in processing order.
                 items:
-                  description: How far one machine has come.
+                  description: The progress of the operation on one machine.
                   properties:
                     bootID:
-                      description: The boot that the machine was told to end. It is not told again.
+                      description: >-
+                        The machine's boot ID when the reboot or shutdown was sent. This prevents the
+                        agent from sending the request twice.
                       nullable: true
                       type: string
                     finishedAt:
-                      description: When it ended.
+                      description: When work on this machine ended.
                       format: date-time
                       nullable: true
                       type: string
                     message:
-                      description: What is being done or waited for, or what went wrong.
+                      description: A description of the current step, or of the cause of a delay or failure.
                       type: string
                     name:
-                      description: Name of the TalosMachine.
+                      description: The name of the TalosMachine.
                       type: string
                     phase:
-                      description: "`Pending`, `Running`, `Paused`, `Complete` or `Failed`."
+                      description: The phase of the operation on this machine.
                       enum:
                       - Pending
                       - Running
@@ -591,7 +623,7 @@ spec:
                       - Failed
                       type: string
                     startedAt:
-                      description: When it began.
+                      description: When work on this machine started.
                       format: date-time
                       nullable: true
                       type: string
@@ -604,19 +636,19 @@ spec:
                 - name
                 x-kubernetes-list-type: map
               message:
-                description: What is going on, what it waits for, or what went wrong and what to do.
+                description: A description of the current step, or of the cause of a delay or failure.
                 type: string
               observedGeneration:
-                description: The `metadata.generation` that this status was written for.
+                description: The `metadata.generation` that this status describes.
                 format: int64
                 nullable: true
                 type: integer
               operation:
-                description: "What is done: `Reboot`, `Shutdown`, `Reset`, `Upgrade`, `Rollback`, `EtcdSnapshot`, `EtcdRestore`."
+                description: "The type of operation: `Reboot`, `Shutdown`, `Reset`, `Upgrade`, `Rollback`, `EtcdSnapshot` or `EtcdRestore`."
                 nullable: true
                 type: string
               phase:
-                description: Where an operation, or one machine of it, stands.
+                description: The phase of an operation, or of one machine in it.
                 enum:
                 - Pending
                 - Running
@@ -626,11 +658,11 @@ spec:
                 nullable: true
                 type: string
               progress:
-                description: "Machines that are done, of all: `2/5`."
+                description: The number of finished machines and the total, such as `2/5`.
                 nullable: true
                 type: string
               startedAt:
-                description: When it began.
+                description: When the operation started.
                 format: date-time
                 nullable: true
                 type: string

@@ -1,4 +1,4 @@
-//! TalosCluster: what a set of machines has in common, and how etcd stands.
+//! The TalosCluster resource: settings that a cluster's machines share, and the state of etcd.
 
 use std::collections::BTreeMap;
 
@@ -6,28 +6,28 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::{CustomResource, KubeSchema};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::common::{Condition, DrainOptions, SecretReference};
 use crate::machine::{ConfigurationEntry, MachineIdentity, TalosMachineSpec};
 use crate::names;
 
-/// The control planes that a cluster is meant to have.
+/// The desired number of control planes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 pub struct ControlPlaneSpec {
-    /// How many control planes the cluster is meant to have: 1, 3 or 5. A removal that would leave fewer waits. It is never lowered to 1.
-    #[x_kube(validation = ("self in [1, 3, 5]", "count is 1, 3 or 5: an even number tolerates no more failures than the odd one below it"))]
-    #[x_kube(validation = ("self != 1 || oldSelf == 1", "count is never lowered to 1: going from several control planes to one leaves no quorum on the way"))]
+    /// The desired number of control planes: 1, 3 or 5. A removal that would leave fewer is blocked. The count cannot be lowered to 1.
+    #[x_kube(validation = ("self in [1, 3, 5]", "count must be 1, 3 or 5"))]
+    #[x_kube(validation = ("self != 1 || oldSelf == 1", "count cannot be lowered to 1, because going from two control planes to one risks etcd quorum"))]
     pub count: i32,
 }
 
-/// How workers are treated.
+/// Settings for workers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct WorkersSpec {
-    /// How many workers may be away at once: a number or a percentage. Default 1.
+    /// Not implemented: this value has no effect. Reserved for the number or percentage of workers that may be unavailable during a rollout.
     #[serde(default = "default_max_unavailable")]
-    #[x_kube(validation = ("type(self) == int ? self >= 0 : self.matches('^(100|[1-9]?[0-9])%$')", "maxUnavailable is a number from 0, or a percentage from 0% to 100%"))]
+    #[x_kube(validation = ("type(self) == int ? self >= 0 : self.matches('^(100|[1-9]?[0-9])%$')", "maxUnavailable must be a non-negative integer or a percentage from 0% to 100%"))]
     pub max_unavailable: IntOrString,
 }
 
@@ -35,16 +35,16 @@ fn default_max_unavailable() -> IntOrString {
     IntOrString::Int(1)
 }
 
-/// May ordinary workloads run on control planes.
+/// Whether workloads can run on control planes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Schedulable {
-    /// They may.
+    /// Control planes run workloads, so the last worker is not protected.
     #[serde(rename = "true")]
     True,
-    /// They may not: the last worker is guarded.
+    /// Control planes run no workloads, so the last worker is protected.
     #[serde(rename = "false")]
     False,
-    /// As the cluster's nodes are.
+    /// The taints and cordons of the control plane Nodes decide.
     #[default]
     #[serde(rename = "auto")]
     Auto,
@@ -54,14 +54,14 @@ pub enum Schedulable {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Approval {
-    /// Written directly where nothing tracks the object.
+    /// Directly, unless a GitOps controller manages the object.
     #[default]
     Relaxed,
     /// Always through a pull request.
     Strict,
 }
 
-/// What kind of Git host the repository is on.
+/// The type of Git host. Defaults to the type that the URL indicates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum GitProvider {
@@ -75,56 +75,56 @@ pub enum GitProvider {
     Forgejo,
 }
 
-/// Where Git keeps this cluster's objects.
+/// The Git repository that contains this cluster's objects. The plugin opens pull requests there.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct GitOpsSpec {
-    /// URL of the repository.
+    /// The URL of the repository.
     #[schemars(length(min = 1, max = 2048))]
     pub repository: String,
-    /// Branch that is deployed.
+    /// The branch that is deployed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 255))]
     pub branch: Option<String>,
-    /// Folder in the repository.
+    /// The directory in the repository.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 1024))]
     pub path: Option<String>,
-    /// Kind of Git host; without it, told from the URL.
+    /// The type of Git host. Defaults to the type that the URL indicates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub provider: Option<GitProvider>,
-    /// Secret with a token for the Git host.
+    /// A Secret with a token for the Git host, in the key `token`. Requires the label `ichor.maesh.dev/credentials: git` and the annotation `ichor.maesh.dev/host`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credentials_secret_ref: Option<SecretReference>,
 }
 
-/// The Kubernetes cluster whose Nodes these machines are.
+/// The Kubernetes cluster that these machines form. Defaults to the cluster that the agent runs in.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct KubernetesSpec {
-    /// Secret with a kubeconfig (key `kubeconfig`, else `value`). Without it: the cluster that the agent runs in.
+    /// A Secret with a kubeconfig, in the key `kubeconfig` or `value`. Requires the label `ichor.maesh.dev/credentials: kubernetes`. Omit it for the cluster that the agent runs in.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credentials_secret_ref: Option<SecretReference>,
 }
 
-/// How to reach Talos.
+/// The Talos API credentials and the configuration for new machines.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TalosSpec {
-    /// Secret with a talosconfig (key `talosconfig`, else `config`), role `os:admin`.
+    /// A Secret with an `os:admin` talosconfig, in the key `talosconfig` or `config`. Requires the label `ichor.maesh.dev/credentials: talos`, unless a Talos ServiceAccount owns the Secret.
     pub credentials_secret_ref: SecretReference,
-    /// Secret with the machine configurations that new machines are given: keys `controlplane.yaml` and `worker.yaml`, as `talosctl gen config` writes them, or one for a machine alone (`MACHINE.yaml`, `CLUSTER-MACHINE.yaml`).
+    /// A Secret with the Talos configurations for new machines. The agent uses the first key that exists: `MACHINE.yaml`, `CLUSTER-MACHINE.yaml`, then `controlplane.yaml` or `worker.yaml`. Requires the label `ichor.maesh.dev/credentials: configuration`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub config_secret_ref: Option<SecretReference>,
 }
 
-/// What becomes of the machines when the TalosCluster is deleted.
+/// The effect of deleting a TalosCluster on its machines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum DeletionPolicy {
-    /// They are left as they are; only the objects go.
+    /// The machines keep running. Only the objects are deleted.
     #[default]
     Orphan,
-    /// They are reset: workers first, then control planes.
+    /// The machines are wiped, workers first.
     Reset,
 }
 
@@ -138,7 +138,7 @@ impl DeletionPolicy {
     }
 }
 
-/// A Talos Linux cluster, as a person declares it.
+/// The desired state of the cluster.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[kube(
     group = "ichor.maesh.dev",
@@ -150,7 +150,7 @@ impl DeletionPolicy {
     category = "ichor",
     namespaced,
     status = "TalosClusterStatus",
-    doc = "A Kubernetes cluster on Talos Linux: how many control planes it is meant to have, how to reach Talos, and what the agent sees of its etcd.",
+    doc = "A TalosCluster holds the credentials and shared settings of a Talos Linux cluster, and reports the health of its etcd.",
     printcolumn(
         name = "Declared",
         type_ = "integer",
@@ -207,55 +207,55 @@ impl DeletionPolicy {
     )
 )]
 #[serde(rename_all = "camelCase")]
-#[x_kube(validation = ("!has(self.deletionPolicy) || self.deletionPolicy != 'Reset' || (has(self.kubernetes) && has(self.kubernetes.credentialsSecretRef))", "deletionPolicy Reset needs spec.kubernetes.credentialsSecretRef: a cluster cannot wipe the machines that it runs on"))]
+#[x_kube(validation = ("!has(self.deletionPolicy) || self.deletionPolicy != 'Reset' || (has(self.kubernetes) && has(self.kubernetes.credentialsSecretRef))", "deletionPolicy Reset requires spec.kubernetes.credentialsSecretRef, because the agent cannot wipe the cluster that it runs in"))]
 pub struct TalosClusterSpec {
-    /// The control planes that the cluster is meant to have.
+    /// The desired number of control planes.
     pub control_plane: ControlPlaneSpec,
-    /// How workers are treated.
+    /// Settings for workers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub workers: Option<WorkersSpec>,
-    /// May ordinary workloads run on control planes: `"true"`, `"false"` (then the last worker is guarded), `"auto"` (default).
+    /// Whether workloads can run on control planes. If they cannot, the last worker is protected from removal, reboot and shutdown. `auto` decides from the taints and cordons of the control plane Nodes.
     #[serde(default)]
     pub schedulable: Schedulable,
-    /// `relaxed` (default), or `strict`: `kubectl ichor approve` opens a pull request even where nothing tracks the machine. Admission holds nobody to it.
+    /// With `strict`, `kubectl ichor approve` opens a pull request even for a machine that no GitOps controller manages. Admission allows a direct approval, and records it as an override if the user has the RBAC verb `override`.
     #[serde(default)]
     pub approval: Approval,
-    /// Where Git keeps this cluster's objects.
+    /// The Git repository that contains this cluster's objects. The plugin opens pull requests there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gitops: Option<GitOpsSpec>,
-    /// The Kubernetes cluster whose Nodes these machines are. Without it: the cluster that the agent runs in.
+    /// The Kubernetes cluster that these machines form. Defaults to the cluster that the agent runs in.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kubernetes: Option<KubernetesSpec>,
-    /// How to reach Talos.
+    /// The Talos API credentials and the configuration for new machines.
     pub talos: TalosSpec,
-    /// What becomes of the machines when this object is deleted: `Orphan` (default) leaves them as they are, `Reset` wipes them. Read when the deletion is first seen.
+    /// The effect of deleting this object: `Orphan` leaves the machines running, and `Reset` wipes them. The value is recorded when the teardown starts. Setting `Reset` requires the RBAC verb `override`.
     #[serde(default)]
     pub deletion_policy: DeletionPolicy,
-    /// How nodes are drained.
+    /// The drain options for all machines of the cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drain: Option<DrainOptions>,
-    /// How TalosConfigPatches are applied.
+    /// Settings for the rollout of TalosConfigPatches.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub configuration: Option<ConfigurationSpec>,
 }
 
-/// Who reboots machines whose configuration waits for a boot.
+/// Who reboots machines that have staged configuration changes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Reboots {
-    /// A person: `kubectl ichor reboot --pending`.
+    /// An administrator, with `kubectl ichor reboot --pending`.
     #[default]
     Manual,
-    /// The agent, one machine after the other.
+    /// The agent, one machine at a time.
     Automatic,
 }
 
-/// How TalosConfigPatches are applied.
+/// Settings for the rollout of TalosConfigPatches.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ConfigurationSpec {
-    /// Whether the agent reboots machines by itself that wait for a boot: `Manual` (default) or `Automatic`.
+    /// Who reboots machines that have staged changes: an administrator (`Manual`), or the agent, one machine at a time (`Automatic`).
     #[serde(default)]
     pub reboots: Reboots,
-    /// How long the patches of a machine must have stayed as they are before it is given them, such as `2m` (default).
+    /// How long a machine's patches must stay unchanged before the agent applies them. Defaults to `2m`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(
         with = "String",
@@ -265,64 +265,64 @@ pub struct ConfigurationSpec {
     pub settle: Option<String>,
 }
 
-/// Machines of one role, counted.
+/// Machine counts for one role.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RoleCounts {
-    /// How many the spec declares (control planes only).
+    /// The value of `spec.controlPlane.count`. Not set for workers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub declared: Option<i32>,
-    /// How many are approved.
+    /// The number of approved machines.
     #[serde(default)]
     pub approved: i32,
-    /// How many of those are Ready.
+    /// The number of approved machines that are Ready.
     #[serde(default)]
     pub healthy: i32,
 }
 
-/// One etcd member as the agent last saw it.
+/// The last observed state of an etcd member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct EtcdMemberStatus {
-    /// Member ID, 16 hex digits.
+    /// The member ID, as 16 hex digits.
     pub id: String,
-    /// Member name (the host name); empty while it has not started.
+    /// The member name, which is the host name. Empty until the member has started.
     #[serde(default)]
     pub name: String,
-    /// Peer URLs.
+    /// The member's peer URLs.
     #[serde(default, rename = "peerURLs", skip_serializing_if = "Vec::is_empty")]
     pub peer_urls: Vec<String>,
-    /// The TalosMachine that it belongs to.
+    /// The name of the TalosMachine that runs the member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub machine: Option<String>,
-    /// Whether it is a learner: it has no vote.
+    /// Whether the member is a learner, which cannot vote.
     #[serde(default)]
     pub learner: bool,
-    /// Whether it has started.
+    /// Whether the member has started.
     #[serde(default)]
     pub started: bool,
-    /// Whether it is a healthy voter.
+    /// Whether the member is a healthy voter.
     #[serde(default)]
     pub healthy: bool,
-    /// Since when it has not been a healthy voter.
+    /// When the member was first observed not to be a healthy voter.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unhealthy_since: Option<Time>,
-    /// What is wrong with it.
+    /// Why the member is not healthy.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
 }
 
-/// What an alarm of etcd is about, in etcd's words.
+/// The type of an etcd alarm.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
 pub enum AlarmKind {
-    /// The member's database is full: etcd takes no writes.
+    /// The member's database is full, so etcd rejects writes.
     #[serde(rename = "NOSPACE")]
     NoSpace,
     /// The member's data differs from the others'.
     #[serde(rename = "CORRUPT")]
     Corrupt,
-    /// One that this release does not know.
+    /// An alarm type that this version of Ichor does not recognize.
     #[serde(rename = "UNKNOWN")]
     Unknown,
 }
@@ -341,134 +341,165 @@ impl std::fmt::Display for AlarmKind {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct EtcdAlarm {
-    /// ID of the member, 16 hex digits.
+    /// The member ID, as 16 hex digits.
     #[serde(rename = "memberID")]
     pub member_id: String,
-    /// What it is about.
+    /// The alarm type: the database is full (`NOSPACE`), the member's data is inconsistent (`CORRUPT`), or Ichor does not recognize the alarm (`UNKNOWN`).
     pub alarm: AlarmKind,
 }
 
-/// etcd as the agent last saw it, asked of several nodes.
+/// Also reads the text that early agents stored, such as `cp-2: alarm NoSpace`. That text has no
+/// member ID, so the alarm gets ID zero, which etcd never assigns, until the next observation.
+fn stored_alarms<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<EtcdAlarm>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged)]
+    enum Stored {
+        Object(EtcdAlarm),
+        Text(String),
+    }
+    let convert = |stored| match stored {
+        Stored::Object(alarm) => alarm,
+        Stored::Text(text) => {
+            let (_member, cause) = text.split_once(':').unwrap_or_default();
+            let cause = cause.to_ascii_uppercase();
+            let known = [AlarmKind::Corrupt, AlarmKind::NoSpace]
+                .into_iter()
+                .find(|kind| cause.contains(&kind.to_string()));
+            EtcdAlarm {
+                member_id: names::format_etcd_id(0),
+                alarm: known.unwrap_or(AlarmKind::Unknown),
+            }
+        }
+    };
+    let stored = Vec::<Stored>::deserialize(deserializer)?;
+    Ok(stored.into_iter().map(convert).collect())
+}
+
+/// The last observed state of etcd.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct EtcdStatus {
-    /// Every listed member.
+    /// Deprecated: never set, because Talos does not report the etcd cluster ID.
+    #[serde(default, rename = "clusterID", skip_serializing_if = "Option::is_none")]
+    pub cluster_id: Option<String>,
+    /// All etcd members.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = kube::core::ListMerge::Map(vec!["id".into()]))]
     pub members: Vec<EtcdMemberStatus>,
-    /// Name of the member that leads.
+    /// The name of the leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<String>,
-    /// How many members vote.
+    /// The number of voting members.
     #[serde(default)]
     pub voters: i32,
-    /// How many voters are healthy.
+    /// The number of healthy voting members.
     #[serde(default)]
     pub healthy: i32,
-    /// How many members are learners or have not started.
+    /// The number of members that are learners or have not started.
     #[serde(default)]
     pub learners: i32,
-    /// Alarms that stand: etcd takes no writes until they are disarmed.
+    /// The active alarms. etcd rejects writes until they are disarmed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(deserialize_with = "stored_alarms")]
     pub alarms: Vec<EtcdAlarm>,
-    /// Why no member list with a leader could be had, where that is so.
+    /// The error, if no control plane returned a member list with a leader.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
-    /// When this was asked. Older than two minutes, it is not relied on.
+    /// When etcd was last queried. An observation is stale after two minutes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_at: Option<Time>,
 }
 
-/// Who holds the cluster lock.
+/// The holder of the cluster lock. Absent while the lock is free.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LockStatus {
-    /// The agent instance (pod UID).
+    /// The UID of the agent pod that holds the lock.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub holder: String,
-    /// The operation: purpose, kind and name.
+    /// The purpose, kind and name of the operation that holds the lock.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub operation: String,
-    /// Since when.
+    /// When the lock was acquired.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Time>,
-    /// Until when, unless it is renewed.
+    /// When the lock expires unless it is renewed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<Time>,
 }
 
-/// A machine that was let go without being wiped.
+/// A machine that was removed without a wipe.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NotWiped {
-    /// Name of the TalosMachine that it was.
+    /// The name of the deleted TalosMachine.
     pub machine: String,
-    /// SMBIOS UUID of the machine.
+    /// The machine's SMBIOS UUID.
     #[serde(rename = "hardwareUUID")]
     pub hardware_uuid: String,
-    /// Where it answered.
+    /// The machine's last known address.
     #[serde(default)]
     pub address: String,
-    /// Since when.
+    /// When the machine was removed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Time>,
-    /// Set where the machine was seen again in this cluster.
+    /// When the machine was found running in this cluster again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seen_again_at: Option<Time>,
 }
 
-/// A removal that was broken off by force.
+/// A removal whose TalosMachine disappeared before the removal finished.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AbandonedRemoval {
-    /// Name of the TalosMachine that it was.
+    /// The name of the deleted TalosMachine.
     pub machine: String,
-    /// UID of the TalosMachine.
+    /// The UID of the deleted TalosMachine.
     #[serde(default)]
     pub uid: String,
     /// The Node that is still cordoned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
-    /// SMBIOS UUID of the machine, where known.
+    /// The machine's SMBIOS UUID, if known.
     #[serde(
         default,
         rename = "hardwareUUID",
         skip_serializing_if = "Option::is_none"
     )]
     pub hardware_uuid: Option<String>,
-    /// Where the machine was, where known: it is looked for there, and found in maintenance mode the entry goes.
+    /// The machine's last known address. The agent clears this entry when it finds the machine there in maintenance mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
-    /// The last step that was recorded.
+    /// The last recorded step of the removal.
     #[serde(default)]
     pub step: String,
-    /// When it was noticed.
+    /// When the agent detected the abandoned removal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Time>,
-    /// What to do.
+    /// Instructions for cleaning up.
     #[serde(default)]
     pub message: String,
 }
 
-/// A machine whose removal was taken back, or that is to join again after its wipe: what its TalosMachine is created from again.
+/// A saved TalosMachine that the agent recreates after a canceled removal or a reinstallation.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct TakenBack {
-    /// Name of the TalosMachine.
+    /// The name of the TalosMachine.
     pub name: String,
-    /// UID of the object that goes.
+    /// The UID of the deleted TalosMachine.
     pub uid: String,
-    /// Its labels.
+    /// The saved labels.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
-    /// Its annotations, but for those of the removal.
+    /// The saved annotations, except those that control a removal.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
-    /// Its spec.
+    /// The saved `spec`.
     #[schemars(schema_with = "anything")]
     pub spec: TalosMachineSpec,
-    /// What was recorded of the machine.
+    /// The saved `status.identity`.
     #[serde(default)]
     pub identity: MachineIdentity,
-    /// What patches have set in its configuration.
+    /// The saved `status.configuration`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "anythings")]
     pub configuration: Vec<ConfigurationEntry>,
@@ -483,23 +514,23 @@ fn anything(_: &mut SchemaGenerator) -> Schema {
     json_schema!({"type": "object", "x-kubernetes-preserve-unknown-fields": true})
 }
 
-/// An override that has persisted.
+/// A write that used the RBAC verb `override`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct OverrideRecord {
-    /// `approve`, `reject`, `update` or `delete`; `create` for an operation.
+    /// The action: `approve`, `reject`, `create`, `update` or `delete`.
     pub verb: String,
-    /// Kind of the object.
+    /// The kind of the object.
     pub kind: String,
-    /// Name of the object.
+    /// The name of the object.
     pub name: String,
-    /// The fields that an update changed, as in `spec.approved: true`. Texts are not quoted.
+    /// The fields that an update changed, such as `spec.approved: true`, without text values. For an operation on one machine, the action and the machine.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub changed: Vec<String>,
-    /// Who wrote it, as the API server knows them.
+    /// The authenticated user who made the change.
     pub user: String,
-    /// When.
+    /// When the change was made.
     pub time: Time,
-    /// Set once the manager has found that the object and Git agree again: Git has what was written, or the manager has taken it back.
+    /// Whether the object matches Git again, because the change was merged or the GitOps controller reverted it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub settled: bool,
 }
@@ -507,13 +538,13 @@ pub struct OverrideRecord {
 /// How a removal ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum RemovalOutcome {
-    /// The machine is out of the cluster and was seen wiped.
+    /// The machine left the cluster, and its wipe was confirmed.
     Wiped,
-    /// Its reset was seen to run; the machine itself was not seen again.
+    /// The reset started, but the machine did not respond afterward.
     NotSeenAgain,
-    /// It was let go with its data, by consent.
+    /// The machine was removed with its data intact.
     NotWiped,
-    /// The removal was taken back, and the machine stays.
+    /// The removal was canceled.
     TakenBack,
 }
 
@@ -533,87 +564,89 @@ impl RemovalOutcome {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RemovalRecord {
-    /// Name of the TalosMachine.
+    /// The name of the deleted TalosMachine.
     pub machine: String,
-    /// UID that the TalosMachine had.
+    /// The UID of the deleted TalosMachine.
     pub uid: String,
-    /// Who deleted the TalosMachine, as the API server knows them; absent where the agent was not told.
+    /// The authenticated user who deleted the TalosMachine, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub requested_by: Option<String>,
-    /// When they did.
+    /// When the TalosMachine was deleted.
     pub requested_at: Time,
     /// When the removal ended.
     pub finished_at: Time,
-    /// How it ended.
+    /// The result: the wipe was confirmed (`Wiped`), the reset started but the machine did not respond afterward (`NotSeenAgain`), the machine kept its data (`NotWiped`), or the removal was canceled (`TakenBack`).
     pub outcome: RemovalOutcome,
 }
 
-/// How the deletion of the cluster goes.
+/// The progress of the cluster's deletion.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TeardownStatus {
-    /// `deletionPolicy` as it stood when the teardown began.
+    /// The value of `spec.deletionPolicy` when the teardown started.
     #[serde(default)]
     pub policy: DeletionPolicy,
-    /// When it began.
+    /// When the teardown started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Time>,
-    /// Whether removals that are past their leave may still be finished. They may for a
-    /// while; then they are let go un-wiped.
+    /// Whether removals that can no longer be canceled still have time to finish. After that time, their machines are orphaned without a wipe.
     #[serde(default)]
     pub may_finish: bool,
-    /// Machines that are left.
+    /// The number of remaining TalosMachines.
     #[serde(default)]
     pub remaining: i32,
-    /// What is going on.
+    /// A description of the teardown's current state.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
 }
 
-/// What the agent sees of the cluster.
+/// The observed state of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TalosClusterStatus {
-    /// `Ready`, `Transitioning`, `Healthy`.
+    /// The conditions `Ready`, `Healthy`, `Transitioning` and `Restored`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = kube::core::ListMerge::Map(vec!["type".into()]))]
     pub conditions: Vec<Condition>,
-    /// The `metadata.generation` that this status was written for.
+    /// The `metadata.generation` that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// Control planes: declared, approved, healthy.
+    /// The number of desired, approved and healthy control planes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub control_planes: Option<RoleCounts>,
-    /// Workers: approved, healthy.
+    /// The number of approved and healthy workers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub workers: Option<RoleCounts>,
-    /// etcd as last seen.
+    /// The last observed state of etcd.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etcd: Option<EtcdStatus>,
     /// When the client certificate in the talosconfig expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub talosconfig_expires_at: Option<Time>,
-    /// Who holds the cluster lock; absent while nobody does.
+    /// The holder of the cluster lock. Absent while the lock is free.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lock: Option<LockStatus>,
-    /// Machines that were let go without being wiped.
+    /// Machines that were removed without a wipe and still hold the cluster's keys.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub not_wiped: Vec<NotWiped>,
-    /// Removals that were broken off by force.
+    /// Removals whose TalosMachine disappeared before they finished, for example because its finalizer was removed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub abandoned: Vec<AbandonedRemoval>,
-    /// Machines whose removal was taken back, until each has its TalosMachine again.
+    /// TalosMachines that the agent will recreate after a canceled removal or a reinstallation.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub taken_back: Vec<TakenBack>,
     /// The last 50 overrides, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub overrides: Vec<OverrideRecord>,
-    /// The last 50 removals that ended, oldest first.
+    /// The last 50 finished or canceled removals, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub removals: Vec<RemovalRecord>,
-    /// How the deletion of the cluster goes.
+    /// The progress of the cluster's deletion.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub teardown: Option<TeardownStatus>,
+    /// The record that detects an etcd restore, and the work that is held after one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore_detection: Option<crate::restore::RestoreDetection>,
 }
 
 impl TalosCluster {

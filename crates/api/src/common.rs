@@ -1,18 +1,18 @@
-//! Pieces that both resources use.
+//! Types that several resources share: conditions, Secret references and drain options.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Whether a condition holds.
+/// The status of the condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum ConditionStatus {
-    /// It holds.
+    /// The condition is met.
     True,
-    /// It does not.
+    /// The condition is not met.
     False,
-    /// It could not be told.
+    /// The agent cannot determine the condition.
     Unknown,
 }
 
@@ -33,25 +33,25 @@ impl ConditionStatus {
     }
 }
 
-/// One aspect of an object's state, in the shape of `metav1.Condition`.
+/// One aspect of an object's state, in the format of `metav1.Condition`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Condition {
-    /// Kind of condition, in CamelCase.
+    /// The type of the condition, in CamelCase.
     #[serde(rename = "type")]
     #[schemars(length(min = 1, max = 316))]
     pub type_: String,
-    /// True, False or Unknown.
+    /// The status of the condition.
     pub status: ConditionStatus,
-    /// The `metadata.generation` that this was judged by.
+    /// The `metadata.generation` that this condition describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// When the status last changed.
+    /// When the status or the reason last changed.
     pub last_transition_time: Time,
-    /// Why, as one CamelCase word.
+    /// A stable CamelCase identifier for the cause.
     #[schemars(length(min = 1, max = 1024))]
     pub reason: String,
-    /// Why, for a person: what happened, the numbers, what to do next.
+    /// A human-readable explanation. The wording can change between versions.
     #[schemars(length(max = 32768))]
     pub message: String,
 }
@@ -118,55 +118,54 @@ pub fn find_condition<'c>(conditions: &'c [Condition], type_: &str) -> Option<&'
     conditions.iter().find(|c| c.type_ == type_)
 }
 
-/// Names a Secret in the object's own namespace.
+/// A reference to a Secret in the same namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SecretReference {
-    /// Name of the Secret, in this object's namespace.
+    /// The name of a Secret in the same namespace.
     #[schemars(length(min = 1, max = 253))]
     pub name: String,
 }
 
-/// What becomes of pods with emptyDir volumes in a drain.
+/// How a drain treats pods with emptyDir volumes. `Evict` (the default) evicts them and loses the volumes' data. `Refuse` blocks the drain.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum EmptyDirPolicy {
-    /// They are evicted; what the volume holds is lost.
+    /// The pods are evicted, and the data in their volumes is lost.
     #[default]
     Evict,
-    /// They stop the drain.
+    /// The pods block the drain.
     Refuse,
 }
 
-/// What becomes of pods that no controller will make again elsewhere.
+/// How a drain treats pods that have no controller. `Refuse` (the default) blocks the drain. `Evict` evicts them, and nothing recreates them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum UnmanagedPolicy {
-    /// They stop the drain, by name.
+    /// The pods block the drain.
     #[default]
     Refuse,
-    /// They are evicted, and gone for good.
+    /// The pods are evicted, and nothing recreates them.
     Evict,
 }
 
-/// How nodes are drained. On a TalosMachine, each field that is set
-/// replaces the cluster's.
+/// Options for draining a Node. Each field that a TalosMachine sets overrides the TalosCluster's.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DrainOptions {
-    /// Pods with emptyDir volumes: `Evict` them (default; what the volume holds is lost) or `Refuse`.
+    /// How a drain treats pods with emptyDir volumes. `Evict` (the default) evicts them and loses the volumes' data. `Refuse` blocks the drain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub empty_dir: Option<EmptyDirPolicy>,
-    /// Pods without a controller: `Refuse` to drain (default, naming them) or `Evict`.
+    /// How a drain treats pods that have no controller. `Refuse` (the default) blocks the drain. `Evict` evicts them, and nothing recreates them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unmanaged: Option<UnmanagedPolicy>,
-    /// Grace period in seconds for every evicted pod; without it each pod's own.
+    /// The grace period for evicted pods, in seconds. Defaults to each pod's own grace period.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 86400))]
     pub grace_period_seconds: Option<i64>,
-    /// Seconds after which a drain stands still and says so. 0 (default): never. It never forces.
+    /// The number of seconds after which an unfinished drain stops and is reported as blocked. Pods are never deleted by force. Defaults to 0, which means no timeout.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 604_800))]
     pub timeout: Option<i64>,
-    /// Label selector, in kubectl's notation: matching pods are left where they are.
+    /// A label selector in kubectl syntax. Matching pods are not evicted. Setting it on a TalosMachine requires the RBAC verb `override`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 1024))]
     pub skip_selector: Option<String>,

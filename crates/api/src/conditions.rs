@@ -1,6 +1,4 @@
-//! Condition types, their reasons, and the steps of a removal.
-//!
-//! Few types, many reasons; a check from outside relies on the words.
+//! Condition types and their reasons. Scripts and alerts match these names, so they never change.
 
 macro_rules! words {
     ($(#[$meta:meta])* $name:ident { $($(#[$doc:meta])* $variant:ident),+ $(,)? }) => {
@@ -35,37 +33,73 @@ macro_rules! words {
 pub const READY: &str = "Ready";
 /// `Joined` on a TalosMachine: its etcd member (or its Node) is part of the cluster.
 pub const JOINED: &str = "Joined";
-/// `Joining` on a TalosMachine that is given its configuration: True while that goes on, False while it stands still.
+/// `Joining` on a TalosMachine: True while the join is in progress, False while it is blocked.
 pub const JOINING: &str = "Joining";
-/// `ConfigApplied` on a TalosMachine: it runs with what its TalosConfigPatches say.
+/// `ConfigApplied` on a TalosMachine: the machine runs with all of its TalosConfigPatches.
 pub const CONFIG_APPLIED: &str = "ConfigApplied";
 /// `NodeReady` on a TalosMachine: its Node is Ready, whether or not its Talos API is reachable.
 pub const NODE_READY: &str = "NodeReady";
 /// `ControlPlaneReady` on a reachable control plane: its API server, controller manager and scheduler are ready.
 pub const CONTROL_PLANE_READY: &str = "ControlPlaneReady";
-/// `Removal` on a TalosMachine: True while it moves, False while it stands still.
+/// `Removal` on a TalosMachine: True while the removal is in progress, False while it is blocked.
 pub const REMOVAL: &str = "Removal";
 /// `Transitioning` on a TalosCluster: disruptive operations wait.
 pub const TRANSITIONING: &str = "Transitioning";
-/// `Healthy` on a TalosCluster: False where a person should look.
+/// `Healthy` on a TalosCluster: False if the cluster needs attention.
 pub const HEALTHY: &str = "Healthy";
-/// `Progressing` on a TalosOperation: True while it is being done.
+/// `Progressing` on a TalosOperation: True while the operation runs.
 pub const PROGRESSING: &str = "Progressing";
+/// `Complete` on a TalosOperation that finished successfully.
+pub const COMPLETE: &str = "Complete";
+/// `Failed` on a TalosOperation that ended without success.
+pub const FAILED: &str = "Failed";
+/// [`RecordedReason::NotActedOn`] as text.
+pub const NOT_ACTED_ON: &str = "NotActedOn";
+/// `Restored` on a TalosCluster: True while work is held because etcd was, or may have been, restored.
+pub const RESTORED: &str = "Restored";
+/// `Schedulable` on a TalosMachine: its Node accepts pods that have no tolerations.
+pub const SCHEDULABLE: &str = "Schedulable";
+
+words! {
+    /// Reasons of `Restored`.
+    RestoredReason {
+        /// etcd's raft index is lower than the recorded one, so etcd was restored.
+        RaftIndexDecreased,
+        /// Every control plane has rebooted, as after a restore or a power failure, and work was pending.
+        AllControlPlanesRebooted,
+        /// Work is pending and no control plane is reachable, so a restore cannot be ruled out. The status is Unknown.
+        ControlPlanesUnreachable,
+        /// An administrator released the held work.
+        Acknowledged,
+    }
+}
+
+words! {
+    /// Reasons of `Schedulable`.
+    SchedulableReason {
+        /// The Node is neither cordoned nor tainted.
+        AcceptsPods,
+        /// The Node is cordoned.
+        Cordoned,
+        /// The Node has a `NoSchedule` or `NoExecute` taint.
+        Tainted,
+    }
+}
 
 words! {
     /// The steps of a removal, in their order; also the reasons of `Removal=True`.
     RemovalStep {
-        /// Waiting for, or taking, the cluster lock.
+        /// Acquiring the cluster lock.
         Lock,
-        /// Recounting under the lock.
+        /// Checking the safety rules under the lock.
         Check,
-        /// Emptying the Node.
+        /// Draining the Node.
         Drain,
         /// Leaving etcd.
         LeaveEtcd,
-        /// Wiping through Talos.
+        /// Wiping the machine.
         Reset,
-        /// Seeing the machine in maintenance mode.
+        /// Waiting for the machine to appear in maintenance mode.
         Confirm,
         /// Deleting the Node, clearing the finalizer, releasing the lock.
         Finish,
@@ -73,91 +107,107 @@ words! {
 }
 
 words! {
-    /// Why a removal stands still: reasons of `Removal=False`.
+    /// Reasons of `Removal=False`: why a removal is blocked.
     BlockedReason {
         /// Another operation holds the cluster lock.
         ClusterLockHeld,
-        /// The cluster is between two stable sizes.
+        /// A control plane is being added or removed.
         ClusterTransitioning,
-        /// It would leave no control plane.
+        /// No control plane would remain.
         LastControlPlane,
-        /// Those left would be no majority of those there are.
+        /// The remaining control planes would not be a majority.
         QuorumWouldBreak,
-        /// It would leave fewer control planes than declared.
+        /// Fewer control planes than `spec.controlPlane.count` would remain.
         BelowDeclaredCount,
-        /// A voter, or too many of them, is not healthy.
+        /// Too few etcd voters are healthy.
         EtcdUnhealthy,
-        /// No member list with a leader could be had.
+        /// No control plane returned an etcd member list with a leader.
         EtcdUnreachable,
-        /// No node has reported a leader for five minutes: restore, do not remove.
+        /// etcd has had no leader for five minutes. A removal cannot fix this.
         QuorumLost,
-        /// A learner or unstarted member is listed.
+        /// An etcd member is a learner or has not started.
         LearnerPresent,
-        /// Another control plane is cordoned or not running: it may be about to reboot.
+        /// Another control plane is cordoned or not running, and may be about to reboot.
         OtherMayLeave,
-        /// A listed member belongs to no machine.
+        /// An etcd member matches no TalosMachine.
         UnknownMember,
-        /// It is the last worker and nothing else may run workloads.
+        /// No other machine can run workloads.
         LastWorker,
-        /// Only this machine keeps some data, and nobody has accepted its loss.
+        /// The machine has, or may have, the only copy of some data.
         LocalData,
-        /// Pods are left on the Node.
+        /// Pods remain on the Node.
         DrainFailed,
-        /// It gave the lock to a more urgent operation.
+        /// A more urgent operation goes first.
         Yielded,
-        /// Talos or etcd refused the leave.
+        /// Talos or etcd rejected the request to remove the member.
         LeaveFailed,
-        /// Talos refused the reset: nothing was done.
+        /// Talos rejected the reset.
         ResetFailed,
         /// An irreversible call was sent and its outcome is not known yet.
         OutcomeUnknown,
-        /// Another machine answers at the address.
+        /// A different machine responds at `spec.address`.
         IdentityMismatch,
-        /// The machine was installed anew since its removal began.
+        /// The machine was reinstalled during the removal.
         Reinstalled,
-        /// Another TalosMachine has recorded this machine: nothing is sent to it.
+        /// Another TalosMachine owns this machine.
         DuplicateMachine,
-        /// Talos tells no hardware UUID, so that it could not be known again after a wipe.
+        /// The machine has no hardware UUID, so its wipe could not be confirmed.
         NoHardwareUUID,
-        /// Talos reports another machine type than `spec.role`.
+        /// The machine type that Talos reports differs from `spec.role`.
         RoleMismatch,
-        /// Which Node belongs to the machine could not be told.
+        /// The machine's Node cannot be identified.
         NodeUnknown,
         /// The Talos credentials cannot be used.
         CredentialsInvalid,
-        /// The Talos API of a live Node does not answer.
+        /// The machine's Talos API is unreachable.
         NodeUnreachable,
-        /// The API server or Talos answer so slowly that a call could not be sent in its time.
+        /// The Kubernetes or Talos API is so slow that the final checks expired.
         ReadsTooSlow,
-        /// It answers, and shows no partition that a reset could name.
+        /// The machine reports no partition to wipe.
         NoPartitions,
-        /// The machine rebooted between leave and reset and is about to join again.
+        /// The machine rebooted after leaving etcd and is about to rejoin it.
         Rejoining,
         /// The machine was wiped and configured again into this cluster.
         Rejoined,
-        /// The reset was sent and the machine has not been seen since.
+        /// The machine has not responded since the reset.
         AwaitingWipe,
-        /// The machine is dead and was not wiped: a person must consent to let it go.
+        /// The machine is dead and cannot be wiped. Finishing requires the annotation `skip-reset`.
         SkipResetNeeded,
-        /// Held for a person.
+        /// The removal needs an administrator's confirmation.
         Held,
-        /// The TalosCluster is gone.
+        /// The TalosCluster does not exist.
         ClusterMissing,
-        /// A TalosCluster of that name, but another one.
+        /// The TalosCluster was deleted and recreated.
         ClusterReplaced,
+        /// etcd was, or may have been, restored. The request needs to be confirmed again.
+        Restored,
+        /// The machine is being reinstalled, but its join configuration is missing or does not fit.
+        CannotRejoin,
+    }
+}
+
+/// The former name of [`BlockedReason`].
+#[deprecated(note = "use BlockedReason")]
+pub type StandstillReason = BlockedReason;
+
+words! {
+    /// Reasons on an object that an agent stored without acting on it.
+    RecordedReason {
+        /// The agent did not implement the request.
+        NotActedOn,
     }
 }
 
 words! {
     /// Reasons of `Joined=False`.
     NotJoinedReason {
-        /// Its member never was a started voter.
+        /// The machine's etcd member never became a voter.
         NeverVoter,
-        /// Its member is gone from the list.
+        /// etcd no longer lists the machine's member.
         MemberGone,
-        /// Its host name or address belongs to another member or machine.
+        /// Another member or machine has the same host name or address.
         NameTaken,
-        /// It was not seen yet.
+        /// The machine or its Node has not been observed yet.
         NotSeen,
     }
 }
@@ -165,85 +215,89 @@ words! {
 words! {
     /// Reasons of `Joining`.
     JoiningReason {
-        /// It is about to be given its configuration.
+        /// The configuration is being applied.
         Sending,
-        /// It was given its configuration, and starts with it.
+        /// The machine is installing Talos or booting.
         Starting,
-        /// It runs, and its etcd member does not vote yet.
+        /// The machine responds, but its services, etcd member or API server are not ready.
         CatchingUp,
         /// Another operation holds the cluster lock.
         ClusterLockHeld,
-        /// It shows another certificate than the one in `spec.join`.
+        /// The machine's certificate does not match `spec.join`.
         FingerprintChanged,
-        /// The machine is recorded as another one, or by another TalosMachine.
+        /// The machine at the address is a different one, is already running or has another TalosMachine.
         IdentityMismatch,
-        /// There is no configuration for it, or none that fits it.
+        /// The configuration is missing, cannot be checked or does not fit the machine.
         NoConfiguration,
-        /// etcd lists a member of its name or address.
+        /// An etcd member has the same name or address.
         NameTaken,
-        /// etcd takes no new member now.
+        /// etcd cannot accept a new member.
         EtcdUnhealthy,
-        /// Talos did not take the configuration.
+        /// Talos rejected the configuration.
         Refused,
-        /// It has not come up, or not got its vote, within the time for that.
+        /// The machine did not start or become an etcd voter in time.
         TakesLong,
-        /// A call of another operation to it is not settled.
+        /// The result of another operation's call to the machine is not known yet.
         OutcomeUnknown,
+        /// etcd was, or may have been, restored. The request needs to be confirmed again.
+        Restored,
     }
 }
 
 words! {
     /// Reasons of `ConfigApplied`.
     ConfigurationReason {
-        /// It runs with what its patches say.
+        /// The machine runs with all of its patches.
         Applied,
-        /// It has all of it, and runs with some only after its next boot.
+        /// A change requires a reboot.
         RebootPending,
-        /// Somebody else has changed an entry.
+        /// An entry was changed outside Ichor.
         Conflict,
-        /// Something else comes first.
+        /// The rollout has not reached this machine.
         Waiting,
-        /// It was given it a moment ago.
+        /// A change is being applied or checked.
         Sending,
-        /// Talos did not take it.
+        /// Talos rejected the configuration.
         Refused,
-        /// It is not well since.
+        /// The machine has been unhealthy since a change.
         NotWell,
+        /// A boot-time change left this or another machine unhealthy, and is not retried automatically.
+        Reverted,
     }
 }
 
 words! {
     /// Reasons of a TalosMachine's `Ready`.
     MachineReadyReason {
-        /// It answers, and its etcd member or Node is healthy.
+        /// The Talos API responds, and the Node or etcd member is healthy.
         Healthy,
-        /// Nobody approved it yet.
+        /// The machine is not approved.
         NotApproved,
-        /// It was rejected.
+        /// The machine was rejected.
         Rejected,
-        /// Its Talos API does not answer.
+        /// The machine's Talos API is unreachable.
         NodeUnreachable,
-        /// It answers, and its Node is not Ready, or Talos itself is not.
+        /// The Talos API responds, but the Node or Talos is not ready.
         NodeNotReady,
-        /// It is in maintenance mode: no configuration yet.
+        /// The machine is in maintenance mode and has no configuration.
         Maintenance,
-        /// Another machine answers at its address.
+        /// A different machine responds at `spec.address`.
         IdentityMismatch,
-        /// Another TalosMachine, of whatever cluster, has recorded this machine.
+        /// Another TalosMachine owns this machine.
         DuplicateMachine,
-        /// It is healthy, and tells no hardware UUID: it cannot be removed until it has one.
+        /// The machine is healthy, but cannot be removed without a hardware UUID.
         NoHardwareUUID,
-        /// Talos reports another machine type than `spec.role`.
+        /// The machine type that Talos reports differs from `spec.role`.
         RoleMismatch,
         /// Another machine of the cluster has this address or node name.
         DuplicateAddress,
         /// The Talos credentials cannot be used.
         CredentialsInvalid,
-        /// Its etcd member is not healthy.
+        /// The machine's etcd member is unhealthy.
         EtcdUnhealthy,
-        /// The TalosCluster is gone.
+        /// The TalosCluster does not exist.
         ClusterMissing,
-        /// A TalosCluster of that name, but another one.
+        /// The TalosCluster was deleted and recreated.
         ClusterReplaced,
     }
 }
@@ -277,9 +331,9 @@ words! {
         EvenControlPlaneCount,
         /// An even number of etcd voters.
         EvenVoterCount,
-        /// A learner or unstarted member is listed.
+        /// An etcd member is a learner or has not started.
         LearnerPresent,
-        /// Stable.
+        /// No control plane is being added or removed.
         StableControlPlaneCount,
     }
 }
@@ -287,51 +341,53 @@ words! {
 words! {
     /// Reasons of a TalosConfigPatch's `Ready`.
     PatchReason {
-        /// Every machine that it is meant for runs with it.
+        /// All target machines run with the patch.
         Applied,
-        /// Some are still to be given it.
+        /// The rollout is incomplete.
         Pending,
-        /// All have it, and some run with it only after their next boot.
+        /// A change requires a reboot.
         RebootPending,
-        /// Somebody else has changed what it sets.
+        /// An entry was changed outside Ichor.
         Conflict,
-        /// Talos did not take it.
+        /// Talos rejected the configuration.
         Refused,
-        /// What it says cannot be used: it was written while admission was not served.
+        /// The patch is invalid, exceeds a limit or cannot be read.
         Unusable,
+        /// An earlier release stored the patch without applying it. Editing its spec activates it.
+        NotActedOn,
     }
 }
 
 words! {
     /// Reasons of a TalosCluster's `Healthy` and `Ready`.
     ClusterReason {
-        /// Nothing to look at.
+        /// No action is needed.
         AllHealthy,
-        /// A listed member belongs to no machine.
+        /// An etcd member matches no TalosMachine.
         UnknownMember,
-        /// A removal was broken off by force and left something behind.
+        /// A TalosMachine disappeared during its removal.
         AbandonedRemoval,
         /// Another TalosCluster reports the same etcd cluster.
         DuplicateCluster,
         /// etcd is not healthy.
         EtcdUnhealthy,
-        /// No member list with a leader could be had.
+        /// No control plane returned an etcd member list with a leader.
         EtcdUnreachable,
-        /// No node has reported a leader for five minutes: restore, do not remove.
+        /// etcd has had no leader for five minutes. A removal cannot fix this.
         QuorumLost,
-        /// The Talos credentials, or the kubeconfig of a cluster elsewhere, cannot be used.
+        /// The talosconfig or kubeconfig is unusable.
         CredentialsInvalid,
         /// Teardown with `Reset` would reset the agent's own cluster.
         OwnCluster,
-        /// Whose cluster it is cannot be told: its Kubernetes API, or the agent's, does not answer.
+        /// An API server is unreachable, so the agent cannot rule out `OwnCluster`.
         KubernetesUnreachable,
-        /// It is being deleted without consent to that: nothing is done.
+        /// The deletion waits for the annotation `allow-delete`.
         Held,
         /// The cluster is being deleted.
         TearingDown,
         /// No machine is approved yet.
         NoMachines,
-        /// A machine was let go un-wiped and is seen again.
+        /// A machine that was removed without a wipe responds again.
         NotWipedSeenAgain,
     }
 }

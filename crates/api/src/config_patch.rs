@@ -1,4 +1,4 @@
-//! TalosConfigPatch: entries of machines' own configurations.
+//! The TalosConfigPatch resource: Talos configuration for a group of machines.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::{CustomResource, KubeSchema};
@@ -12,7 +12,7 @@ use crate::target::MachineTarget;
 /// The longest patch, in characters.
 pub const PATCH_LIMIT: usize = 262_144;
 
-/// A change to the machine configuration of some machines, as a person declares it.
+/// The desired configuration and the machines that receive it.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[kube(
     group = "ichor.maesh.dev",
@@ -24,7 +24,7 @@ pub const PATCH_LIMIT: usize = 262_144;
     category = "ichor",
     namespaced,
     status = "TalosConfigPatchStatus",
-    doc = "Entries of the Talos machine configuration of some of a cluster's machines. One machine after the other is given them; the rest of its configuration stays as it is. No machine reboots by that.",
+    doc = "A TalosConfigPatch sets part of the Talos configuration on a group of machines. The agent rolls it out gradually and stages changes that require a reboot. Deleting the patch restores the previous values.",
     printcolumn(
         name = "Cluster",
         type_ = "string",
@@ -59,38 +59,38 @@ pub const PATCH_LIMIT: usize = 262_144;
     selectable = ".spec.clusterRef.name"
 )]
 #[serde(rename_all = "camelCase")]
-#[x_kube(validation = ("has(self.patch) != has(self.patchFrom)", "a patch says exactly one of patch and patchFrom"))]
+#[x_kube(validation = ("has(self.patch) != has(self.patchFrom)", "exactly one of patch and patchFrom must be set"))]
 pub struct TalosConfigPatchSpec {
-    /// The TalosCluster whose machines are patched. It never changes.
+    /// The TalosCluster whose machines are patched. Immutable.
     #[x_kube(validation = ("self.name == oldSelf.name", "clusterRef is immutable: delete this TalosConfigPatch and create one for the other cluster"))]
     pub cluster_ref: ClusterReference,
-    /// Which of the cluster's machines: by role, by name or by label, exactly one of the three.
+    /// The machines to patch. Set exactly one of `role`, `machines` and `selector`.
     pub target: MachineTarget,
-    /// Its place among the patches of a machine: a higher one is laid over a lower one, and of two equal ones the later name over the earlier.
+    /// The merge order. If two patches set the same entry, the higher priority wins. At equal priority, the name that sorts last wins.
     #[serde(default)]
     #[schemars(range(min = -1000, max = 1000))]
     pub priority: i32,
-    /// The patch itself: documents of machine configuration in YAML, as `talosctl patch` takes them. It sets entries of `machine.sysctls`, `machine.sysfs`, `machine.nodeLabels` and `machine.nodeAnnotations`, of the kubelet's `extraConfig`, of `extraArgs` of the kubelet, the API server, the controller manager, the scheduler and etcd, and of both `certSANs`, and the documents of the network, of name servers, of time and of registry mirrors, and nothing else.
+    /// A strategic merge patch in YAML, as for `talosctl patch`. Admission rejects JSON patches (RFC 6902) and settings that Ichor does not support; see docs/supported-settings.md. Set exactly one of `patch` and `patchFrom`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schemars(length(min = 1, max = 262_144))]
     pub patch: String,
-    /// The same for documents that hold secrets: `ExtensionServiceConfig`, `RegistryAuthConfig`, `RegistryTLSConfig` and `WireguardConfig`. Each of them counts as a whole.
+    /// A patch that is stored in a Secret, for documents with credentials: `ExtensionServiceConfig`, `RegistryAuthConfig`, `RegistryTLSConfig` and `WireguardConfig`. Each document is replaced as a whole.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub patch_from: Option<PatchSource>,
 }
 
-/// Where a patch stands that holds secrets.
+/// The source of a patch that contains credentials.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PatchSource {
-    /// A Secret in the patch's namespace, labelled `ichor.maesh.dev/credentials: configuration`.
+    /// The Secret and key that contain the patch. The Secret requires the label `ichor.maesh.dev/credentials: configuration`.
     pub secret_key_ref: SecretKeyReference,
 }
 
-/// Names a key of a Secret.
+/// A reference to a key of a Secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SecretKeyReference {
-    /// Name of the Secret.
+    /// The name of a Secret in the same namespace.
     #[schemars(length(min = 1, max = 253))]
     pub name: String,
     /// The key whose value is the patch.
@@ -98,59 +98,59 @@ pub struct SecretKeyReference {
     pub key: String,
 }
 
-/// How far one machine has taken the patch.
+/// The state of a patch on one machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum PatchState {
-    /// The machine is still to be given it; the message says what comes first.
+    /// The patch has not been applied yet.
     Pending,
-    /// The machine runs with it.
+    /// The machine runs with the patch.
     Applied,
-    /// The machine has it and runs with it after its next reboot.
+    /// The patch takes effect at the next boot.
     Staged,
-    /// The machine does not have it; the message says why.
+    /// The patch could not be applied.
     Refused,
 }
 
-/// One machine that the patch is meant for.
+/// The state of a patch on one machine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PatchedMachine {
-    /// Name of the TalosMachine.
+    /// The name of the TalosMachine.
     pub name: String,
-    /// `Pending`, `Applied`, `Staged` (until its next reboot) or `Refused`.
+    /// The state of the patch on this machine. A `Staged` patch takes effect at the next boot.
     pub state: PatchState,
-    /// Why, as one CamelCase word: `Waiting`, `Conflict`, `NotWell`, …
+    /// A CamelCase identifier for the cause, such as `Waiting`, `Conflict` or `NotWell`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
-    /// Why, for a person: what Talos said, and what to do next.
+    /// A human-readable explanation of the state.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
-    /// Since when it is so.
+    /// When the machine entered this state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Time>,
 }
 
-/// What the agent has done with the patch.
+/// The observed state of the rollout.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TalosConfigPatchStatus {
-    /// `Ready`: True once every machine that it is meant for runs with it.
+    /// The condition `Ready`, which is True when all target machines run with the patch.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = kube::core::ListMerge::Map(vec!["type".into()]))]
     pub conditions: Vec<Condition>,
-    /// The `metadata.generation` that this status was written for.
+    /// The `metadata.generation` that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// How many machines run with it.
+    /// The number of machines that run with the patch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub applied: Option<i32>,
-    /// How many machines have it and wait for a reboot.
+    /// The number of machines that need a reboot for the patch to take effect.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub staged: Option<i32>,
-    /// How many machines refused it.
+    /// The number of machines on which the patch could not be applied.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused: Option<i32>,
-    /// Every machine that it is meant for, by name, and why each stands where it does.
+    /// The state of the patch on each target machine.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = kube::core::ListMerge::Map(vec!["name".into()]))]
     pub machines: Vec<PatchedMachine>,

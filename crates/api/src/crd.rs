@@ -1,4 +1,4 @@
-//! The CustomResourceDefinitions, as `deploy/crds` ships them.
+//! Generates the CustomResourceDefinitions in `deploy/crds`.
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::CustomResourceExt;

@@ -1,7 +1,6 @@
 #![allow(clippy::duplicated_attributes)] // printcolumn(..) repeats its own keys, by kube-derive's design
-//! Ichor's nouns: the custom resources, their names, conditions and annotations.
-//!
-//! This crate does no I/O and decides nothing; see `ichor-rules` for decisions.
+//! Ichor's API: custom resources, conditions, labels and annotations. This crate does no I/O. The
+//! safety rules are in `ichor-rules`.
 
 pub mod cluster;
 pub mod common;
@@ -11,6 +10,7 @@ pub mod crd;
 pub mod machine;
 pub mod names;
 pub mod operation;
+pub mod restore;
 pub mod target;
 
 pub use cluster::{TalosCluster, TalosClusterSpec, TalosClusterStatus};

@@ -1,4 +1,4 @@
-//! TalosMachine: one machine, and what the agent knows and does about it.
+//! The TalosMachine resource: one machine, its identity and the progress of work on it.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::{CustomResource, KubeSchema};
@@ -10,7 +10,7 @@ use crate::common::{Condition, ConditionStatus, DrainOptions};
 use crate::conditions::{CONFIG_APPLIED, CONTROL_PLANE_READY, RemovalStep};
 use crate::names;
 
-/// What a machine is for.
+/// The role of a machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum MachineRole {
@@ -39,15 +39,15 @@ impl std::fmt::Display for MachineRole {
     }
 }
 
-/// Names the TalosCluster of a machine, in the same namespace.
+/// A reference to a TalosCluster in the same namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterReference {
-    /// Name of the TalosCluster, in this object's namespace.
+    /// The name of a TalosCluster in the same namespace.
     #[schemars(length(min = 1, max = 253))]
     pub name: String,
 }
 
-/// A machine running Talos Linux, as a person declares it.
+/// The desired state of the machine.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[kube(
     group = "ichor.maesh.dev",
@@ -59,7 +59,7 @@ pub struct ClusterReference {
     category = "ichor",
     namespaced,
     status = "TalosMachineStatus",
-    doc = "A machine running Talos Linux that belongs to a TalosCluster. Deleting an approved one drains it, takes it out of etcd, wipes it and confirms that, in this order and under the cluster's lock.",
+    doc = "A TalosMachine is one Talos Linux machine in a TalosCluster. Deleting an approved TalosMachine drains its Node, removes its etcd member and wipes its system partitions.",
     printcolumn(
         name = "Cluster",
         type_ = "string",
@@ -120,22 +120,22 @@ pub struct ClusterReference {
     selectable = ".status.identity.etcdMemberID"
 )]
 #[serde(rename_all = "camelCase")]
-#[x_kube(validation = ("!(self.approved && self.rejected)", "a machine is approved or rejected, not both"))]
-#[x_kube(validation = ("!(oldSelf.role == 'controlplane' && oldSelf.approved && !self.approved)", "the approval of a control plane is not taken back: delete the TalosMachine instead, so that it leaves etcd in order"))]
+#[x_kube(validation = ("!(self.approved && self.rejected)", "approved and rejected cannot both be true"))]
+#[x_kube(validation = ("!(oldSelf.role == 'controlplane' && oldSelf.approved && !self.approved)", "approved cannot be unset on a control plane: to remove the machine from etcd safely, run kubectl ichor remove"))]
 pub struct TalosMachineSpec {
-    /// The TalosCluster that this machine belongs to. It never changes.
+    /// The TalosCluster that this machine belongs to. Immutable.
     #[x_kube(validation = ("self.name == oldSelf.name", "clusterRef is immutable: delete this TalosMachine and create one for the other cluster"))]
     pub cluster_ref: ClusterReference,
-    /// `controlplane` or `worker`. It never changes.
+    /// The role of the machine. Immutable.
     #[x_kube(validation = ("self == oldSelf", "role is immutable: delete this TalosMachine and create one with the other role"))]
     pub role: MachineRole,
-    /// Whether a person has accepted this machine into the cluster. Ichor does nothing to a machine that is not approved.
+    /// Whether the machine is approved for the cluster. Ichor does not change a machine that was never approved.
     #[serde(default)]
     pub approved: bool,
-    /// Whether a person has turned this machine down.
+    /// Whether an administrator has rejected the machine.
     #[serde(default)]
     pub rejected: bool,
-    /// Where its Talos API answers, and no other machine's: an IP address or a host name, with a port where it is not 50000. It may be corrected at any time: every step compares identities.
+    /// The IP address or host name of this machine's Talos API, with an optional port (default 50000). Do not use a shared address such as a VIP. The address can be changed at any time, because the agent verifies the machine's identity before each step.
     #[schemars(
         length(min = 1, max = 260),
         regex(
@@ -143,74 +143,80 @@ pub struct TalosMachineSpec {
         )
     )]
     pub address: String,
-    /// Name of its Kubernetes Node. Without it, the name that Talos reports.
+    /// The name of the machine's Node, which is also the host name that a joining machine receives. Defaults to the name that Talos reports.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(
         length(min = 1, max = 253),
         regex(pattern = r"^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$")
     )]
     pub node_name: Option<String>,
-    /// Has the agent give this machine, while it is in maintenance mode, its configuration, and with it the cluster's keys: the fingerprint of the certificate that it shows there (`kubectl ichor approve` writes it), or `Any` for whoever answers at the address, as long as the machine has never run in the cluster. Setting it takes the verb `approve` on this machine.
+    /// Allows the agent to send the configuration, including the cluster's keys, to this machine in maintenance mode. The value is the machine's certificate fingerprint, which `kubectl ichor approve` sets. `Any` trusts whichever machine responds at the address, if this machine has never run in the cluster. Setting this field requires the RBAC verb `approve`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^(Any|[A-Za-z0-9+/]{43}=)$"))]
     pub join: Option<String>,
-    /// How its Node is drained, where it differs from the cluster.
+    /// Drain options for this machine. Each field overrides the same field of the TalosCluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drain: Option<DrainOptions>,
 }
 
-/// What tells this machine from every other one. Recorded by the agent; the hardware
-/// UUID once, the rest following it while no removal runs.
+/// The identifiers that the agent verifies before it acts on the machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MachineIdentity {
-    /// SMBIOS UUID of the machine; none where its firmware gives none, or only zeros. Never overwritten, except by annotation `ichor.maesh.dev/accept-hardware`.
+    /// The machine's SMBIOS UUID. Absent if the firmware reports none or only zeros. Only the annotation `ichor.maesh.dev/accept-hardware` can change a recorded UUID.
     #[serde(
         default,
         rename = "hardwareUUID",
         skip_serializing_if = "Option::is_none"
     )]
     pub hardware_uuid: Option<String>,
-    /// Talos' node identity; it lies on STATE and is new after a wipe.
+    /// The Talos node identity, which changes when the machine is wiped.
     #[serde(default, rename = "nodeID", skip_serializing_if = "Option::is_none")]
     pub node_id: Option<String>,
-    /// ID of its etcd member, 16 hex digits.
+    /// The ID of the machine's etcd member, as 16 hex digits.
     #[serde(
         default,
         rename = "etcdMemberID",
         skip_serializing_if = "Option::is_none"
     )]
     pub etcd_member_id: Option<String>,
-    /// Name of its etcd member: the host name.
+    /// Deprecated: never set, because Talos does not report the etcd cluster ID.
+    #[serde(
+        default,
+        rename = "etcdClusterID",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub etcd_cluster_id: Option<String>,
+    /// The name of the machine's etcd member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etcd_member_name: Option<String>,
-    /// Peer URLs of its etcd member.
+    /// The peer URLs of the machine's etcd member.
     #[serde(
         default,
         rename = "etcdPeerURLs",
         skip_serializing_if = "Vec::is_empty"
     )]
     pub etcd_peer_urls: Vec<String>,
-    /// A member ID that annotation `ichor.maesh.dev/etcd-member-id` still names and that counts no more: the machine joined etcd again under another one since.
+    /// A value of the annotation `ichor.maesh.dev/etcd-member-id` that is ignored, because the machine has since rejoined etcd with a new ID.
     #[serde(
         default,
         rename = "supersededMemberID",
         skip_serializing_if = "Option::is_none"
     )]
     pub superseded_member_id: Option<String>,
-    /// UID of its Kubernetes Node.
+    /// The UID of the machine's Node.
     #[serde(default, rename = "nodeUID", skip_serializing_if = "Option::is_none")]
     pub node_uid: Option<String>,
-    /// Name of its Kubernetes Node.
+    /// The name of the machine's Node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node_name: Option<String>,
-    /// `spec.address` when it last answered there with the cluster's keys.
+    /// The last address at which the machine accepted the cluster's Talos credentials.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
-    /// Machine type that Talos reports: `controlplane`, `worker`, `init`.
+    /// The machine type that Talos reports: `controlplane`, `worker` or `init`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub machine_type: Option<String>,
-    /// UID of the TalosCluster that it was adopted into.
+    /// The UID of the TalosCluster that adopted the machine.
     #[serde(
         default,
         rename = "clusterUID",
@@ -219,258 +225,288 @@ pub struct MachineIdentity {
     pub cluster_uid: Option<String>,
 }
 
-/// An irreversible call that is about to be sent, or was sent and is not settled. Written before the call, taken away when its outcome is known.
+/// An irreversible Talos API call whose result is not known yet. The agent records the call before sending it, so that it can recover after a crash.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Intent {
-    /// The call: `LeaveEtcd`, `RemoveMember`, `Reset`, …
+    /// The call, such as `LeaveEtcd`, `RemoveMember` or `Reset`.
     pub step: String,
-    /// The operation that it belongs to: kind, name, UID and purpose.
+    /// The kind, name, UID and purpose of the operation that makes the call.
     pub operation: String,
-    /// The agent instance that sends it: its pod's UID.
+    /// The UID of the agent pod that sends the call.
     pub instance: String,
-    /// When the call ends at the latest, on the sender's wall clock; for people.
+    /// When the call times out, by the sender's clock. For information only.
     pub deadline: Time,
-    /// How long the call may take, in seconds: waits count from here on the judge's own clock.
+    /// The call's timeout in seconds. An agent that takes over measures the timeout on its own clock.
     #[serde(default)]
     pub deadline_seconds: i64,
-    /// Talos node identity that the call is meant for.
+    /// The Talos node identity of the target machine.
     #[serde(default, rename = "nodeID", skip_serializing_if = "Option::is_none")]
     pub node_id: Option<String>,
-    /// Boot that the call is meant for.
+    /// The boot ID of the target machine.
     #[serde(default, rename = "bootID", skip_serializing_if = "Option::is_none")]
     pub boot_id: Option<String>,
-    /// Machine that the call is meant for.
+    /// The SMBIOS UUID of the target machine.
     #[serde(
         default,
         rename = "hardwareUUID",
         skip_serializing_if = "Option::is_none"
     )]
     pub hardware_uuid: Option<String>,
-    /// etcd member that the call removes, 16 hex digits.
+    /// The ID of the etcd member to remove, as 16 hex digits.
     #[serde(default, rename = "memberID", skip_serializing_if = "Option::is_none")]
     pub member_id: Option<String>,
-    /// UID of the Lease under which it was written.
+    /// The UID of the cluster lock's Lease when the call was recorded.
     #[serde(default, rename = "leaseUID", skip_serializing_if = "Option::is_none")]
     pub lease_uid: Option<String>,
-    /// `leaseTransitions` under which it was written: with the UID, the fencing token.
+    /// The Lease's `leaseTransitions` when the call was recorded. With `leaseUID`, this forms the fencing token.
     #[serde(default)]
     pub lease_transitions: i64,
-    /// Partitions that a reset wipes.
+    /// The partitions that the reset wipes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub wipe: Vec<String>,
-    /// Whether a reset reboots the machine afterwards.
+    /// Whether the machine reboots after the reset instead of powering off.
     #[serde(default)]
     pub reboot: bool,
-    /// Whether a reset was seen to stop the machine's services: the wipe comes right after that.
+    /// Whether the agent observed the reset stopping the machine's services, which immediately precedes the wipe.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub services_stopped: bool,
 }
 
-/// One step of a removal with its times.
+/// The start and end of one removal step.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RemovalStepStatus {
-    /// Name of the step: Lock, Check, Drain, LeaveEtcd, Reset, Confirm, Finish.
+    /// The name of the step.
     pub name: String,
-    /// When it first began.
+    /// When the step first started.
     pub started_at: Time,
-    /// When it was done.
+    /// When the step finished.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub finished_at: Option<Time>,
 }
 
-/// How far the removal of this machine has come.
+/// The progress of the machine's removal.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RemovalStatus {
-    /// The step that the removal is in: Lock, Check, Drain, LeaveEtcd, Reset, Confirm, Finish.
+    /// The current step: `Lock`, `Check`, `Drain`, `LeaveEtcd`, `Reset`, `Confirm` or `Finish`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub step: Option<String>,
-    /// Every step so far, with its times.
+    /// The steps that have started.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = kube::core::ListMerge::Map(vec!["name".into()]))]
     pub steps: Vec<RemovalStepStatus>,
-    /// Partitions that the reset was told to wipe.
+    /// The partitions that the agent asked Talos to wipe.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub wiped: Vec<String>,
     /// Whether the machine was seen in maintenance mode after the reset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub confirmed: Option<bool>,
-    /// Boot in which it left etcd; on another one it joins again by itself.
+    /// The boot ID when the machine left etcd. After a reboot, Talos rejoins etcd automatically.
     #[serde(
         default,
         rename = "leaveBootID",
         skip_serializing_if = "Option::is_none"
     )]
     pub leave_boot_id: Option<String>,
-    /// ID of the member that left, 16 hex digits.
+    /// The ID of the etcd member that left, as 16 hex digits.
     #[serde(
         default,
         rename = "leftMemberID",
         skip_serializing_if = "Option::is_none"
     )]
     pub left_member_id: Option<String>,
-    /// Set where a leave was tried and did not happen: it is repeated by member ID, through a survivor.
+    /// Whether the machine failed to leave etcd, so that the agent removes its member through another control plane.
     #[serde(
         default,
         rename = "leaveByID",
         skip_serializing_if = "std::ops::Not::not"
     )]
     pub leave_by_id: bool,
-    /// Set where the machine was let go without being wiped.
+    /// Whether the machine is being removed without a wipe.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub not_wiped: bool,
-    /// When the machine counts as dead if it stays silent: a removal that waits for that goes on by itself then.
+    /// When the machine will be considered dead if it stays unreachable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dead_at: Option<Time>,
-    /// Set while the removal is held for a person: the token that annotation `ichor.maesh.dev/continue-removal` must equal.
+    /// Since when a safety rule has blocked the removal. The removal is held when this lasts too long.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub blocked_since: Option<Time>,
+    /// Set while the removal needs confirmation. To continue, set the annotation `ichor.maesh.dev/continue-removal` to this token, or run `kubectl ichor remove` again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<String>,
-    /// Who waived the last-worker rule with the verb `override`.
+    /// The user who waived the last-worker rule with the RBAC verb `override`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_worker_waived_by: Option<String>,
-    /// Who deleted the TalosMachine, as the API server knows them.
+    /// The authenticated user who deleted the TalosMachine, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub requested_by: Option<String>,
 }
 
-/// A PodDisruptionBudget that keeps a pod where it is.
+/// The PodDisruptionBudget that blocks the pod's eviction.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BudgetStatus {
-    /// Its name, in the pod's namespace.
+    /// The name of the PodDisruptionBudget, in the pod's namespace.
     pub name: String,
-    /// Disruptions it allows now.
+    /// The number of disruptions that are currently allowed.
     #[serde(default)]
     pub allowed: i32,
-    /// Healthy pods it counts now.
+    /// The current number of healthy pods.
     #[serde(default)]
     pub current: i32,
-    /// Healthy pods it asks for.
+    /// The required number of healthy pods.
     #[serde(default)]
     pub desired: i32,
 }
 
-/// A pod that is left on a Node that is being drained, and why.
+/// A pod that remains on a draining Node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DrainPodStatus {
-    /// Namespace of the pod.
+    /// The namespace of the pod.
     pub namespace: String,
-    /// Name of the pod.
+    /// The name of the pod.
     pub name: String,
-    /// Since when it has been waited for.
+    /// When the drain started waiting for the pod.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Time>,
-    /// Why it is left: `Budget`, `Terminating`, `Finalizer`, `Unmanaged`, `EmptyDir`, `Throttled`, `Error`, …
+    /// Why the pod remains, such as `Budget` (a PodDisruptionBudget), `Terminating`, `Finalizer`, `Unmanaged`, `EmptyDir`, `Throttled` or `Error`.
     pub reason: String,
-    /// The budget that blocks its eviction.
+    /// The PodDisruptionBudget that blocks the pod's eviction.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub budget: Option<BudgetStatus>,
-    /// The same for a person.
+    /// A human-readable explanation of the reason.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
 }
 
-/// How far the drain of this machine's Node has come.
+/// The progress of the Node's drain.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DrainStatus {
-    /// Pods that had to go when the drain began.
+    /// The number of pods to evict when the drain started.
     #[serde(default)]
     pub total: i32,
-    /// Pods that are gone.
+    /// The number of pods that have left the Node.
     #[serde(default)]
     pub evicted: i32,
-    /// Pods that are left.
+    /// The number of pods that remain.
     #[serde(default)]
     pub remaining: i32,
-    /// When the drain began.
+    /// When the drain started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started_at: Option<Time>,
-    /// When the last pass was made.
+    /// When the agent last checked the remaining pods.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_pass_at: Option<Time>,
-    /// The first 20 of those left, by namespace and name, and why each is.
+    /// The first 20 remaining pods, sorted by namespace and name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pods: Vec<DrainPodStatus>,
 }
 
-/// A machine in maintenance mode, as it shows itself to anybody.
+/// Unverified information from the machine at `spec.address`. Set only while that machine is in maintenance mode.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MaintenanceStatus {
-    /// Fingerprint of its certificate, as it stands on the machine's console. It makes a new one at each boot, and when its address, host name or clock change.
+    /// The certificate fingerprint, which the machine also prints on its console. The fingerprint changes at each boot, and when the address, host name or clock changes.
     pub fingerprint: String,
-    /// SMBIOS UUID that it tells.
+    /// The SMBIOS UUID that the machine reports.
     #[serde(
         default,
         rename = "hardwareUUID",
         skip_serializing_if = "Option::is_none"
     )]
     pub hardware_uuid: Option<String>,
-    /// Its disks: path, size and model.
+    /// The path, size and model of each disk.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub disks: Vec<String>,
 }
 
-/// What the agent has seen and done.
+/// The observed state of the machine.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TalosMachineStatus {
-    /// `Ready`, `Joined`, `Joining`, `Removal`, `ConfigApplied`.
+    /// The conditions `Ready`, `NodeReady`, `ControlPlaneReady`, `Schedulable`, `Joined`, `Joining`, `ConfigApplied` and `Removal`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = kube::core::ListMerge::Map(vec!["type".into()]))]
     pub conditions: Vec<Condition>,
-    /// The `metadata.generation` that this status was written for.
+    /// The `metadata.generation` that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// What tells this machine from every other one.
+    /// The identifiers that the agent verifies before it acts on the machine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub identity: Option<MachineIdentity>,
-    /// An irreversible call that is about to be sent, or was sent and is not settled yet.
+    /// An irreversible Talos API call whose result is not known yet. The agent records the call before sending it, so that it can recover after a crash.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub intent: Option<Intent>,
-    /// Who waits at its address for a configuration; only while the machine is in maintenance mode.
+    /// Unverified information from the machine at `spec.address`. Set only while that machine is in maintenance mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maintenance: Option<MaintenanceStatus>,
-    /// What TalosConfigPatches have set in the machine's configuration. All else in there is not theirs.
+    /// The configuration entries that TalosConfigPatches manage on this machine, with their previous values.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub configuration: Vec<ConfigurationEntry>,
-    /// How far the removal has come: the step it is in and the times of each.
+    /// Boot-time changes that are not staged on this machine yet. They are staged once another machine of the same role has booted healthy with them, or as part of a reboot.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub pending_boot_changes: Vec<BootChange>,
+    /// The last boot-time change that left this machine unhealthy. No machine receives the change again until you run `kubectl ichor resume MACHINE`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub boot_failure: Option<BootFailure>,
+    /// An encrypted copy of a configuration that another client wrote while the agent was applying a change. The agent restores that configuration and clears this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overwritten_configuration: Option<String>,
+    /// The progress of the machine's removal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub removal: Option<RemovalStatus>,
-    /// How far the drain has come: totals, and the first pods that are left with the reason for each.
+    /// The progress of the Node's drain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drain: Option<DrainStatus>,
-    /// Talos version that the machine reports.
+    /// The Talos version that the machine reports.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub talos_version: Option<String>,
-    /// Platform that Talos reports, such as `metal`, `aws` or `container`.
+    /// The platform that Talos reports, such as `metal`, `aws` or `container`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub platform: Option<String>,
-    /// Kubernetes version that its Node reports.
+    /// Whether a removal powers the machine off after wiping it, because its platform or kernel command line could configure it again at the next boot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub powers_off_after_reset: Option<bool>,
+    /// The kubelet version that the machine's Node reports.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kubernetes_version: Option<String>,
+    /// Whether the machine could join the cluster, after a wipe if it is running. Set only while the annotation `ichor.maesh.dev/check-rejoin` requests the check.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rejoin_check: Option<RejoinCheck>,
 }
 
-/// How far an entry of the configuration has come.
+/// The result of checking the join configuration against a machine before its wipe.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RejoinCheck {
+    /// The annotation value that requested this check. The agent checks once for each value.
+    pub token: String,
+    /// Whether a join configuration exists and fits the machine.
+    pub passed: bool,
+    /// Why the check failed, and how to fix the cause.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub message: String,
+}
+
+/// The state of a configuration entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum EntryState {
-    /// The machine is about to be given it, or was and is not seen to be well since.
+    /// The value is being applied, or the machine has not been healthy since.
     Sending,
-    /// The machine runs with it for a few minutes, and goes back by itself unless it stays well.
+    /// The value is on trial. Talos reverts it unless the machine stays healthy.
     Tried,
-    /// The machine has tried it, and went back.
+    /// The value was tried and reverted.
     Failed,
-    /// The machine runs with it.
+    /// The machine runs with the value.
     Applied,
-    /// The machine runs with it after its next boot.
+    /// The value takes effect at the next boot.
     Staged,
-    /// Somebody else has written something else there, which stays.
+    /// The value was changed outside Ichor.
     Conflict,
-    /// No patch names it any more; the machine runs without it after its next boot.
+    /// No patch sets the entry any longer, and it is being reverted.
     TakenBack,
 }
 
@@ -478,30 +514,77 @@ pub enum EntryState {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ConfigurationEntry {
-    /// The map that it is in: `machine.sysctls`.
+    /// The path of the map or list that contains the entry, such as `machine.sysctls`, or the kind of a document.
     pub map: String,
-    /// Its key.
+    /// The key of the entry, or the name of the document.
     pub key: String,
-    /// What the patches say.
+    /// The value that the patches specify. Values from Secrets are not stored in plain text.
     pub value: String,
-    /// What stood there before; absent: nothing did.
+    /// The value to restore when no patch sets the entry. Absent if the entry did not exist. Secret values are encrypted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub before: Option<String>,
-    /// What else of ours may stand there until this is in effect: it may not arrive, or another tool writes from
-    /// what the machine runs with.
+    /// Earlier values from patches that the machine may still have. They are not reported as drift.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub replaces: Vec<String>,
-    /// What somebody else has set there, where the state is `Conflict`; absent: they took it out.
+    /// In the state `Conflict`, the value that was set outside Ichor. Absent if the entry was removed outside Ichor.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub found: Option<String>,
-    /// The TalosConfigPatch that says it.
+    /// The name of the TalosConfigPatch that sets the entry.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub patch: String,
-    /// `Sending`, `Tried`, `Failed`, `Applied`, `Staged`, `Conflict` or `TakenBack`.
+    /// The state of the entry: being applied (`Sending`), on trial (`Tried`), reverted after a failure (`Failed`), in effect (`Applied`), waiting for a reboot (`Staged`), changed outside Ichor (`Conflict`) or being reverted (`TakenBack`).
     pub state: EntryState,
-    /// The boot in which it was written, where it takes effect with the next one.
+    /// The boot ID when the change was staged. The change takes effect at the following boot.
     #[serde(default, rename = "bootID", skip_serializing_if = "Option::is_none")]
     pub boot_id: Option<String>,
+    /// The last working value. Set until the machine has booted healthy with a boot-time change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub previous: Option<PreviousValue>,
+}
+
+/// The value to which a boot-time change is reverted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct PreviousValue {
+    /// The value. Absent if no patch set the entry.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub value: Option<String>,
+    /// The TalosConfigPatch that set the value.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub patch: String,
+    /// Whether the machine has booted with another value, so that a revert requires a reboot.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub superseded: bool,
+}
+
+/// A configuration change that takes effect at boot.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BootChange {
+    /// The field path or document kind.
+    pub map: String,
+    /// The key, list item or document name.
+    pub key: String,
+    /// The new value. Absent if the entry is removed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub value: Option<String>,
+}
+
+/// A boot that left the machine unhealthy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BootFailure {
+    /// The changes that took effect in the failed boot.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub changes: Vec<BootChange>,
+    /// The ID of the failed boot. To retry the changes, set the annotation `ichor.maesh.dev/resume` to this value.
+    #[serde(rename = "bootID")]
+    pub boot_id: String,
+    /// The health check that failed.
+    pub cause: String,
+    /// The TalosOperation that reboots the machine with its previous values.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub operation: Option<String>,
+    /// Whether the machine has booted with its previous values.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reverted: bool,
 }
 
 impl ConfigurationEntry {
@@ -564,9 +647,23 @@ impl TalosMachine {
     pub fn waits_for_boot(&self) -> bool {
         let status = self.status.as_ref();
         let mut entries = status.into_iter().flat_map(|s| &s.configuration);
-        entries.any(|e| {
-            e.state == EntryState::Staged || (e.state == EntryState::TakenBack && !e.is_open())
-        })
+        let is_staged = |entry: &ConfigurationEntry| match entry.state {
+            EntryState::Staged => true,
+            EntryState::Sending | EntryState::TakenBack => entry.boot_id.is_some(),
+            _ => false,
+        };
+        entries.any(is_staged) || !self.pending_boot_changes().is_empty()
+    }
+
+    /// The boot-time changes that are not staged yet.
+    pub fn pending_boot_changes(&self) -> &[BootChange] {
+        let status = self.status.as_ref();
+        status.map_or(&[], |status| &status.pending_boot_changes)
+    }
+
+    /// The last boot-time change that left the machine unhealthy.
+    pub fn boot_failure(&self) -> Option<&BootFailure> {
+        self.status.as_ref()?.boot_failure.as_ref()
     }
 
     /// Stands for what somebody else has set where patches say something else, and since when; none: nothing.
@@ -580,6 +677,12 @@ impl TalosMachine {
         let digest = Sha256::digest(format!("{since:?} {theirs:?}"));
         let number = u64::from_be_bytes(*digest.first_chunk()?);
         (!theirs.is_empty()).then(|| names::format_etcd_id(number))
+    }
+
+    /// The result of the rejoin check that `token` requested, once the agent has written it.
+    pub fn rejoin_check(&self, token: &str) -> Option<&RejoinCheck> {
+        let check = self.status.as_ref()?.rejoin_check.as_ref();
+        check.filter(|check| check.token == token)
     }
 
     /// Whether it is a control plane.

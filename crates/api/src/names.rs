@@ -1,4 +1,4 @@
-//! Names that stand in the cluster.
+//! The names of Ichor's annotations, labels, finalizers and Leases.
 
 use sha2::{Digest, Sha256};
 
@@ -27,7 +27,8 @@ pub const ALLOW_DELETE: &str = "ichor.maesh.dev/allow-delete";
 pub const CANCEL_REMOVAL: &str = "ichor.maesh.dev/cancel-removal";
 /// Annotation that lets a held removal go on; its value equals `status.removal.hold`.
 pub const CONTINUE_REMOVAL: &str = "ichor.maesh.dev/continue-removal";
-/// Lets a paused TalosOperation go on: what `status.hold` says.
+/// Annotation that resumes a TalosOperation, a restored TalosCluster or a reverted change on a
+/// TalosMachine. Its value is a token from the status of that object.
 pub const RESUME: &str = "ichor.maesh.dev/resume";
 /// Annotation: let a machine go un-wiped (`"true"`).
 pub const SKIP_RESET: &str = "ichor.maesh.dev/skip-reset";
@@ -38,6 +39,9 @@ pub const ACCEPT_DATA_LOSS: &str = "ichor.maesh.dev/accept-data-loss";
 pub const ACCEPT_REJOIN: &str = "ichor.maesh.dev/accept-rejoin";
 /// TalosMachine annotation: once it is wiped it is declared again, for a person to let in.
 pub const JOIN_AGAIN: &str = "ichor.maesh.dev/join-again";
+/// TalosMachine annotation: each new value asks the agent whether the machine could rejoin after
+/// a wipe. The result is `status.rejoinCheck`.
+pub const CHECK_REJOIN: &str = "ichor.maesh.dev/check-rejoin";
 /// Annotation: another hardware UUID is this machine from now on (the UUID).
 pub const ACCEPT_HARDWARE: &str = "ichor.maesh.dev/accept-hardware";
 /// Annotation: assigns an etcd member to this machine (16 hex digits; setting it needs `override`).

@@ -1,4 +1,4 @@
-//! TalosOperation: something that is done to a cluster's machines once.
+//! The TalosOperation resource: a one-time request, such as a reboot.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::{CustomResource, KubeSchema};
@@ -9,22 +9,22 @@ use crate::common::{Condition, SecretReference};
 use crate::machine::ClusterReference;
 use crate::target::MachineTarget;
 
-/// Names a TalosMachine, in the same namespace.
+/// A reference to a TalosMachine in the same namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MachineReference {
-    /// Name of the TalosMachine, in this object's namespace.
+    /// The name of a TalosMachine in the same namespace.
     #[schemars(length(min = 1, max = 253))]
     pub name: String,
 }
 
-/// What is done to one machine.
+/// An action on one machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 pub enum NodeAction {
-    /// It is drained, rebooted and uncordoned.
+    /// Drain, reboot and uncordon the machine.
     Reboot,
-    /// It is drained and powered off.
+    /// Drain the machine and power it off.
     Shutdown,
-    /// It is drained, taken out of etcd and wiped. Needs the verb `override` on the machine.
+    /// Not implemented. To wipe a machine, delete its TalosMachine.
     Reset,
 }
 
@@ -39,22 +39,22 @@ impl NodeAction {
     }
 }
 
-/// A reboot, a shutdown or a reset of one machine.
+/// Reboots or shuts down one machine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeOperation {
-    /// The TalosMachine.
+    /// The target TalosMachine.
     pub machine_ref: MachineReference,
-    /// `Reboot`, `Shutdown` or `Reset`.
+    /// The action. `Reset` is not implemented and fails with the reason `NotActedOn`; to wipe a machine, run `kubectl ichor remove`.
     pub action: NodeAction,
-    /// Waives the last-worker rule, and the rule on a sole control plane that would be away. Whoever creates the operation must hold the verb `override` on the machine. Nothing waives quorum.
+    /// Allows downtime of the last worker or the only control plane. Requires the RBAC verb `override` on the TalosMachine. The etcd quorum check for several control planes still applies.
     #[serde(default, rename = "override")]
     pub override_rules: bool,
-    /// Deprecated: use `override`. It is never read as text; that it is there, even empty, counts as `override: true`.
+    /// Deprecated: use `override`. Any value, even an empty one, means `override: true`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String", length(max = 1024))]
     pub override_reason: Option<String>,
-    /// Deprecated: use `override`. It is never read as text; that it is there, even empty, counts as `override: true`.
+    /// Deprecated: use `override`. Any value, even an empty one, means `override: true`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String", length(max = 1024))]
     pub break_glass_reason: Option<String>,
@@ -67,14 +67,14 @@ impl NodeOperation {
     }
 }
 
-/// A reboot of several machines, one at a time: workers first, since one that stays away is missed least.
+/// Reboots several machines, one at a time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RebootOperation {
-    /// Which machines. Those named are rebooted in the order in which they are named.
+    /// The machines to reboot. Named machines reboot in the given order. Otherwise workers reboot first.
     pub target: MachineTarget,
 }
 
-/// An upgrade of Talos, one control plane at a time, workers up to `maxUnavailable`.
+/// Not implemented: the operation fails with the reason `NotActedOn`. Use `talosctl upgrade`. Requires the RBAC verb `override` on the TalosCluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct UpgradeOperation {
     /// The installer image, with its tag or digest.
@@ -83,16 +83,16 @@ pub struct UpgradeOperation {
         regex(pattern = r"^[A-Za-z0-9][A-Za-z0-9._:/@-]*$")
     )]
     pub image: String,
-    /// Which machines. Without it: every approved machine of the cluster.
+    /// The machines to upgrade. Defaults to all approved machines.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "MachineTarget")]
     pub target: Option<MachineTarget>,
 }
 
-/// A return to the Talos that ran before the last upgrade.
+/// Not implemented: the operation fails with the reason `NotActedOn`. Use `talosctl rollback`. Requires the RBAC verb `override` on the TalosCluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RollbackOperation {
-    /// Which machines.
+    /// The machines to roll back.
     pub target: MachineTarget,
 }
 
@@ -100,7 +100,7 @@ pub struct RollbackOperation {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ObjectLocation {
-    /// Address of the store; without it, AWS for the region.
+    /// The URL of the object store. Defaults to the AWS endpoint of the region.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(
         with = "String",
@@ -108,27 +108,27 @@ pub struct ObjectLocation {
         regex(pattern = "^https?://")
     )]
     pub endpoint: Option<String>,
-    /// Region.
+    /// The region of the bucket.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String", length(min = 1, max = 63))]
     pub region: Option<String>,
-    /// Bucket.
+    /// The name of the bucket.
     #[schemars(length(min = 1, max = 255))]
     pub bucket: String,
-    /// Key of the object.
+    /// The key of the object.
     #[schemars(length(min = 1, max = 1024))]
     pub key: String,
-    /// Secret with the keys `accessKeyID` and `secretAccessKey`, in this object's namespace.
+    /// A Secret with the keys `accessKeyID` and `secretAccessKey`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "SecretReference")]
     pub credentials_secret_ref: Option<SecretReference>,
 }
 
-/// Where a snapshot is kept: a file or an object, exactly one of the two.
+/// The location of the snapshot. Set exactly one of `file` and `s3`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
-#[x_kube(validation = ("has(self.file) != has(self.s3)", "a snapshot's place is exactly one of file and s3"))]
+#[x_kube(validation = ("has(self.file) != has(self.s3)", "exactly one of file and s3 must be set"))]
 pub struct SnapshotLocation {
-    /// A file under the agent's snapshot folder: a relative path.
+    /// A path relative to the agent's snapshot directory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(
         with = "String",
@@ -142,33 +142,32 @@ pub struct SnapshotLocation {
     pub s3: Option<ObjectLocation>,
 }
 
-/// A snapshot of etcd.
+/// Not implemented: the operation fails with the reason `NotActedOn`. Use `talosctl etcd snapshot`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct EtcdSnapshotOperation {
-    /// The control plane that it is taken from. Without it: a healthy one of the agent's choice.
+    /// The control plane to take the snapshot from. Defaults to any healthy control plane.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "MachineReference")]
     pub machine_ref: Option<MachineReference>,
-    /// Where it is put.
+    /// The location of the snapshot. Set exactly one of `file` and `s3`.
     pub destination: SnapshotLocation,
 }
 
-/// A restore of etcd: what was written since the snapshot is lost. Whoever creates it
-/// must hold the verb `override` on the TalosCluster.
+/// Not implemented: the operation fails with the reason `NotActedOn`. Use `talosctl bootstrap --recover-from`. Requires the RBAC verb `override` on the TalosCluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct EtcdRestoreOperation {
-    /// The control plane that etcd is recovered on; the others join it anew.
+    /// The control plane on which to restore etcd.
     pub machine_ref: MachineReference,
-    /// Where the snapshot is.
+    /// The location of the snapshot. Set exactly one of `file` and `s3`.
     pub source: SnapshotLocation,
-    /// Takes a snapshot without a hash, as a copy of `member/snap/db` is.
+    /// Accepts a snapshot without an integrity hash, such as a copy of `member/snap/db`.
     #[serde(default)]
     pub skip_hash_check: bool,
 }
 
-/// One operation on a cluster's machines, as a person asks for it. It never changes.
+/// The requested operation. Set `clusterRef` and exactly one other field. Immutable.
 #[derive(CustomResource, KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[kube(
     group = "ichor.maesh.dev",
@@ -180,7 +179,7 @@ pub struct EtcdRestoreOperation {
     category = "ichor",
     namespaced,
     status = "TalosOperationStatus",
-    doc = "Something that is done once to a cluster's machines: a reboot, shutdown or reset of one, a reboot, upgrade or rollback of several, a snapshot or restore of etcd. Each machine is dealt with under the cluster's lock; on the first failure the operation pauses.",
+    doc = "A TalosOperation requests a reboot or shutdown of one machine, or a rolling reboot of several. It pauses at the first failure. Deleting it cancels the remaining work.",
     printcolumn(
         name = "Cluster",
         type_ = "string",
@@ -208,109 +207,112 @@ pub struct EtcdRestoreOperation {
     selectable = ".spec.clusterRef.name"
 )]
 #[serde(rename_all = "camelCase")]
-#[x_kube(validation = ("[has(self.node), has(self.reboot), has(self.upgrade), has(self.rollback), has(self.etcdSnapshot), has(self.etcdRestore)].filter(x, x).size() == 1", "an operation is exactly one of node, reboot, upgrade, rollback, etcdSnapshot and etcdRestore"))]
-#[x_kube(validation = ("self == oldSelf", "the spec of a TalosOperation never changes: create another one"))]
+#[x_kube(validation = ("[has(self.node), has(self.reboot), has(self.upgrade), has(self.rollback), has(self.etcdSnapshot), has(self.etcdRestore)].filter(x, x).size() == 1", "exactly one of node, reboot, upgrade, rollback, etcdSnapshot and etcdRestore must be set"))]
+#[x_kube(validation = ("self == oldSelf", "spec is immutable: create a new TalosOperation instead"))]
 pub struct TalosOperationSpec {
-    /// The TalosCluster that is operated on.
+    /// The TalosCluster that the machines belong to.
     pub cluster_ref: ClusterReference,
-    /// A reboot, a shutdown or a reset of one machine.
+    /// Reboots or shuts down one machine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "NodeOperation")]
     pub node: Option<NodeOperation>,
-    /// A reboot of several machines, one at a time.
+    /// Reboots several machines, one at a time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "RebootOperation")]
     pub reboot: Option<RebootOperation>,
-    /// An upgrade of Talos.
+    /// Not implemented: the operation fails with the reason `NotActedOn`. Use `talosctl upgrade`. Requires the RBAC verb `override` on the TalosCluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "UpgradeOperation")]
     pub upgrade: Option<UpgradeOperation>,
-    /// A return to the Talos that ran before.
+    /// Not implemented: the operation fails with the reason `NotActedOn`. Use `talosctl rollback`. Requires the RBAC verb `override` on the TalosCluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "RollbackOperation")]
     pub rollback: Option<RollbackOperation>,
-    /// A snapshot of etcd.
+    /// Not implemented: the operation fails with the reason `NotActedOn`. Use `talosctl etcd snapshot`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "EtcdSnapshotOperation")]
     pub etcd_snapshot: Option<EtcdSnapshotOperation>,
-    /// A restore of etcd. Needs the verb `override` on the TalosCluster.
+    /// Not implemented: the operation fails with the reason `NotActedOn`. Use `talosctl bootstrap --recover-from`. Requires the RBAC verb `override` on the TalosCluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "EtcdRestoreOperation")]
     pub etcd_restore: Option<EtcdRestoreOperation>,
 }
 
-/// Where an operation, or one machine of it, stands.
+/// The phase of an operation, or of one machine in it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum OperationPhase {
-    /// It has not begun: it waits for the lock, or for the cluster to be stable.
+    /// Waiting for the cluster lock or a safety rule.
     #[default]
     Pending,
-    /// It is being done.
+    /// In progress.
     Running,
-    /// It stopped at a failure and waits for a person.
+    /// Stopped after a failure, until an administrator resumes it.
     Paused,
-    /// It is done.
+    /// Finished successfully.
     Complete,
-    /// It failed and is not tried again.
+    /// Failed, and not retried.
     Failed,
 }
 
-/// How far one machine has come.
+/// The progress of the operation on one machine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct OperationMachine {
-    /// Name of the TalosMachine.
+    /// The name of the TalosMachine.
     pub name: String,
-    /// `Pending`, `Running`, `Paused`, `Complete` or `Failed`.
+    /// The phase of the operation on this machine.
     pub phase: OperationPhase,
-    /// What is being done or waited for, or what went wrong.
+    /// A description of the current step, or of the cause of a delay or failure.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
-    /// The boot that the machine was told to end. It is not told again.
+    /// The machine's boot ID when the reboot or shutdown was sent. This prevents the agent from sending the request twice.
     #[serde(default, rename = "bootID", skip_serializing_if = "Option::is_none")]
     pub boot_id: Option<String>,
-    /// When it began.
+    /// When work on this machine started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started_at: Option<Time>,
-    /// When it ended.
+    /// When work on this machine ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub finished_at: Option<Time>,
 }
 
-/// How far the operation has come.
+/// The observed state of the operation.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TalosOperationStatus {
-    /// `Progressing`, and at the end `Complete` or `Failed`.
+    /// The condition `Progressing`, and `Complete` or `Failed` after the operation has ended.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = kube::core::ListMerge::Map(vec!["type".into()]))]
     pub conditions: Vec<Condition>,
-    /// The `metadata.generation` that this status was written for.
+    /// The `metadata.generation` that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// What is done: `Reboot`, `Shutdown`, `Reset`, `Upgrade`, `Rollback`, `EtcdSnapshot`, `EtcdRestore`.
+    /// The type of operation: `Reboot`, `Shutdown`, `Reset`, `Upgrade`, `Rollback`, `EtcdSnapshot` or `EtcdRestore`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub operation: Option<String>,
-    /// `Pending`, `Running`, `Paused`, `Complete` or `Failed`.
+    /// The phase of the operation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub phase: Option<OperationPhase>,
-    /// Machines that are done, of all: `2/5`.
+    /// The number of finished machines and the total, such as `2/5`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub progress: Option<String>,
-    /// What is going on, what it waits for, or what went wrong and what to do.
+    /// A description of the current step, or of the cause of a delay or failure.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
-    /// While it is paused: what annotation `ichor.maesh.dev/resume` has to say for it to go on.
+    /// Set while the operation is paused. To continue, set the annotation `ichor.maesh.dev/resume` to this token, or run `kubectl ichor resume`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<String>,
-    /// Every machine of the operation, in the order in which they are dealt with.
+    /// When a safety rule started blocking the current machine. By default, the operation pauses after an hour.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub blocked_since: Option<Time>,
+    /// The target machines, in processing order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = kube::core::ListMerge::Map(vec!["name".into()]))]
     pub machines: Vec<OperationMachine>,
-    /// When it began.
+    /// When the operation started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started_at: Option<Time>,
-    /// When it ended.
+    /// When the operation ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub finished_at: Option<Time>,
 }

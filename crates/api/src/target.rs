@@ -1,4 +1,4 @@
-//! Which machines a patch or an operation is meant for.
+//! Selects the machines that a patch or an operation applies to.
 
 use std::collections::BTreeMap;
 
@@ -23,9 +23,9 @@ pub enum SelectorOperator {
 
 /// One requirement on a machine's labels.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
-#[x_kube(validation = ("self.operator in ['In', 'NotIn'] ? has(self.values) && size(self.values) > 0 : !has(self.values) || size(self.values) == 0", "In and NotIn need values; Exists and DoesNotExist take none"))]
+#[x_kube(validation = ("self.operator in ['In', 'NotIn'] ? has(self.values) && size(self.values) > 0 : !has(self.values) || size(self.values) == 0", "values must be set for In and NotIn, and must be empty for Exists and DoesNotExist"))]
 pub struct SelectorRequirement {
-    /// Key of the label.
+    /// The label key.
     #[schemars(
         length(min = 1, max = 317),
         regex(
@@ -33,24 +33,24 @@ pub struct SelectorRequirement {
         )
     )]
     pub key: String,
-    /// `In`, `NotIn`, `Exists` or `DoesNotExist`.
+    /// How the label is compared with `values`.
     pub operator: SelectorOperator,
-    /// The values that `In` and `NotIn` compare with.
+    /// The values for `In` and `NotIn`. Must be empty for other operators.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32), inner(length(max = 63)))]
     pub values: Vec<String>,
 }
 
-/// Selects machines by their labels. All that is said must hold.
+/// Selects TalosMachines by their labels, not by those of their Nodes. All requirements must match.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
-#[x_kube(validation = ("(has(self.matchLabels) && size(self.matchLabels) > 0) || (has(self.matchExpressions) && size(self.matchExpressions) > 0)", "an empty selector selects nothing here: to mean every machine of a role, use target.role"))]
+#[x_kube(validation = ("(has(self.matchLabels) && size(self.matchLabels) > 0) || (has(self.matchExpressions) && size(self.matchExpressions) > 0)", "selector must not be empty: to select all machines of a role, use target.role"))]
 pub struct MachineSelector {
-    /// Labels with these very values.
+    /// Labels that must have exactly these values.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 32), transform = bound_values)]
     pub match_labels: BTreeMap<String, String>,
-    /// Requirements on labels.
+    /// Label requirements that must all match.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32))]
     pub match_expressions: Vec<SelectorRequirement>,
@@ -88,19 +88,19 @@ impl MachineSelector {
     }
 }
 
-/// Machines of one cluster: by role, by name or by label, exactly one of the three.
+/// A set of machines. Set exactly one of `role`, `machines` and `selector`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
-#[x_kube(validation = ("[has(self.role), has(self.machines), has(self.selector)].filter(x, x).size() == 1", "target says exactly one of role, machines and selector"))]
+#[x_kube(validation = ("[has(self.role), has(self.machines), has(self.selector)].filter(x, x).size() == 1", "exactly one of role, machines and selector must be set"))]
 pub struct MachineTarget {
-    /// Every machine of this role: `controlplane` or `worker`.
+    /// Selects all machines with this role.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "MachineRole")]
     pub role: Option<MachineRole>,
-    /// TalosMachines by name, in this object's namespace.
+    /// Selects TalosMachines in the same namespace by name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Vec<String>", length(min = 1, max = 256), inner(length(min = 1, max = 253)), extend("x-kubernetes-list-type" = "set"))]
     pub machines: Option<Vec<String>>,
-    /// TalosMachines by their labels.
+    /// Selects TalosMachines by their labels, not by those of their Nodes. All requirements must match.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "MachineSelector")]
     pub selector: Option<MachineSelector>,

@@ -1,8 +1,13 @@
-//! The CustomResourceDefinitions in `deploy/crds` are the ones that the code defines.
+//! Checks that `deploy/crds` and the API reference match the code, and that the API stays compatible.
 //!
-//! `UPDATE=1 cargo test -p ichor-api --test crds` writes them anew.
+//! `UPDATE=1 cargo test -p ichor-api --test crds` regenerates the files.
 
 #![allow(clippy::expect_used)] // helpers of tests are no tests to clippy
+
+mod reference;
+mod released_items;
+mod released_schemas;
+mod schema;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -10,8 +15,12 @@ use std::sync::Once;
 
 const HEADER: &str = "# Generated from the types in crates/api/src. To change it: edit them, then run `UPDATE=1 cargo test -p ichor-api --test crds`.\n";
 
+fn repository() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
+}
+
 fn folder() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/crds")
+    repository().join("deploy/crds")
 }
 
 fn rendered() -> Vec<(&'static str, String)> {
@@ -43,7 +52,7 @@ fn the_shipped_definitions_are_those_of_the_code() {
         let shipped = std::fs::read_to_string(folder().join(file)).unwrap_or_default();
         assert!(
             shipped == expected,
-            "deploy/crds/{file} is not what the types say: run `UPDATE=1 cargo test -p ichor-api --test crds` and look at the difference"
+            "deploy/crds/{file} is out of date: run `UPDATE=1 cargo test -p ichor-api --test crds` and look at the difference"
         );
     }
 }
