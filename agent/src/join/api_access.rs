@@ -29,7 +29,7 @@ const NAMESPACES: &str = "allowedKubernetesNamespaces";
 /// Why access cannot be carried over. Never quotes a configuration, which contains keys.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Error {
-    #[error("cannot read the Talos API access of etcd member {0}: it has no TalosMachine")]
+    #[error("cannot read the Talos API access of etcd member {0}: the member has no TalosMachine")]
     NoMachine(String),
     #[error("cannot read the Talos API access of control plane {0}: {1}")]
     Read(String, CallError),

@@ -1,6 +1,10 @@
-//! The configuration that a new machine is given: what the Secret has, with its own host name, and
-//! with the component images that the others of its role run by now.
+//! Checks a join configuration against one machine, and sets its host name and component images.
 
+use std::collections::BTreeSet;
+use std::fmt;
+
+use ichor_api::MachineRole;
+use ichor_rules::text::printable;
 use ichor_rules::yaml::File;
 use ichor_talos::model::Disk;
 use serde_json::Value;
@@ -17,60 +21,159 @@ const IMAGES: [(&[&str], &str); 5] = [
     (&["cluster", "proxy", "image"], "KubeProxyConfig"),
 ];
 
-/// What a configuration is made to fit.
+/// Fields that have the same value on every machine of a cluster.
+const CLUSTER_IDENTITY: [&[&str]; 3] = [
+    &["machine", "ca", "crt"],
+    &["cluster", "ca", "crt"],
+    &["cluster", "id"],
+];
+const DISK_SELECTORS: [&str; 9] = [
+    "busPath", "modalias", "model", "name", "serial", "size", "type", "uuid", "wwid",
+];
+const HOST_NAME: [&str; 3] = ["machine", "network", "hostname"];
+
+/// A minor version of Talos, such as v1.14.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Minor(u32, u32);
+
+impl Minor {
+    pub fn parse(tag: &str) -> Option<Self> {
+        let mut numbers = tag.strip_prefix('v')?.split('.').map(str::parse::<u32>);
+        Some(Self(numbers.next()?.ok()?, numbers.next()?.ok()?))
+    }
+}
+
+impl fmt::Display for Minor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "v{}.{}", self.0, self.1)
+    }
+}
+
+/// The machine and cluster that a configuration must fit.
 pub struct Fit<'a> {
-    /// `controlplane` or `worker`.
-    pub machine_type: &'a str,
-    /// Its host name; none: as the configuration has it.
+    pub role: MachineRole,
+    /// Replaces the configuration's host name.
     pub host_name: Option<&'a str>,
-    /// The machine's disks, where it tells them.
+    /// The Node names of the cluster's other healthy machines.
+    pub taken_names: BTreeSet<String>,
+    /// Empty if the machine does not report its disks.
     pub disks: &'a [Disk],
-    /// What a machine of its role runs with now.
+    /// The versions that the cluster's healthy machines run.
+    pub versions: BTreeSet<Minor>,
+    /// The configuration of a running machine of the cluster.
     pub like: Option<&'a str>,
 }
 
-/// `text` for one machine.
-///
-/// Errors: a sentence that names no value but types and disks; the text holds the cluster's keys.
-pub fn fitted(text: &str, fit: &Fit<'_>) -> Result<String, String> {
-    let bad = || "it is no machine configuration that can be read".to_owned();
-    let file = File::read(text).ok_or_else(bad)?;
-    let first = file.find(None).ok_or_else(bad)?;
-    let machine_type = file.text(first, &["machine", "type"]).unwrap_or("none");
-    if machine_type != fit.machine_type {
-        return Err(format!(
-            "it is for machine type {machine_type}, and this is a {}",
-            fit.machine_type
-        ));
+/// Why a configuration does not fit. Never quotes a certificate, key or token.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Misfit {
+    #[error("the value is not a Talos machine configuration in YAML")]
+    Unreadable,
+    #[error("{0} cannot be edited, because it uses a YAML alias or has an unexpected type")]
+    Uneditable(String),
+    #[error("machine.type must be {}", .0.as_str())]
+    Role(MachineRole),
+    #[error(
+        "{0} differs from the running machines, so the configuration is outdated or belongs to another cluster"
+    )]
+    Cluster(String),
+    #[error("the install disk is {wanted}, but the machine has only {found}")]
+    Disk { wanted: String, found: String },
+    #[error("the installer image is for Talos {installer}, but the cluster runs {running}")]
+    Installer { installer: Minor, running: Minor },
+    #[error("the host name {0} belongs to another machine, and spec.nodeName does not replace it")]
+    HostName(String),
+}
+
+/// Adapts the configuration `text` to one machine.
+pub fn fitted(text: &str, fit: &Fit<'_>) -> Result<String, Misfit> {
+    let file = File::read(text).ok_or(Misfit::Unreadable)?;
+    let first = file.find(None).ok_or(Misfit::Unreadable)?;
+    if file.text(first, &["machine", "type"]) != Some(fit.role.as_str()) {
+        return Err(Misfit::Role(fit.role));
     }
-    if let Some(disk) = install_disk(&file, first)
-        && !fit.disks.is_empty()
-        && !fit.disks.iter().any(|found| found.path == disk)
-    {
-        let found: Vec<_> = fit.disks.iter().map(|disk| disk.path.as_str()).collect();
-        return Err(format!(
-            "it installs Talos to {disk}, and this machine has {}",
-            found.join(", ")
-        ));
+    let like = fit.like.and_then(File::read);
+    if let Some(like) = &like {
+        check_cluster(&file, like)?;
+    }
+    // Talos ignores the install settings once it is installed, and a wipe keeps the installation.
+    if !fit.disks.iter().any(|disk| disk.system) {
+        check_installation(&file, fit)?;
     }
     let mut text = text.to_owned();
-    let like = fit.like.and_then(File::read);
     for component in &IMAGES {
         let Some((_, _, wanted)) = like.as_ref().and_then(|like| image(like, component)) else {
             continue;
         };
-        let file = File::read(&text).ok_or_else(bad)?;
+        let file = File::read(&text).ok_or(Misfit::Unreadable)?;
         if let Some((document, path, own)) = image(&file, component)
             && own != wanted
         {
-            let wanted = Value::String(wanted.to_owned());
-            text = file.set(document, path, &wanted).ok_or_else(bad)?;
+            let edited = file.set(document, path, &Value::String(wanted.to_owned()));
+            text = edited.ok_or_else(|| Misfit::Uneditable(path.join(".")))?;
         }
     }
-    match fit.host_name {
-        Some(name) => named(&text, name).ok_or_else(bad),
+    if let Some(name) = fit.host_name {
+        return named(&text, name).ok_or_else(|| Misfit::Uneditable(HOST_NAME.join(".")));
+    }
+    let name = field(&file, None, &HOST_NAME)
+        .or_else(|| field(&file, Some("HostnameConfig"), &["hostname"]));
+    // The kubelet registers either the whole name or its first label.
+    let mut names = name
+        .into_iter()
+        .chain(name.and_then(|n| n.split('.').next()));
+    match names.find(|name| fit.taken_names.contains(*name)) {
+        Some(name) => Err(Misfit::HostName(printable(name).into_owned())),
         None => Ok(text),
     }
+}
+
+/// A non-empty scalar in the document of `kind`, or in the v1alpha1 document.
+fn field<'f>(file: &'f File<'_>, kind: Option<&str>, path: &[&str]) -> Option<&'f str> {
+    file.text(file.find(kind)?, path)
+        .filter(|text| !text.is_empty())
+}
+
+fn check_cluster(file: &File<'_>, running: &File<'_>) -> Result<(), Misfit> {
+    for path in CLUSTER_IDENTITY {
+        if let (Some(own), Some(expected)) = (field(file, None, path), field(running, None, path))
+            && own != expected
+        {
+            return Err(Misfit::Cluster(path.join(".")));
+        }
+    }
+    Ok(())
+}
+
+fn check_installation(file: &File<'_>, fit: &Fit<'_>) -> Result<(), Misfit> {
+    let found: Vec<_> = fit.disks.iter().map(|disk| disk.path.as_str()).collect();
+    if let Some(disk) = install_disk(file)
+        && !found.is_empty()
+        && !found.contains(&disk)
+    {
+        return Err(Misfit::Disk {
+            wanted: printable(disk).into_owned(),
+            found: printable(&found.join(", ")).into_owned(),
+        });
+    }
+    match (installer_version(file), fit.versions.last()) {
+        (Some(installer), Some(&running)) if !fit.versions.contains(&installer) => {
+            Err(Misfit::Installer { installer, running })
+        }
+        _ => Ok(()),
+    }
+}
+
+fn installer_version(file: &File<'_>) -> Option<Minor> {
+    let image = field(file, None, &["machine", "install", "image"]).or_else(|| {
+        field(
+            file,
+            Some("UnattendedInstallConfig"),
+            &["installer", "image"],
+        )
+    })?;
+    let (_, tag) = image.split('@').next()?.rsplit_once(':')?;
+    Minor::parse(tag)
 }
 
 type Image<'f> = (usize, &'static [&'static str], &'f str);
@@ -87,24 +190,31 @@ fn image<'f>(
 }
 
 /// The device that Talos is installed to, where it is named as the machine names it.
-fn install_disk<'f>(file: &'f File<'_>, first: usize) -> Option<&'f str> {
+fn install_disk<'f>(file: &'f File<'_>) -> Option<&'f str> {
+    // Talos prefers a selector, and `talosctl gen config` leaves `disk` beside it.
+    let is_set = |key| field(file, None, &["machine", "install", "diskSelector", key]).is_some();
+    if DISK_SELECTORS.into_iter().any(is_set) {
+        return None;
+    }
     let selected = || {
         let document = file.find(Some("UnattendedInstallConfig"))?;
         let rule = file.text(document, &["provisioning", "diskSelector", "match"])?;
         rule.strip_prefix("disk.dev_path == \"")?.strip_suffix('"')
     };
-    let disk = file.text(first, &["machine", "install", "disk"]);
+    let disk = field(file, None, &["machine", "install", "disk"]);
     let disk = disk.or_else(selected)?;
-    // `/dev/disk/by-id/…` is a link.
+    // Neither a link such as `/dev/disk/by-id/…` nor a longer expression can be checked.
     let device = disk.strip_prefix("/dev/")?;
-    (!device.is_empty() && !device.contains('/')).then_some(disk)
+    (!device.is_empty() && !device.contains(['/', '"'])).then_some(disk)
 }
 
 fn named(text: &str, name: &str) -> Option<String> {
     let file = File::read(text)?;
-    let (first, path) = (file.find(None)?, ["machine", "network", "hostname"]);
-    if file.text(first, &path).is_some() {
-        return file.set(first, &path, &Value::String(name.to_owned()));
+    let first = file.find(None)?;
+    // Talos rejects a HostnameConfig beside either of these v1alpha1 fields.
+    let legacy = [HOST_NAME, ["machine", "features", "stableHostname"]];
+    if legacy.iter().any(|path| file.text(first, path).is_some()) {
+        return file.set(first, &HOST_NAME, &Value::String(name.to_owned()));
     }
     let mut text = match file.find(Some("HostnameConfig")) {
         Some(document) => file.without(document)?,
@@ -129,7 +239,9 @@ mod tests {
 
     fn fit<'a>(disks: &'a [Disk], like: Option<&'a str>) -> Fit<'a> {
         Fit {
-            machine_type: "worker",
+            role: MachineRole::Worker,
+            taken_names: ["w-1".to_owned()].into(),
+            versions: [Minor(1, 13), Minor(1, 14)].into(),
             host_name: Some("w-4"),
             disks,
             like,
@@ -141,6 +253,7 @@ mod tests {
             path: path.to_owned(),
             size: 1,
             model: String::new(),
+            system: false,
         }]
     }
 
@@ -166,17 +279,127 @@ mod tests {
     fn one_that_does_not_fit_is_refused_by_what_does_not() {
         for text in [OLD, NEW] {
             let why = fitted(text, &fit(&disk("/dev/vda"), None)).unwrap_err();
-            assert!(
-                why.contains("/dev/sda") && why.contains("/dev/vda"),
-                "{why}"
-            );
+            let (wanted, found) = ("/dev/sda".to_owned(), "/dev/vda".to_owned());
+            assert_eq!(why, Misfit::Disk { wanted, found });
             let other = text.replace("type: worker", "type: controlplane");
             let why = fitted(&other, &fit(&[], None)).unwrap_err();
-            assert!(why.contains("controlplane"), "{why}");
+            assert_eq!(why, Misfit::Role(MachineRole::Worker));
             // A link tells nothing.
             let link = text.replace("/dev/sda", "/dev/disk/by-id/x");
             fitted(&link, &fit(&disk("/dev/vda"), None)).unwrap();
         }
         assert!(fitted("a: {{ b }}", &fit(&[], None)).is_err());
+    }
+
+    #[test]
+    fn a_configuration_with_stable_hostname_gets_no_hostname_document() {
+        for network in [
+            "",
+            "    network: {}\n",
+            "    network:\n        nameservers: [192.0.2.1]\n",
+        ] {
+            for stable in [true, false] {
+                let text = format!(
+                    "version: v1alpha1\nmachine:\n    type: worker\n{network}    features:\n        stableHostname: {stable}\n"
+                );
+                let result = fitted(&text, &fit(&[], None)).unwrap();
+                let file = File::read(&result).unwrap();
+                assert_eq!(field(&file, None, &HOST_NAME), Some("w-4"), "{result}");
+                assert_eq!(file.find(Some("HostnameConfig")), None, "{result}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_disk_selector_replaces_the_disk_check() {
+        for text in [
+            OLD.replace("sda\n", "sda\n        diskSelector: {size: '>= 10GB'}\n"),
+            NEW.replace("sda\"", "sda\" || disk.transport == \"virtio\""),
+        ] {
+            assert!(
+                fitted(&text, &fit(&disk("/dev/vda"), None)).is_ok(),
+                "{text}"
+            );
+        }
+    }
+
+    fn with_installer(image: &str) -> [String; 2] {
+        [
+            OLD.replace("sda\n", &format!("sda\n        image: {image}\n")),
+            NEW.replace(
+                "provisioning:",
+                &format!("installer:\n    image: {image}\nprovisioning:"),
+            ),
+        ]
+    }
+
+    #[test]
+    fn the_installer_must_have_a_minor_version_that_the_cluster_runs() {
+        for (image, refused) in [
+            ("installer:v1.11.0", Some(Minor(1, 11))),
+            (
+                "registry:5000/installer:v1.15.0-rc.1@sha256:ab",
+                Some(Minor(1, 15)),
+            ),
+            ("installer:v1.13.2", None),
+            ("installer:v1.14.9", None),
+            ("registry:5000/installer@sha256:ab", None),
+        ] {
+            for text in with_installer(image) {
+                let running = Minor(1, 14);
+                assert_eq!(
+                    fitted(&text, &fit(&[], None)).err(),
+                    refused.map(|installer| Misfit::Installer { installer, running }),
+                    "{text}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn an_installed_machine_needs_neither_the_disk_nor_the_installer() {
+        let mut disks = disk("/dev/vda");
+        disks[0].system = true;
+        for text in with_installer("installer:v1.11.0") {
+            assert_eq!(fitted(&text, &fit(&disks, None)).err(), None);
+        }
+    }
+
+    #[test]
+    fn a_configuration_of_another_cluster_is_refused() {
+        for path in CLUSTER_IDENTITY {
+            let with = |value: &str| {
+                File::read(OLD)
+                    .unwrap()
+                    .set(0, path, &value.into())
+                    .unwrap()
+            };
+            let running = with("ours");
+            let fit = fit(&[], Some(&running));
+            assert_eq!(fitted(&running, &fit).err(), None);
+            assert_eq!(
+                fitted(&with("theirs"), &fit),
+                Err(Misfit::Cluster(path.join(".")))
+            );
+        }
+    }
+
+    #[test]
+    fn the_host_name_of_another_machine_is_refused_unless_it_is_replaced() {
+        let unnamed = Fit {
+            host_name: None,
+            ..fit(&[], None)
+        };
+        for text in [
+            NEW.replace("auto: stable", "hostname: w-1"),
+            OLD.replace("    type", "    network: {hostname: w-1.example}\n    type"),
+        ] {
+            assert_eq!(
+                fitted(&text, &unnamed),
+                Err(Misfit::HostName("w-1".to_owned()))
+            );
+            assert_eq!(fitted(&text, &fit(&[], None)).err(), None);
+            assert_eq!(fitted(&text.replace("w-1", "w-2"), &unnamed).err(), None);
+        }
     }
 }

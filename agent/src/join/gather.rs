@@ -1,21 +1,18 @@
-//! Reads everything that one pass decides by.
-
-use std::sync::Arc;
+//! Reads the state of the machine, its cluster and etcd for one pass of a join.
 
 use ichor_api::conditions::{JoiningReason, MachineReadyReason, READY};
 use ichor_api::machine::MachineIdentity;
-use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, names};
+use ichor_api::{TalosCluster, TalosMachine, names};
 use ichor_rules::etcd::{Member, why_unhealthy};
+use ichor_rules::shell::Command;
 use ichor_rules::taken_back::with_taken_back;
+use ichor_rules::text::printable;
 use ichor_rules::unique::canonical;
 use ichor_talos::TalosClient;
-use ichor_talos::config::TalosConfig;
 use ichor_talos::maintenance::Maintenance;
 
-use super::api_access;
-use super::config::{Fit, fitted};
 use super::next::{Found, Snapshot};
-use super::{STEP, operation, was_given};
+use super::{STEP, api_access, operation, prepare, was_given};
 use crate::context::Context;
 use crate::etcd::{self, Observation};
 use crate::operation::GatherError;
@@ -129,13 +126,15 @@ pub(super) async fn gather(
             _ if refused.is_some() => None,
             Some(text) => Some(Ok(text.to_owned())),
             None => {
-                let text = configuration(ctx, &machine, &machines, &cluster, config, &client).await;
+                let text =
+                    prepare::configuration(ctx, &machine, &machines, &cluster, config, &client)
+                        .await;
                 // etcd is observed only for a control plane.
                 Some(match (text, others.and_then(Observation::members)) {
                     (Ok(text), Some(members)) => {
                         api_access::inherit(ctx, config, members, &machines, &text)
                             .await
-                            .map_err(|error| error.to_string())
+                            .map_err(prepare::Error::from)
                     }
                     (text, _) => text,
                 })
@@ -143,7 +142,7 @@ pub(super) async fn gather(
         };
         match text {
             Some(Ok(text)) => ready = Some((client, text)),
-            Some(Err(why)) => refused = Some((JoiningReason::NoConfiguration, why)),
+            Some(Err(why)) => refused = Some((JoiningReason::NoConfiguration, why.to_string())),
             None => {}
         }
     }
@@ -199,9 +198,13 @@ async fn is_another(
         return Ok(Some((
             JoiningReason::FingerprintChanged,
             format!(
-                "the machine at {} shows fingerprint {}, and spec.join does not name that. It makes a new one when it starts, and when its clock or address changes; or it is another machine. \
-                 Compare it with the machine's console, then: kubectl ichor approve {name} -n {namespace}",
-                machine.spec.address, seen.fingerprint
+                "the machine at {} has certificate fingerprint {}, which does not match spec.join. The fingerprint changes after a reboot or a clock or address change. \
+                 Compare it with the machine's console, then run: {}",
+                machine.spec.address,
+                seen.fingerprint,
+                Command::new("kubectl ichor approve")
+                    .arg(name)
+                    .namespace(namespace)
             ),
         )));
     }
@@ -209,10 +212,10 @@ async fn is_another(
     let recorded = machine.identity().hardware_uuid;
     if recorded.is_some() && recorded != seen.hardware_uuid {
         return other(format!(
-            "another machine waits at {}: hardware UUID {}, recorded is {}. Correct spec.address",
+            "the machine in maintenance mode at {} has hardware UUID {}, but {name} has {}. Correct spec.address",
             machine.spec.address,
-            seen.hardware_uuid.as_deref().unwrap_or("none"),
-            recorded.unwrap_or_default()
+            printable(seen.hardware_uuid.as_deref().unwrap_or("none")),
+            printable(&recorded.unwrap_or_default())
         ));
     }
     // A machine in maintenance mode runs no kubelet.
@@ -231,7 +234,7 @@ async fn is_another(
                 name, ready: true, ..
             } => {
                 return other(format!(
-                    "Node {name} is Ready, so that machine runs already. If it was wiped just now, this goes on by itself within a minute. Else correct spec.address or spec.nodeName"
+                    "Node {name} is Ready, so it cannot be the machine in maintenance mode. If the machine was just wiped, the join continues within a minute. Otherwise, correct spec.address or spec.nodeName"
                 ));
             }
             NodeFact::Unknown { why } => return other(why),
@@ -246,9 +249,9 @@ async fn is_another(
         (
             JoiningReason::IdentityMismatch,
             format!(
-                "TalosMachine {} has this machine on record (hardware UUID {}). Remove that one first",
+                "TalosMachine {} already owns the machine with hardware UUID {}. Remove that TalosMachine first",
                 owner.name,
-                seen.hardware_uuid.as_deref().unwrap_or_default()
+                printable(seen.hardware_uuid.as_deref().unwrap_or_default())
             ),
         )
     }))
@@ -259,10 +262,11 @@ fn is_listed(machine: &TalosMachine, observation: Option<&Observation>) -> Optio
     if !machine.is_control_plane() {
         return None;
     }
-    let Some(members) = observation.and_then(Observation::members) else {
+    let members = observation.and_then(Observation::members);
+    let Some(members) = members.filter(|members| !members.all.is_empty()) else {
         return Some((
             JoiningReason::EtcdUnhealthy,
-            "no control plane tells of an etcd with a leader, which this one would join".to_owned(),
+            "cannot join etcd: no control plane reports an etcd leader".to_owned(),
         ));
     };
     let (host, _) = canonical(&machine.spec.address);
@@ -279,16 +283,17 @@ fn is_listed(machine: &TalosMachine, observation: Option<&Observation>) -> Optio
         // Talos takes a member of its name out of etcd before it joins.
         let own = machine.metadata.name.as_ref() == member.machine.as_ref();
         let way_out = match &member.machine {
-            Some(owner) if !own => format!("kubectl ichor remove {owner}"),
-            _ => format!(
-                "talosctl etcd remove-member {}, on another control plane",
-                names::format_etcd_id(member.listed.id)
-            ),
+            Some(owner) if !own => Command::new("kubectl ichor remove")
+                .arg(owner)
+                .namespace(machine.metadata.namespace.as_deref().unwrap_or_default()),
+            _ => Command::new("talosctl etcd remove-member")
+                .arg(names::format_etcd_id(member.listed.id))
+                .words("-n HEALTHY_CONTROL_PLANE"),
         };
         return Some((
             JoiningReason::NameTaken,
             format!(
-                "etcd lists {} already, which has its name or address. Take that one out first: {way_out}",
+                "etcd member {} already has this machine's name or address. Remove that member first: {way_out}",
                 member.listed
             ),
         ));
@@ -298,69 +303,9 @@ fn is_listed(machine: &TalosMachine, observation: Option<&Observation>) -> Optio
         (
             JoiningReason::EtcdUnhealthy,
             format!(
-                "etcd takes no new member while one is not healthy: {}. This goes on by itself when it is well, or removed",
+                "cannot join etcd while a member is unhealthy: {}. The join continues when the member recovers or is removed",
                 why_unhealthy(&ill)
             ),
         )
     })
-}
-
-/// What the machine is given.
-async fn configuration(
-    ctx: &Context,
-    machine: &TalosMachine,
-    machines: &[TalosMachine],
-    cluster: &TalosCluster,
-    config: &Arc<TalosConfig>,
-    client: &TalosClient,
-) -> Result<String, String> {
-    let name = machine.metadata.name.as_deref().unwrap_or_default();
-    let role = machine.spec.role.as_str();
-    let keys = [
-        format!("{name}.yaml"),
-        format!("{}-{name}.yaml", machine.spec.cluster_ref.name),
-        format!("{role}.yaml"),
-    ];
-    let text = ctx.credentials.configuration(cluster, &keys).await;
-    let text = text.map_err(|error| error.to_string())?;
-    let disks = client.disks().await.unwrap_or_default();
-    let like = living(ctx, machine, machines, config).await;
-    let fit = Fit {
-        machine_type: role,
-        host_name: machine.spec.node_name.as_deref(),
-        disks: &disks,
-        like: like.as_deref(),
-    };
-    fitted(&text, &fit).map_err(|why| {
-        let secret = cluster.spec.talos.config_secret_ref.as_ref();
-        let secret = secret.map_or("", |secret| secret.name.as_str());
-        format!("the configuration in Secret {secret} does not fit this machine: {why}")
-    })
-}
-
-/// The configuration of another machine of its role that answers.
-async fn living(
-    ctx: &Context,
-    machine: &TalosMachine,
-    machines: &[TalosMachine],
-    config: &TalosConfig,
-) -> Option<String> {
-    let others = machines.iter().filter(|other| {
-        other.spec.role == machine.spec.role
-            && other.metadata.uid != machine.metadata.uid
-            && other
-                .condition(READY)
-                .is_some_and(|ready| ready.status == ConditionStatus::True)
-    });
-    for other in others.take(2) {
-        let options = etcd::options(ctx.settings.etcd_deadline);
-        let client = TalosClient::connect_with(config, &other.spec.address, options);
-        if let Ok(client) = client
-            && let Ok(text) = client.configuration().await
-            && !text.is_empty()
-        {
-            return Some(text);
-        }
-    }
-    None
 }

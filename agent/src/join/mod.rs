@@ -1,13 +1,15 @@
-//! Joining: a machine in maintenance mode is given its configuration once, and a control plane is
-//! waited for under the cluster lock until it votes and its API server is ready.
+//! Joins a machine in maintenance mode to the cluster by applying its configuration once. A control
+//! plane holds the cluster lock until it is an etcd voter and its API server is ready.
 //!
-//! Whoever is given it has the cluster's keys, and an address is only what somebody typed. So it
-//! goes to the one that showed the fingerprint in `spec.join`, over the connection on which it did.
+//! The configuration contains the cluster's keys, so an address alone is not trusted. It is sent
+//! over the same connection on which the machine presented the fingerprint in `spec.join`.
 
 mod api_access;
 mod config;
 mod gather;
 mod next;
+mod prepare;
+pub mod rejoin;
 mod send;
 #[cfg(test)]
 mod tests;
@@ -15,7 +17,7 @@ mod tests;
 use std::time::Duration;
 
 use ichor_api::common::set_condition;
-use ichor_api::conditions::{JOINING, JoiningReason, MachineReadyReason, READY};
+use ichor_api::conditions::{BlockedReason, JOINING, JoiningReason, MachineReadyReason, READY};
 use ichor_api::{ConditionStatus, TalosMachine};
 use ichor_lock::{DisruptiveLock, Operation};
 use jiff::Timestamp;
@@ -147,7 +149,7 @@ async fn perform(
             })
             .await?;
             if joined {
-                tracing::info!(machine = key.name, "joined");
+                tracing::info!(machine = key.name, "machine joined the cluster");
                 events::joined(ctx, machine).await;
                 ctx.wake_siblings(machine);
             }
@@ -161,12 +163,16 @@ async fn perform(
                     memory.lease_is_ours = false;
                     ctx.metrics.locks_taken.inc();
                     failpoint::hit("join-after-acquire");
-                    let (reason, what) = (JoiningReason::Sending, "it is given its configuration");
+                    let (reason, what) =
+                        (JoiningReason::Sending, "applying the machine configuration");
                     say(ctx, machine, reason, true, what).await?;
                     Ok(Outcome::Again)
                 }
                 Err(refused) => {
-                    let reason = JoiningReason::ClusterLockHeld;
+                    let reason = match refused.reason {
+                        BlockedReason::Restored => JoiningReason::Restored,
+                        _ => JoiningReason::ClusterLockHeld,
+                    };
                     say(ctx, machine, reason, false, &refused.message).await?;
                     Ok(Outcome::After(refused.again))
                 }
@@ -174,18 +180,28 @@ async fn perform(
         }
         Step::Send => match engine::send(ctx, &Join(key), memory, gathered, &()).await? {
             Ok(_) | Err(Unsent::Changed(_)) => Ok(Outcome::Again),
-            Err(Unsent::Refused(_, why)) => {
+            Err(Unsent::Refused(reason, why)) => {
                 release(ctx, key, memory).await;
                 let machine = ctx.reader.get(&key.namespace, &key.name).await;
                 if let Some(machine) = machine.map_err(GatherError::from)? {
-                    let why = format!("{why}. It is tried again by itself");
-                    say(ctx, &machine, JoiningReason::Refused, false, &why).await?;
+                    let (reason, why) = match reason {
+                        BlockedReason::Restored => (JoiningReason::Restored, why),
+                        _ => (
+                            JoiningReason::Refused,
+                            format!("{why}. The agent will retry"),
+                        ),
+                    };
+                    say(ctx, &machine, reason, false, &why).await?;
                 }
                 Ok(Outcome::After(ctx.settings.retry))
             }
         },
         Step::Settle { why } => {
-            tracing::info!(machine = key.name, why, "settled");
+            tracing::info!(
+                machine = key.name,
+                why,
+                "determined the result of the join request"
+            );
             write(&ctx.client, machine, |status| status.intent = None).await?;
             memory.never_sent = None;
             memory.accepted = None;

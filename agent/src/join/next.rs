@@ -1,8 +1,9 @@
-//! What a pass of a join does. Pure.
+//! Chooses the next step of a join from the gathered facts. Does no I/O.
 
 use std::time::Duration;
 
 use ichor_api::conditions::JoiningReason;
+use ichor_rules::text::{count, printable};
 
 use crate::operation::facts::IntentFacts;
 
@@ -61,20 +62,22 @@ pub enum Step {
 /// Decides what this pass does.
 pub fn next(s: &Snapshot) -> Step {
     let late = s.waited >= s.patience;
-    let minutes = s.patience.as_secs().div_ceil(60);
+    let minutes = count(s.patience.as_secs().div_ceil(60), "minute");
     if let Some((intent, ours)) = &s.intent {
         if !ours {
             return Step::Stand {
                 reason: JoiningReason::OutcomeUnknown,
-                message: "another operation's call to this machine is not settled yet; this goes on by itself when it is".to_owned(),
+                message:
+                    "waiting for the result of another operation's Talos API call to this machine"
+                        .to_owned(),
             };
         }
         let nothing_comes = intent.settle_due && !intent.sender_may_live;
         let why = match &s.found {
-            _ if intent.never_sent => "it was never sent",
+            _ if intent.never_sent => "the configuration was never sent",
             Found::Joined { .. } => "the machine runs with its configuration",
-            Found::Waits { .. } if nothing_comes => "the machine did not take its configuration",
-            Found::Silent { .. } if late => "the machine has not come back",
+            Found::Waits { .. } if nothing_comes => "the machine did not apply its configuration",
+            Found::Silent { .. } if late => "the machine is still unreachable",
             _ => return starting(),
         };
         return Step::Settle { why };
@@ -84,7 +87,7 @@ pub fn next(s: &Snapshot) -> Step {
         Found::Joined { .. } if late => Step::Stand {
             reason: JoiningReason::TakesLong,
             message: format!(
-                "it has its configuration, and for {minutes} minutes it has not come up, or etcd has given it no vote. See its console, and talosctl service on it. This goes on by itself"
+                "configuration applied, but after {minutes} the machine has not finished booting or has not become an etcd voter. The agent keeps waiting. Check the machine's console"
             ),
         },
         Found::Joined { .. } => Step::Wait {
@@ -98,7 +101,8 @@ pub fn next(s: &Snapshot) -> Step {
         Found::Silent { why } => Step::Stand {
             reason: JoiningReason::TakesLong,
             message: format!(
-                "it was given its configuration and does not answer with the cluster's keys ({why}). Look at its console; once it is in maintenance mode again it is given its configuration anew"
+                "configuration applied, but the machine's Talos API is still unreachable after {minutes}: {}. Check the machine's console. The join restarts if the machine returns to maintenance mode",
+                printable(why)
             ),
         },
         Found::Waits { .. } if !s.asked => Step::Done,
@@ -116,6 +120,6 @@ pub fn next(s: &Snapshot) -> Step {
 fn starting() -> Step {
     Step::Wait {
         reason: JoiningReason::Starting,
-        message: "it was given its configuration, and installs itself or starts with it".to_owned(),
+        message: "configuration sent; waiting for the machine to install Talos and boot".to_owned(),
     }
 }

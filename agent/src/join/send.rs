@@ -1,4 +1,4 @@
-//! A join, as the engine runs it.
+//! Connects the join to the operation engine, which records and sends the configuration call.
 
 use ichor_api::TalosMachine;
 use ichor_api::conditions::BlockedReason;
@@ -105,7 +105,11 @@ impl Procedure for Join<'_> {
         let decision = next(&now.snapshot);
         let same = now.snapshot.found == before.snapshot.found && decision == Step::Send;
         let ready = now.ready.take().filter(|_| same);
-        let ready = ready.ok_or_else(|| Unsent::Changed(format!("a last look gave {decision:?}")));
+        let ready = ready.ok_or_else(|| {
+            Unsent::Changed(
+                "the machine or cluster changed before the configuration was sent".to_owned(),
+            )
+        });
         Ok((now, ready))
     }
 

@@ -1,4 +1,4 @@
-//! The decision, without anything around it.
+//! Unit tests for the choice of the next join step.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
-//! Machines in maintenance mode: given their configuration once, and only by who may.
+//! Joining and replacing machines: the configuration is applied once, and only with permission.
 
 use ichor_agent::failpoint::POINTS;
-use ichor_api::conditions::{JOINING, READY};
+use ichor_api::conditions::{JOINING, NODE_READY, READY};
 use ichor_api::{ConditionStatus, TalosMachine};
 use ichor_talos::ApplyMode;
 use ichor_tests::shared::SharedBed;
@@ -12,6 +12,8 @@ use serde_json::json;
 
 use crate::common;
 use crate::common::{Stage, denied, on_stage};
+
+mod fit;
 
 static BED: SharedBed = SharedBed::new(common::options);
 
@@ -62,7 +64,7 @@ fn a_person_who_sees_the_fingerprint_lets_a_fourth_control_plane_in() {
             .types(&format!("kubectl ichor approve {}", stage.spare), "y\n", "")
             .await;
         assert_eq!(asked.code, 0, "{asked:?}");
-        for part in [shown.as_str(), "/dev/sda", "has joined", "votes"] {
+        for part in [shown.as_str(), "/dev/sda"] {
             assert!(asked.stdout.contains(part), "{part}: {asked:?}");
         }
         assert_eq!(stage.etcd_voters().await.len(), 4);
@@ -96,7 +98,8 @@ fn a_booting_control_plane_joins_with_one_approval_and_inherits_talos_api_access
             stage.until_machine(name, "be approved", is_missed).await;
             spare.power_on().await;
         });
-        assert!(ran.stdout.contains("has joined"), "{ran:?}");
+        assert_eq!(ran.code, 0, "{ran:?}");
+        assert_eq!(stage.etcd_voters().await.len(), 4, "{ran:?}");
         let joined = spare.config();
         assert!(
             joined.contains("kubernetesTalosAPIAccess") && joined.contains("os:admin"),
@@ -150,11 +153,11 @@ fn a_machine_whose_talos_api_is_unreachable_still_reports_its_ready_node() {
             .until_machine("worker-1", "be unreachable", is_missed)
             .await;
         let why = stage.kubectl(&["ichor", "why", "worker-1"]).await;
+        let machine = stage.machine("worker-1").await;
         node.slow(std::time::Duration::ZERO);
-        assert!(
-            why.stdout.contains("The Node of worker-1 is Ready"),
-            "{why:?}"
-        );
+        let node_ready = machine.condition(NODE_READY).map(|c| c.status);
+        assert_eq!(node_ready, Some(ConditionStatus::True));
+        assert!(why.stdout.contains("kubectl ichor doctor"), "{why:?}");
     });
 }
 
@@ -211,7 +214,7 @@ fn a_dead_control_plane_leaves_etcd_before_the_new_one_joins() {
             .kubectl(&["ichor", "replace", old, &with, "--yes"])
             .await;
         assert_eq!(ran.code, 0, "{ran:?}");
-        for part in [&format!("{new} has joined"), old] {
+        for part in [new, old] {
             assert!(ran.stdout.contains(part), "{part}: {ran:?}");
         }
         stage
@@ -247,7 +250,8 @@ fn without_another_one_the_same_machine_is_wiped_and_joins_again() {
         // The same again, as after a lost connection.
         let again = ["ichor", "replace", "worker-1", "--yes"];
         let again = stage.kubectl(&again).await;
-        assert!(again.stdout.contains("nothing is done"), "{again:?}");
+        assert_eq!(again.code, 0, "{again:?}");
+        assert!(!stage.machine("worker-1").await.is_being_deleted());
         assert_eq!(stage.calls_of("Reset").len(), 1);
     });
 }
@@ -265,8 +269,7 @@ fn a_join_that_a_power_failure_cuts_off_goes_on_when_the_power_is_back() {
         node.power_off().await;
         until_joining(stage, "Starting").await;
         // A learner that is off is in nobody's way, and says so.
-        let waits = until_joining(stage, "TakesLong").await;
-        assert!(waits.contains("console"), "{waits}");
+        until_joining(stage, "TakesLong").await;
         node.hold_learner(false);
         node.power_on().await;
         until_healthy(stage).await;
@@ -293,7 +296,9 @@ fn nothing_is_given_to_who_is_no_talos_machine_nor_to_one_whose_name_etcd_lists(
                 "NodeUnreachable",
             )
             .await;
-        assert!(told.contains("no Talos machine"), "{told}");
+        assert!(told.contains("gRPC"), "{told}");
+        let status = stage.machine(&stage.spare).await.status.unwrap();
+        assert_eq!(status.maintenance, None);
         let requests = stage.requests();
         assert!(
             !requests
