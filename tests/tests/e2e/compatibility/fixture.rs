@@ -1,0 +1,169 @@
+//! Loads and captures the objects in `tests/releases`. Its README describes the format.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use ichor_api::names;
+use ichor_tests::bed::objects::{CLUSTER, NAMESPACE};
+use jiff::Timestamp;
+use kube::api::{ApiResource, DynamicObject, GroupVersionKind, PostParams};
+use kube::{Api, ResourceExt as _};
+use regex::Regex;
+use serde_json::{Value, json};
+
+use crate::common::{SOON, Stage};
+
+pub fn releases() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("releases")
+}
+
+/// Reads a fixture. Its timestamps become the current time, so that no request has expired.
+pub fn read(path: &Path, values: &[(String, String)]) -> Vec<Value> {
+    let now = Timestamp::now();
+    let mut text = fs::read_to_string(path).unwrap();
+    text = text
+        .replace("${NOW}", &format!("{now:.0}"))
+        .replace("${NOW_MICROS}", &format!("{now:.6}"));
+    for (placeholder, value) in values {
+        text = text.replace(placeholder, value);
+    }
+    serde_json::from_str(&text).unwrap()
+}
+
+fn api(stage: &Stage, kind: &str) -> Api<DynamicObject> {
+    let (group, version, namespace) = match kind {
+        "Lease" => ("coordination.k8s.io", "v1", NAMESPACE),
+        "Secret" => ("", "v1", names::AGENT_NAMESPACE),
+        _ => (names::GROUP, names::VERSION, NAMESPACE),
+    };
+    let resource = ApiResource::from_gvk(&GroupVersionKind::gvk(group, version, kind));
+    Api::namespaced_with(stage.admin.clone(), namespace, &resource)
+}
+
+/// The value of each placeholder on this bed.
+async fn values(stage: &Stage) -> Vec<(String, String)> {
+    let lease = api(stage, "Lease")
+        .get_opt(&names::lease_name(CLUSTER))
+        .await
+        .unwrap();
+    let mut all = vec![
+        ("cluster.uid".to_owned(), stage.cluster().await.uid()),
+        ("lease.uid".to_owned(), lease.and_then(|lease| lease.uid())),
+    ];
+    let [a, b, c] = stage.voters.each_ref().map(String::as_str);
+    let machines = [
+        ("cpA", a),
+        ("cpB", b),
+        ("cpC", c),
+        ("spare", stage.spare.as_str()),
+        ("worker", "worker-1"),
+    ];
+    for (slot, name) in machines {
+        let machine = stage.machine(name).await;
+        let identity = machine.identity();
+        let intent = machine
+            .status
+            .as_ref()
+            .and_then(|status| status.intent.clone());
+        let boot = intent.map_or(Some(stage.machine_of(name).now().boot_id), |intent| {
+            intent.boot_id
+        });
+        let fields = [
+            ("name", Some(name.to_owned())),
+            ("uid", machine.uid()),
+            ("address", Some(machine.spec.address)),
+            ("bootID", boot),
+            ("hardwareUUID", identity.hardware_uuid),
+            ("nodeID", identity.node_id),
+            ("nodeUID", identity.node_uid),
+            ("memberID", identity.etcd_member_id),
+        ];
+        all.extend(fields.map(|(field, value)| (format!("{slot}.{field}"), value)));
+    }
+    all.into_iter()
+        .filter_map(|(name, value)| Some((format!("${{{name}}}"), value?)))
+        .collect()
+}
+
+/// Stops the agent and replaces `objects`, given by kind and name, with those of the fixture.
+pub async fn load(stage: &Stage, release: &str, scenario: &str, objects: &[(&str, &str)]) {
+    stage.bed.agents().unwrap().kill(None).await.unwrap();
+    let values = values(stage).await;
+    let file = format!("{scenario}.json");
+    let mut path = releases().join(release).join(&file);
+    if let Some(directory) = std::env::var_os("ICHOR_CAPTURE") {
+        path = Path::new(&directory).join(file);
+        fs::write(&path, capture(stage, objects, values.clone()).await).unwrap();
+    }
+    let fixture = read(&path, &values);
+    assert_eq!(fixture.len(), objects.len());
+    for (old, (kind, name)) in fixture.iter().zip(objects) {
+        assert!(
+            !old.to_string().contains("${"),
+            "unknown placeholder in {old}"
+        );
+        assert_eq!(
+            (&old["kind"], &old["metadata"]["name"]),
+            (&json!(kind), &json!(name))
+        );
+        // The API server takes a moment to use a CRD that the test has changed.
+        let store = async || {
+            store(&api(stage, kind), old)
+                .await
+                .map_err(|e| e.to_string())
+        };
+        let stored = stage.wait("the fixture to be stored", store).await;
+        assert_eq!(stored.data["status"], old["status"]);
+    }
+}
+
+/// Only the metadata that the API server owns is kept from the existing object.
+async fn store(api: &Api<DynamicObject>, old: &Value) -> kube::Result<DynamicObject> {
+    let old: DynamicObject = serde_json::from_value(old.clone()).unwrap();
+    let (name, params) = (old.name_any(), PostParams::default());
+    let mut object = api.get(&name).await?;
+    object.metadata.annotations = old.metadata.annotations;
+    object.metadata.finalizers = old.metadata.finalizers;
+    object.data = old.data;
+    let stored = api.replace(&name, &params, &object).await?;
+    if object.data["status"].is_null() {
+        return Ok(stored);
+    }
+    object.metadata = stored.metadata;
+    api.replace_status(&name, &params, &object).await
+}
+
+async fn capture(
+    stage: &Stage,
+    objects: &[(&str, &str)],
+    mut values: Vec<(String, String)>,
+) -> String {
+    let mut all = Vec::new();
+    for (kind, name) in objects {
+        let mut object = json!(api(stage, kind).get(name).await.unwrap());
+        let kept = ["name", "annotations", "finalizers", "deletionTimestamp"];
+        object["metadata"]
+            .as_object_mut()
+            .unwrap()
+            .retain(|key, _| kept.contains(&key.as_str()));
+        all.push(object);
+    }
+    let mut text = serde_json::to_string_pretty(&all).unwrap() + "\n";
+    // One address can be a prefix of another.
+    values.sort_by_key(|(_, value)| std::cmp::Reverse(value.len()));
+    for (placeholder, value) in values {
+        text = text.replace(&value, &placeholder);
+    }
+    for (fraction, placeholder) in [("", "$${NOW}"), (r"\.[0-9]+", "$${NOW_MICROS}")] {
+        let time = Regex::new(&format!("[0-9-]{{10}}T[0-9:]{{8}}{fraction}Z")).unwrap();
+        text = time.replace_all(&text, placeholder).into_owned();
+    }
+    text
+}
+
+/// Starts the current agent in a new pod, as an upgrade does.
+pub async fn upgrade(stage: &Stage) {
+    let agents = stage.bed.agents().unwrap();
+    agents.start_new_pods(None, SOON).await.unwrap();
+    agents.wait_ready(1, SOON).await.unwrap();
+}
