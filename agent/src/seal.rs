@@ -1,5 +1,5 @@
-//! The seal on what patches set that stand in Secrets: each machine's status tells what it was given, and many may
-//! read that. The key is in a Secret of the agent's own namespace, which comes empty and is filled once.
+//! Encrypts the secret values that are recorded in a machine's status, which every viewer can read.
+//! The key is generated once and stored in a Secret in the agent's namespace.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -73,7 +73,7 @@ async fn read(ctx: &Context) -> Result<Key, String> {
     let namespace = &ctx.instance.pod_namespace;
     let problem = |why: &str| {
         format!(
-            "Secret {namespace}/{SECRET}, by which secrets are sealed, {why}. It comes with Ichor's manifests"
+            "the encryption key Secret {namespace}/{SECRET} {why}. Restore the Secret from a backup, or apply Ichor's manifests again"
         )
     };
     let api: Api<Secret> = Api::namespaced(ctx.client.clone(), namespace);
@@ -81,17 +81,17 @@ async fn read(ctx: &Context) -> Result<Key, String> {
     let mut secret = secret.map_err(|error| problem(&format!("cannot be read: {error}")))?;
     let data = secret.data.get_or_insert_default();
     if let Some(known) = data.get(KEY).filter(|known| known.0.len() >= 32) {
-        return Key::new(&known.0).ok_or_else(|| problem("holds no key"));
+        return Key::new(&known.0).ok_or_else(|| problem("contains no usable key"));
     }
     let mut random = vec![0; 32];
     let filled = SystemRandom::new().fill(&mut random);
-    filled.map_err(|_| "this machine gives no random numbers".to_owned())?;
+    filled.map_err(|_| "failed to generate an encryption key: the system's random number generator is unavailable".to_owned())?;
     let key = Key::new(&random);
     data.insert(KEY.to_owned(), ByteString(random));
     // If another replica was first, its key counts with the next look.
     let written = api.replace(SECRET, &PostParams::default(), &secret).await;
     written.map_err(|error| problem(&format!("cannot be written: {error}")))?;
-    key.ok_or_else(|| problem("holds no key"))
+    key.ok_or_else(|| problem("contains no usable key"))
 }
 
 #[cfg(test)]

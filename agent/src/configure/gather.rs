@@ -1,38 +1,44 @@
-//! Reads everything that one pass decides by.
+//! Reads the state of one machine, its cluster and its patches for one configuration step.
 
 use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::time::Duration;
 
 use ichor_api::conditions::ConfigurationReason;
 use ichor_api::machine::{ConfigurationEntry, EntryState};
-use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, names};
+use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine};
+use ichor_rules::configuration::boot::{self, Reboots};
 use ichor_rules::configuration::{
-    self, Effect, Plan, Said, Trial, changes, hidden, is_in_between, is_of, is_sealed, on_record,
-    plan,
+    self, Effect, Plan, Said, Trial, Wanted, is_sealed, is_secret, on_record,
 };
-use ichor_rules::etcd::Member;
 use ichor_rules::reader::ReadError;
 use ichor_rules::taken_back::with_taken_back;
 use ichor_talos::TalosClient;
-use ichor_talos::proto::specs::VolumePhase;
 use jiff::Timestamp;
 use kube::core::PartialObjectMeta;
-use serde_json::Value;
 
+use super::health::{Unhealthy, check_entries, check_machine, restarts_one};
 use super::next::Snapshot;
+use super::planning::{Planner, without_waived_conflicts};
+use super::record::{Record, Warning};
+use super::report::{Withheld, reverted, waits_for};
+use super::schedule::outstanding;
+use super::state::{State, Timer};
 use super::trial::{Verdict, assess};
 use super::turn::{ahead, runs_elsewhere, told};
-use super::{REVERT_STEP, operation, waits_for};
+use super::{REVERT_STEP, operation, overwrite, reboots};
 use crate::context::Context;
-use crate::etcd::{self, Observation};
 use crate::operation::GatherError;
 use crate::operation::facts::{NodeFact, TargetFact};
 use crate::operation::intent::intent_facts;
-use crate::operation::memory::{Lasting, Memory};
+use crate::operation::memory::Memory;
 use crate::operation::probe::{look, node_fact};
 use crate::removal::Key;
 use crate::removal::gather::ever_listed;
-use crate::seal;
+use crate::{etcd, seal};
+
+const CONTENDED: &str = "waiting for a trial or staged change that was made outside Ichor. Patches are applied when that trial ends or the machine reboots";
+const STALE_PATCHES: &str = "waiting for the agent to load the latest patches. If this persists, check the agent's log for a TalosConfigPatch that it cannot read";
 
 /// One pass' facts, and what the performer needs to act on them.
 pub(super) struct Gathered {
@@ -44,8 +50,13 @@ pub(super) struct Gathered {
     pub reverts: bool,
     /// Whether the plan has the machine's secrets sealed.
     pub is_sealed: bool,
-    /// Whether its patches say more, which failed on another machine.
-    pub is_kept_from_it: bool,
+    /// Why the machine does not receive some of its patches' values.
+    pub withheld: Withheld,
+    /// The record as it should be stored, and the Event that announces it.
+    pub record: Record,
+    pub warning: Option<Warning>,
+    /// Whether the cluster's work is held after an etcd restore.
+    pub is_restored: bool,
     /// In how long the patches count as settled.
     pub settles_in: Option<Duration>,
 }
@@ -73,52 +84,31 @@ pub(super) async fn gather(
         ctx.reader.list(&key.namespace, none).await;
     if kind.as_ref().is_err_and(ReadError::is_undefined) {
         // What was so before counts for nothing when it comes back.
-        memory.settled = None;
+        memory.configure.settled = None;
     }
     kind?;
     let patches = ctx.patches().ok_or(GatherError::Gone)?;
     let others: Vec<&TalosMachine> = machines.iter().collect();
     let wanted = configuration::due(&patches, &machine, &others);
 
-    let now = ctx.clock.now();
-    let said = format!("{wanted:?}");
-    let settled = memory.settled.take().filter(|(before, _)| *before == said);
-    let since = memory.settled.insert(settled.unwrap_or((said, now))).1;
-    let configuration = cluster.spec.configuration.as_ref();
-    let settle = configuration.and_then(|c| c.settle.as_deref());
-    let settle = settle.and_then(|text| crate::settings::duration(text).ok());
-    let of_cluster = |said: &Said| {
-        let namespace = said.patch.metadata.namespace.as_ref();
-        namespace == Some(&key.namespace) && said.patch.spec.cluster_ref.name == key.cluster
-    };
-    let settle = settle.unwrap_or(if patches.iter().any(of_cluster) {
-        ctx.settings.configuration_settle
-    } else {
-        // All at once: their kind may have been created anew, and Git brings them back.
-        ctx.settings.return_wait
-    });
-    let settles_in = settle.saturating_sub(now.saturating_sub(since));
+    let recorded = without_waived_conflicts(&machine, &wanted);
+    let changes = outstanding(&wanted, &recorded, &machine);
+    let is_reverting = boot::is_reverting(&machine);
+    let is_verifying = recorded.iter().any(boot::is_verifying);
 
-    let mut status = machine.status.clone().unwrap_or_default();
-    let conflict = machine.conflict();
-    if conflict.is_some()
-        && conflict.as_deref() == machine.annotation(names::OVERWRITE_CONFIGURATION)
-    {
-        let entries = &mut status.configuration;
-        for own in entries.iter_mut() {
-            let is_wanted = wanted.keys().any(|entry| is_of(own, entry));
-            // Their document has ours in it, and is none of before.
-            if is_wanted
-                && own.state == EntryState::Conflict
-                && own.is_document()
-                && own.found.is_some()
-            {
-                own.state = EntryState::Sending;
-                own.replaces.extend(own.found.take());
-            }
-        }
-        entries.retain(|own| own.state != EntryState::Conflict);
-    }
+    let state = &mut memory.configure;
+    let settle = settle_time(ctx, key, &cluster, &patches);
+    let settles_in = settle.saturating_sub(unchanged_for(state, &wanted, ctx.clock.now()));
+    // Pending and staged changes had settled when they were recorded.
+    let settled =
+        settles_in.is_zero() || is_reverting || (changes.is_empty() && machine.waits_for_boot());
+    // A change is recorded as pending before it is staged, so no other machine needs this list.
+    let reboots = if machine.waits_for_boot() {
+        Reboots::of(&reboots::operations(ctx, &key.namespace, &key.cluster).await?)
+    } else {
+        Reboots::default()
+    };
+
     let credentials = ctx.credentials.talos(&cluster).await;
     let (config, refused) = match credentials {
         Ok(config) => (Some(config), None),
@@ -139,191 +129,170 @@ pub(super) async fn gather(
             why: error.to_string(),
         },
     };
-    let recorded = machine.identity();
-    let said = wanted.values().map(|(value, _)| value);
-    let given = status.configuration.iter().map(|own| &own.value);
-    // With every look from the first one on, so that the last before a call sees the same.
-    let seal = if ctx.key.get().is_some() || said.chain(given).any(|value| is_sealed(value)) {
-        seal::key(ctx).await.map(Some)
-    } else {
-        Ok(None)
+    let planner = Planner {
+        machine: &machine,
+        all: &others,
+        recorded: &recorded,
+        wanted: &wanted,
+        reboots: &reboots,
+        key: encryption_key(ctx, &machine, &wanted).await,
+        settled,
     };
-    let (mut blocked, mut base, mut before_trial) = (None, None, None);
-    let mut is_ill = true;
-    let (mut plan, well) = match (&target, &talos) {
+    let is_sealed = planner.key.is_some();
+    let mut record = Record::of(&machine);
+    let (planned, health, boot_id) = match (&target, &talos) {
         (TargetFact::Answers(answer), Some(talos))
-            if recorded.node_id.as_ref() == Some(&answer.node_id) =>
+            if machine.identity().node_id.as_ref() == Some(&answer.node_id) =>
         {
-            let found = talos.configurations().await;
-            let found = found.map_err(|error| format!("its configuration cannot be read: {error}"));
-            let is_told = matches!(&found, Ok((_, Some(_))));
-            let sealed = found.and_then(|(mut active, persistent)| {
-                let persistent = persistent.unwrap_or_else(|| active.clone());
-                // What somebody else wrote was lost by our call, and is laid under ours.
-                let overwritten = memory.overwritten.as_ref();
-                let theirs = overwritten.filter(|(ours, _)| *ours == persistent);
-                let boots = theirs.map_or(&persistent, |(_, theirs)| theirs).clone();
-                if active == persistent {
-                    active.clone_from(&boots);
-                }
-                let of = |text: &str| match seal.clone()? {
-                    Some(seal) => hidden(text, seal)
-                        .ok_or_else(|| "its configuration cannot be read".to_owned()),
-                    None => Ok(text.to_owned()),
-                };
-                Ok((of(&active)?, of(&boots)?, persistent))
-            });
-            let plan = match sealed {
-                Ok((active, text, persistent)) => {
-                    let is_tried = !is_told && talos.has_changed().await.unwrap_or(true);
-                    if is_tried || is_in_between(&active, &text, &status.configuration) {
-                        blocked = Some("it runs with another configuration than it would boot with: somebody tries or has staged a change. This goes on by itself when that is over, with its next boot at the latest".to_owned());
-                    }
-                    base = Some(persistent);
-                    before_trial = Some(text.clone());
-                    let recorded = &status.configuration;
-                    let mut plan = plan(recorded, &wanted, &active, &text, &answer.boot_id);
-                    let ours = memory.overwritten.as_ref().map(|(ours, _)| ours);
-                    let is_lost = ours.is_some() && ours == base.as_ref();
-                    if let Ok(plan) = &mut plan {
-                        if plan.effect == Effect::Tried && (is_lost || !is_told) {
-                            // What a machine goes back to is written first, and told only then. It has nothing of ours yet.
-                            plan.effect = if is_lost {
-                                Effect::Live
-                            } else {
-                                Effect::AtBoot
-                            };
-                            (plan.text, plan.arrived) = (Some(text), false);
-                            plan.entries.clone_from(recorded);
-                        } else if is_lost {
-                            // Theirs comes back also where nothing of ours is to be laid on it.
-                            plan.text.get_or_insert(text);
-                        }
-                    }
-                    plan
-                }
-                Err(why) => Err(why),
+            let planned = Box::pin(planner.run(talos, &answer.boot_id, state, &mut record)).await;
+            let plan = planned.as_ref().ok().map(|planned| &planned.plan);
+            let health = match (
+                check_machine(&machine, answer, &node, observation.as_ref(), plan),
+                plan,
+            ) {
+                (Ok(()), Some(plan)) => check_entries(talos, plan, &recorded, state).await,
+                (health, _) => health,
             };
-            // Talos says itself whether the programs run whose arguments change.
-            let judged = plan.as_ref().is_ok_and(|plan| {
-                let mut all = plan.entries.iter().chain(&status.configuration);
-                all.any(restarts_one)
-            });
-            let well = if !answer.running {
-                Err(format!("it is at stage {}", answer.stage))
-            } else if judged && !answer.lacks.is_empty() {
-                Err(answer.lacks.clone())
-            } else if !matches!(&node, NodeFact::Present { ready: true, .. }) {
-                Err("its Node is not seen to be Ready".to_owned())
-            } else {
-                let members = observation.as_ref().and_then(Observation::members);
-                let own = |m: &&Member| m.machine.as_ref() == machine.metadata.name.as_ref();
-                let own = members.and_then(|members| members.all.iter().find(own));
-                is_ill = machine.is_control_plane() && !own.is_some_and(Member::healthy_voter);
-                if machine.is_control_plane() {
-                    all_vote(observation.as_ref())
-                } else {
-                    Ok(())
-                }
-            };
-            let well = match &plan {
-                Ok(plan) if well.is_ok() => match finds_all(talos, plan, memory).await {
-                    Ok(()) if plan.arrived => has_volumes(talos, &status.configuration).await,
-                    found => found,
-                },
-                _ => well,
-            };
-            (plan, well)
+            (
+                planned.map_err(|error| error.to_string()),
+                health,
+                Some(answer.boot_id.as_str()),
+            )
         }
-        (TargetFact::Answers(_), _) => {
-            let why = "another machine answers at its address: correct spec.address".to_owned();
-            (Err(why.clone()), Err(why))
-        }
-        _ => {
-            let why = "its Talos API does not answer".to_owned();
-            (Err(why.clone()), Err(why))
+        (target, _) => {
+            let why = match target {
+                TargetFact::Answers(_) => "a different machine responds at spec.address",
+                TargetFact::Maintenance { .. } => "the machine is in maintenance mode",
+                TargetFact::Credentials { why } => why,
+                TargetFact::Silent { .. } => "the machine's Talos API is unreachable",
+            };
+            (
+                Err(why.to_owned()),
+                Err(Unhealthy::Unknown(why.to_owned())),
+                None,
+            )
         }
     };
+    let is_contended = planned.as_ref().is_ok_and(|planned| planned.is_contended);
+    let (mut plan, persistent, base, hold, mut warning) = match planned {
+        Ok(p) => (
+            Ok(p.plan),
+            Some(p.persistent),
+            Some(p.base),
+            p.hold,
+            p.warning,
+        ),
+        Err(why) => (Err(why), None, None, None, None),
+    };
+
+    let now = ctx.clock.now();
+    let is_observable = matches!(health, Ok(()) | Err(Unhealthy::Machine(_)));
+    let booted_for = state.timers.note(
+        &Timer::Booted,
+        is_verifying && is_observable && !is_reverting,
+        now,
+    );
+    record.advance_failure(&machine, boot_id);
+    if let (Err(Unhealthy::Machine(cause)), Some(boot_id)) = (&health, boot_id)
+        && booted_for >= Some(ctx.settings.configuration_boot)
+    {
+        warning = Some(record.fail_boot(boot_id, cause));
+    }
+
     let tries = plan.as_ref().is_ok_and(|plan| plan.trial == Trial::Runs);
-    let healthy = tries.then_some(well.is_ok());
-    let verdict = assess(&mut memory.lasting, &ctx.settings, healthy, ctx.clock.now());
+    let verdict = assess(
+        &mut state.timers,
+        &ctx.settings,
+        tries.then_some(health.is_ok()),
+        now,
+    );
     // A revert applies the boot configuration, which would activate somebody else's staged change.
-    let reverts = verdict == Some(Verdict::Revert) && blocked.is_none();
+    let reverts = verdict == Some(Verdict::Revert) && !is_contended;
+    let intent = machine.status.as_ref().and_then(|s| s.intent.as_ref());
+    let (mut repairs, mut replaces_unverified) = (true, false);
     if let Ok(plan) = &mut plan {
         if reverts {
             // The entries stay `Tried` until the machine is healthy again, as when Talos reverts them.
-            plan.entries.clone_from(&status.configuration);
-            (plan.trial, plan.text) = (Trial::Over, before_trial);
+            plan.entries.clone_from(&recorded);
+            (plan.trial, plan.text) = (Trial::Over, base);
         }
-        match &status.intent {
+        match intent {
             Some(sent) if sent.step == REVERT_STEP => plan.arrived = plan.trial == Trial::None,
             Some(sent) => {
                 let trial = ctx.settings.configuration_trial;
                 let ends = sent.deadline.0 + trial.saturating_sub(ctx.settings.reset_deadline);
-                memory.untried |= Timestamp::now() < ends && !plan.arrived;
+                state.untried |= Timestamp::now() < ends && !plan.arrived;
             }
             None => {}
         }
-    }
-    let mut given = on_record(&machine).iter();
-    let given = given.any(ConfigurationEntry::is_open);
-    let sends = plan.as_ref().map(|plan| plan.entries.as_slice());
-    let mut sends = sends.unwrap_or_default().iter().filter(|e| e.is_open());
-    let news = changes(&wanted, &status.configuration);
-    let first = ahead(&machine, &news, &patches, &others).map(waits_for);
-    let ill = well.clone().err();
-    // What makes a machine ill is changed on it, or taken back, all the same.
-    let mends = sends.all(|entry| {
-        let mut own = status.configuration.iter();
-        own.any(|own| own.is_of(entry)) && (is_ill || entry.state == EntryState::TakenBack)
-    });
-    let takes_back = plan.as_ref().is_ok_and(|plan| {
-        let mut own = status.configuration.iter().filter(|own| own.is_open());
-        let open = |own: &ConfigurationEntry| {
-            let mut new = plan.entries.iter();
-            new.any(|new| new.is_open() && new.is_of(own))
+        repairs = may_repair(plan, &recorded, &health);
+        let is_replaced = |own: &ConfigurationEntry| {
+            plan.entries
+                .iter()
+                .any(|new| new.is_open() && new.is_of(own))
         };
-        own.any(open)
-    });
-    let blocked = blocked
-        .or(first)
-        .or(ill.clone().filter(|_| !given && !mends));
+        replaces_unverified = recorded.iter().any(|own| own.is_open() && is_replaced(own));
+        // These plans are carried out without a health check, because they may be the repair.
+        if is_reverting || (plan.text.is_some() && plan.effect == Effect::Live) {
+            plan.keep_unverified(&recorded);
+        }
+    }
+    let given = on_record(&machine).iter().any(ConfigurationEntry::is_open);
+    let well = health.map_err(|unhealthy| unhealthy.to_string());
+    let settled = settled || (well.is_err() && replaces_unverified);
     let sent = plan.as_ref().ok().and_then(|plan| plan.text.as_ref());
-    // What made it ill is taken back without a wait.
-    let settled = settles_in.is_zero() || (ill.is_some() && takes_back);
     let is_trial = plan.as_ref().is_ok_and(|plan| plan.trial != Trial::None);
-    let is_old = settled
-        && !is_trial
-        && sent.is_some()
-        && blocked.is_none()
-        && !are_there(ctx, &machine, &patches).await?;
-    let blocked = blocked.or(is_old.then(|| "the patches have changed a moment ago, or one of them is of another release and cannot be read (the agent's log names it)".to_owned()));
-    let refused = memory.refused.as_ref().filter(|(text, at, _)| {
-        sent == Some(text) && ctx.clock.now().saturating_sub(*at) < ctx.settings.return_wait
+    let blocked = if is_contended {
+        Some(CONTENDED.to_owned())
+    } else if is_reverting
+        && machine
+            .boot_failure()
+            .is_some_and(|f| f.operation.is_none())
+    {
+        None
+    } else if let Some(first) = ahead(&machine, &changes, &patches, &others) {
+        Some(waits_for(first))
+    } else if let Some(why) = well.as_ref().err().filter(|_| !given && !repairs) {
+        Some(format!(
+            "waiting for the health check to pass before applying patches: {why}"
+        ))
+    } else if settled && !is_trial && sent.is_some() && !are_there(ctx, &machine, &patches).await? {
+        Some(STALE_PATCHES.to_owned())
+    } else {
+        None
+    };
+    let refused = state.refused.as_ref().filter(|(text, at, _)| {
+        sent == Some(text) && now.saturating_sub(*at) < ctx.settings.return_wait
     });
     let refused = refused.map(|(.., why)| why.clone());
 
-    let mut open = status.configuration.iter().filter(|own| own.is_open());
-    // The programs of two control planes never start anew at the same time.
+    // Staging has no effect to monitor. The components of two control planes never restart together.
+    let mut open = recorded
+        .iter()
+        .filter(|own| own.is_open() && own.boot_id.is_none());
     let known = open.all(|own| {
         !(machine.is_control_plane() && restarts_one(own)) && runs_elsewhere(own, &machine, &others)
     });
-    let now = ctx.clock.now();
-    let waited = memory
-        .lasting
-        .note(&Lasting::Away, given && ill.is_some(), now);
-    let had = memory.lasting.note(&Lasting::Configured, given, now);
+    let waited = state
+        .timers
+        .note(&Timer::Unhealthy, given && well.is_err(), now);
+    // Health after a boot must be continuous, because a crashing service runs briefly.
+    let monitored = state.timers.note(
+        &Timer::Monitored,
+        given && (!is_verifying || well.is_ok()),
+        now,
+    );
     let watch = ctx.settings.configuration_watch.min(settle);
-    let watched = watch.saturating_sub(had.unwrap_or_default());
+    let watched = watch.saturating_sub(monitored.unwrap_or_default());
     let own = operation(key).to_string();
-    let ours = status
-        .intent
-        .as_ref()
-        .is_some_and(|intent| intent.operation == own);
+    let ours = intent.is_some_and(|intent| intent.operation == own);
     let intent = intent_facts(ctx, &machine, memory, now).await?;
     Ok(Gathered {
         snapshot: Snapshot {
-            recorded: status.configuration,
+            recorded,
+            is_outdated: record != Record::of(&machine),
+            is_reverting,
+            is_held: hold.is_some(),
             plan,
             settled,
             intent: intent.map(|facts| (facts, ours)),
@@ -344,12 +313,76 @@ pub(super) async fn gather(
                 _ => watched,
             },
         },
-        is_kept_from_it: wanted != configuration::wanted(&patches, &machine),
+        withheld: Withheld {
+            hold,
+            reverted: boot::rejected_by(&patches, &machine, &others).and_then(reverted),
+            by_trial: !is_verifying && wanted != configuration::wanted(&patches, &machine),
+        },
+        record,
+        warning,
+        is_restored: cluster.restore_hold().is_some(),
         machine,
-        talos: talos.zip(base),
+        talos: talos.zip(persistent),
         reverts,
-        is_sealed: matches!(seal, Ok(Some(_))),
+        is_sealed,
         settles_in: Some(settles_in).filter(|left| !left.is_zero()),
+    })
+}
+
+/// How long patches must stay unchanged before they are applied.
+fn settle_time(ctx: &Context, key: &Key, cluster: &TalosCluster, patches: &[Said]) -> Duration {
+    let configuration = cluster.spec.configuration.as_ref();
+    let settle = configuration.and_then(|c| c.settle.as_deref());
+    let settle = settle.and_then(|text| crate::settings::duration(text).ok());
+    let of_cluster = |said: &Said| {
+        let namespace = said.patch.metadata.namespace.as_ref();
+        namespace == Some(&key.namespace) && said.patch.spec.cluster_ref.name == key.cluster
+    };
+    settle.unwrap_or(if patches.iter().any(of_cluster) {
+        ctx.settings.configuration_settle
+    } else {
+        // All at once: their kind may have been created anew, and Git brings them back.
+        ctx.settings.return_wait
+    })
+}
+
+fn unchanged_for(state: &mut State, wanted: &Wanted, now: Duration) -> Duration {
+    let mut hasher = DefaultHasher::new();
+    wanted.hash(&mut hasher);
+    let hash = hasher.finish();
+    let known = state.settled.filter(|(before, _)| *before == hash);
+    now.saturating_sub(state.settled.insert(known.unwrap_or((hash, now))).1)
+}
+
+/// The key, if it is needed and available. Once loaded it is always used, so that plans compare equal.
+async fn encryption_key<'c>(
+    ctx: &'c Context,
+    machine: &TalosMachine,
+    wanted: &Wanted,
+) -> Option<&'c seal::Key> {
+    let is_needed = wanted.values().any(|(value, _)| is_sealed(value))
+        || on_record(machine).iter().any(is_secret)
+        || overwrite::stored(machine).is_some();
+    if is_needed && let Err(error) = seal::key(ctx).await {
+        tracing::warn!(
+            machine = machine.metadata.name,
+            error,
+            "skipping configuration documents that contain secrets"
+        );
+    }
+    ctx.key.get()
+}
+
+/// Whether `plan` only changes or removes entries that may be the cause of the failed health check.
+fn may_repair(
+    plan: &Plan,
+    recorded: &[ConfigurationEntry],
+    health: &Result<(), Unhealthy>,
+) -> bool {
+    let is_own_fault = matches!(health, Err(Unhealthy::Machine(_) | Unhealthy::Unknown(_)));
+    plan.entries.iter().filter(|new| new.is_open()).all(|new| {
+        recorded.iter().any(|own| own.is_of(new))
+            && (is_own_fault || new.state == EntryState::TakenBack)
     })
 }
 
@@ -377,100 +410,4 @@ async fn are_there(
         !is_of || there.any(|new| new.uid == old.uid && new.generation == old.generation)
     };
     Ok(is_read && watched.iter().all(is_same))
-}
-
-/// Whether the machine finds names and the time with the network that it tries. It runs on without them, and does
-/// not come back from its next boot.
-async fn finds_all(talos: &TalosClient, plan: &Plan, memory: &mut Memory) -> Result<(), String> {
-    let of = |kind| {
-        let mut all = plan.entries.iter();
-        all.find(|own| own.is_open() && own.map == kind)
-    };
-    let network = plan
-        .entries
-        .iter()
-        .any(|own| own.is_open() && own.is_document());
-    if !network {
-        return Ok(());
-    }
-    let answers = talos
-        .name_servers()
-        .await
-        .map_err(|error| error.to_string())?;
-    let found = answers.is_empty() || answers.contains(&true);
-    if plan.trial == Trial::None {
-        memory.finds_names = found;
-        return Ok(());
-    }
-    if !found && (memory.finds_names || of("ResolverConfig").is_some()) {
-        return Err("none of its name servers answers it".to_owned());
-    }
-    // Taken back, it has what stood there before.
-    let says = |own: &ConfigurationEntry| match own.patch.as_str() {
-        "" => own.before.clone(),
-        _ => Some(own.value.clone()),
-    };
-    let time = of("TimeSyncConfig").and_then(says);
-    let time = time.and_then(|says| serde_json::from_str(&says).ok());
-    let servers = time
-        .as_ref()
-        .and_then(|time: &Value| time["ntp"]["servers"].as_array());
-    let servers = servers.into_iter().flatten().filter_map(Value::as_str);
-    let servers: Vec<&str> = servers.collect();
-    let asked = servers.iter().map(|server| talos.tells_time(server));
-    let told = futures::future::join_all(asked).await;
-    if !servers.is_empty() && !told.iter().any(Result::is_ok) {
-        return Err(format!("it gets no time from {}", servers.join(", ")));
-    }
-    Ok(())
-}
-
-/// Whether the volumes are there that it was given last.
-async fn has_volumes(talos: &TalosClient, given: &[ConfigurationEntry]) -> Result<(), String> {
-    let given = given
-        .iter()
-        .filter(|own| own.is_open() && !own.patch.is_empty());
-    let names = given.filter_map(|own| {
-        let prefix = match own.map.as_str() {
-            "UserVolumeConfig" => "u-",
-            "RawVolumeConfig" => "r-",
-            "ExistingVolumeConfig" => "e-",
-            "SwapVolumeConfig" => "s-",
-            _ => return None,
-        };
-        Some(format!("{prefix}{}", own.key))
-    });
-    let names: Vec<String> = names.collect();
-    if names.is_empty() {
-        return Ok(());
-    }
-    let volumes = talos.volume_statuses().await;
-    let volumes = volumes.map_err(|error| error.to_string())?;
-    for name in names {
-        match volumes.iter().find(|volume| volume.id == name) {
-            Some(volume) if volume.phase == VolumePhase::Ready => {}
-            Some(volume) if !volume.error.is_empty() => {
-                return Err(format!("Talos says of its volume {name}: {}", volume.error));
-            }
-            _ => return Err(format!("its volume {name} is not ready yet")),
-        }
-    }
-    Ok(())
-}
-
-/// Whether a program of Talos' starts anew with it.
-fn restarts_one(own: &ConfigurationEntry) -> bool {
-    let is_of = |part| own.map.starts_with(part);
-    own.is_open() && (is_of("cluster.") || is_of("machine.kubelet."))
-}
-
-fn all_vote(observation: Option<&Observation>) -> Result<(), String> {
-    let members = observation.and_then(Observation::members);
-    let members = members.ok_or_else(|| "etcd has no leader that answers".to_owned())?;
-    let ill: Vec<&Member> = members.all.iter().filter(|m| !m.healthy_voter()).collect();
-    if ill.is_empty() {
-        Ok(())
-    } else {
-        Err(ichor_rules::etcd::why_unhealthy(&ill))
-    }
 }

@@ -1,18 +1,28 @@
-//! What a pass of a configuration does. Pure.
+//! Decides the next configuration step for a machine from a snapshot, without any I/O.
 
 use std::time::Duration;
 
 use ichor_api::conditions::ConfigurationReason as Reason;
 use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_rules::configuration::{Effect, Plan, Trial, title};
+use ichor_rules::deletion::list;
 
 use crate::operation::facts::IntentFacts;
+use crate::operation::minutes;
+
+const SETTLING: &str = "waiting for the patches to stay unchanged for spec.configuration.settle of the TalosCluster (default: 2 minutes, or 15 after the last patch is deleted)";
 
 /// Everything that one pass decides by.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Snapshot {
     /// What is on record of the machine.
     pub recorded: Vec<ConfigurationEntry>,
+    /// Whether the status lacks a fact, such as a new boot or a pending change.
+    pub is_outdated: bool,
+    /// Whether a boot-time change is being reverted, which does not wait for health.
+    pub is_reverting: bool,
+    /// Whether a boot-time change may not be staged yet.
+    pub is_held: bool,
     /// What it needs, or why that cannot be told.
     pub plan: Result<Plan, String>,
     /// Whether the patches have said the same for long enough.
@@ -40,6 +50,8 @@ pub enum Step {
     Done,
     /// Write down how far it has come.
     Record(Vec<ConfigurationEntry>),
+    /// Store the new facts before acting on them.
+    UpdateRecord,
     AcquireLock,
     Send,
     /// What became of the call is known.
@@ -56,29 +68,39 @@ pub fn next(s: &Snapshot) -> Step {
     let ill = |why: &str| {
         if s.waited < s.patience {
             return Step::Wait(format!(
-                "it was given its configuration a moment ago; {why}"
+                "waiting for the machine to become healthy after a configuration change: {why}"
             ));
         }
-        let mut open = s.recorded.iter().filter(|entry| entry.is_open());
-        let message = match open.find(|entry| !entry.patch.is_empty()) {
-            Some(entry) => format!(
-                "it was given {} and is not well since: {why}. No other machine is given that. Change or delete patch {}, and it is taken back as soon as the machine answers",
-                title(&entry.map, &entry.key),
-                entry.patch
-            ),
-            None => format!(
-                "no patch sets any more what it was given, and it is still not well: {why}. Repair the machine; this goes on when it is well"
-            ),
+        let open = s
+            .recorded
+            .iter()
+            .filter(|entry| entry.is_open() && !entry.patch.is_empty());
+        let open: Vec<String> = open
+            .map(|entry| format!("{} (patch {})", title(&entry.map, &entry.key), entry.patch))
+            .collect();
+        let message = if open.is_empty() {
+            format!(
+                "the machine is still unhealthy after a change was removed: {why}. Repair the machine; the rollout then continues"
+            )
+        } else {
+            format!(
+                "the machine is unhealthy after applying {}: {why}. The rollout is stopped. Fix or delete the patch; Ichor updates the machine as soon as it is reachable",
+                list(&open)
+            )
         };
         Step::Stand(Reason::NotWell, message)
     };
+    if s.is_outdated {
+        return Step::UpdateRecord;
+    }
     // An unsettled call comes first: the lock is nobody else's until then.
     if let Some((intent, ours)) = &s.intent {
         // A change can cut off its own sender, whose pod then lives on as the standby. Waiting for
         // that pod would hold the lock forever, and its permit expired minutes ago.
         let over = intent.settle_due;
         return if !ours {
-            let why = "another operation's call to this machine is not settled yet; this goes on by itself when it is";
+            let why =
+                "waiting for the outcome of a request that another operation sent to this machine";
             Step::Stand(Reason::Waiting, why.to_owned())
         } else if intent.never_sent
             || intent.accepted
@@ -87,14 +109,22 @@ pub fn next(s: &Snapshot) -> Step {
         {
             Step::Settle
         } else {
-            Step::Wait("what became of the call is not known yet".to_owned())
+            Step::Wait(
+                "the configuration request got no response; checking whether Talos applied it"
+                    .to_owned(),
+            )
         };
     }
     let plan = match &s.plan {
         Ok(plan) => plan,
         Err(why) if given => return ill(why),
         Err(why) if s.well.is_ok() => return Step::Stand(Reason::Conflict, why.clone()),
-        Err(why) => return Step::Stand(Reason::Waiting, why.clone()),
+        Err(why) => {
+            return Step::Stand(
+                Reason::Waiting,
+                format!("cannot check or apply patches: {why}"),
+            );
+        }
     };
     if let Some(why) = s.refused.as_ref().filter(|_| plan.trial != Trial::None) {
         return Step::Stand(Reason::Refused, why.clone());
@@ -107,15 +137,15 @@ pub fn next(s: &Snapshot) -> Step {
             return match &s.well {
                 Err(why) if s.waited >= s.patience => {
                     let message = format!(
-                        "it is not well with what it tries ({why}) and did not go back by itself, since somebody else has written its configuration meanwhile. Reboot it: it boots with what it had before"
+                        "the machine is unhealthy during a trial ({why}), and a configuration change outside Ichor canceled the automatic rollback. Reboot the machine to restore the previous configuration"
                     );
                     Step::Stand(Reason::NotWell, message)
                 }
                 Err(why) => Step::Wait(format!(
-                    "it tries what its patches say, and goes back by itself unless it gets well: {why}"
+                    "trial in progress; the change is reverted unless the machine becomes healthy: {why}"
                 )),
                 Ok(()) if !s.watched.is_zero() => {
-                    let why = "it tries what its patches say, and keeps it if it stays well";
+                    let why = "trial in progress; the change becomes permanent if the machine stays healthy";
                     Step::Wait(why.to_owned())
                 }
                 // If this comes too late, it is tried again.
@@ -139,6 +169,7 @@ pub fn next(s: &Snapshot) -> Step {
         // What can be had at once may be what makes it well.
         if let Err(why) = &s.well
             && plan.effect != Effect::Live
+            && !s.is_reverting
         {
             return ill(why);
         }
@@ -159,11 +190,11 @@ pub fn next(s: &Snapshot) -> Step {
         None => given,
         Some(_) => plan.effect != Effect::Live && s.recorded.iter().any(has_arrived),
     };
-    if is_judged {
+    if is_judged && !s.is_reverting {
         match &s.well {
             Err(why) => return ill(why),
             Ok(()) if !s.watched.is_zero() => {
-                let why = "it is the first that has this, and is watched for a minute";
+                let why = "configuration applied; monitoring the machine's health before the rollout continues";
                 return Step::Wait(why.to_owned());
             }
             Ok(()) => {}
@@ -171,11 +202,11 @@ pub fn next(s: &Snapshot) -> Step {
     }
     if plan.text.is_some() {
         return if !s.settled {
-            let why = "the patches have changed; it begins when they have stayed as they are for as long as spec.configuration.settle of the TalosCluster says (2 minutes where it says nothing, 15 where no patch is left)";
-            Step::Stand(Reason::Waiting, why.to_owned())
+            Step::Stand(Reason::Waiting, SETTLING.to_owned())
         } else if let Some(why) = &s.refused {
             let message = format!(
-                "{why}. No other machine is given it. Change or delete the patch; the same is tried again after 15 minutes"
+                "{why}. The rollout is stopped, and is retried every {} or when the patch changes",
+                minutes(s.patience)
             );
             Step::Stand(Reason::Refused, message)
         } else if let Some(why) = &s.blocked {
@@ -186,10 +217,12 @@ pub fn next(s: &Snapshot) -> Step {
             Step::AcquireLock
         };
     }
-    if plan.entries == s.recorded {
-        Step::Done
-    } else {
+    if plan.entries != s.recorded {
         Step::Record(plan.entries.clone())
+    } else if s.is_held && !s.settled {
+        Step::Stand(Reason::Waiting, SETTLING.to_owned())
+    } else {
+        Step::Done
     }
 }
 
@@ -207,6 +240,7 @@ mod tests {
             found: None,
             patch: "p".to_owned(),
             state,
+            previous: None,
             boot_id: None,
         }
     }
@@ -215,6 +249,9 @@ mod tests {
     fn lacks() -> Snapshot {
         Snapshot {
             recorded: Vec::new(),
+            is_outdated: false,
+            is_reverting: false,
+            is_held: false,
             plan: Ok(Plan {
                 entries: vec![entry(EntryState::Sending)],
                 text: Some("machine: {}".to_owned()),

@@ -1,4 +1,4 @@
-//! A configuration, as the engine runs it.
+//! Implements the engine's `Procedure` for configuration: the final check and the Talos request.
 
 use ichor_api::TalosMachine;
 use ichor_api::conditions::BlockedReason;
@@ -9,7 +9,7 @@ use ichor_talos::{ApplyMode, CallError, TalosClient};
 
 use super::gather::{Gathered, gather};
 use super::next::{Step, next};
-use super::{REVERT_STEP, STEP, TALOS_REFUSED, operation, perform, tries};
+use super::{OUTDATED_CRD, REVERT_STEP, STEP, TALOS_REFUSED, operation, perform, tries};
 use crate::context::Context;
 use crate::operation::engine::{Looked, Pass, Procedure, Unsent};
 use crate::operation::intent::new_intent;
@@ -104,11 +104,12 @@ impl Procedure for Configure<'_> {
     ) -> Looked<Self> {
         let mut now = Box::pin(gather(ctx, self.0, memory)).await?;
         // It is not sent yet.
-        memory.untried = false;
+        memory.configure.untried = false;
         let plan = before.snapshot.plan.as_ref();
         let records = plan.is_ok_and(|plan| !plan.entries.is_empty());
         let has_record = !(records && now.snapshot.recorded.is_empty());
         now.snapshot.intent = None;
+        now.snapshot.is_outdated = false;
         now.snapshot.lock_held = true;
         // What is on record by now is only about to be sent.
         now.snapshot.recorded.clone_from(&before.snapshot.recorded);
@@ -131,25 +132,25 @@ impl Procedure for Configure<'_> {
         let is_same = text(before).is_some() && text(before) == text(&now);
         let new = text(&now).and_then(open);
         let ready = match (talos, new, decision) {
-            _ if !has_record => {
-                let why = "the definition of TalosMachines is older than this agent and keeps no record of what stood there: kubectl ichor doctor says how to renew it";
-                Err(Unsent::Refused(
-                    BlockedReason::OutcomeUnknown,
-                    why.to_owned(),
-                ))
-            }
+            _ if !has_record => Err(Unsent::Refused(
+                BlockedReason::OutcomeUnknown,
+                OUTDATED_CRD.to_owned(),
+            )),
             (Some((client, base)), Some((new, effect)), Step::Send) if is_same => {
                 Ok((client, base, new, effect))
             }
             (Some(_), None, Step::Send) if is_same => {
-                let why = "the record of it has a secret that another key has sealed: take its document out by hand (talosctl edit machineconfig)";
+                let why =
+                    "a recorded document cannot be decrypted with the key in Secret ichor-records";
                 Err(Unsent::Refused(
                     BlockedReason::OutcomeUnknown,
                     why.to_owned(),
                 ))
             }
             (.., decision) => {
-                let why = format!("a last look gave {decision:?}, or another configuration");
+                let why = format!(
+                    "the configuration or the next step ({decision:?}) changed during the final check"
+                );
                 Err(Unsent::Changed(why))
             }
         };

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::operation::memory::Lasting;
+use super::state::Timer;
 use crate::settings::Settings;
 use crate::watches::Watches;
 
@@ -19,19 +19,19 @@ pub(super) enum Verdict {
 
 /// Records one health probe. `healthy` and the result are `None` when no trial is seen running.
 pub(super) fn assess(
-    timers: &mut Watches<Lasting>,
+    timers: &mut Watches<Timer>,
     settings: &Settings,
     healthy: Option<bool>,
     now: Duration,
 ) -> Option<Verdict> {
     // Time in which probes failed or did not run is not evidence of health.
-    if timers.unobserved_for(&Lasting::Tries, now) > Some(settings.etcd_deadline * 4) {
-        timers.note(&Lasting::Tries, false, now);
+    if timers.unobserved_for(&Timer::TrialHealthy, now) > Some(settings.etcd_deadline * 4) {
+        timers.note(&Timer::TrialHealthy, false, now);
     }
-    let age = timers.note(&Lasting::Trial, healthy.is_some(), now);
+    let age = timers.note(&Timer::Trial, healthy.is_some(), now);
     // Health must be continuous, because a crashing component runs briefly after each restart.
-    let healthy_for = timers.note(&Lasting::Tries, healthy == Some(true), now);
-    let unhealthy_for = timers.note(&Lasting::TrialUnhealthy, healthy == Some(false), now);
+    let healthy_for = timers.note(&Timer::TrialHealthy, healthy == Some(true), now);
+    let unhealthy_for = timers.note(&Timer::TrialUnhealthy, healthy == Some(false), now);
     let Some(healthy_for) = healthy_for else {
         return Some(if unhealthy_for? >= settings.configuration_trial / 2 {
             Verdict::Revert

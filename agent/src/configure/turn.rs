@@ -1,4 +1,4 @@
-//! Whose turn it is: what breaks the first machine reaches no second.
+//! Orders machines so that a change that breaks the first one does not reach a second.
 
 use ichor_api::TalosMachine;
 use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason as Reason};
@@ -14,7 +14,7 @@ pub(super) fn told(machine: &TalosMachine) -> Option<Reason> {
 }
 
 fn is_in_effect(entry: &ConfigurationEntry) -> bool {
-    matches!(entry.state, EntryState::Applied | EntryState::Staged)
+    entry.state == EntryState::Applied
 }
 
 /// Whether another machine than `machine` runs with `entry`.

@@ -1,5 +1,5 @@
-//! The TalosConfigPatch controller: a change wakes the machines that it may reach, and its status
-//! tells how far each has come.
+//! The TalosConfigPatch controller: caches parsed patches, triggers the machines that a change affects,
+//! and reports each patch's rollout in its status.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, PoisonError};
@@ -11,7 +11,11 @@ use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason, PatchReason, RE
 use ichor_api::config_patch::{PatchState, PatchedMachine, TalosConfigPatchStatus};
 use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::{TalosConfigPatch, TalosMachine};
-use ichor_rules::configuration::{Said, Wanted, is_of, wanted};
+use ichor_rules::configuration::{Said, Wanted, boot, is_dormant, is_of, wanted};
+use ichor_rules::patch_text::PatchError;
+use ichor_rules::shell::Command;
+use ichor_rules::text;
+use ichor_rules::unique::is_of_one_cluster;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::Api;
@@ -20,7 +24,7 @@ use kube::runtime::{WatchStreamExt, watcher};
 use tokio::time::MissedTickBehavior;
 
 use super::readable;
-use crate::configure::refusal;
+use crate::configure::{refusal, reverted};
 use crate::context::Context;
 use crate::errors;
 use crate::status::write;
@@ -76,7 +80,7 @@ pub async fn run(ctx: &Context) {
                 Ok(event) => event,
                 Err(error) => {
                     let error = errors::chain(&error);
-                    tracing::warn!(error, "cannot watch TalosConfigPatches; it is tried again");
+                    tracing::warn!(error, "failed to watch TalosConfigPatches; retrying");
                     continue;
                 }
             };
@@ -94,9 +98,12 @@ pub async fn run(ctx: &Context) {
                 Some(watcher::Event::Apply(mut patch)) => {
                     patch.metadata.managed_fields = None;
                     let (generation, of) = (patch.metadata.generation, cluster(&patch));
+                    let dormant = is_dormant(&patch);
                     let before = found.insert(uid(&patch), patch);
                     // Its own status is no change.
-                    if before.is_none_or(|before| before.metadata.generation != generation) {
+                    if before.is_none_or(|before| {
+                        before.metadata.generation != generation || is_dormant(&before) != dormant
+                    }) {
                         changed.get_or_insert_default().insert(of);
                     }
                 }
@@ -109,7 +116,9 @@ pub async fn run(ctx: &Context) {
         }
         if let Some(changed) = changed {
             let all = found.values().cloned().map(|mut patch| {
-                patch.status = None;
+                if !is_dormant(&patch) {
+                    patch.status = None;
+                }
                 patch
             });
             keep(ctx, ctx.said(all.collect()).await, changed);
@@ -190,9 +199,14 @@ async fn tell_all(
         .iter()
         .filter(|said| said.entries.is_err())
         .collect();
+    let failed: Vec<&TalosMachine> = machines
+        .iter()
+        .map(|(machine, _)| machine.as_ref())
+        .filter(|machine| boot::active_failure(&patches, machine).is_some())
+        .collect();
     let each = patches.iter().filter_map(|said| {
         let patch = found.get(&uid(&said.patch))?;
-        Some(tell(ctx, patch, said, &machines, &broken, tells_more).boxed())
+        Some(tell(ctx, patch, said, &machines, &broken, &failed, tells_more).boxed())
     });
     let each: Vec<BoxFuture<'_, _>> = each.collect();
     let written = futures::stream::iter(each).buffer_unordered(16);
@@ -211,6 +225,7 @@ async fn tell(
     said: &Said,
     machines: &[(Arc<TalosMachine>, Wanted)],
     broken: &[&Said],
+    failed: &[&TalosMachine],
     tells_more: bool,
 ) -> Option<TalosConfigPatch> {
     let mut told: Vec<PatchedMachine> = machines
@@ -221,7 +236,7 @@ async fn tell(
                 && said.reaches(machine)
                 && all.any(|(entry, (_, last))| said.says(entry, last))
         })
-        .map(|(machine, wanted)| stands(said, machine, wanted, broken))
+        .map(|(machine, wanted)| stands(said, machine, wanted, broken, failed))
         .collect();
     told.sort_by_key(|machine| (machine.state == PatchState::Applied, machine.name.clone()));
     let count = |state| {
@@ -234,18 +249,46 @@ async fn tell(
     let meant = i32::try_from(told.len()).unwrap_or(i32::MAX);
     let first = |state| {
         let machine = told.iter().find(|machine| machine.state == state);
-        machine.map_or_else(String::new, |m| format!("{}: {}", m.name, m.message))
+        machine.map_or_else(String::new, |m| {
+            // That message already names the machine that failed.
+            if m.reason == ConfigurationReason::Reverted.as_str() {
+                m.message.clone()
+            } else {
+                format!("{}: {}", m.name, m.message)
+            }
+        })
     };
     let is_conflict = |m: &PatchedMachine| m.reason == ConfigurationReason::Conflict.as_str();
+    let namespace = patch.metadata.namespace.as_deref().unwrap_or_default();
+    let needs_reboot = |m: &&PatchedMachine| {
+        m.state == PatchState::Staged || m.reason == ConfigurationReason::RebootPending.as_str()
+    };
+    let rebooting = i32::try_from(told.iter().filter(needs_reboot).count()).unwrap_or(i32::MAX);
+    let machines = text::count(meant, "machine");
     let (reason, message) = match &said.entries {
+        Err(why @ PatchError::Dormant) => {
+            let edit = Command::new("kubectl edit")
+                .object(
+                    "talosconfigpatch",
+                    patch.metadata.name.as_deref().unwrap_or_default(),
+                )
+                .namespace(namespace);
+            (
+                PatchReason::NotActedOn,
+                format!(
+                    "{why}. To activate the patch, change its spec, for example by adding a comment to spec.patch: {edit}"
+                ),
+            )
+        }
         Err(why) => {
-            let message =
-                format!("{why}. Machines keep what it set before, and their documents as they are");
+            let message = format!(
+                "{why}. Until the patch is fixed, machines keep the values that it set earlier"
+            );
             (PatchReason::Unusable, message)
         }
         Ok(_) if meant == 0 => {
             let message = format!(
-                "it changes no machine: spec.target matches no approved one of cluster {} that has such entries (only control planes have etcd's), or patches of a higher priority set the same",
+                "the patch affects no machine: spec.target matches no approved machine of TalosCluster {} that uses these settings (cluster.* applies only to control planes), or other patches override all its entries",
                 patch.spec.cluster_ref.name
             );
             (PatchReason::Pending, message)
@@ -256,19 +299,20 @@ async fn tell(
             (PatchReason::Conflict, told.unwrap_or_default())
         }
         Ok(_) if refused > 0 => (PatchReason::Refused, first(PatchState::Refused)),
-        Ok(_) if staged > 0 && applied + staged == meant => {
+        Ok(_) if rebooting > 0 && applied + rebooting == meant => {
             let message = format!(
-                "{staged} of {meant} machines run with it after their next boot: kubectl ichor reboot --pending"
+                "reboot required on {rebooting} of {machines} (staged on {staged}). To reboot: {}",
+                Command::new("kubectl ichor reboot --pending").namespace(namespace)
             );
             (PatchReason::RebootPending, message)
         }
         Ok(_) if applied < meant => {
             let open = first(PatchState::Pending);
-            let message = format!("{applied} of {meant} machines run with it. {open}");
+            let message = format!("applied to {applied} of {machines}. {open}");
             (PatchReason::Pending, message)
         }
         Ok(_) => {
-            let message = format!("{applied} machines run with it");
+            let message = format!("applied to {machines}");
             (PatchReason::Applied, message)
         }
     };
@@ -299,7 +343,7 @@ async fn tell(
         && !errors::is_conflict(error)
         && !errors::is_not_found(error)
     {
-        tracing::warn!(patch = patch.metadata.name, %error, "cannot say how far it has come");
+        tracing::warn!(patch = patch.metadata.name, %error, "failed to update the TalosConfigPatch status");
     }
     written.ok()
 }
@@ -327,6 +371,7 @@ fn stands(
     machine: &TalosMachine,
     wanted: &Wanted,
     broken: &[&Said],
+    failed: &[&TalosMachine],
 ) -> PatchedMachine {
     let name = machine.metadata.name.clone().unwrap_or_default();
     let status = machine.status.as_ref();
@@ -345,17 +390,45 @@ fn stands(
             state: PatchState::Pending,
             reason: ConfigurationReason::Waiting.as_str().to_owned(),
             message: format!(
-                "patch {last} cannot be used, and may have a part in the same document: correct or delete it"
+                "waiting for TalosConfigPatch {last}, which is unusable and may set part of the same document. Fix or delete that patch"
             ),
+            since: None,
+        };
+    }
+    let is_recorded = |entry, value: &String| {
+        recorded
+            .iter()
+            .any(|r| is_of(r, entry) && r.value == *value && !r.patch.is_empty())
+    };
+    let missing = own
+        .clone()
+        .filter(|(entry, (value, _))| !is_recorded(*entry, value));
+    let missing: Vec<_> = missing
+        .map(|(entry, (value, _))| (entry.clone(), Some(value.clone())))
+        .collect();
+    let rejects = |other: &&TalosMachine| {
+        is_of_one_cluster(other, machine)
+            && other.boot_failure().is_some_and(|failure| {
+                missing
+                    .iter()
+                    .any(|change| boot::contains(&failure.changes, change))
+            })
+    };
+    if let Some(message) = failed.iter().copied().find(rejects).and_then(reverted) {
+        return PatchedMachine {
+            name,
+            state: PatchState::Refused,
+            reason: ConfigurationReason::Reverted.as_str().to_owned(),
+            message,
             since: None,
         };
     }
     let own = own.map(|(entry, (value, _))| {
         let mut recorded = recorded.iter();
-        recorded.find(|r| is_of(r, entry) && r.value == *value)
+        recorded.find(|r| is_of(r, entry) && r.value == *value && !r.patch.is_empty())
     });
     let own: Vec<Option<&ConfigurationEntry>> = own.collect();
-    if let Some((reason, message)) = own.iter().flatten().find_map(|own| refusal(own, &name)) {
+    if let Some((reason, message)) = own.iter().flatten().find_map(|own| refusal(own, machine)) {
         return PatchedMachine {
             name,
             state: PatchState::Refused,
@@ -372,10 +445,27 @@ fn stands(
     // It may tell of another patch's entry, or of what the machine tried before.
     let others: Vec<String> = recorded
         .iter()
-        .filter_map(|own| refusal(own, &name))
+        .filter_map(|own| refusal(own, machine))
         .map(|(_, message)| message)
         .collect();
-    let condition = condition.filter(|told| !others.contains(&told.message));
+    let condition = condition.filter(|told| {
+        !others.contains(&told.message) && told.reason != ConfigurationReason::Reverted.as_str()
+    });
+    let reboot_pending = ConfigurationReason::RebootPending.as_str();
+    let awaits_reboot = !missing.is_empty()
+        && missing
+            .iter()
+            .all(|change| boot::contains(machine.pending_boot_changes(), change));
+    if awaits_reboot && condition.is_none() && machine.condition(CONFIG_APPLIED).is_some() {
+        let message = "reboot required; the change is not staged on this machine yet".to_owned();
+        return PatchedMachine {
+            name,
+            state: PatchState::Pending,
+            reason: reboot_pending.to_owned(),
+            message,
+            since: None,
+        };
+    }
     let refused = ConfigurationReason::Refused.as_str();
     let is = |any: [EntryState; 2]| any.iter().any(|state| states.contains(state));
     let state = if is([EntryState::Sending, EntryState::Tried]) {
@@ -391,6 +481,9 @@ fn stands(
     };
     let applied = ConfigurationReason::Applied.as_str();
     let condition = condition.filter(|c| state != PatchState::Applied && c.reason != applied);
+    // The reboot may be pending for another patch.
+    let condition = condition
+        .filter(|c| c.reason != reboot_pending || awaits_reboot || state == PatchState::Staged);
     PatchedMachine {
         name,
         state,
@@ -398,7 +491,7 @@ fn stands(
         message: match condition {
             Some(condition) => condition.message.clone(),
             None if state == PatchState::Pending => {
-                "it is given this later, and not at all while another machine refuses it".to_owned()
+                "queued; the patch is applied unless it fails on another machine first".to_owned()
             }
             None => String::new(),
         },

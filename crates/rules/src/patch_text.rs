@@ -1,15 +1,15 @@
-//! The text of a TalosConfigPatch, as far as it can be judged without Talos: it parses,
-//! and speaks of what a patch may change.
-//! Asked at admission, and by the plugin before anything is sent.
+//! Checks the syntax and structure of a patch, for admission, the agent and the plugin.
 //!
 //! Messages name lines, keys and pointers, never values: a patch may hold a secret.
 
 pub mod limits;
 
+use ichor_api::common::one_line;
 use serde_json::{Map, Value};
 use serde_saphyr::Spanned;
 
 use self::limits::{DEPTH, Limit};
+use crate::text::printable;
 
 /// What Talos' v1alpha1 document has at its top.
 const SECTIONS: [&str; 5] = ["version", "debug", "persist", "machine", "cluster"];
@@ -18,7 +18,7 @@ const SECTIONS: [&str; 5] = ["version", "debug", "persist", "machine", "cluster"
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PatchError {
     /// No YAML, and so no JSON either.
-    #[error("line {line}: it is no YAML: {cause}")]
+    #[error("line {line}: invalid YAML: {cause}")]
     NotYaml {
         /// Where, counted from 1.
         line: u64,
@@ -29,7 +29,7 @@ pub enum PatchError {
     #[error(transparent)]
     Exceeds(#[from] Limit),
     /// Nothing but blanks and comments.
-    #[error("it says nothing")]
+    #[error("the patch is empty")]
     Empty,
     /// A document that is no piece of configuration.
     #[error("line {line}: {problem}")]
@@ -50,6 +50,16 @@ pub enum PatchError {
     /// The Secret that it stands in cannot be read.
     #[error("{0}")]
     Secret(String),
+    /// An earlier release stored the patch and promised not to apply it.
+    #[error(
+        "the patch is inactive because an earlier release of Ichor stored it without applying it"
+    )]
+    Dormant,
+}
+
+/// Shortens and escapes text from a patch for use in a message.
+pub(crate) fn excerpt(text: &str) -> String {
+    one_line(&printable(text), 300)
 }
 
 /// The documents of `text` that say something, each with the line that it begins on,
@@ -96,16 +106,16 @@ fn first_line(text: &str) -> String {
     let line = text.lines().next().unwrap_or_default().trim();
     // The parser quotes the number, which may be a password.
     if line.contains("finite") {
-        return "a value reads as a number without bounds: put it in quotes".to_owned();
+        return "an unquoted value is not a finite number. Put the value in quotes".to_owned();
     }
-    line.to_owned()
+    excerpt(line)
 }
 
 /// One document of a strategic merge.
 fn strategic(line: u64, document: &Value) -> Result<(), PatchError> {
     let wrong = |problem: String| Err(PatchError::Document { line, problem });
     let Value::Object(document) = document else {
-        let why = "the document is no mapping, and a list of operations is not taken: write machine: {sysctls: {vm.swappiness: \"10\"}}";
+        let why = "the document must be a mapping; RFC 6902 patches are not supported. Example: machine: {sysctls: {vm.swappiness: \"10\"}}";
         return wrong(why.to_owned());
     };
     let named = |key: &str| match document.get(key) {
@@ -113,13 +123,13 @@ fn strategic(line: u64, document: &Value) -> Result<(), PatchError> {
         Some(Value::String(text)) if !text.is_empty() => Ok(true),
         Some(_) => Err(PatchError::Document {
             line,
-            problem: format!("{key} is no word"),
+            problem: format!("{key} must be a non-empty string"),
         }),
     };
     match (named("apiVersion")?, named("kind")?) {
         (true, true) => Ok(()),
-        (true, false) => wrong("the document has an apiVersion and no kind".to_owned()),
-        (false, true) => wrong("the document has a kind and no apiVersion".to_owned()),
+        (true, false) => wrong("the document has an apiVersion but no kind".to_owned()),
+        (false, true) => wrong("the document has a kind but no apiVersion".to_owned()),
         (false, false) => machine_config(line, document),
     }
 }
@@ -133,7 +143,8 @@ fn machine_config(line: u64, document: &Map<String, Value>) -> Result<(), PatchE
         return Err(PatchError::Document {
             line,
             problem: format!(
-                "{strange:?} is no part of machine configuration: a document has {} at its top, or an apiVersion and a kind",
+                "unknown top-level field \"{}\". Expected one of {}, or apiVersion and kind",
+                excerpt(strange),
                 SECTIONS.join(", ")
             ),
         });
@@ -151,7 +162,7 @@ fn machine_config(line: u64, document: &Map<String, Value>) -> Result<(), PatchE
         {
             return Err(PatchError::Document {
                 line,
-                problem: format!("{section} is no mapping"),
+                problem: format!("{section} must be a mapping"),
             });
         }
     }
@@ -159,7 +170,7 @@ fn machine_config(line: u64, document: &Map<String, Value>) -> Result<(), PatchE
         .get("machine")
         .is_some_and(|machine| machine.get("type").is_some())
     {
-        let problem = "a patch does not change /machine/type: a machine's type is its TalosMachine's spec.role, which never changes".to_owned();
+        let problem = "a patch cannot change /machine/type, which must match the immutable spec.role of the TalosMachine".to_owned();
         return Err(PatchError::Document { line, problem });
     }
     Ok(())
@@ -189,43 +200,26 @@ mod tests {
     #[test]
     fn what_is_wrong_is_told_with_its_line() {
         let cases = [
-            ("", "it says nothing"),
-            ("# only\n---\n# comments\n", "it says nothing"),
-            ("machine:\n  a: 1\n  a: 2\n", "line 3: it is no YAML"),
-            ("machine:\n  a: [1\ncluster: {}\n", "it is no YAML"),
-            (
-                "machine: {}\n---\nhello\n",
-                "line 3: the document is no mapping",
-            ),
-            ("hello", "line 1: the document is no mapping"),
-            (
-                "machine: {}\n---\n- op: add\n",
-                "line 3: the document is no mapping",
-            ),
-            (
-                "mashine: {}\n",
-                "line 1: \"mashine\" is no part of machine configuration",
-            ),
-            (
-                "machine: {}\n---\nkind: HostnameConfig\n",
-                "line 3: the document has a kind and no apiVersion",
-            ),
-            (
-                "apiVersion: v1alpha1\n",
-                "line 1: the document has an apiVersion and no kind",
-            ),
-            ("apiVersion: 1\nkind: X\n", "line 1: apiVersion is no word"),
-            ("machine: yes please\n", "line 1: machine is no mapping"),
-            ("{}", "line 1: the document is empty"),
-            (
-                "machine:\n  type: worker\n",
-                "line 1: a patch does not change /machine/type",
-            ),
+            "",
+            "# only\n---\n# comments\n",
+            "machine:\n  a: 1\n  a: 2\n",
+            "machine:\n  a: [1\ncluster: {}\n",
+            "machine: {}\n---\nhello\n",
+            "hello",
+            "machine: {}\n---\n- op: add\n",
+            "mashine: {}\n",
+            "\"\\e[2J\": {}\n",
+            "machine: {}\n---\nkind: HostnameConfig\n",
+            "apiVersion: v1alpha1\n",
+            "apiVersion: 1\nkind: X\n",
+            "machine: yes please\n",
+            "{}",
+            "machine:\n  type: worker\n",
         ];
-        for (text, part) in cases {
-            let said = said(text);
-            assert!(said.contains(part), "{text:?}: {said}");
-        }
+        let messages = cases.map(|text| format!("{text:?}\n  {}", said(text)));
+        insta::with_settings!({snapshot_path => "patch_text/snapshots"}, {
+            insta::assert_snapshot!(messages.join("\n"));
+        });
     }
 
     #[test]
@@ -263,6 +257,9 @@ mod tests {
         }
         assert_eq!(check(&bomb), Err(Limit::Values.into()));
         assert_eq!(check(&"- ".repeat(10_000)), Err(Limit::Depth.into()));
-        assert!(said(&"[".repeat(10_000)).contains("it is no YAML"));
+        assert!(matches!(
+            check(&"[".repeat(10_000)),
+            Err(PatchError::Exceeds(Limit::Depth))
+        ));
     }
 }

@@ -1,5 +1,4 @@
-//! `kubectl ichor config import FILE...`: patches that were written for talosctl or talhelper, as
-//! TalosConfigPatches.
+//! `kubectl ichor config import`: converts talosctl and talhelper patches to TalosConfigPatches.
 
 use std::fs::File;
 use std::io::Read as _;
@@ -10,12 +9,14 @@ use ichor_api::config_patch::PATCH_LIMIT;
 use ichor_rules::configuration::{Entries, patch, read};
 use ichor_rules::patch_text::limits::{self, Limit};
 use ichor_rules::patch_text::{PatchError, documents};
+use ichor_rules::text::{count, is_unprintable, printable};
 use ichor_rules::yaml;
 use serde_json::{Value, json};
 
-use crate::cli::ImportArgs;
+use crate::cli::{ImportArgs, Output};
 use crate::error::{Error, exit};
 use crate::io::Io;
+use crate::output;
 
 /// A patch as it was found.
 struct Found {
@@ -35,7 +36,8 @@ struct Imported {
 }
 
 /// Prints them, and tells what is left out.
-pub fn run(args: &ImportArgs, io: &mut Io<'_>) -> Result<u8, Error> {
+pub fn run(args: &ImportArgs, format: Option<Output>, io: &mut Io<'_>) -> Result<u8, Error> {
+    output::only(format, &output::DOCUMENTS, "config import")?;
     let mut cluster = args.of.clone();
     let mut found = Vec::new();
     for file in &args.files {
@@ -63,7 +65,7 @@ pub fn run(args: &ImportArgs, io: &mut Io<'_>) -> Result<u8, Error> {
         }
     }
     let cluster = cluster.ok_or_else(|| {
-        Error::Usage("say which TalosCluster the patches are for: --of CLUSTER".to_owned())
+        Error::Usage("the TalosCluster name is required. Add --of CLUSTER".to_owned())
     })?;
     let mut all: Vec<Imported> = Vec::new();
     let mut left = Vec::new();
@@ -84,8 +86,13 @@ pub fn run(args: &ImportArgs, io: &mut Io<'_>) -> Result<u8, Error> {
             let is_plain = ["$", "{{", "ENC["].iter().all(|mark| !text.contains(mark));
             if !is_plain {
                 left.push(format!(
-                    "  {}: {key}, whose value is a template or encrypted",
-                    found.name
+                    "  {}: {}: the value contains a variable, a template or encrypted text",
+                    found.name,
+                    if key.is_empty() {
+                        "unnamed document"
+                    } else {
+                        key
+                    }
                 ));
             }
             is_plain
@@ -99,26 +106,44 @@ pub fn run(args: &ImportArgs, io: &mut Io<'_>) -> Result<u8, Error> {
             }
         }
     }
-    let manifests: Vec<String> = all
-        .iter()
-        .map(|one| yaml::manifest(&one.manifest))
-        .collect();
-    io.out(&manifests.join("---\n"));
-    let count = all.len();
-    if count == 0 {
-        io.note("Nothing of this can be set by a TalosConfigPatch yet.");
+    let manifests: Vec<&Value> = all.iter().map(|one| &one.manifest).collect();
+    print(&manifests, format, io)?;
+    if all.is_empty() {
+        io.note("No TalosConfigPatch was generated: the input contains no supported settings.");
     } else {
         io.note(&format!(
-            "{count} TalosConfigPatches for cluster {cluster}. What its machines have already counts as applied: nothing changes there."
+            "Generated {} for TalosCluster {}. Values that a machine already has will count as applied.",
+            count(all.len(), "TalosConfigPatch"), printable(&cluster)
         ));
     }
     if !left.is_empty() {
-        io.note(
-            "Left to talosctl, or to be written as documents that patches take (LinkConfig, TimeSyncConfig, RegistryMirrorConfig and others):",
-        );
-        io.note(&left.join("\n"));
+        io.note("These settings were not imported. Manage them with talosctl, or rewrite them as supported documents such as LinkConfig:");
+        for line in &left {
+            io.note(&printable(line));
+        }
     }
-    Ok(if count == 0 { exit::ERROR } else { exit::DONE })
+    Ok(if all.is_empty() {
+        exit::ERROR
+    } else {
+        exit::DONE
+    })
+}
+
+fn print(manifests: &[&Value], format: Option<Output>, io: &mut Io<'_>) -> Result<(), Error> {
+    if format == Some(Output::Json) {
+        let list = json!({"apiVersion": "v1", "kind": "List", "items": manifests});
+        return output::document(io, Output::Json, &list);
+    }
+    for manifest in manifests {
+        // This layout suits a file in Git, but does not escape every unprintable character.
+        let text = yaml::manifest(manifest);
+        if text.contains(|c| c != '\n' && is_unprintable(c)) {
+            output::document(io, Output::Yaml, manifest)?;
+        } else {
+            output::print_serialized(io, Output::Yaml, &text);
+        }
+    }
+    Ok(())
 }
 
 fn imported(
@@ -223,7 +248,7 @@ fn text_of(file: &Path) -> Result<String, Error> {
     } else {
         file
     };
-    let name = file.display().to_string();
+    let name = printable(&file.to_string_lossy()).into_owned();
     let unreadable = |error: &dyn std::error::Error| Error::Failed {
         what: format!("failed to read {name}: {error}"),
         next: String::new(),
@@ -242,7 +267,7 @@ fn text_of(file: &Path) -> Result<String, Error> {
 
 fn exceeds(name: &str, limit: Limit) -> Error {
     Error::Failed {
-        what: format!("cannot import {name}: {limit}"),
+        what: format!("cannot import {}: {limit}", printable(name)),
         next: String::new(),
     }
 }

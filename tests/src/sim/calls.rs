@@ -1,4 +1,4 @@
-//! What reached the simulated nodes.
+//! The log of Talos API requests that the simulated machines received.
 
 use std::sync::{Arc, Mutex};
 

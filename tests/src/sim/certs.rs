@@ -1,5 +1,5 @@
-//! Certificates as Talos makes them: an Ed25519 authority, server certificates that are made anew
-//! at each boot, and a client certificate whose organisations are its roles.
+//! Issues certificates as Talos does: an Ed25519 CA, new server certificates at each boot, and client
+//! certificates that carry roles as organizations.
 
 use std::fmt::Write as _;
 use std::net::Ipv4Addr;
@@ -75,7 +75,11 @@ impl TalosCa {
         let verifier =
             WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider))
                 .build()
-                .map_err(|e| BedError::Refused(format!("no client verifier: {e}")))?;
+                .map_err(|e| {
+                    BedError::Refused(format!(
+                        "failed to create the client certificate verifier: {e}"
+                    ))
+                })?;
         let (chain, key) = self.server(host, address)?;
         let mut tls = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()?

@@ -70,8 +70,8 @@ fn number<'de, D: Deserializer<'de>>(value: D) -> Result<u64, D::Error> {
         Value::String(text) => text.parse().map_err(serde::de::Error::custom),
         Value::Number(number) => number
             .as_u64()
-            .ok_or_else(|| serde::de::Error::custom("no unsigned number")),
-        other => Err(serde::de::Error::custom(format!("{other} is no number"))),
+            .ok_or_else(|| serde::de::Error::custom("expected an unsigned number")),
+        other => Err(serde::de::Error::custom(format!("{other} is not a number"))),
     }
 }
 
@@ -294,7 +294,7 @@ impl EtcdClient {
     ) -> Result<T, EtcdError> {
         let answer = self.post(url, path, body, limit).await?;
         serde_json::from_slice(&answer)
-            .map_err(|e| EtcdError::Refused(format!("{path}: odd answer: {e}")))
+            .map_err(|e| EtcdError::Refused(format!("{path}: unexpected response: {e}")))
     }
 
     /// The members. With `leader`, by consent of a quorum; else what this member knows.
@@ -382,7 +382,7 @@ impl EtcdClient {
     /// The database with its trailing hash.
     pub(super) async fn snapshot(&self, url: &str) -> Result<Vec<u8>, EtcdError> {
         use base64::Engine as _;
-        let odd = |e: String| EtcdError::Refused(format!("snapshot: odd answer: {e}"));
+        let odd = |e: String| EtcdError::Refused(format!("snapshot: unexpected response: {e}"));
         let body = self
             .post(
                 url,

@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 use super::etcd::{EtcdError, Member};
 use super::lock;
 use super::node::Node;
+use super::static_pods::extra_args;
 use crate::process::Process;
 
 /// What the service is doing, in Talos' words.
@@ -80,6 +81,8 @@ struct Inner {
     cut: bool,
     /// Learners stay learners.
     hold_learner: bool,
+    /// `cluster.etcd.extraArgs` at boot. Talos does not restart etcd when they change.
+    arguments: Vec<(String, String)>,
     runner: Option<(CancellationToken, JoinHandle<()>)>,
 }
 
@@ -102,7 +105,7 @@ impl Inner {
 /// The service on one node.
 #[derive(Debug)]
 pub(super) struct EtcdService {
-    data: PathBuf,
+    pub(super) data: PathBuf,
     inner: std::sync::Mutex<Inner>,
     changed: Notify,
 }
@@ -122,6 +125,7 @@ impl EtcdService {
                 frozen: false,
                 cut: false,
                 hold_learner: false,
+                arguments: Vec::new(),
                 runner: None,
             }),
             changed: Notify::new(),
@@ -218,6 +222,8 @@ impl EtcdService {
 
     /// Starts the service; it runs until [`EtcdService::stop`].
     pub(super) fn start(self: &Arc<Self>, node: &Arc<Node>, start: Start) {
+        let arguments = extra_args(&node.active_config(), "/cluster/etcd", "");
+        lock(&self.inner).arguments = arguments;
         let stop = CancellationToken::new();
         let runner = tokio::spawn(Arc::clone(self).run(Arc::clone(node), stop.clone(), start));
         let before = lock(&self.inner).runner.replace((stop, runner));
@@ -272,7 +278,7 @@ impl EtcdService {
             self.set(State::Preparing, "Running pre state");
             loop {
                 while lock(&self.inner).held {
-                    self.set(State::Waiting, "stopped from outside");
+                    self.set(State::Waiting, "stopped by the simulator");
                     let changed = self.changed.notified();
                     if lock(&self.inner).held {
                         // A timer beside it: a notice between the two looks would be lost.
@@ -329,7 +335,7 @@ impl EtcdService {
         self.set(State::Preparing, "joining etcd");
         let cluster = node
             .cluster()
-            .ok_or_else(|| EtcdError::Silent("the simulation is over".to_owned()))?;
+            .ok_or_else(|| EtcdError::Silent("the simulator has stopped".to_owned()))?;
         let url = cluster.etcd_with_leader(node, None).await?;
         let peer_url = node.peer_url();
         let client = &cluster.etcd;
@@ -363,7 +369,7 @@ impl EtcdService {
     }
 
     fn spawn(&self, node: &Arc<Node>, initial: &Initial) -> Result<Arc<Process>, String> {
-        let cluster = node.cluster().ok_or("the simulation is over")?;
+        let cluster = node.cluster().ok_or("the simulator has stopped")?;
         let (peer, client) = (node.peer_url(), node.client_url());
         std::fs::create_dir_all(&self.data).map_err(|e| e.to_string())?;
         let mut command = Command::new(&cluster.options.etcd);
@@ -386,6 +392,14 @@ impl EtcdService {
             // Calm enough for two busy cores, quick enough for tests.
             .args(["--heartbeat-interval", "150", "--election-timeout", "1500"])
             .args(["--unsafe-no-fsync", "--log-level", "warn"]);
+        for (name, value) in &lock(&self.inner).arguments {
+            let mut value = value.clone();
+            // Simulated machines share one network stack, so each listens on its own address.
+            for shared in ["0.0.0.0", "[::]", "127.0.0.1", "localhost"] {
+                value = value.replace(&format!("//{shared}:"), &format!("//{}:", node.home));
+            }
+            command.arg(format!("--{name}={value}"));
+        }
         if !initial.members.is_empty() {
             let members: Vec<String> = initial
                 .members
@@ -484,7 +498,7 @@ impl EtcdService {
     /// that fails it says what each attempt met.
     pub(super) async fn leave(&self, node: &Arc<Node>) -> Result<(), String> {
         let id = self.local_member_id(node).await?;
-        let cluster = node.cluster().ok_or("the simulation is over")?;
+        let cluster = node.cluster().ok_or("the simulator has stopped")?;
         let timings = node.timings();
         let end = Instant::now() + timings.leave_retry_for;
         let mut met: Vec<String> = Vec::new();

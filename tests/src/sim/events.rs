@@ -1,4 +1,4 @@
-//! A machine's events: kept in memory, lost at its restart.
+//! A machine's in-memory event stream, which a reboot clears.
 
 use std::collections::VecDeque;
 

@@ -1,10 +1,8 @@
 //! Simulated Talos machines over a real etcd.
 //!
-//! Each machine has an address of its own in 127.0.0.0/8: Talos' API on port 50000 over mTLS with
-//! certificates made like Talos', and behind each control plane a real etcd process on ports 2379
-//! and 2380. What a machine does when it is told to leave, to reset or to reboot, and what it does
-//! when its power goes or comes, follows Talos' own code, traps included; only
-//! the times are shorter ([`Timings`]).
+//! Each machine has its own address in 127.0.0.0/8 and serves the Talos API on port 50000 over mTLS.
+//! Each control plane runs a real etcd on ports 2379 and 2380. Leaving etcd, resets, reboots and power
+//! failures behave as in Talos, including its pitfalls, but take less time ([`Timings`]).
 //!
 //! ```no_run
 //! # use std::{path::Path, sync::Arc};
@@ -31,6 +29,7 @@ mod network;
 mod node;
 mod options;
 mod pings;
+mod restore;
 mod sequence;
 mod static_pods;
 mod wire;
@@ -95,7 +94,7 @@ impl SimCluster {
         let count = control_planes + options.workers + options.named.len();
         if count > MOST {
             return Err(BedError::Refused(format!(
-                "{count} simulated machines are more than {MOST}"
+                "cannot simulate {count} machines; the limit is {MOST}"
             )));
         }
         let subnet = free_subnet(count)?;
@@ -259,7 +258,7 @@ impl SimCluster {
             .iter()
             .map(|(_, url)| self.shared.etcd.members(url, true).boxed());
         first_ok(asked).await.map_err(|error| {
-            BedError::Refused(format!("no etcd member with a leader answers: {error}"))
+            BedError::Refused(format!("no reachable etcd member has a leader: {error}"))
         })
     }
 
@@ -341,7 +340,7 @@ async fn first_ok<T, E: From<EtcdError>>(
 ) -> Result<T, E> {
     let asked: Vec<_> = asked.into_iter().collect();
     if asked.is_empty() {
-        return Err(EtcdError::Silent("no etcd runs".to_owned()).into());
+        return Err(EtcdError::Silent("no etcd member is running".to_owned()).into());
     }
     futures::future::select_ok(asked)
         .await
@@ -364,7 +363,7 @@ fn free_subnet(count: usize) -> Result<[u8; 2]> {
         }
     }
     Err(BedError::Refused(
-        "no free range of addresses in 127.0.0.0/8; is loopback up with its /8?".to_owned(),
+        "no free address range in 127.0.0.0/8. Check that the loopback interface is up with a /8 prefix".to_owned(),
     ))
 }
 

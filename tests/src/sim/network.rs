@@ -1,5 +1,5 @@
-//! What a machine reaches with the network that its configuration gives it. Addresses for documentation
-//! (203.0.113.0/24) and names that never exist (`.invalid`) lead nowhere.
+//! Simulates the effect of network configuration. Addresses in 203.0.113.0/24 and `.invalid` names
+//! are unreachable.
 
 use ichor_rules::patch_text::documents;
 

@@ -1,5 +1,4 @@
-//! One simulated machine: its disk, its power, its line, its services, and what can be done to it
-//! from outside.
+//! One simulated machine: its disk, power, network and services, and the faults that tests inject.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -103,6 +102,8 @@ pub(super) struct Disk {
     pub(super) broken: bool,
     /// An operating system is on it.
     pub(super) os: bool,
+    /// Talos was installed on it, as opposed to booted from an ISO.
+    pub(super) installed: bool,
     /// STATE: the installation's ID, where it is configured.
     pub(super) node_id: Option<String>,
     /// The configuration that it boots with: what it was given.
@@ -128,6 +129,8 @@ pub(super) struct Inner {
     pub(super) active: Option<String>,
     /// Whether it was given one since its last boot.
     pub(super) is_written: bool,
+    /// What another client writes just before the next configuration is applied.
+    pub(super) racing_write: Option<String>,
     /// Its own configuration keeps everybody from it.
     pub(super) cut_off: bool,
     /// Ends when it no longer goes back by itself from what it tries.
@@ -199,12 +202,14 @@ impl Node {
             disk: Disk {
                 broken: false,
                 os: true,
+                installed: plan.configured,
                 node_id: plan.configured.then(node_id),
                 config: None,
                 ephemeral: plan.configured,
             },
             active: None,
             is_written: false,
+            racing_write: None,
             cut_off: false,
             trial: CancellationToken::new(),
             kubelet_crashes: false,
@@ -514,6 +519,7 @@ impl Node {
             inner.disk = Disk {
                 broken: false,
                 os: true,
+                installed: false,
                 node_id: None,
                 config: None,
                 ephemeral: false,
@@ -599,7 +605,7 @@ impl Node {
         let stage = self.now().stage;
         if stage != ichor_talos::Stage::Maintenance {
             return Err(BedError::Refused(format!(
-                "{} is not in maintenance but at stage {stage}; only a machine without configuration can join",
+                "{} cannot join: it is at stage {stage}, not in maintenance mode",
                 self.name
             )));
         }
@@ -624,8 +630,17 @@ impl Node {
         active.unwrap_or_else(|| self.config())
     }
 
+    /// Simulates another client that writes `config` just before the next configuration is applied.
+    pub fn write_before_next_apply(&self, config: String) {
+        lock(&self.inner).racing_write = Some(config);
+    }
+
     /// Takes another configuration.
     pub fn reconfigure(self: &Arc<Self>, config: String, mode: ApplyMode) {
+        let racing = lock(&self.inner).racing_write.take();
+        if let Some(racing) = racing {
+            self.reconfigure(racing, ApplyMode::Now);
+        }
         let active = self.active_config();
         let mut inner = super::lock(&self.inner);
         inner.trial.cancel();
@@ -692,11 +707,11 @@ impl Node {
             return Ok(());
         }
         let Some(cluster) = self.cluster() else {
-            return Err("the simulation is over".to_owned());
+            return Err("the simulator has stopped".to_owned());
         };
         match cluster.etcd.status(&self.client_url()).await {
-            Ok(status) if status.learner => Err("its etcd is still a learner".to_owned()),
-            Ok(status) if status.leader == 0 => Err("its etcd knows no leader".to_owned()),
+            Ok(status) if status.learner => Err("the etcd member is still a learner".to_owned()),
+            Ok(status) if status.leader == 0 => Err("the etcd member has no leader".to_owned()),
             Ok(_) => Ok(()),
             Err(error) => Err(error.to_string()),
         }

@@ -1,4 +1,4 @@
-//! How a simulated cluster is made.
+//! Options and timings of a simulated cluster.
 
 use std::path::PathBuf;
 use std::sync::Arc;

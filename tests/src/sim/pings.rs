@@ -1,6 +1,5 @@
-//! What Talos' API does about HTTP/2 pings. It is grpc-go with its defaults: pings that come while
-//! nothing is answered are counted, and the fourth ends the connection and every call on it
-//! (`handlePing` in `internal/transport/http2_server.go`).
+//! Enforces grpc-go's default HTTP/2 ping policy, as Talos does: the fourth ping without a response in
+//! between closes the connection (`handlePing` in `internal/transport/http2_server.go`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,4 +1,4 @@
-//! What a machine does by itself, step by step: boot, reset, reboot, shutdown.
+//! The boot, reset, reboot and shutdown sequences of a simulated machine.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -131,6 +131,7 @@ impl Node {
             }
             if inner.disk.node_id.is_none() && inner.platform_config {
                 inner.disk.node_id = Some(node_id());
+                inner.disk.installed = true;
                 inner.start = Start::Join;
             }
             if let (None, AfterWipe::At(address)) = (&inner.disk.node_id, inner.after_wipe) {
@@ -206,6 +207,7 @@ impl Node {
         let life = self.update(|inner| {
             inner.disk.config = config;
             inner.disk.node_id = Some(node_id());
+            inner.disk.installed = true;
             inner.start = Start::Join;
             if let AfterWipe::At(_) = inner.after_wipe {
                 // Its configuration says where it answers.
@@ -272,7 +274,7 @@ impl Node {
 
     fn report(&self, result: crate::Result<()>) {
         if let Err(error) = result {
-            tracing::error!(node = %self.name, %error, "the simulated API cannot be opened");
+            tracing::error!(node = %self.name, %error, "failed to start the simulated Talos API");
         }
     }
 

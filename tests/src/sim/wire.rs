@@ -1,5 +1,4 @@
-//! The line to a simulated machine: it can be cut (nothing passes, nobody is told), it dies with
-//! the machine's power, and it is where TLS is spoken and pings are punished.
+//! The transport of a simulated machine: TLS, ping limits, network partitions and power loss.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};

@@ -1,10 +1,12 @@
-//! TalosConfigPatches: given to one machine after the other, and taken back.
+//! Tests the rollout and removal of TalosConfigPatches.
 
 use std::time::Duration;
 
 use ichor_agent::failpoint::POINTS;
+use ichor_api::conditions::CONFIG_APPLIED;
 use ichor_api::config_patch::PatchedMachine;
-use ichor_api::{TalosConfigPatch, TalosMachine, names};
+use ichor_api::machine::EntryState;
+use ichor_api::{ConditionStatus, TalosConfigPatch, TalosMachine, names};
 use ichor_talos::ApplyMode;
 use ichor_tests::bed::objects::NAMESPACE;
 use ichor_tests::secrets::MARK;
@@ -16,7 +18,7 @@ use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
 
 use crate::common;
-use crate::common::patches::{patch, patches, until};
+use crate::common::patches::{apply, delete, from_secret, patch, patches, until, until_unpatched};
 use crate::common::{Stage, denied, on_stage};
 
 static BED: SharedBed = SharedBed::new(|| {
@@ -46,9 +48,9 @@ fn rebooted(stage: &Stage) -> Vec<String> {
     names
 }
 
-async fn delete(stage: &Stage, name: &str) {
-    let deleted = patches(stage).delete(name, &DeleteParams::default()).await;
-    deleted.unwrap();
+async fn has_failed_trial(stage: &Stage, name: &str) -> bool {
+    let entries = stage.machine(name).await.status.unwrap().configuration;
+    entries.iter().any(|own| own.state == EntryState::Failed)
 }
 
 /// Waits until each of them has `config` again.
@@ -121,9 +123,10 @@ fn an_argument_of_etcd_waits_for_a_reboot_that_a_person_asks_for() {
                 .then_some(())
                 .ok_or(format!("{all:?}"))
         };
-        stage
-            .wait("what was taken back to wait for a boot", waits)
-            .await;
+        stage.wait("the removal to wait for a reboot", waits).await;
+        let ran = stage.kubectl(&["ichor", "reboot", "--pending", "-w"]).await;
+        assert_eq!(ran.code, 0, "{ran:?}");
+        until_unpatched(stage).await;
     });
 }
 
@@ -139,9 +142,9 @@ fn an_argument_is_tried_first_and_one_that_breaks_the_api_server_goes_back_by_it
         };
         let wrong = patch("argument", "controlplane", &text("no-such-argument"));
         create(stage, &wrong).await;
-        let message = until(stage, "argument", "Refused").await;
-        assert!(message.contains("went back to what it had"), "{message}");
+        until(stage, "argument", "Refused").await;
         let tried = trials(stage);
+        assert!(has_failed_trial(stage, &tried[0].node).await);
         assert_eq!(tried.len(), 1, "{tried:?}");
         for (name, before) in voters.iter().zip(&before) {
             let machine = stage.machine_of(name);
@@ -205,9 +208,9 @@ fn a_network_that_loses_a_machine_its_names_or_its_time_goes_back_and_a_right_on
                 }
             }
             create(stage, &patch(&name, "worker", text)).await;
-            let message = until(stage, &name, "Refused").await;
-            assert!(message.contains("went back to what it had"), "{message}");
+            until(stage, &name, "Refused").await;
             let tried = trials(stage).split_off(calls);
+            assert!(has_failed_trial(stage, &tried[0].node).await);
             assert_eq!(tried.len(), 1, "{tried:?}");
             assert_eq!(workers.map(|name| stage.machine_of(name).config()), before);
             for name in workers {
@@ -243,7 +246,6 @@ fn where_the_cluster_says_so_the_agent_reboots_what_waits_for_it() {
     on_stage(&BED, async |stage| {
         let text = "cluster: {etcd: {extraArgs: {election-timeout: \"2000\"}}}";
         create(stage, &patch("election", "controlplane", text)).await;
-        // What a test before this one took back waits for the same boot.
         until(stage, "election", "RebootPending").await;
         let automatic = json!({"spec": {"configuration": {"reboots": "Automatic"}}});
         stage.patch_cluster(automatic).await;
@@ -255,6 +257,7 @@ fn where_the_cluster_says_so_the_agent_reboots_what_waits_for_it() {
             (all.len() == 6).then_some(()).ok_or(format!("{all:?}"))
         };
         stage.wait("all to boot without it", again).await;
+        until_unpatched(stage).await;
     });
 }
 
@@ -278,7 +281,8 @@ fn what_somebody_else_changes_stays_until_it_is_overwritten_and_a_patch_that_say
             .unwrap();
         let message = until(stage, "swap", "Conflict").await;
         assert!(
-            message.contains("worker-1: somebody else has changed machine.sysctls[vm.swappiness]"),
+            message.contains("machine.sysctls[vm.swappiness]")
+                && message.contains("kubectl ichor config apply worker-1"),
             "{message}"
         );
         assert_eq!(worker.config(), theirs);
@@ -289,8 +293,11 @@ fn what_somebody_else_changes_stays_until_it_is_overwritten_and_a_patch_that_say
         stage.wait("worker-2 to have it", other).await;
 
         let seen = stage.kubectl(&["ichor", "config", "diff"]).await;
-        let told = "machine.sysctls[vm.swappiness]: \"20\", and somebody else has set \"30\"";
-        assert!(seen.code == 4 && seen.stdout.contains(told), "{seen:?}");
+        let told = ["machine.sysctls[vm.swappiness]", "\"20\"", "\"30\""];
+        assert!(
+            seen.code == 4 && told.iter().all(|part| seen.stdout.contains(part)),
+            "{seen:?}"
+        );
         let last = seen.stdout.lines().last().unwrap().trim();
         let command: Vec<&str> = last.split(' ').skip(1).collect();
         let ran = stage.kubectl(&command).await;
@@ -428,7 +435,7 @@ fn a_volume_counts_once_its_machine_has_it() {
         let told = async || {
             let status = patches(stage).get("data").await.unwrap().status;
             let status = format!("{status:?}");
-            let why = "Talos says of its volume u-data: no disks matched selector for volume";
+            let why = "no disks matched selector for volume";
             status.contains(why).then_some(()).ok_or(status)
         };
         stage.wait("the reason to be told", told).await;
@@ -466,8 +473,9 @@ fn what_breaks_the_first_machine_reaches_no_second_and_is_taken_back() {
             .wait("the second to wait for it", async || {
                 let status = api.get("breaks").await.map_err(|e| e.to_string())?.status;
                 let machines = status.unwrap_or_default().machines;
-                let waits =
-                    |m: &PatchedMachine| m.name != first && m.message.contains("others come first");
+                let waits = |m: &PatchedMachine| {
+                    m.name != first && m.reason == "Waiting" && m.message.contains(&first)
+                };
                 let waits = machines.iter().any(waits);
                 waits.then_some(()).ok_or(format!("{machines:?}"))
             })
@@ -514,7 +522,10 @@ fn what_stands_in_a_secret_reaches_the_machines_and_nobody_else() {
         from.spec.patch_from = serde_json::from_value(source).unwrap();
         create(stage, &from).await;
         let why = until(stage, "tailscale", "Unusable").await;
-        assert!(why.contains("create it with key patch and label"), "{why}");
+        assert!(
+            why.contains("tailscale") && why.contains(names::CREDENTIALS),
+            "{why}"
+        );
         write("first").await;
         until(stage, "tailscale", "Applied").await;
         until_they_have("first").await;
@@ -566,6 +577,182 @@ fn what_stands_in_a_secret_reaches_the_machines_and_nobody_else() {
         until_as_before(stage, &["worker-1"], &[copied]).await;
         worker.reconfigure(before[0].clone(), ApplyMode::Now);
         stage.until_unlocked().await;
+    });
+}
+
+const SYSCTL: &str = "machine: {sysctls: {vm.swappiness: \"10\"}}";
+
+#[test]
+#[ignore = "make proof: waits for a machine to count as unhealthy"]
+fn an_unrelated_patch_does_not_mark_a_failed_change_as_applied() {
+    on_stage(&BED, async |stage| {
+        let volume = "name: data\nprovisioning: {diskSelector: {match: 'disk.dev_path == \"/dev/sdb\"'}, minSize: 9GB}";
+        create(
+            stage,
+            &patch("data", "worker", &document("UserVolumeConfig", volume)),
+        )
+        .await;
+        let having = |text: &str| {
+            let mut workers = vec!["worker-1", "worker-2"];
+            workers.retain(|name| stage.machine_of(name).config().contains(text));
+            workers
+        };
+        let first = stage
+            .wait("the canary", async || {
+                having("UserVolume").pop().ok_or_else(String::new)
+            })
+            .await;
+        stage
+            .until_condition(first, CONFIG_APPLIED, ConditionStatus::False, "NotWell")
+            .await;
+        let mut unrelated = patch("unrelated", "worker", SYSCTL);
+        (unrelated.spec.target.role, unrelated.spec.target.machines) =
+            (None, Some(vec![first.to_owned()]));
+        create(stage, &unrelated).await;
+        stage
+            .wait("the sysctl", async || {
+                having("swappiness").pop().ok_or_else(String::new)
+            })
+            .await;
+        stage
+            .stays("the volume is unverified", async || {
+                let entries = stage.machine(first).await.status.unwrap().configuration;
+                let is_open = entries.iter().any(|own| own.key == "data" && own.is_open());
+                (is_open && having("UserVolume") == [first])
+                    .then_some(())
+                    .ok_or(format!("{entries:?}"))
+            })
+            .await;
+        delete(stage, "data").await;
+        until(stage, "unrelated", "Applied").await;
+        delete(stage, "unrelated").await;
+        until_unpatched(stage).await;
+    });
+}
+
+#[test]
+fn a_concurrent_write_survives_a_crash_of_the_agent() {
+    on_stage(&BED, async |stage| {
+        until_unpatched(stage).await;
+        let (worker, agents) = (stage.machine_of("worker-1"), stage.bed.agents().unwrap());
+        let before = worker.config();
+        agents
+            .failpoint("configure-after-record", None)
+            .await
+            .unwrap();
+        agents.wait_ready(1, common::SOON).await.unwrap();
+        let theirs = format!("{before}# {MARK}-theirs\n");
+        worker.write_before_next_apply(theirs);
+        let mut ours = patch("swap", "worker", SYSCTL);
+        (ours.spec.target.role, ours.spec.target.machines) =
+            (None, Some(vec!["worker-1".to_owned()]));
+        create(stage, &ours).await;
+        stage.until_stopped("configure-after-record").await;
+        let status = stage.machine("worker-1").await.status.unwrap();
+        assert!(status.overwritten_configuration.is_some());
+        assert!(!format!("{status:?}").contains(MARK) && !worker.config().contains(MARK));
+
+        agents.start_again(None).await.unwrap();
+        until(stage, "swap", "Applied").await;
+        assert!(worker.config().contains(MARK) && worker.config().contains("swappiness"));
+        let status = stage.machine("worker-1").await.status.unwrap();
+        assert_eq!(status.overwritten_configuration, None);
+        delete(stage, "swap").await;
+        until_unpatched(stage).await;
+        worker.reconfigure(before, ApplyMode::Now);
+    });
+}
+
+#[test]
+fn a_patch_that_an_earlier_release_declined_is_dormant_until_it_is_edited() {
+    on_stage(&BED, async |stage| {
+        create_after(stage, &patch("old", "worker", SYSCTL), "1h").await;
+        let agents = stage.bed.agents().unwrap();
+        agents.kill(None).await.unwrap();
+        let status = Patch::Merge(json!({"status": {"observedGeneration": 1, "conditions": [{
+            "type": "Ready", "status": "False", "reason": "NotActedOn", "message": "",
+            "observedGeneration": 1, "lastTransitionTime": "2026-01-01T00:00:00Z",
+        }]}}));
+        patches(stage)
+            .patch_status("old", &PatchParams::default(), &status)
+            .await
+            .unwrap();
+        agents.start_again(None).await.unwrap();
+        agents.wait_ready(1, common::SOON).await.unwrap();
+        create(
+            stage,
+            &patch("new", "worker", "machine: {sysctls: {a.b: c}}"),
+        )
+        .await;
+        until(stage, "new", "Applied").await;
+        assert!(!stage.machine_of("worker-1").config().contains("swappiness"));
+        let message = until(stage, "old", "NotActedOn").await;
+        assert!(
+            message.contains("kubectl edit talosconfigpatch old"),
+            "{message}"
+        );
+
+        apply(
+            stage,
+            &patch("old", "worker", &format!("{SYSCTL} # reviewed")),
+        )
+        .await;
+        until(stage, "old", "Applied").await;
+        delete(stage, "old").await;
+        delete(stage, "new").await;
+        until_unpatched(stage).await;
+    });
+}
+
+#[test]
+#[ignore = "make proof: additional scenario"]
+fn a_lost_encryption_key_does_not_block_unrelated_patches() {
+    on_stage(&BED, async |stage| {
+        let (worker, agents) = (stage.machine_of("worker-1"), stage.bed.agents().unwrap());
+        let before = worker.config();
+        let login = |password| {
+            document(
+                "RegistryAuthConfig",
+                &format!("name: a.example\npassword: {MARK}-{password}"),
+            )
+        };
+        worker.reconfigure(
+            format!("{before}---\n{}", login("original")),
+            ApplyMode::Now,
+        );
+        create(stage, &from_secret(stage, "login", &login("patched")).await).await;
+        until(stage, "login", "Applied").await;
+
+        let secrets: Api<Secret> = Api::namespaced(stage.admin.clone(), names::AGENT_NAMESPACE);
+        secrets
+            .delete("ichor-records", &DeleteParams::default())
+            .await
+            .unwrap();
+        agents.kill(None).await.unwrap();
+        agents.start_again(None).await.unwrap();
+        agents.wait_ready(1, common::SOON).await.unwrap();
+        create(stage, &patch("without-key", "worker", SYSCTL)).await;
+        until(stage, "without-key", "Applied").await;
+
+        let mut empty = Secret::default();
+        empty.metadata.name = Some("ichor-records".to_owned());
+        secrets
+            .create(&PostParams::default(), &empty)
+            .await
+            .unwrap();
+        until(stage, "login", "Applied").await;
+        delete(stage, "login").await;
+        delete(stage, "without-key").await;
+        until_unpatched(stage).await;
+        assert!(worker.config().contains("-patched") && !worker.config().contains("swappiness"));
+        let events = stage
+            .kubectl(&["get", "events", "--field-selector=reason=PreviousValueLost"])
+            .await;
+        assert!(
+            events.stdout.contains("RegistryAuthConfig a.example"),
+            "{events:?}"
+        );
+        worker.reconfigure(before, ApplyMode::Now);
     });
 }
 

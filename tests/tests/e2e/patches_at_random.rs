@@ -1,5 +1,5 @@
-//! TalosConfigPatches at random on many machines at once, over a third of them harmful, while somebody else
-//! writes too and the agent is killed: no machine is lost, and whoever wrote a harmful one is told which part.
+//! Applies random patches, over a third of them harmful, to many machines while another client writes
+//! and the agent is killed. No machine may be lost, and each harmful setting must be named.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
@@ -121,7 +121,7 @@ const ON_CONTROL_PLANES: [(End, &str, &str); 8] = [
     (
         Runs,
         "",
-        "cluster: {etcd: {extraArgs: {heartbeat-interval: #}}}",
+        "cluster: {etcd: {extraArgs: {snapshot-count: #}}}",
     ),
     (
         GoesBack,
@@ -259,8 +259,26 @@ impl Run<'_> {
                 "{text}: {reason}: {message}"
             );
         } else if reason == "Refused" {
+            let status = patches(self.stage)
+                .get(&name)
+                .await
+                .unwrap()
+                .status
+                .unwrap();
+            let refused = status
+                .machines
+                .iter()
+                .find(|m| m.reason == "Refused")
+                .unwrap();
+            let entries = self
+                .stage
+                .machine(&refused.name)
+                .await
+                .status
+                .unwrap()
+                .configuration;
             assert!(
-                message.contains("went back to what it had"),
+                entries.iter().any(|own| own.state == EntryState::Failed),
                 "{text}: {message}"
             );
             self.went_back.fetch_add(1, Relaxed);
@@ -424,7 +442,7 @@ fn at_random(seed: u64, each: usize, rounds: usize) -> usize {
         let (ran, went_back) = (run.ran.into_inner(), run.went_back.into_inner());
         count = run.number.into_inner();
         println!(
-            "{count} changes: {ran} good ones ran, {went_back} went back; {theirs} of somebody else stay"
+            "{count} changes: {ran} valid changes applied, {went_back} reverted, {theirs} external changes preserved"
         );
     });
     count

@@ -1,5 +1,5 @@
-//! Our messages and our simulated machines against Talos' own client library, a small Go program
-//! (`tests/go/conformance`). It knows nothing of this code: what it reads right, Talos' tools would.
+//! Checks our protobuf messages and the simulator against Talos' own client library, through the
+//! independent Go program in `tests/go/conformance`.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -1,5 +1,4 @@
-//! The bans and licences of `deny.toml`, over `cargo metadata`, for machines without
-//! cargo-deny; and what is built how often.
+//! Checks the bans and licenses of `deny.toml`, and duplicate dependencies, without cargo-deny.
 
 #![allow(clippy::expect_used, reason = "a test that cannot go on fails there")]
 

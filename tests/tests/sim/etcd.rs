@@ -1,4 +1,4 @@
-//! What etcd says, and what its silence means.
+//! Tests how etcd responses, errors and timeouts are reported.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! The line to a machine, and what its answers mean.
+//! Tests connections to a machine: credentials, timeouts and lost responses.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -414,27 +414,18 @@ async fn a_talosconfig_that_cannot_be_used_says_why() {
         ConfigError::Missing
     );
     let cases = [
-        ("{", "no YAML"),
+        ("{", "YAML"),
         (
             "context: a\ncontexts:\n  b: {}\n",
-            "its current context is not among",
+            "`context` does not match",
         ),
-        ("contexts:\n  a: {}\n  b: {}\n", "several contexts"),
-        (
-            "context: a\ncontexts:\n  a:\n",
-            "its current context is empty",
-        ),
+        ("contexts:\n  a: {}\n  b: {}\n", "`context` must select"),
+        ("context: a\ncontexts:\n  a:\n", "empty"),
         ("context: a\ncontexts:\n  a: {}\n", "no `ca`"),
         (&with("key:", ""), "no `key`"),
         (&with("crt:", "        crt: '%%%'"), "`crt` is not base64"),
-        (
-            &with("ca:", "        ca: aGVsbG8="),
-            "`ca` holds no PEM certificate",
-        ),
-        (
-            &with("key:", &line(&other, "key:")),
-            "`crt` and `key` cannot be used together",
-        ),
+        (&with("ca:", "        ca: aGVsbG8="), "PEM certificate"),
+        (&with("key:", &line(&other, "key:")), "`crt` and `key`"),
     ];
     for (text, why) in cases {
         let error = TalosConfig::parse(text, now).unwrap_err();

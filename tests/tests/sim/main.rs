@@ -1,5 +1,4 @@
-//! The simulated machines behave as Talos does, traps included, seen with the
-//! client that the agent uses.
+//! Tests the simulator and the agent's Talos client against each other.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails there")]
 

@@ -1,5 +1,4 @@
-//! What TalosConfigPatches make of a machine's configuration, and leave of it when they are gone,
-//! against Talos' own library: it loads the same from both.
+//! Compares the result of applying and removing patches with Talos' own merge library.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Stdio;
@@ -107,7 +106,7 @@ const MAPS: [Map; 16] = [
     (
         &["cluster", "etcd", "extraArgs"],
         ("-", &[]),
-        ["heartbeat-interval", "election-timeout", "metrics"],
+        ["heartbeat-interval", "election-timeout", "max-wals"],
     ),
 ];
 
@@ -212,6 +211,7 @@ async fn held_against_talos(seed: u64, stacks: usize) {
                             }
                             Value::Null
                         }
+                        _ if map.0[1] == "etcd" => json!(random.random_range(5..9).to_string()),
                         _ => json!(["1", "0x1f", "true", "a"].choose(&mut random)),
                     };
                     entries.push((*map, *key, value));

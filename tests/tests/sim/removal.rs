@@ -1,4 +1,4 @@
-//! The way that a removal goes.
+//! Tests the sequence of Talos requests that removes a machine.
 
 use ichor_talos::events::ResetProgress;
 use ichor_talos::model::PlatformConfig;

@@ -1,4 +1,4 @@
-//! A server that is no machine of the cluster, at an address that somebody put into a TalosMachine.
+//! Tests the client against a server at a TalosMachine's address that is not part of the cluster.
 
 use std::sync::Arc;
 

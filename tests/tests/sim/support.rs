@@ -1,4 +1,4 @@
-//! A simulated cluster for one test, and permits without a cluster around them.
+//! Starts a simulated cluster for one test, and issues permits without Kubernetes.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! What Talos does that a caller does not expect.
+//! Tests Talos behavior that callers may not expect.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A running machine tells who it is.
+//! Tests reading the identity of a running machine.
 
 use ichor_talos::{CallError, MachineType, Stage};
 use ichor_tests::sim::TalosVersion;

@@ -1,5 +1,5 @@
-//! Documents of a machine's configuration that patches set. Each is one entry: its value is what it says, as
-//! JSON, without what names it.
+//! Reads, merges and writes whole configuration documents. Each document is one entry, whose value is
+//! its content as JSON, without `apiVersion`, `kind` and `name`.
 
 use serde_json::{Map, Value};
 
@@ -37,7 +37,7 @@ pub(super) fn content(mut document: Map<String, Value>) -> Option<(String, Value
 
 /// The whole document again.
 pub(super) fn whole(kind: &str, name: &str, value: &str) -> Option<Value> {
-    let mut document: Value = serde_json::from_str(value).ok()?;
+    let mut document = Value::Object(serde_json::from_str(value).ok()?);
     document["apiVersion"] = "v1alpha1".into();
     document["kind"] = kind.into();
     if !name.is_empty() {

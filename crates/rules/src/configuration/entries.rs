@@ -1,4 +1,4 @@
-//! What the text of a patch sets.
+//! Parses the text of a patch into entries, and rejects unsupported settings.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 
 use super::documents;
 use super::settings::{Effect, SETTINGS, Setting};
-use crate::patch_text::limits::{ENTRIES, Limit};
+use crate::patch_text::limits::{ENTRIES, Limit, RENDERED};
 use crate::patch_text::{self, PatchError};
 use crate::yaml::{self, File};
 
@@ -20,7 +20,7 @@ pub type Entries = BTreeMap<Entry, String>;
 /// What a patch says that cannot be set.
 fn refused(path: &str, why: &str) -> PatchError {
     PatchError::Unset {
-        path: path.to_owned(),
+        path: patch_text::excerpt(path),
         problem: why.to_owned(),
     }
 }
@@ -48,8 +48,22 @@ pub(super) fn read_as(
     is_secret: bool,
 ) -> Result<(Entries, Vec<PatchError>), PatchError> {
     let documents = patch_text::check(patch)?;
+    if documents.len() > ENTRIES {
+        return Err(Limit::Entries.into());
+    }
+    let rendered = documents
+        .iter()
+        .map(|(_, document)| yaml::manifest(document).len());
+    if rendered.sum::<usize>() > RENDERED {
+        return Err(Limit::RenderedSize.into());
+    }
     let file = File::read(patch).filter(|file| file.heads().len() == documents.len());
-    let file = file.ok_or_else(|| refused("the patch", "say it in plain YAML"))?;
+    let file = file.ok_or_else(|| {
+        refused(
+            "patch",
+            "unsupported YAML syntax. Use scalar keys and remove null documents",
+        )
+    })?;
     let mut found = Entries::new();
     let mut errors = Vec::new();
     for (at, (_, document)) in documents.into_iter().enumerate() {
@@ -64,11 +78,11 @@ pub(super) fn read_as(
         if setting.is_some_and(|at| SETTINGS[at].is_secret()) != is_secret {
             let kind = kind.as_ref().and_then(Value::as_str);
             errors.push(refused(
-                kind.unwrap_or("its first document"),
+                kind.unwrap_or("the v1alpha1 document"),
                 if is_secret {
-                    "a Secret is only read for documents that hold secrets. Set the rest in spec.patch of another patch, where people can review it"
+                    "only documents that contain secrets can come from a Secret. Move this document to spec.patch of another TalosConfigPatch"
                 } else {
-                    "it holds secrets. Put it into a Secret, and name that in spec.patchFrom"
+                    "this kind contains secrets. Store the document in a Secret and reference the Secret in spec.patchFrom"
                 },
             ));
             continue;
@@ -79,13 +93,13 @@ pub(super) fn read_as(
             let why = match documents::content(document) {
                 Some((name, _)) if name.is_empty() != is_nameless => {
                     if is_nameless {
-                        "there is only one, without a name"
+                        "this kind must not have a name"
                     } else {
-                        "it has no name"
+                        "the field name is required"
                     }
                 }
                 Some((_, value)) if !is_secret && documents::has_login(&value) => {
-                    "it has a login in a URL or a disk's passphrase, and everybody who sees the machine would see that. A registry's login goes into a RegistryAuthConfig"
+                    "the document contains URL credentials or a disk passphrase, which the TalosMachine status would expose. Put registry credentials in a RegistryAuthConfig"
                 }
                 Some((_, value))
                     if is_secret
@@ -94,14 +108,14 @@ pub(super) fn read_as(
                             file.document(at).unwrap_or_default(),
                         ) =>
                 {
-                    "it has a value that YAML takes for another number, or for yes or no. Put it in quotes, or write true or false"
+                    "YAML would convert an unquoted value to a different number or to a boolean. Put the value in quotes, or write true or false"
                 }
                 Some((name, value)) if documents::is_plain(&value) => {
                     found.insert((setting, name), value.to_string());
                     continue;
                 }
                 _ => {
-                    "it takes lists, maps and values: no $patch, no null. Delete the patch that set a document, and it goes"
+                    "$patch and null are not supported, and name must be a string. To remove a document, remove it from the patch that sets it"
                 }
             };
             errors.push(refused(kind, why));
@@ -120,7 +134,7 @@ pub(super) fn read_as(
         };
         reader.read(&document);
     }
-    if found.len() > ENTRIES {
+    if found.len() > ENTRIES || errors.len() > ENTRIES {
         return Err(Limit::Entries.into());
     }
     Ok((found, errors))
@@ -187,6 +201,10 @@ impl Reader<'_> {
     fn read(&mut self, map: &Map<String, Value>) {
         let here = self.setting(false);
         for (key, value) in map {
+            // The patch is over the limit, and each further error would cost memory.
+            if self.found.len() > ENTRIES || self.refused.len() > ENTRIES {
+                return;
+            }
             self.above.push(key.clone());
             let leads_on = SETTINGS.iter().any(|setting| {
                 let way = setting.way(self.kind).unwrap_or_default();
@@ -222,10 +240,12 @@ impl Reader<'_> {
         let known: Vec<&str> = known.map(|setting| setting.path).collect();
         let known = known.join(", ");
         let why = if is_network {
-            format!("Talos has documents for it, and a patch sets those: {known}")
+            format!("unsupported field. Use the equivalent document instead: {known}")
+        } else if known.is_empty() {
+            "unsupported setting. Set it with talosctl patch machineconfig".to_owned()
         } else {
             format!(
-                "this release sets only {known}. Set the rest with talosctl patch machineconfig"
+                "unsupported setting. Supported settings: {known}. Set others with talosctl patch machineconfig"
             )
         };
         refused(&self.path(&self.above), &why)
@@ -251,7 +271,7 @@ impl Reader<'_> {
         if key == "$patch" {
             return Err(refused(
                 &path,
-                "delete the patch that set an entry, and it goes",
+                "$patch is not supported. To remove an entry, remove it from the patch that sets it",
             ));
         }
         let way: Vec<&str> = self.above.iter().map(String::as_str).collect();
@@ -262,7 +282,7 @@ impl Reader<'_> {
         let text = text.ok_or_else(|| {
             refused(
                 &path,
-                "it takes one value, such as \"1\": no list, map, null or alias of YAML",
+                "must be a single value, such as \"1\", not a list, mapping, null or YAML alias",
             )
         })?;
         if let Some(why) = SETTINGS[setting].refusal(key, text) {

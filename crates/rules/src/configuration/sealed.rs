@@ -1,11 +1,13 @@
-//! Documents that hold secrets. Whatever decides, and each machine's record, has them only sealed: the same text
-//! always looks the same, and nobody but the agent can read it.
+//! Encrypts the documents that contain secrets, so that plans and records never hold them in plain
+//! text. The encryption is deterministic, which lets the planner compare encrypted values.
 
+use ichor_api::machine::ConfigurationEntry;
 use serde_json::{Value, json};
 
 use super::documents::{content, whole};
 use super::entries::{Entries, read_as};
 use super::settings::SETTINGS;
+use super::{Wanted, read_record};
 use crate::patch_text::{self, PatchError};
 use crate::yaml::File;
 
@@ -23,6 +25,33 @@ pub trait Seal {
 /// Whether an entry's value is a document that is sealed.
 pub fn is_sealed(value: &str) -> bool {
     value.starts_with(&format!("{{\"{SEALED}\":"))
+}
+
+/// Whether `entry` records a document that is stored encrypted.
+pub fn is_secret(entry: &ConfigurationEntry) -> bool {
+    SETTINGS
+        .iter()
+        .any(|setting| setting.is_secret() && setting.path == entry.map)
+}
+
+/// The entries whose next value was encrypted with a lost key, and can therefore never be applied.
+pub fn undecryptable<'r>(
+    recorded: &'r [ConfigurationEntry],
+    wanted: &Wanted,
+    seal: &dyn Seal,
+) -> Vec<&'r ConfigurationEntry> {
+    let lost = read_record(recorded)
+        .into_iter()
+        .filter_map(|(entry, own)| {
+            let next = match wanted.get(&entry) {
+                _ if !is_secret(own) => None,
+                Some((value, _)) => own.is_on_its_way().then_some(value),
+                None => own.before.as_ref(),
+            };
+            let next: Value = serde_json::from_str(next?).ok()?;
+            seal.open(next[SEALED].as_str()?).is_none().then_some(own)
+        });
+    lost.collect()
 }
 
 fn sealed(value: &str, seal: &dyn Seal) -> Value {

@@ -1,9 +1,9 @@
-//! The maps of a machine's configuration whose entries patches set, and what those may be.
+//! The settings that patches support: their location, their valid values and when they take effect.
 
 use ichor_api::MachineRole;
 use serde_json::Value;
 
-use super::documents;
+use super::{documents, etcd_arguments};
 
 /// A map in the configuration whose entries patches set.
 pub(super) struct Setting {
@@ -203,12 +203,6 @@ const fn tried(path: &'static str, kind: &'static str, map: &'static str, holds:
     }
 }
 
-/// The arguments of etcd that change how it works and not who is a member: with a wrong one of the others it
-/// does not start, or makes a cluster of its own.
-const ETCD_ARGUMENTS: &str = "auto-compaction-mode auto-compaction-retention election-timeout heartbeat-interval \
-    listen-metrics-urls log-level max-request-bytes max-snapshots max-txn-ops max-wals metrics quota-backend-bytes \
-    snapshot-count";
-
 /// Arguments that Talos sets by itself: with one of them it gives the component none at all.
 const KEPT_ARGUMENTS: &str = "authentication-config authentication-kubeconfig authorization-config \
     authorization-kubeconfig bootstrap-kubeconfig cert-dir client-ca-file cluster-signing-cert-file \
@@ -279,6 +273,14 @@ impl Setting {
         }
     }
 
+    /// The machine's value if patches set `value`, or nothing, on top of `original`.
+    pub fn merged(&self, original: Option<&str>, value: Option<&str>) -> Option<String> {
+        match value {
+            Some(value) => Some(self.laid(original, value)),
+            None => original.map(str::to_owned),
+        }
+    }
+
     /// The way to it in a document of `kind`; none: it is not in there.
     pub fn way(&self, kind: Option<&str>) -> Option<Vec<&'static str>> {
         let way = match (kind, self.moved) {
@@ -319,16 +321,17 @@ impl Setting {
 
     /// Why no patch may set `key` to `text`.
     pub fn refusal(&self, key: &str, text: &str) -> Option<String> {
-        const UNKNOWN: &str = "Kubernetes takes no such key or value";
+        const UNKNOWN: &str = "the key or value is not valid for a Kubernetes label or annotation";
         let only = |known: &str| {
             format!(
-                "of these this release sets only {known}. Set the others with talosctl patch machineconfig"
+                "unsupported kubelet field. Supported fields: {}. Set others with talosctl patch machineconfig",
+                known.replace(' ', ", ")
             )
         };
         let is_of_api_server = self.path.starts_with("cluster.apiServer.");
         let why = match self.holds {
             Labels if !kubelet_may_set(key) => {
-                "a kubelet may not set this label on its own Node. Set it with kubectl label node"
+                "a kubelet is not permitted to set this label on its own Node. Use kubectl label node"
             }
             Labels if !is_name(key) || !(text.is_empty() || is_word(text)) => UNKNOWN,
             Annotations if !is_name(key) => UNKNOWN,
@@ -336,34 +339,32 @@ impl Setting {
                 if has(KEPT_ARGUMENTS, key)
                     || (is_of_api_server && has(API_SERVER_ARGUMENTS, key)) =>
             {
-                "Talos sets this argument by itself"
+                "Talos manages this argument. Remove it from the patch"
             }
             Arguments if !key.starts_with(|c: char| c.is_ascii_lowercase()) => {
-                "write the argument's name as it stands behind the --"
+                "the argument name must start with a lowercase letter, without the leading --"
             }
-            EtcdArguments if !has(ETCD_ARGUMENTS, key) => return Some(only(ETCD_ARGUMENTS)),
+            EtcdArguments => return etcd_arguments::refusal(key, text),
             Hosts
                 if !key
                     .chars()
                     .all(|c| c.is_ascii_alphanumeric() || "-.:*".contains(c)) =>
             {
-                "it takes addresses and names of hosts"
+                "items must be IP addresses or host names"
             }
             Items if key.is_empty() => {
-                "it takes texts, or maps of texts: put numbers, true and false in quotes"
+                "items must be strings or mappings of strings. Quote numbers and booleans"
             }
-            _ if key.is_empty() => "it has no name",
+            _ if key.is_empty() => "the key or item must be a non-empty string",
             _ => match self.takes(key) {
                 None => return Some(only(&KUBELET_FIELDS.map(|(_, names)| names).join(" "))),
-                Some(Takes::Switch) if !matches!(text, "true" | "false") => {
-                    "it takes true or false"
-                }
+                Some(Takes::Switch) if !matches!(text, "true" | "false") => "must be true or false",
                 Some(Takes::Number)
                     if text.parse().ok().map(|n: i32| n.to_string()).as_deref() != Some(text) =>
                 {
-                    "it takes a whole number"
+                    "must be a whole number"
                 }
-                Some(Takes::Duration) if !is_duration(text) => "it takes a duration, such as 1m30s",
+                Some(Takes::Duration) if !is_duration(text) => "must be a duration, such as 1m30s",
                 Some(_) => return None,
             },
         };
@@ -382,7 +383,7 @@ impl Setting {
 }
 
 /// As Go reads them: numbers, each with its unit.
-fn is_duration(text: &str) -> bool {
+pub(super) fn is_duration(text: &str) -> bool {
     let mut rest = text;
     while !rest.is_empty() {
         let unit = rest.trim_start_matches(|c: char| c.is_ascii_digit() || c == '.');

@@ -1,9 +1,13 @@
+use serde_json::Value;
+
+use super::plan::rest;
 use super::*;
+use crate::patch_text;
 
 const OLD: &str = "version: v1alpha1\nmachine:\n    type: worker # by hand\n    token: secret\n    sysctls:\n        vm.swappiness: \"60\"\ncluster:\n    etcd:\n        extraArgs: {}\n";
 const NEW: &str = "version: v1alpha1\nmachine:\n    type: worker\n---\napiVersion: v1alpha1\nkind: KubeNodeConfig\nlabels:\n    zone: a\n---\napiVersion: v1alpha1\nkind: SysctlConfig\nparams:\n    vm.swappiness: \"60\"\n";
 
-fn patch(name: &str, priority: i32, text: &str) -> Said {
+pub(super) fn patch(name: &str, priority: i32, text: &str) -> Said {
     Said::by(serde_json::from_value(serde_json::json!({
         "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosConfigPatch",
         "metadata": {"name": name},
@@ -188,8 +192,8 @@ fn secrets_are_sealed_for_all_but_the_machine_and_what_stood_there_comes_back() 
     for value in ["0123456", "12e4", "yes", "1_000"] {
         let auth =
             format!("apiVersion: v1alpha1\nkind: RegistryAuthConfig\nname: a\npassword: {value}\n");
-        let why = secrets(&auth, &Backwards).unwrap_err().to_string();
-        assert!(why.contains("quotes"), "{why}");
+        secrets(&auth, &Backwards).unwrap_err();
+        secrets(&auth.replace(value, &format!("'{value}'")), &Backwards).unwrap();
     }
     // One that cannot be read keeps what it said, and nobody else's.
     let mut gone = patch("z", 0, "machine: {}");
@@ -222,7 +226,7 @@ fn secrets_are_sealed_for_all_but_the_machine_and_what_stood_there_comes_back() 
     secrets("machine: {sysctls: {a: b}}", &Backwards).unwrap_err();
     let login = "{kind: RegistryMirrorConfig, apiVersion: v1alpha1, name: a, endpoints: [{url: 'https://me:hunter2@b'}]}";
     let login = patch("a", 0, login).entries.unwrap_err().to_string();
-    assert!(login.contains("login") && !login.contains("hunter"));
+    assert!(login.contains("RegistryAuthConfig") && !login.contains("hunter"));
 }
 
 proptest::proptest! {
@@ -270,6 +274,7 @@ proptest::proptest! {
                     }
                     let now = plan(&record, &said_by(sysctls, etcd), &persistent, &boot.to_string()).unwrap();
                     proptest::prop_assert!(!states(&now).contains(&EntryState::Conflict));
+                    let is_recorded = record == now.entries;
                     record = now.entries;
                     // It may never arrive.
                     if let Some(text) = now.text.filter(|_| event.is_none_or(|(_, luck)| luck > 0)) {
@@ -277,7 +282,7 @@ proptest::proptest! {
                         if now.effect == Effect::Live {
                             active.clone_from(&persistent);
                         }
-                    } else if event.is_none() {
+                    } else if event.is_none() && is_recorded {
                         boot += 1;
                         active.clone_from(&persistent);
                     }
@@ -326,7 +331,9 @@ fn what_waits_for_a_boot_is_told_until_then() {
         (states(&waits), waits.text),
         (vec![EntryState::TakenBack], None)
     );
-    let end = plan(&waits.entries, &wanted(&[]), &text, "three").unwrap();
+    let booted = plan(&waits.entries, &wanted(&[]), &text, "three").unwrap();
+    assert!(boot::is_verifying(&booted.entries[0]));
+    let end = plan(&booted.entries, &wanted(&[]), &text, "three").unwrap();
     assert_eq!(end.entries, []);
 }
 
@@ -509,7 +516,7 @@ fn what_cannot_be_set_is_named_and_its_value_is_not() {
         ),
         (
             "[{op: add, path: /machine/sysctls/a, value: hunter2}]",
-            "a list of operations",
+            "RFC 6902",
         ),
         ("machine: {sysctls: {$patch: delete}}", "machine.sysctls"),
         (
@@ -523,7 +530,7 @@ fn what_cannot_be_set_is_named_and_its_value_is_not() {
         ),
         (
             "machine: {kubelet: {extraConfig: {maxPods: hunter2}}}",
-            "machine.kubelet.extraConfig[maxPods]: it takes a whole number",
+            "machine.kubelet.extraConfig[maxPods]",
         ),
         (
             "machine: {kubelet: {extraConfig: {authentication: {hunter2: 1}}}}",

@@ -2,13 +2,17 @@
 
 use std::collections::HashMap;
 
-use granit_parser::{Event, Parser};
+use granit_parser::{ErrorKind, Event, Parser};
 use ichor_api::config_patch::PATCH_LIMIT;
 
 /// Deeper than any machine configuration, and shallow enough for every parser's stack.
 pub(super) const DEPTH: usize = 100;
 const VALUES: usize = 50_000;
 const ALIASES: usize = 1_000;
+/// The parser copies a collection once for each anchor or merge key that encloses it.
+const NESTING: usize = 5;
+/// Indentation makes a deeply nested document much longer than its source.
+pub(crate) const RENDERED: usize = 4 * PATCH_LIMIT;
 /// Each entry is recorded in the status of every machine that the patch reaches.
 pub(crate) const ENTRIES: usize = 100;
 
@@ -36,6 +40,12 @@ pub enum Limit {
     /// The number of aliases.
     #[error("the patch exceeds the limit of {ALIASES} YAML aliases")]
     Aliases,
+    /// The number of anchors and merge keys inside each other.
+    #[error("the patch exceeds the limit of {NESTING} nested YAML anchors and merge keys")]
+    Nesting,
+    /// The length of the documents as they are written to a machine.
+    #[error("the patch exceeds the rendered size limit of {RENDERED} bytes. Use less nesting")]
+    RenderedSize,
     /// The number of settings and documents.
     #[error("the patch exceeds the limit of {ENTRIES} entries. Split it into several patches")]
     Entries,
@@ -47,6 +57,8 @@ struct Extent {
     bytes: usize,
     values: usize,
     depth: usize,
+    /// Any tag counts, because `!!merge` has several spellings.
+    is_merge_key: bool,
 }
 
 impl Extent {
@@ -54,6 +66,7 @@ impl Extent {
         bytes: 0,
         values: 1,
         depth: 1,
+        is_merge_key: false,
     };
 
     fn add(&mut self, child: Self) {
@@ -69,22 +82,43 @@ pub fn check(text: &str) -> Result<(), Limit> {
         return Err(Limit::Size);
     }
     let mut anchors: HashMap<usize, Extent> = HashMap::new();
-    let mut open: Vec<(usize, Extent)> = Vec::new();
+    // For each open collection: its anchor, its extent, and how often the parser copies it.
+    let mut open: Vec<(usize, Extent, usize)> = Vec::new();
+    let mut follows_merge_key = false;
     let (mut total, mut aliases) = (Extent::default(), 0);
     let text = text.trim_start_matches('\u{feff}');
-    for (event, _) in Parser::new_from_str(text).map_while(Result::ok) {
+    for event in Parser::new_from_str(text) {
+        let event = match event {
+            Ok((event, _)) => event,
+            Err(error) if matches!(error.kind(), ErrorKind::RecursionLimitExceeded) => {
+                return Err(Limit::Depth);
+            }
+            Err(_) => break,
+        };
+        let tag_bytes = event
+            .tag()
+            .map_or(0, |tag| tag.handle().len() + tag.suffix().len());
+        let mut copies = open.last().map_or(0, |(.., copies)| *copies);
         let complete = match event {
             Event::SequenceStart(_, anchor, _) | Event::MappingStart(_, anchor, _) => {
-                total.add(Extent::COLLECTION);
-                open.push((anchor, Extent::COLLECTION));
+                let collection = Extent {
+                    bytes: tag_bytes,
+                    ..Extent::COLLECTION
+                };
+                copies += usize::from(anchor != 0) + usize::from(follows_merge_key);
+                total.add(collection);
+                open.push((anchor, collection, copies));
                 None
             }
-            Event::SequenceEnd | Event::MappingEnd => open.pop(),
-            Event::Scalar(value, _, anchor, _) => {
+            Event::SequenceEnd | Event::MappingEnd => {
+                open.pop().map(|(anchor, node, _)| (anchor, node))
+            }
+            Event::Scalar(value, _, anchor, tag) => {
                 let scalar = Extent {
-                    bytes: value.len(),
+                    bytes: value.len() + tag_bytes,
                     values: 1,
                     depth: 0,
+                    is_merge_key: value == "<<" || tag.is_some(),
                 };
                 total.add(scalar);
                 Some((anchor, scalar))
@@ -98,16 +132,18 @@ pub fn check(text: &str) -> Result<(), Limit> {
             }
             _ => continue,
         };
+        follows_merge_key = complete.is_some_and(|(_, node)| node.is_merge_key);
         let mut depth = open.len();
         if let Some((anchor, node)) = complete {
             depth += node.depth;
             anchors.insert(anchor, node);
-            if let Some((_, parent)) = open.last_mut() {
+            if let Some((_, parent, _)) = open.last_mut() {
                 parent.add(node);
             }
         }
         for (is_exceeded, limit) in [
             (depth > DEPTH, Limit::Depth),
+            (copies > NESTING, Limit::Nesting),
             (aliases > ALIASES, Limit::Aliases),
             (total.values > VALUES, Limit::Values),
             (total.bytes > PATCH_LIMIT, Limit::ExpandedSize),
@@ -150,6 +186,18 @@ mod tests {
             (
                 format!("a: &a {}\nb: {}", deep("x"), deep("*a")),
                 Limit::Depth,
+            ),
+            (
+                format!("{}x{}", "&a [".repeat(6), "]".repeat(6)),
+                Limit::Nesting,
+            ),
+            (
+                format!("{}{{}}{}", "{<<: ".repeat(6), "}".repeat(6)),
+                Limit::Nesting,
+            ),
+            (
+                nested(&format!("!{} x", "t".repeat(2000)), 2, |list| list),
+                Limit::ExpandedSize,
             ),
             ("a: &a [*a]".to_owned(), Limit::Depth),
             (

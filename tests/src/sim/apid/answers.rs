@@ -1,4 +1,4 @@
-//! What the calls of `MachineService` answer and refuse.
+//! Builds the responses and errors of `MachineService`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,7 +37,7 @@ pub(super) async fn own<T>(answer: Result<T, EtcdError>) -> Result<T, Status> {
 }
 
 pub(super) fn over() -> Status {
-    Status::unavailable("the simulation is over")
+    Status::unavailable("the simulator has stopped")
 }
 
 /// Chunks of the size that Talos sends.

@@ -97,7 +97,7 @@ impl State for Apid {
                     != ("MachineConfigs.config.talos.dev", "persistent")
                 {
                     return Err(Status::unimplemented(
-                        "the simulation watches only the configuration",
+                        "the simulator supports watches only on the machine configuration",
                     ));
                 }
                 let later = BroadcastStream::new(caller.node.written.subscribe());

@@ -395,7 +395,7 @@ impl MachineService for Apid {
                 let node = caller.control_plane()?;
                 if wanted.recover_etcd {
                     return Err(Status::unimplemented(
-                        "the simulation restores no snapshots",
+                        "the simulator does not support restoring a snapshot through the Talos API",
                     ));
                 }
                 if node.etcd.has_data() {

@@ -1,4 +1,4 @@
-//! Talos' API on a simulated machine: who may call what, and what is written down of it.
+//! Serves the Talos API of a simulated machine, with authorization and request logging.
 
 mod answers;
 mod cosi;
@@ -61,7 +61,7 @@ pub(super) async fn serve(
     tokio::spawn(async move {
         tokio::select! {
             ended = server => if let Err(error) = ended {
-                tracing::warn!(%error, "a simulated API ended");
+                tracing::warn!(%error, "a simulated Talos API server failed");
             },
             () = gone.cancelled() => {}
         }
@@ -201,7 +201,7 @@ impl Apid {
     fn route<Q>(&self, request: &Request<Q>) -> Result<Arc<Node>, Status> {
         if request.metadata().contains_key("nodes") {
             return Err(Status::unimplemented(
-                "the simulation does not fan out: one node per call",
+                "the simulator supports only one node per request",
             ));
         }
         let mut named = request.metadata().get_all("node").iter();

@@ -1,5 +1,4 @@
-//! Requests as they are written down: the messages' own field names, every default written, 64-bit
-//! numbers as strings, as in protobuf's JSON.
+//! Converts requests to protobuf-style JSON for the request log, including default values.
 
 use ichor_talos::proto::{cosi, machine};
 use serde_json::{Value, json};

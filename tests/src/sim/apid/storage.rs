@@ -24,7 +24,7 @@ impl StorageService for Apid {
                     model: "SIMULATED".to_owned(),
                     device_name: "/dev/sda".to_owned(),
                     r#type: DiskType::Ssd.into(),
-                    system_disk: true,
+                    system_disk: lock(&caller.node.inner).disk.installed,
                     ..Disk::default()
                 };
                 Ok(DisksResponse {

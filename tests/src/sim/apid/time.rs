@@ -1,4 +1,4 @@
-//! The time, as a simulated machine gets it.
+//! `TimeService` on a simulated machine.
 
 use ichor_talos::proto::time::time_service_server::TimeService;
 use ichor_talos::proto::time::{Time, TimeRequest, TimeResponse};

@@ -1,0 +1,88 @@
+//! Facts that are written to a machine's status before the agent acts on them, so that a new leader
+//! continues from the same point.
+
+use ichor_api::machine::{BootChange, BootFailure, ConfigurationEntry, TalosMachineStatus};
+use ichor_api::{TalosMachine, names};
+use ichor_rules::configuration::boot;
+use ichor_rules::text::printable;
+
+use super::report::titles;
+
+/// The configuration fields of a TalosMachine's status.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Record {
+    pub entries: Vec<ConfigurationEntry>,
+    pub pending: Vec<BootChange>,
+    pub failure: Option<BootFailure>,
+    pub overwritten: Option<String>,
+}
+
+/// A Warning Event to emit once the record is written.
+pub(super) struct Warning {
+    pub reason: &'static str,
+    pub note: String,
+}
+
+impl Record {
+    pub fn of(machine: &TalosMachine) -> Self {
+        let status = machine.status.clone().unwrap_or_default();
+        Self {
+            entries: status.configuration,
+            pending: status.pending_boot_changes,
+            failure: status.boot_failure,
+            overwritten: status.overwritten_configuration,
+        }
+    }
+
+    pub fn store(&self, status: &mut TalosMachineStatus) {
+        status.configuration.clone_from(&self.entries);
+        status.pending_boot_changes.clone_from(&self.pending);
+        status.boot_failure.clone_from(&self.failure);
+        status
+            .overwritten_configuration
+            .clone_from(&self.overwritten);
+    }
+
+    /// Records that the boot `boot_id` has failed, which starts the revert.
+    pub fn fail_boot(&mut self, boot_id: &str, cause: &str) -> Warning {
+        let changes = boot::in_flight(&self.entries);
+        let cause = ichor_api::common::one_line(&printable(cause), 300);
+        let note = format!(
+            "reverting {} because the machine was unhealthy after booting with the change: {cause}",
+            titles(&changes)
+        );
+        self.failure = Some(BootFailure {
+            changes,
+            boot_id: boot_id.to_owned(),
+            cause,
+            operation: None,
+            reverted: false,
+        });
+        Warning {
+            reason: "BootReverted",
+            note,
+        }
+    }
+
+    /// Follows a revert to its end, and forgets the failure once an administrator has resumed.
+    pub fn advance_failure(&mut self, machine: &TalosMachine, boot_id: Option<&str>) {
+        let Some(failure) = &mut self.failure else {
+            return;
+        };
+        failure.reverted |= !self.entries.iter().any(boot::is_superseded);
+        if failure.reverted && is_resumed(machine) {
+            self.failure = None;
+        } else if let (false, None, Some(boot_id)) = (failure.reverted, &failure.operation, boot_id)
+        {
+            // The machine may have booted with the failed values again.
+            boot_id.clone_into(&mut failure.boot_id);
+        }
+    }
+}
+
+/// Whether an administrator has asked to retry the machine's failed boot-time change.
+pub(super) fn is_resumed(machine: &TalosMachine) -> bool {
+    machine
+        .boot_failure()
+        .is_some_and(|failure| machine.annotation(names::RESUME) == Some(&failure.boot_id))
+}
