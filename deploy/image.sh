@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# Makes the agent's image without a container tool: an archive that `docker load`, `podman load`
-# and skopeo (`oci-archive:FILE`) take. In it are the agent, the CA certificates of this machine,
-# and the user that it runs as. The same sources, toolchain and certificates give the same bytes.
+# Builds the agent image without a container runtime, as an archive for `docker load`, `podman load`
+# or skopeo (`oci-archive:FILE`). The image contains the agent, this host's CA certificates and a
+# user entry. The build is reproducible, given the same sources, toolchain and certificates.
 #
-# Usage: image.sh                  for amd64 and arm64, as far as this machine can
-#        image.sh amd64|arm64      for that one
-#        image.sh files FOLDER     only the files in it, for the Dockerfile
+# Usage: image.sh                  build for amd64 and arm64, if the toolchain supports them
+#        image.sh amd64|arm64      build for one architecture
+#        image.sh files DIRECTORY  write only the image's files, for the Dockerfile
 set -euo pipefail
 export LC_ALL=C
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -77,16 +77,16 @@ for architecture in ${1:-amd64 arm64}; do
   case $architecture in
   amd64) cpu=x86_64 ;;
   arm64) cpu=aarch64 ;;
-  *) die "no image for $architecture: there are amd64 and arm64" ;;
+  *) die "unsupported architecture $architecture: use amd64 or arm64" ;;
   esac
   if [ ! -d "$(rustc --print sysroot)/lib/rustlib/$cpu-unknown-linux-gnu/lib" ]; then
-    lacks="this Rust toolchain does not build for it; rustup target add $cpu-unknown-linux-gnu"
+    lacks="the Rust target is not installed. Run: rustup target add $cpu-unknown-linux-gnu"
   elif [ $cpu != "$(uname -m)" ] && ! command -v $cpu-linux-gnu-gcc >/dev/null; then
-    lacks="there is no C compiler for it; apt-get install gcc-${cpu//_/-}-linux-gnu"
+    lacks="the C cross-compiler is not installed. Run: apt-get install gcc-${cpu//_/-}-linux-gnu"
   else
     image "$architecture" $cpu
     continue
   fi
-  [ -z "${1:-}" ] || die "no image for $architecture: $lacks"
-  echo "no image for $architecture: $lacks"
+  [ -z "${1:-}" ] || die "cannot build the image for $architecture: $lacks"
+  echo "skipping the image for $architecture: $lacks"
 done

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Writes what people install by: install.yaml and the Helm chart, both of one rendering of
-# this folder, and what monitoring and Argo CD take. Needs kubectl; no helm.
+# Generates install.yaml, the Helm chart, and the manifests for monitoring and Argo CD.
+# Requires kubectl, but not Helm.
 #
-# Usage: package.sh [FOLDER]      (default: target/install)
+# Usage: package.sh [DIRECTORY]      (default: target/install)
 set -euo pipefail
 export LC_ALL=C
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)

@@ -5,7 +5,7 @@ metadata:
   namespace: argocd
 data:
   resource.customizations.health.ichor.maesh.dev_TalosCluster: |
-    local health = {status = "Progressing", message = "the agent has not looked at it yet"}
+    local health = {status = "Progressing", message = "Waiting for the Ichor agent to report status"}
     for _, c in ipairs(obj.status and obj.status.conditions or {}) do
       if c.type == "Healthy" then
         health.status = c.status == "True" and "Healthy" or "Degraded"
@@ -14,8 +14,8 @@ data:
     end
     return health
   resource.customizations.health.ichor.maesh.dev_TalosMachine: |
-    local health = {status = "Progressing", message = "the agent has not looked at it yet"}
-    -- While it is being removed, that alone counts.
+    local health = {status = "Progressing", message = "Waiting for the Ichor agent to report status"}
+    -- During a removal, only the Removal condition determines health.
     local counts = obj.metadata.deletionTimestamp and "Removal" or "Ready"
     for _, c in ipairs(obj.status and obj.status.conditions or {}) do
       if c.type == counts then
@@ -31,7 +31,7 @@ data:
     end
     return health
   resource.customizations.health.ichor.maesh.dev_TalosConfigPatch: |
-    local health = {status = "Progressing", message = "the agent has not looked at it yet"}
+    local health = {status = "Progressing", message = "Waiting for the Ichor agent to report status"}
     local means = {Applied = "Healthy", Pending = "Progressing", RebootPending = "Suspended"}
     for _, c in ipairs(obj.status and obj.status.conditions or {}) do
       if c.type == "Ready" then

@@ -1,69 +1,24 @@
-# What the agent may do, and why. Nothing here reads a Secret outside the agent's own
-# namespace; clusters' namespaces are listed one by one (components/credentials).
+# The agent's permissions. Access to Secrets outside ichor-system is granted per namespace
+# (components/credentials).
 #
-# Cluster-wide                                 | because
-# ---------------------------------------------+------------------------------------------
-# talosclusters, talosmachines                 | watched; finalizers and annotations are
-#   get list watch patch                       |   patched
-# talosmachines create                         | Kubernetes undoes no deletion: a removal that
-#                                              |   is taken back ends with a new object
-# talosmachines delete                         | teardown deletes a cluster's machines
-# talosoperations get list watch patch         | watched; a finalizer while one is being done
-#   delete                                     |   and a week after its end it goes
-# talosconfigpatches get list watch            | watched; read again to see whether an
-#                                              |   override has persisted
-# .../status update patch                      | the agent's word; nobody else writes it
-# nodes get list watch                         | is the Node Ready, which is the machine's
-# nodes patch                                  | cordon and its owner mark
-# nodes/status patch                           | the conditions DrainInProgress and Drained
-# nodes delete                                 | last step of a removal, by UID
-# pods get list watch                          | what a drain must move, by node name, and
-#                                              |   when it has gone
-# pods/eviction create                         | the drain itself; budgets decide
-# poddisruptionbudgets get list                | which budget blocks, with its numbers
-# volumeattachments get list                   | waited for after a drain, but not the
-# persistentvolumeclaims get                   |   volumes of pods that stay
-# persistentvolumes list                       | is the only copy of some data on a machine
-#                                              |   that is about to be wiped
-# replicas.longhorn.io list                    | the same, where volumes are Longhorn's,
-# cephclusters.ceph.rook.io list               |   Rook-Ceph's
-# diskpools.openebs.io list                    |   or Mayastor's: other copies? being made?
-# leases get list watch                        | who holds a cluster's lock; woken by it.
-#                                              |   Written only where listed (components)
-# namespaces get                               | is it terminating; kube-system's UID
-# events create (events.k8s.io)                | a blocked drain, an override
-# subjectaccessreviews create                  | does the caller hold `override`
-# configmaps get, `argocd-cm` alone            | how Argo CD marks what it manages
-# applications, appprojects get (Argo CD)      | does a labelled Application exist; will it
-#                                              |   revert a write, and when
-# kustomizations, helmreleases get (Flux)      | is the labelled owner alive, does its
-#                                              |   inventory list the object; the same
-#
-# In ichor-system                              | because
-# ---------------------------------------------+------------------------------------------
-# leases create patch                          | which replica leads
-# secrets get, `ichor-webhook-tls` alone       | each replica signs its certificate by it;
-#                                              |   webhook-ca.yaml makes it
-# secrets get update, `ichor-records` alone    | by its key is sealed what patches set that
-#                                              |   stand in Secrets
-# pods delete                                  | its own pod on a node being drained goes
-#                                              |   last, by UID, from another node
-#
-# Who has this account's token can wipe what Ichor looks after: the listed namespaces' Secrets
-# hold talosconfigs of role os:admin. Beyond that they can drain and delete Nodes, and read
-# which pods run where. They can write no webhook configuration, create no Secret and no pod,
-# and get no other account's token.
+# The token of this account can wipe every managed machine, because it can read talosconfigs with
+# the role os:admin. It can also drain and delete Nodes, and list pods. It cannot change webhook
+# configurations, create Secrets or pods, or request the tokens of other accounts.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: ichor-agent
 rules:
+  # patch: finalizers and annotations.
   - apiGroups: [ichor.maesh.dev]
     resources: [talosclusters]
     verbs: [get, list, watch, patch]
+  # create: Kubernetes cannot undo a deletion, so a canceled removal recreates the object.
+  # delete: deleting a TalosCluster deletes its machines.
   - apiGroups: [ichor.maesh.dev]
     resources: [talosmachines]
     verbs: [get, list, watch, create, patch, delete]
+  # create: automatic reboots. delete: finished operations expire.
   - apiGroups: [ichor.maesh.dev]
     resources: [talosoperations]
     verbs: [get, list, watch, create, patch, delete]
@@ -77,12 +32,15 @@ rules:
       - talosmachines/status
       - talosoperations/status
     verbs: [update, patch]
+  # patch: cordon and uncordon. delete: the last step of a removal.
   - apiGroups: [""]
     resources: [nodes]
     verbs: [get, list, watch, patch, delete]
+  # The conditions DrainInProgress and Drained.
   - apiGroups: [""]
     resources: [nodes/status]
     verbs: [patch]
+  # Drain a Node, and report which PodDisruptionBudget blocks an eviction.
   - apiGroups: [""]
     resources: [pods]
     verbs: [get, list, watch]
@@ -92,12 +50,15 @@ rules:
   - apiGroups: [policy]
     resources: [poddisruptionbudgets]
     verbs: [get, list]
+  # Wait for the volumes of evicted pods to detach.
   - apiGroups: [storage.k8s.io]
     resources: [volumeattachments]
     verbs: [get, list]
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
     verbs: [get]
+  # Before a wipe, check whether the machine has the only copy of a local, Longhorn, Ceph or
+  # Mayastor volume.
   - apiGroups: [""]
     resources: [persistentvolumes]
     verbs: [list]
@@ -110,18 +71,22 @@ rules:
   - apiGroups: [openebs.io]
     resources: [diskpools]
     verbs: [list]
+  # Observe the cluster locks. Write access is granted per namespace.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [get, list, watch]
+  # Detect a terminating namespace, and identify the cluster by the UID of kube-system.
   - apiGroups: [""]
     resources: [namespaces]
     verbs: [get]
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create]
+  # Check whether a user has the verb override.
   - apiGroups: [authorization.k8s.io]
     resources: [subjectaccessreviews]
     verbs: [create]
+  # Determine whether Argo CD or Flux manages an object, and when a sync would revert a change.
   - apiGroups: [""]
     resources: [configmaps]
     resourceNames: [argocd-cm]
@@ -134,6 +99,14 @@ rules:
     verbs: [get]
   - apiGroups: [helm.toolkit.fluxcd.io]
     resources: [helmreleases]
+    verbs: [get]
+  - apiGroups: [fluxcd.controlplane.io]
+    resources: [resourcesets]
+    verbs: [get]
+  # Check whether the default GitOps service accounts apply and the admission policy is installed.
+  - apiGroups: [admissionregistration.k8s.io]
+    resources: [validatingwebhookconfigurations, validatingadmissionpolicybindings]
+    resourceNames: [ichor]
     verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -155,17 +128,21 @@ metadata:
   name: ichor-agent
   namespace: ichor-system
 rules:
+  # Leader election.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [create, patch]
+  # Each replica issues its serving certificate from this CA (see webhook-ca.yaml).
   - apiGroups: [""]
     resources: [secrets]
     resourceNames: [ichor-webhook-tls]
     verbs: [get]
+  # The encryption key for sensitive values in TalosMachine status.
   - apiGroups: [""]
     resources: [secrets]
     resourceNames: [ichor-records]
     verbs: [get, update]
+  # Move the agent's own pod off a draining Node.
   - apiGroups: [""]
     resources: [pods]
     verbs: [delete]
@@ -184,9 +161,14 @@ subjects:
     name: ichor-agent
     namespace: ichor-system
 ---
-# It has no `data` here, so that whoever applies this again leaves the key in it alone.
+# The agent stores its encryption key here. The manifest has no `data`, so reapplying it keeps the
+# key. The annotations keep the key when Helm uninstalls Ichor, or Argo CD or Flux prunes it.
 apiVersion: v1
 kind: Secret
 metadata:
   name: ichor-records
   namespace: ichor-system
+  annotations:
+    helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    kustomize.toolkit.fluxcd.io/prune: disabled

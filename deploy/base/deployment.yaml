@@ -13,7 +13,7 @@ spec:
       app.kubernetes.io/name: ichor-agent
   strategy:
     rollingUpdate:
-      # The webhook fails closed: an update never leaves it without a server.
+      # The webhook fails closed, so a rollout must always leave a replica running.
       maxUnavailable: 0
       maxSurge: 1
   template:
@@ -25,7 +25,7 @@ spec:
     spec:
       serviceAccountName: ichor-agent
       automountServiceAccountToken: true
-      # A leave of etcd may take 10 minutes, and is waited for before the lock is handed over.
+      # Removing an etcd member can take 10 minutes, and the agent finishes that before it exits.
       terminationGracePeriodSeconds: 660
       priorityClassName: system-cluster-critical
       affinity:
@@ -72,12 +72,12 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: spec.nodeName
-            # What one thread has freed the others use again: a tenth less memory.
+            # Threads share one heap, which reduces memory use by about 10%.
             - name: MALLOC_ARENA_MAX
               value: "1"
-            # The accounts that write for Git: the same as in webhook.yaml, see there.
+            # The GitOps service accounts. To change them, see webhook.yaml.
             - name: ICHOR_OVERRIDE_EXEMPT_USERS
-              value: system:serviceaccount:argocd:argocd-application-controller,system:serviceaccount:flux-system:kustomize-controller,system:serviceaccount:flux-system:helm-controller
+              value: system:serviceaccount:argocd:argocd-application-controller,system:serviceaccount:flux-system:kustomize-controller,system:serviceaccount:flux-system:helm-controller,system:serviceaccount:flux-system:flux-operator
           ports:
             - name: http
               containerPort: 8080
@@ -117,7 +117,7 @@ metadata:
   namespace: ichor-system
 spec:
   maxUnavailable: 1
-  # A replica that does not run guards nothing: it must not hold up a drain.
+  # An unhealthy replica serves no requests, so it must not block a drain.
   unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels:

@@ -1,5 +1,5 @@
-# The whole of Ichor, for clusters in the namespace `ichor-clusters`: install.yaml and the Helm
-# chart are made of it. overlays/default-namespace shows how to list another namespace.
+# A complete installation, for TalosClusters in the namespace `ichor-clusters`. install.yaml and the
+# Helm chart are generated from it. To add a namespace, see overlays/default-namespace.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

@@ -1,15 +1,12 @@
-# Roles for people, bound to nobody. A RoleBinding in one namespace limits each to it.
+# Roles for users. Ichor binds none of them. A RoleBinding limits a role to one namespace.
 #
-# Only the viewer's is aggregated (into `view`, and through it into `edit` and `admin`): who
-# may edit these resources can have nodes drained and wiped, which nobody should come by
-# through an `edit` on a namespace. To hand that out all the same, label the ClusterRole:
+# Only ichor-viewer is aggregated (to `view`, and so to `edit` and `admin`), because permission to
+# edit these resources allows draining and wiping machines. To aggregate ichor-editor anyway:
 #   kubectl label clusterrole ichor-editor rbac.authorization.k8s.io/aggregate-to-admin=true
 #
-# None may write */status: what stands there is the agent's word, and rules rely on it.
-# None reads Secrets.
+# None of these roles can read Secrets or write status, which the safety rules trust.
 #
-# Roles with verbs or resources `*` (cluster-admin, Argo CD's and Flux's own) hold `override`
-# as well: RBAC's `*` takes in every verb there is.
+# A role with the verb `*`, such as cluster-admin, includes the verb `override`.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -28,9 +25,9 @@ rules:
       - talosoperations/status
     verbs: [get]
 ---
-# Declares, approves, annotates, operates and deletes machines; every rule applies to it. What
-# Git manages it changes by pull request, and resets and restores it cannot ask for. It only
-# reads TalosClusters and TalosConfigPatches: who writes those is root on the machines.
+# Manages TalosMachines and TalosOperations within the safety rules. Changes to GitOps-managed
+# objects require a pull request. TalosClusters and TalosConfigPatches are read-only, because
+# writing them is equivalent to root on the machines.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -50,8 +47,8 @@ rules:
       - talosoperations/status
     verbs: [get]
 ---
-# Writes everything, and holds the verbs `override` and `approve` (who sets spec.join hands a
-# machine in maintenance mode the cluster's keys). Quorum holds for it too.
+# Full access, with the verbs `override` and `approve`. `approve` allows setting spec.join, which
+# sends the cluster's keys to a new machine. The quorum rules still apply.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -68,8 +65,8 @@ rules:
       - talosoperations/status
     verbs: [get]
 ---
-# The verb alone, to be bound beside ichor-editor, as narrowly and for as short as wanted.
-# It crosses the override gates and waives the last-worker rule; nothing crosses quorum.
+# Grants only the verb `override`. Bind it together with ichor-editor during an incident. It allows
+# bypassing Git and the last-worker rule, but never the quorum rules.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -79,9 +76,9 @@ rules:
     resources: [talosclusters, talosconfigpatches, talosmachines, talosoperations]
     verbs: [override]
 ---
-# What the plugin reads to tell who manages an object and whether a write will be reverted.
-# Without it the plugin goes by the TalosCluster's spec.gitops and the webhook's answer to a
-# dry run. Bind it where Argo CD and Flux live, or cluster-wide.
+# Lets the plugin determine GitOps ownership, and whether a sync would revert a change. Without
+# this role, the plugin relies on spec.gitops of the TalosCluster and on a server-side dry run.
+# Bind it cluster-wide, or in the namespaces of Argo CD and Flux.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -99,6 +96,9 @@ rules:
     verbs: [get]
   - apiGroups: [helm.toolkit.fluxcd.io]
     resources: [helmreleases]
+    verbs: [get]
+  - apiGroups: [fluxcd.controlplane.io]
+    resources: [resourcesets]
     verbs: [get]
   - apiGroups: [source.toolkit.fluxcd.io]
     resources: [gitrepositories]

@@ -1,8 +1,12 @@
-# The rules that need no other object, judged by the API server itself: they hold for
-# everybody but the agent, also while no agent runs and before the webhook is installed.
-# Rules that count machines or ask who manages an object are the webhook's (webhook.yaml).
+# Rules that depend only on the request. The API server enforces them for every user except the
+# agent, even while no agent is running. Rules that read other objects are in webhook.yaml.
 #
-# CEL as Kubernetes 1.31 has it, the oldest that Talos 1.13 runs.
+# The expressions must work on Kubernetes 1.31, the oldest version that Talos 1.13 supports.
+#
+# Messages may include only the object's kind, name and namespace. The API server has validated
+# those, so they are safe in a terminal and in a suggested command.
+#
+# When you add a rule that uses `holder`, add it to webhook/src/policy.rs, which records overrides.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -20,14 +24,14 @@ spec:
     - name: not-the-agent
       expression: request.userInfo.username != 'system:serviceaccount:ichor-system:ichor-agent'
   variables:
-    # As it is stored and as it would be; a deletion changes nothing.
+    # The stored object and the requested one. For a deletion, they are the same.
     - name: old
       expression: "request.operation == 'CREATE' ? dyn({'metadata': {}, 'spec': {}}) : dyn(oldObject)"
     - name: new
       expression: "request.operation == 'DELETE' ? dyn(oldObject) : dyn(object)"
     - name: holder
       expression: authorizer.requestResource.check('override').allowed()
-    # Kubernetes itself deletes what a deleted owner or Namespace leaves behind.
+    # Cascading deletion after an owner or a Namespace was deleted.
     - name: cascade
       expression: >-
         request.operation == 'DELETE' && request.userInfo.username in [
@@ -35,7 +39,7 @@ spec:
         'system:serviceaccount:kube-system:generic-garbage-collector', 'system:kube-controller-manager']
     - name: deleted
       expression: has(variables.old.metadata.deletionTimestamp)
-    # An owner that is gone, or goes, takes the object along.
+    # A new ownerReference lets the garbage collector delete the object.
     - name: gainsOwner
       expression: >-
         variables.new.metadata.?ownerReferences.orValue([]).exists(o,
@@ -47,25 +51,25 @@ spec:
     - name: what
       expression: variables.new.kind + ' ' + variables.new.metadata.name
     - name: verb
-      expression: "'the verb override on ' + request.resource.resource + ' ' + variables.new.metadata.name + ' in namespace ' + request.namespace"
+      expression: "'the RBAC verb override on ' + request.resource.resource + ' ' + variables.new.metadata.name + ' in namespace ' + request.namespace"
     - name: at
       expression: "variables.new.metadata.name + ' -n ' + request.namespace"
-    # Perhaps by Git: only the webhook can tell.
+    # The object may be GitOps-managed. Only the webhook can confirm that.
     - name: marked
       expression: >-
         'argocd.argoproj.io/tracking-id' in variables.new.metadata.?annotations.orValue({}) ||
-        variables.new.metadata.?labels.orValue({}).exists(l, l == 'app.kubernetes.io/instance' || l.endsWith('.toolkit.fluxcd.io/name'))
+        variables.new.metadata.?labels.orValue({}).exists(l, l in ['app.kubernetes.io/instance', 'resourceset.fluxcd.controlplane.io/name'] || l.endsWith('.toolkit.fluxcd.io/name'))
   validations:
     - expression: >-
         variables.holder || !variables.old.metadata.?finalizers.orValue([]).exists(f,
         f.startsWith('ichor.maesh.dev/') && !(f in variables.new.metadata.?finalizers.orValue([])))
       reason: Forbidden
       messageExpression: >-
-        'the finalizer of ' + variables.what + ' is not taken off: without it what is begun breaks off where it stands, and what it guards is left behind. ' +
+        'removing the finalizer of ' + variables.what + ' skips its cleanup and abandons any work in progress, so it requires ' + variables.verb +
         (request.resource.resource != 'talosmachines' ? '' :
-        variables.deleted ? 'To take the removal back: kubectl ichor remove ' + variables.at + ' --cancel. ' :
-        'To remove the machine in order: kubectl ichor remove ' + variables.at + '. ') +
-        'By force it takes ' + variables.verb + ' [rule: finalizer-removal]'
+        variables.deleted ? '. To cancel the removal instead: kubectl ichor remove ' + variables.at + ' --cancel' :
+        '. To remove the machine safely: kubectl ichor remove ' + variables.at) +
+        ' [rule: finalizer-removal]'
     - expression: >-
         request.resource.resource == 'talosconfigpatches' ||
         !variables.new.metadata.?finalizers.orValue([]).exists(f, f.startsWith('ichor.maesh.dev/') &&
@@ -73,20 +77,20 @@ spec:
         !(f in variables.old.metadata.?finalizers.orValue([])))
       reason: Invalid
       messageExpression: >-
-        variables.what + ' has a finalizer of ichor.maesh.dev that Ichor does not put there, and so would never take off: leave it out [rule: finalizer]'
+        variables.what + ' has an unknown ichor.maesh.dev finalizer, which would block its deletion forever. Remove it from metadata.finalizers [rule: finalizer]'
     - expression: >-
         request.resource.resource != 'talosmachines' || !variables.deleted ||
         variables.new.spec.?nodeName == variables.old.spec.?nodeName
       reason: Forbidden
       messageExpression: >-
-        'spec.nodeName of ' + variables.what + ' stays as it is while the machine is being deleted: the removal works on that Node [rule: frozen]'
+        'spec.nodeName of ' + variables.what + ' cannot be changed while the machine is being removed [rule: frozen]'
     - expression: >-
         request.resource.resource != 'talosmachines' || variables.holder ||
         !['ichor.maesh.dev/allow-last-worker', 'ichor.maesh.dev/adopt-cluster', 'ichor.maesh.dev/etcd-member-id', 'ichor.maesh.dev/overwrite-configuration'].exists(a,
         !(variables.new.metadata.?annotations[?a].orValue('') in ['', variables.old.metadata.?annotations[?a].orValue('')]))
       reason: Forbidden
       messageExpression: >-
-        'annotations ichor.maesh.dev/allow-last-worker, adopt-cluster, etcd-member-id and overwrite-configuration waive a rule: to set one takes ' +
+        'setting the annotation ichor.maesh.dev/allow-last-worker, adopt-cluster, etcd-member-id or overwrite-configuration waives a safety rule, so it requires ' +
         variables.verb + ' (ClusterRole ichor-override-role grants it) [rule: needs-override]'
     - expression: >-
         request.resource.resource != 'talosmachines' || variables.holder ||
@@ -94,7 +98,7 @@ spec:
         variables.new.spec.?drain.?skipSelector == variables.old.spec.?drain.?skipSelector
       reason: Forbidden
       messageExpression: >-
-        'spec.drain.skipSelector leaves pods on the machine, whatever their budgets say, and it is wiped under them: to set it takes ' +
+        'pods that match spec.drain.skipSelector go down with the machine regardless of their PodDisruptionBudgets, so setting it requires ' +
         variables.verb + ' [rule: needs-override]'
     - expression: >-
         request.resource.resource != 'talosmachines' || variables.new.spec.?join.orValue('') == '' ||
@@ -103,9 +107,17 @@ spec:
         authorizer.requestResource.check('approve').allowed()
       reason: Forbidden
       messageExpression: >-
-        'spec.join has ' + variables.what + ' given the keys of the cluster, at an address that anybody may have typed: it takes the verb approve on talosmachines ' +
-        variables.new.metadata.name + ' in namespace ' + request.namespace + ' (ClusterRole ichor-admin has it) [rule: needs-approve]'
-    # What its machines say of their Nodes is believed there: that is worth as much as the Nodes.
+        'setting spec.join sends the cluster keys to the address of ' + variables.what + ', so it requires the RBAC verb approve on talosmachines ' +
+        variables.new.metadata.name + ' in namespace ' + request.namespace + ' (ClusterRole ichor-admin grants it) [rule: needs-approve]'
+    - expression: >-
+        request.resource.resource != 'talosclusters' || variables.holder ||
+        variables.new.metadata.?annotations[?'ichor.maesh.dev/resume'].orValue('') in
+        ['', variables.old.metadata.?annotations[?'ichor.maesh.dev/resume'].orValue('')]
+      reason: Forbidden
+      messageExpression: >-
+        'the annotation ichor.maesh.dev/resume releases the work that is on hold in ' + variables.what + ', so setting it requires ' +
+        variables.verb + ' (ClusterRole ichor-override-role grants it) [rule: needs-override]'
+    # The agent drains and deletes the Nodes that such a cluster's machines claim.
     - expression: >-
         request.resource.resource != 'talosclusters' || request.operation == 'DELETE' ||
         variables.new.spec.?kubernetes.?credentialsSecretRef.hasValue() ||
@@ -113,33 +125,33 @@ spec:
         authorizer.group('').resource('nodes').check('delete').allowed()
       reason: Forbidden
       messageExpression: >-
-        'the Nodes of ' + variables.what + ' are those of the cluster that the agent runs in: to declare that takes the right to delete Nodes here. ' +
-        'For another cluster name its kubeconfig in spec.kubernetes.credentialsSecretRef [rule: needs-nodes]'
+        variables.what + ' would manage the Nodes of the cluster that the agent runs in, which requires permission to delete Nodes. ' +
+        'To manage another cluster, set spec.kubernetes.credentialsSecretRef to a Secret with its kubeconfig [rule: needs-nodes]'
     - expression: >-
         request.resource.resource != 'talosclusters' || variables.policy != 'Reset' || variables.holder ||
         !(variables.goes || variables.old.spec.?deletionPolicy.orValue('Orphan') != 'Reset')
       reason: Forbidden
       messageExpression: >-
-        'deletionPolicy Reset wipes every machine of ' + variables.what + ' when it is deleted: to set it, and to delete with it, takes ' +
-        variables.verb + '. With deletionPolicy Orphan no machine is touched [rule: needs-override]'
+        'deletionPolicy Reset wipes every machine of ' + variables.what + ' when the cluster is deleted. Setting this policy, or deleting a cluster that has it, requires ' +
+        variables.verb + '. To leave the machines unchanged, use deletionPolicy Orphan [rule: needs-override]'
     - expression: >-
         request.resource.resource != 'talosclusters' || variables.policy != 'Reset' || request.operation == 'DELETE' ||
         variables.deleted || variables.new.metadata.?ownerReferences.orValue([]).size() == 0
       reason: Forbidden
       messageExpression: >-
-        'deletionPolicy Reset does not go with an ownerReference: whoever may delete the owner would wipe every machine of ' + variables.what +
-        '. Take metadata.ownerReferences off [rule: needs-override]'
+        'deletionPolicy Reset cannot be combined with an ownerReference, because deleting the owner would wipe every machine of ' + variables.what +
+        '. Remove metadata.ownerReferences [rule: needs-override]'
     - expression: >-
         !(request.resource.resource in ['talosclusters', 'talosmachines']) || !variables.goes ||
         variables.new.metadata.?annotations[?'ichor.maesh.dev/allow-delete'].orValue('') == 'true'
       reason: Forbidden
       messageExpression: >-
-        (variables.gainsOwner ? 'an ownerReference lets the garbage collector delete the object, so it is refused like a deletion: ' : '') +
-        variables.what + ' is protected against deletion: it has no annotation ichor.maesh.dev/allow-delete: "true". ' +
-        (request.resource.resource == 'talosmachines' ? 'To remove the machine in order: kubectl ichor remove ' + variables.at +
-        (variables.marked ? '' : ' (or annotate it, and delete it again: kubectl annotate tm ' + variables.at + ' ichor.maesh.dev/allow-delete=true)') :
-        variables.marked ? 'Add it where the object comes from, in Git' :
-        'If it really shall go: kubectl annotate tcl ' + variables.at + ' ichor.maesh.dev/allow-delete=true') +
+        (variables.gainsOwner ? 'adding an ownerReference allows garbage collection, so the rules for deletion apply: ' : '') +
+        variables.what + ' cannot be deleted without the annotation ichor.maesh.dev/allow-delete: "true". ' +
+        (request.resource.resource == 'talosmachines' ? 'To remove the machine safely: kubectl ichor remove ' + variables.at +
+        (variables.marked ? '' : ' (or add the annotation and delete again: kubectl annotate tm ' + variables.at + ' ichor.maesh.dev/allow-delete=true)') :
+        variables.marked ? 'Add the annotation to the manifest in Git' :
+        'To allow the deletion: kubectl annotate tcl ' + variables.at + ' ichor.maesh.dev/allow-delete=true') +
         ' [rule: allow-delete]'
 ---
 apiVersion: admissionregistration.k8s.io/v1

@@ -1,4 +1,4 @@
-# Every replica answers admission, whether it leads or not.
+# Every replica serves admission requests, not only the leader.
 apiVersion: v1
 kind: Service
 metadata:

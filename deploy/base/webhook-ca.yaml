@@ -1,17 +1,9 @@
-# Makes the webhook's certificate authority, puts it into the Secret that the agent's replicas
-# sign their certificates by, and its certificate into the webhook configuration; renews it, and
-# writes it again where a tool has replaced the configuration. Not needed with cert-manager.
+# Creates and renews the webhook's CA, stores it in the Secret ichor-webhook-tls, and publishes it
+# in the webhook configuration. Not used with cert-manager.
 #
-# Its account may do what the agent's may not: who can patch a webhook configuration can have
-# every write in the cluster sent to themselves, and the API server lets no policy limit that.
-# It reads nothing that others write but these two objects.
-#
-# Right                                        | because
-# ---------------------------------------------+------------------------------------------
-# validatingwebhookconfigurations get patch    | `ichor` alone: its CA bundle
-# secrets create; ichor-webhook-tls get update | the authority. `create` cannot be narrowed by
-#                                              |   name, and gives nothing that the right above
-#                                              |   does not
+# It has its own service account, because permission to patch a webhook configuration allows
+# intercepting every write in the cluster, and no admission policy can restrict that. The program
+# reads only those two objects. RBAC cannot limit `create` on Secrets to one name.
 apiVersion: v1
 kind: ServiceAccount
 metadata:

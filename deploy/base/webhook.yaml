@@ -1,21 +1,19 @@
-# webhook-ca.yaml writes each entry's clientConfig.caBundle. What needs no other object is judged
-# by the API server itself (policy.yaml).
+# Rules that depend on other objects. The API server enforces the rest itself (policy.yaml), and
+# webhook-ca.yaml fills in clientConfig.caBundle.
 #
-# With no agent serving, GitOps and holders of the verb `override` go on writing, everybody
-# else is refused, and deletions wait. So an update that changes nothing is asked of nobody,
-# and who asks is told by the API server:
+#   gate     Fails closed. Receives writes by users without the verb `override`, all deletions,
+#            and new TalosOperations.
+#   holders  Fails open, so that GitOps service accounts and users with `override` can write while
+#            no agent is running. The agent validates such objects before it acts on them.
 #
-#   gate     fails closed: people without the verb, every deletion, and operations, which a
-#            living agent has to carry out anyway
-#   holders  fails open: holders of the verb, and the accounts that write for Git. What it
-#            could not check, the agent checks when it reads the object
+# An update that changes nothing skips both.
 #
-# The names of those accounts are the first quoted text of `gate` and of `holders`, and the
-# agent's ICHOR_OVERRIDE_EXEMPT_USERS. Change them in your overlay alone, which copies them
-# here (overlays/default-namespace).
+# The first quoted string in the last match condition of both entries lists the GitOps service
+# accounts. To replace the list, use the chart value gitopsAccounts or follow
+# overlays/default-namespace. While the list here is unchanged, the agent's variable
+# ICHOR_OVERRIDE_EXEMPT_USERS adds to it.
 #
-# They match Ichor's own resources and nothing that a cluster needs to come back up: no pods,
-# Leases, Nodes, no */status, no wildcard.
+# No entry matches pods, Leases, Nodes or status, which a cluster needs to recover from an outage.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingWebhookConfiguration
 metadata:
@@ -46,7 +44,7 @@ webhooks:
         expression: request.operation != 'DELETE' || !has(oldObject.metadata.deletionTimestamp)
       - name: neither-gitops-nor-holder
         expression: >-
-          !(request.userInfo.username in 'system:serviceaccount:argocd:argocd-application-controller,system:serviceaccount:flux-system:kustomize-controller,system:serviceaccount:flux-system:helm-controller'.split(',')
+          !(request.userInfo.username in 'system:serviceaccount:argocd:argocd-application-controller,system:serviceaccount:flux-system:kustomize-controller,system:serviceaccount:flux-system:helm-controller,system:serviceaccount:flux-system:flux-operator'.split(',')
           || authorizer.requestResource.check('override').allowed())
           || request.operation == 'DELETE' || request.resource.resource == 'talosoperations'
     rules:
@@ -77,13 +75,19 @@ webhooks:
       - *changes-something
       - name: gitops-or-holder
         expression: >-
-          request.userInfo.username in 'system:serviceaccount:argocd:argocd-application-controller,system:serviceaccount:flux-system:kustomize-controller,system:serviceaccount:flux-system:helm-controller'.split(',')
+          request.userInfo.username in 'system:serviceaccount:argocd:argocd-application-controller,system:serviceaccount:flux-system:kustomize-controller,system:serviceaccount:flux-system:helm-controller,system:serviceaccount:flux-system:flux-operator'.split(',')
           || authorizer.requestResource.check('override').allowed()
     rules:
       - apiGroups: [ichor.maesh.dev]
         apiVersions: [v1alpha1]
         operations: [CREATE, UPDATE]
         resources: [talosclusters, talosconfigpatches, talosmachines]
+        scope: Namespaced
+      # Only to record the removal of a finalizer as an override.
+      - apiGroups: [ichor.maesh.dev]
+        apiVersions: [v1alpha1]
+        operations: [UPDATE]
+        resources: [talosoperations]
         scope: Namespaced
   - name: namespace.ichor.maesh.dev
     admissionReviewVersions: [v1]
@@ -93,7 +97,7 @@ webhooks:
         name: ichor-webhook
         port: 443
         path: /validate-namespace
-    # Namespaces are not ours: with no replica left, they can still be deleted.
+    # Namespaces can still be deleted while no agent is running.
     failurePolicy: Ignore
     matchPolicy: Equivalent
     sideEffects: NoneOnDryRun

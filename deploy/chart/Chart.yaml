@@ -1,6 +1,6 @@
 apiVersion: v2
 name: ichor
-description: Safe hands for Talos Linux clusters on Kubernetes
+description: Manages Talos Linux machines from Kubernetes and Git without losing etcd quorum or data
 home: https://github.com/maesh-dev/ichor
 sources:
   - https://github.com/maesh-dev/ichor

@@ -1,20 +1,23 @@
-# The agent's image, with its tag or digest. Empty: the one of this release.
+# The agent image, with a tag or digest. If empty, the image of the chart's version is used.
 image: ""
 
-# How many agents run. One leads; all of them answer admission.
+# Number of agent replicas. The leader runs the controllers, and every replica serves the webhook.
 replicas: 2
 
-# Additional arguments for the agent, such as `--observe=10s`. `ichor-agent run --help` lists them.
+# Additional flags for the agent, such as `--observe=10s`.
 extraArgs: []
 
-# Namespaces besides `ichor-clusters` in which the agent may read Secrets and work on clusters.
+# Namespaces other than `ichor-clusters` that contain TalosClusters. The agent gets permission to
+# read Secrets in each of them.
 clusterNamespaces: []
 
-# The accounts that write for Git, by their exact user names. These are Argo CD's and Flux's own.
+# Exact user names of the GitOps service accounts, which can change GitOps-managed objects.
+# Setting this value replaces the defaults. Never add `argocd-server`.
 gitopsAccounts:
   - system:serviceaccount:argocd:argocd-application-controller
   - system:serviceaccount:flux-system:kustomize-controller
   - system:serviceaccount:flux-system:helm-controller
+  - system:serviceaccount:flux-system:flux-operator
 
-# Whether cert-manager, which has to be there, makes the webhook's certificates. Otherwise Ichor does.
+# Use cert-manager to issue the webhook's certificates. cert-manager must already be installed.
 certManager: false

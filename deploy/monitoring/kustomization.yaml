@@ -1,4 +1,4 @@
-# For the Prometheus Operator and Grafana's sidecar.
+# A ServiceMonitor and alerts for the Prometheus Operator, and a dashboard for Grafana's sidecar.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: ichor-system

@@ -1,4 +1,4 @@
-# `max by` and `min by` leave out which agent says it: another one may lead at any time.
+# `max by` and `min by` drop the pod label, so that an alert survives a change of leader.
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
@@ -13,12 +13,12 @@ spec:
           labels:
             severity: critical
           annotations:
-            summary: No agent of Ichor leads
+            summary: 'Ichor has no leader'
             description: >-
-              No machine is removed, and the other alerts of Ichor see nothing.
-              See why: kubectl ichor doctor; kubectl -n ichor-system logs deployment/ichor-agent
+              No agent is the leader, so removals, reboots, joins and configuration changes are stopped, and cluster alerts cannot fire.
+              To find the cause, run: kubectl ichor doctor
         - alert: IchorRemovalStandsStill
-          # Whoever waits for the lock waits for another removal, which has an alert of its own.
+          # A removal that waits for the cluster lock is only queued behind other work.
           expr: >-
             time() - max by (namespace, cluster, machine, reason)
             (ichor_removal_standing_still_since_timestamp_seconds{reason!="ClusterLockHeld"}) > 1800
@@ -26,10 +26,10 @@ spec:
           labels:
             severity: warning
           annotations:
-            summary: 'The removal of {{ $labels.machine }} stands still: {{ $labels.reason }}'
+            summary: 'Removal of {{ $labels.machine }} is blocked: {{ $labels.reason }}'
             description: >-
-              It has for {{ $value | humanizeDuration }}.
-              What it waits for and what to do: kubectl ichor why {{ $labels.machine }} -n {{ $labels.namespace }}
+              The removal has been blocked for {{ $value | humanizeDuration }}.
+              For the cause and the fix, run: kubectl ichor why {{ $labels.machine }} -n {{ $labels.namespace }}
         - alert: IchorConfigurationStopped
           expr: >-
             time() - max by (namespace, cluster, machine, reason)
@@ -38,22 +38,32 @@ spec:
           labels:
             severity: warning
           annotations:
-            summary: 'The configuration of {{ $labels.machine }} waits for somebody: {{ $labels.reason }}'
+            summary: 'Configuration of {{ $labels.machine }} needs attention: {{ $labels.reason }}'
             description: >-
-              It does not have what its patches say, or is not well with it, and the others may not be given it either.
-              What it is and what to do: kubectl ichor status {{ $labels.machine }} -n {{ $labels.namespace }}
+              A configuration patch could not be applied or made a machine unhealthy, which can block its rollout.
+              For details, run: kubectl ichor status {{ $labels.machine }} -n {{ $labels.namespace }}
         - alert: IchorClusterUnhealthy
           expr: min by (namespace, cluster) (ichor_cluster_healthy) == 0
           for: 10m
           labels:
             severity: warning
           annotations:
-            summary: Cluster {{ $labels.cluster }} needs a person
+            summary: 'TalosCluster {{ $labels.cluster }} is unhealthy'
             description: >-
-              etcd is not healthy, the credentials do not work, or something was left behind.
-              What it is and what to do: kubectl ichor status {{ $labels.cluster }} -n {{ $labels.namespace }}
+              Possible causes are an unhealthy etcd, invalid credentials or an abandoned removal.
+              For details, run: kubectl ichor status {{ $labels.cluster }} -n {{ $labels.namespace }}
+        - alert: IchorRestoreHold
+          expr: max by (namespace, cluster, reason) (ichor_restore_hold_since_timestamp_seconds)
+          for: 5m
+          labels:
+            severity: warning
+          annotations:
+            summary: 'TalosCluster {{ $labels.cluster }} is on hold after a possible etcd restore: {{ $labels.reason }}'
+            description: >-
+              Removals, reboots, joins and configuration changes are paused, because a restore can bring back canceled requests.
+              To review the held work, run: kubectl ichor why -n {{ $labels.namespace }}
         - alert: IchorTalosconfigExpires
-          # A certificate that has changed within a day is one that Talos renews by itself.
+          # If the expiry changed within the last day, Talos is renewing the certificate.
           expr: >-
             min by (namespace, cluster) (ichor_talosconfig_expiry_timestamp_seconds) - time() < 7 * 86400
             unless changes(min by (namespace, cluster) (ichor_talosconfig_expiry_timestamp_seconds)[1d:10m]) > 0
@@ -61,36 +71,37 @@ spec:
           labels:
             severity: warning
           annotations:
-            summary: The talosconfig of cluster {{ $labels.cluster }} expires in {{ $value | humanizeDuration }}
+            summary: 'The talosconfig of TalosCluster {{ $labels.cluster }} expires in {{ $value | humanizeDuration }}'
             description: >-
-              After that no machine of it can be removed. The commands that renew it: kubectl ichor doctor
+              Ichor cannot manage the machines after the talosconfig expires.
+              For the commands to renew it, run: kubectl ichor doctor
         - alert: IchorWebhookCertificateExpires
           expr: min(ichor_webhook_certificate_expiry_timestamp_seconds) - time() < 3 * 86400
           for: 1h
           labels:
             severity: critical
           annotations:
-            summary: The certificate of Ichor's webhook is not renewed
+            summary: 'The Ichor webhook certificate expires within three days'
             description: >-
-              Once it has expired, writes to Ichor's resources are refused.
-              See why: kubectl -n ichor-system logs deployment/ichor-webhook-ca (with cert-manager: kubectl -n ichor-system describe certificate)
+              Renewal has failed. After the certificate expires, most changes to Ichor resources are rejected.
+              With cert-manager, check the Certificate ichor-webhook. Otherwise, run: kubectl -n ichor-system logs deployment/ichor-webhook-ca
         - alert: IchorMachineNotWiped
           expr: max by (namespace, cluster) (ichor_machines_not_wiped) > 0
           for: 1h
           labels:
             severity: info
           annotations:
-            summary: 'Cluster {{ $labels.cluster }} has let machines go with their data: {{ $value }}'
+            summary: 'Machines removed from TalosCluster {{ $labels.cluster }} without a wipe: {{ $value }}'
             description: >-
-              Wipe them before they are used again. Which they are, and how to forget one that is scrapped:
-              kubectl ichor status {{ $labels.cluster }} -n {{ $labels.namespace }}
+              These machines still contain data and cluster keys. Wipe them before reuse or disposal.
+              To list them, run: kubectl ichor status {{ $labels.cluster }} -n {{ $labels.namespace }}
         - alert: IchorOverrideNotInGit
           expr: max by (namespace, cluster) (ichor_overrides_not_in_git) > 0
           for: 1d
           labels:
             severity: info
           annotations:
-            summary: 'Cluster {{ $labels.cluster }} has overrides that are not in Git: {{ $value }}'
+            summary: 'Overrides in TalosCluster {{ $labels.cluster }} that are not in Git: {{ $value }}'
             description: >-
-              Argo CD or Flux takes them back as soon as nothing holds it. Merge or close their pull requests:
-              kubectl ichor override list -n {{ $labels.namespace }}
+              Argo CD or Flux can revert these changes at the next sync. Merge or close their pull requests.
+              To list them, run: kubectl ichor override list -n {{ $labels.namespace }}

@@ -8,5 +8,5 @@ spec:
       app.kubernetes.io/name: ichor-agent
   endpoints:
     - port: http
-      # `namespace` is that of the machine or cluster that a value is about, not the agent's.
+      # Keep the metrics' label `namespace`, which is the namespace of the TalosCluster.
       honorLabels: true

@@ -1,4 +1,4 @@
-# The namespace for clusters that is there from the start.
+# The default namespace for TalosClusters and their machines.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: ichor-clusters

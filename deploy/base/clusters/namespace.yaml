@@ -3,7 +3,7 @@ kind: Namespace
 metadata:
   name: ichor-clusters
   labels:
-    # Not deleted while it holds machines.
+    # Admission refuses to delete this namespace while it contains TalosMachines.
     ichor.maesh.dev/guard: "true"
     pod-security.kubernetes.io/enforce: restricted
   annotations:

@@ -1,12 +1,12 @@
-# Lets the agent work on the clusters of one namespace: read their Secrets and take their
-# locks. Make one folder per namespace with this, and list the folders in your overlay:
+# Lets the agent manage the TalosClusters of one namespace. For each namespace, create a directory
+# with this kustomization, and add the directory to your overlay:
 #
 #   apiVersion: kustomize.config.k8s.io/v1beta1
 #   kind: Kustomization
 #   namespace: my-clusters
 #   resources: [<path to>/deploy/components/credentials]
 #
-# `namespace:` moves the Role and its binding; the agent's account stays in ichor-system.
+# `namespace:` applies to the Role and RoleBinding. The agent's ServiceAccount stays in ichor-system.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

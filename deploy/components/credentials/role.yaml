@@ -1,10 +1,6 @@
-# In each listed namespace                     | because
-# ---------------------------------------------+------------------------------------------
-# secrets get                                  | the talosconfig and kubeconfig that its
-#                                              |   TalosClusters name. Their names stand in
-#                                              |   the objects; to narrow it, patch
-#                                              |   resourceNames in
-# leases create patch                          | the lock of each of its clusters
+# Secrets: the credentials and configurations that TalosClusters and TalosConfigPatches refer to.
+# To restrict access further, add resourceNames with a patch.
+# Leases: the lock of each TalosCluster.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

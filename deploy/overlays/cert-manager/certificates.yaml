@@ -1,5 +1,4 @@
-# An authority of ten years, which stays in the webhook configuration while the agent's
-# certificate is renewed under it.
+# The CA is valid for ten years, so the CA bundle stays the same when the serving certificate is renewed.
 apiVersion: cert-manager.io/v1
 kind: Issuer
 metadata:

@@ -1,4 +1,4 @@
-# The same with the webhook's certificates made by cert-manager, in the place of ichor-webhook-ca.
+# Installs Ichor with webhook certificates from cert-manager instead of ichor-webhook-ca.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

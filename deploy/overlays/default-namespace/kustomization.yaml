@@ -1,11 +1,12 @@
-# Ichor with clusters in the namespace `default`. For others: one folder each under namespaces/.
+# Installs Ichor and enables the namespace `default`. To enable others, add directories under namespaces/.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:
   - ../../base
   - namespaces/default
-# The accounts that write for Git, by their exact names. Argo CD or Flux under others, or
-# syncs that impersonate an account: name all of them here, and only here.
+# If Argo CD or Flux uses other service accounts, or impersonates one, uncomment this patch and list
+# all of them, separated by commas. `replacements` copies the list to the webhook configuration,
+# so that it replaces the default accounts.
 #
 # patches:
 #   - patch: |

@@ -296,10 +296,14 @@ fn the_chart_installs_upgrades_its_definitions_and_leaves_what_lives() {
         // Nothing that lives is touched, and nothing waits for an agent that is gone.
         let living = "kubectl get tcl,tm -o 'jsonpath={.items[*].metadata.name} {.items[*].metadata.deletionTimestamp}'";
         let before = person.types(living);
+        let secret = "secret/ichor-records -n ichor-system";
+        person.types(&format!(r#"kubectl patch {secret} -p '{{"data":{{"key":"a2V5"}}}}'"#));
         person.types(&format!("{helm}/helm uninstall ichor -n ichor-system --wait"));
         assert!(before.contains("demo cp-1"), "{before}");
         assert_eq!(person.types(living), before);
-        println!("proof: the chart, installed, upgraded and uninstalled by Helm: passed");
+        person.types(&format!("{helm}/helm install ichor ichor-chart.tgz -n ichor-system --create-namespace"));
+        assert_eq!(person.types(&format!("kubectl get {secret} -o jsonpath={{.data.key}}")), "a2V5");
+        println!("proof: the chart, installed, upgraded, uninstalled and reinstalled by Helm: passed");
     });
 }
 

@@ -1,4 +1,4 @@
-//! Alerts and dashboard, by Prometheus itself.
+//! Tests the alerts and the dashboard queries with promtool and a real Prometheus.
 
 mod picture;
 mod prometheus;

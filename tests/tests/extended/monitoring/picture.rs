@@ -1,4 +1,4 @@
-//! The dashboard as an SVG: its panels, where and as the dashboard says, from real answers.
+//! Draws the dashboard's panels as an SVG, from the results of their queries.
 
 use std::fmt::Write as _;
 

@@ -1,4 +1,4 @@
-//! A Prometheus that reads the agent's metrics each second, with the rules that ship.
+//! Runs Prometheus with the shipped rules, scraping the agent every second.
 
 use ichor_tests::net::free_port;
 use jiff::Timestamp;
