@@ -1,7 +1,7 @@
-//! Whether the caller holds the verb `override`, asked of the API server for the very
-//! user of the admission request.
+//! Checks the permissions of the requesting user with a SubjectAccessReview.
 
 use ichor_api::names;
+use ichor_rules::{Check, Verdict};
 use k8s_openapi::api::authorization::v1::{
     ResourceAttributes, SubjectAccessReview, SubjectAccessReviewSpec,
 };
@@ -9,6 +9,7 @@ use kube::api::{Api, PostParams};
 
 use crate::answer::{Refusal, said};
 use crate::judge::Judge;
+use crate::record::OverrideUse;
 use crate::review::Request;
 
 impl Judge {
@@ -74,13 +75,13 @@ impl Judge {
         let asked = tokio::time::timeout(self.limits.lookup, api.create(&params, &review));
         let cannot_tell = |cause: String| Refusal::CannotTell {
             cause: format!(
-                "failed to ask whether {} holds the verb {verb} on {resource} {name}: {cause}",
+                "the SubjectAccessReview for user {} (verb {verb} on {resource} {name}) failed: {cause}",
                 user.username,
             ),
         };
         match asked.await {
             Err(_) => Err(cannot_tell(format!(
-                "no answer within {} ms",
+                "the API server did not respond within {} ms",
                 self.limits.lookup.as_millis()
             ))),
             Ok(Err(error)) => Err(cannot_tell(said(&error))),
@@ -89,23 +90,36 @@ impl Judge {
                 // A dangling role binding anywhere yields an evaluation error beside a
                 // valid answer, so the error alone decides nothing.
                 if let Some(error) = status.evaluation_error.filter(|e| !e.is_empty()) {
-                    tracing::debug!(user = %user.username, %error, "access review with an evaluation error");
+                    tracing::debug!(user = %user.username, %error, "SubjectAccessReview reported an evaluation error");
                 }
                 Ok(status.allowed)
             }
         }
     }
 
-    /// Passes where the caller may `override`; else ends with `refusal`.
-    pub async fn require_override(
+    /// Enforces a rule that the verb `override` waives. Returns the override, if one was needed.
+    pub(crate) async fn require_or_override(
         &self,
         request: &Request,
-        refusal: Refusal,
-    ) -> Result<(), Refusal> {
-        if self.may_override(request).await? {
-            Ok(())
-        } else {
-            Err(refusal)
+        check: &Check,
+    ) -> Result<Option<OverrideUse>, Refusal> {
+        if check.verdict != Verdict::Refuse {
+            return Ok(None);
         }
+        let rule = check.rule.as_str();
+        if self.may_override(request).await? {
+            return Ok(Some(OverrideUse::of(rule)));
+        }
+        Err(Refusal::rule(rule, check.message.clone()))
     }
+}
+
+/// Names the permission that the user lacks. An empty `name` stands for every object.
+pub(crate) fn override_permission(request: &Request, resource: &str, name: &str) -> String {
+    format!(
+        "the RBAC verb override on {} in namespace {}. User {} does not have that permission (ClusterRole ichor-override-role grants it)",
+        format!("{resource} {name}").trim_end(),
+        request.namespace,
+        request.user_info.username,
+    )
 }

@@ -1,12 +1,16 @@
-//! What comes of a request: admitted, with what the caller should know, or refused.
+//! The result of an admission review: admitted with warnings, or refused.
 
 use ichor_rules::reader::ReadError;
 use ichor_rules::{Check, Verdict};
 
-use crate::record::OverrideUse;
+use crate::policy;
+use crate::record::{self, OverrideUse};
+use crate::review::Request;
 
 /// The rule that what Git manages is written through Git.
 pub const TRACKED: &str = "tracked";
+/// The rule that refuses a request whose checks could not be completed.
+pub const CANNOT_TELL: &str = "cannot-tell";
 
 /// A request that may go ahead.
 #[derive(Debug, Default)]
@@ -38,20 +42,30 @@ impl Admitted {
         self.warnings.extend(other.warnings);
         Self {
             warnings: self.warnings,
-            // What a rule of the kind let pass says more than that somebody manages the object.
-            crossing: other.crossing.or(self.crossing),
+            // The kind's own rule is more specific than GitOps ownership.
+            crossing: [self.crossing, other.crossing]
+                .into_iter()
+                .flatten()
+                .max_by_key(OverrideUse::is_certain),
             exemption: self.exemption.or(other.exemption),
             manager: self.manager.or(other.manager),
             notice: self.notice.or(other.notice),
         }
     }
 
-    /// Admitted although what it says could not be checked.
+    /// Admits a write whose checks could not be completed. A user without the verb `override`
+    /// would have been refused, so the write counts as an override.
     #[must_use]
-    pub fn unchecked(mut self, cause: &str) -> Self {
+    pub fn unchecked(mut self, request: &Request, cause: &str) -> Self {
         self.warnings.push(format!(
-            "what this says could not be checked against the other objects ({cause}): the agent checks it when it reads it"
+            "the change to {} was accepted without all admission checks: {cause}. The agent validates the object before acting on it",
+            request.name()
         ));
+        if !self.crossing.as_ref().is_some_and(OverrideUse::is_certain) {
+            let is_sync = request.exempt || record::manager(request).is_some();
+            let gate = policy::overridden(request).or((!is_sync).then_some(CANNOT_TELL));
+            self.crossing = gate.map(OverrideUse::of).or(self.crossing);
+        }
         self
     }
 
@@ -95,7 +109,7 @@ pub enum Refusal {
     },
     /// What the answer stands on could not be had: 503. Never read as a yes.
     #[error(
-        "cannot tell whether this is safe, so it is refused: {cause}. Nothing was changed; try again, and see the agent's log if it lasts"
+        "the admission checks could not be completed: {cause}. Nothing was changed. Try again, and if the error persists, run: kubectl ichor doctor"
     )]
     CannotTell {
         /// Why.
@@ -144,7 +158,7 @@ impl Refusal {
             Self::Rule { rule, .. } => rule,
             Self::Tracked { .. } => TRACKED,
             Self::Unreadable { .. } => "unreadable",
-            Self::CannotTell { .. } => "cannot-tell",
+            Self::CannotTell { .. } => CANNOT_TELL,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What the webhook needs to know about its surroundings.
+//! The configuration and the limits of the webhook server.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -17,7 +17,8 @@ pub const SECRET: &str = "ichor-webhook-tls";
 /// that what hangs is answered with its cause instead of a timeout.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// How long one lookup may take.
+    /// Timeout of one API request, SubjectAccessReviews included. Most of a review's requests run
+    /// concurrently, so each may use most of `review`.
     pub lookup: Duration,
     /// How long one review may take altogether.
     pub review: Duration,
@@ -36,8 +37,8 @@ pub struct Limits {
 impl Default for Limits {
     fn default() -> Self {
         Self {
-            lookup: Duration::from_secs(1),
-            review: Duration::from_millis(2500),
+            lookup: Duration::from_millis(2400),
+            review: Duration::from_millis(2700),
             in_flight: 128,
             body: 8 * 1024 * 1024,
             told_within: Duration::from_millis(300),

@@ -1,4 +1,4 @@
-//! What a judgement stands on: direct reads, names, bounds.
+//! The clients and settings that all admission reviews share.
 
 use std::sync::Arc;
 

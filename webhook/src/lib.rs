@@ -1,17 +1,18 @@
-//! Ichor's admission server: a library that the agent links in and
-//! serves on every replica, whether it leads or not.
+//! Ichor's validating admission webhook. Every replica of the agent serves it.
 //!
-//! It shares no memory with the controllers: what it judges by, it reads from the API
-//! server, each time, and it decides nothing itself: the rules are `ichor-rules`.
+//! The webhook shares no cache with the controllers. Each review reads the API server directly
+//! and applies the rules of `ichor-rules`.
 
 pub mod access;
 pub mod answer;
 pub mod config;
+mod installation;
 pub mod judge;
 pub mod listen;
 pub mod metrics;
 mod objects;
 pub mod paths;
+mod policy;
 pub mod record;
 pub mod review;
 pub mod server;

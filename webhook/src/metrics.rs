@@ -1,4 +1,4 @@
-//! What is counted, for the agent's `/metrics`.
+//! The webhook's Prometheus metrics.
 
 use std::sync::atomic::AtomicU64;
 
@@ -68,28 +68,28 @@ impl Metrics {
     pub fn register(&self, registry: &mut Registry) {
         registry.register(
             "ichor_webhook_reviews",
-            "Admission reviews by path and answer (the rule's name where one refused)",
+            "Admission reviews by webhook path and result (allowed, or the rule that refused)",
             self.reviews.clone(),
         );
         registry.register_with_unit(
             "ichor_webhook_review_duration",
-            "How long admission reviews took",
+            "Duration of admission reviews",
             Unit::Seconds,
             self.durations.clone(),
         );
         registry.register(
             "ichor_webhook_certificate_expiry_timestamp_seconds",
-            "When the served certificate expires; 0 while there is none",
+            "Unix time at which the serving certificate expires, or 0 if there is none",
             self.certificate_expiry.clone(),
         );
         registry.register(
             "ichor_webhook_certificate_loads",
-            "Serving certificates swapped, and attempts that failed",
+            "Attempts to load a new serving certificate, by result",
             self.certificate_loads.clone(),
         );
         registry.register(
             "ichor_webhook_overrides",
-            "Gates crossed by the verb override, by whether that was recorded",
+            "Writes that may have used the RBAC verb override, by the result of recording them",
             self.overrides.clone(),
         );
     }

@@ -1,4 +1,4 @@
-//! Objects as they came over the wire: what can be told without knowing their type.
+//! Inspects and compares the untyped objects of an admission request.
 
 use std::collections::BTreeSet;
 
@@ -94,32 +94,6 @@ pub(crate) fn gains_an_owner(old: Option<&Value>, new: &Value) -> bool {
     owners(new).difference(&before).next().is_some()
 }
 
-/// The rule of the admission policy that only a holder of `override` gets past with this write
-/// (`deploy/base/policy.yaml` refuses everybody else): what is recorded of holders.
-pub(crate) fn needs_the_verb(kind: Kind, old: &Value, new: Option<&Value>) -> Option<&'static str> {
-    let resets = |object: &Value| text(object, "/spec/deletionPolicy") == "Reset";
-    let Some(new) = new else {
-        return (kind == Kind::Cluster && resets(old)).then_some("needs-override");
-    };
-    if our_finalizers(old)
-        .difference(&our_finalizers(new))
-        .next()
-        .is_some()
-    {
-        return Some("finalizer-removal");
-    }
-    let sets = |key: &&str| {
-        let value = |object: &Value| object["metadata"]["annotations"][*key].clone();
-        !matches!(value(new).as_str(), None | Some("")) && value(new) != value(old)
-    };
-    let waives = match kind {
-        Kind::Machine => names::OVERRIDE_ANNOTATIONS.iter().any(sets),
-        Kind::Cluster => resets(new) && !resets(old),
-        Kind::Patch | Kind::Operation => false,
-    };
-    waives.then_some("needs-override")
-}
-
 /// JSON pointers to what a person changed between `old` and `new`: maps are followed, a
 /// list is one field. Neither the API server's bookkeeping nor the status counts.
 pub(crate) fn changes(old: &Value, new: &Value) -> Vec<String> {
@@ -213,16 +187,18 @@ pub(crate) fn verb_of(old: &Value, new: &Value) -> &'static str {
         }
         object
     };
-    // A machine in maintenance mode is let in by both.
+    // An approval may also set `join` and withdraw a rejection.
     for (fields, verb) in [
-        (&["approved", "join"][..], "approve"),
+        (&["approved", "join", "rejected"][..], "approve"),
         (&["rejected"], "reject"),
     ] {
         let sets = |field: &&str| {
             let (old, new) = (&old["spec"][field], &new["spec"][field]);
             old != new && (*new == Value::Bool(true) || new.is_string())
         };
-        let is_set = new["spec"][fields[0]] == Value::Bool(true);
+        let is_rejected = new["spec"]["rejected"] == Value::Bool(true);
+        let is_set =
+            new["spec"][fields[0]] == Value::Bool(true) && is_rejected == (verb == "reject");
         if is_set && fields.iter().any(sets) && without(fields, old) == without(fields, new) {
             return verb;
         }
@@ -329,6 +305,7 @@ mod tests {
         }
         let rejected = with(|o| o["spec"]["rejected"] = json!(true));
         assert_eq!(verb_of(&object(), &rejected), "reject");
+        assert_eq!(verb_of(&rejected, &approved), "approve");
         let both = with(|o| {
             o["spec"]["approved"] = json!(true);
             o["spec"]["address"] = json!("192.0.2.9");

@@ -1,13 +1,15 @@
-//! `admission.k8s.io/v1` as it goes over the wire: read leniently, so that what a newer
-//! API server adds or an older one leaves out does not turn into a refusal.
+//! Parses and answers `admission.k8s.io/v1` AdmissionReviews. Parsing tolerates unknown and
+//! missing fields, which differ between Kubernetes versions.
 
 use std::collections::BTreeMap;
 
+use ichor_rules::text::printable;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};
 
 use crate::answer::{Admitted, Refusal};
+use crate::objects;
 
 fn null_is_default<'de, D, T>(deserializer: D) -> Result<T, D::Error>
 where
@@ -101,6 +103,9 @@ pub struct Request {
     /// Whether the caller holds `override` on the object, where the API server was asked.
     #[serde(skip)]
     pub holds: Option<bool>,
+    /// Whether the user may change GitOps-managed objects without the verb `override`.
+    #[serde(skip)]
+    pub exempt: bool,
 }
 
 /// What is read of a write's options.
@@ -127,18 +132,20 @@ impl Request {
     pub fn parse(body: &[u8]) -> Result<Self, Malformed> {
         let broken = |uid, cause: &dyn std::fmt::Display| Malformed {
             uid,
-            message: format!("the body is no admission.k8s.io/v1 AdmissionReview: {cause}"),
+            message: format!(
+                "the request body is not a valid admission.k8s.io/v1 AdmissionReview: {cause}"
+            ),
         };
         let review: Value = serde_json::from_slice(body).map_err(|e| broken(None, &e))?;
         let Some(request) = review.get("request").filter(|r| r.is_object()) else {
-            return Err(broken(None, &"it has no request"));
+            return Err(broken(None, &".request is missing"));
         };
         let uid = request
             .get("uid")
             .and_then(Value::as_str)
             .map(str::to_owned);
         if uid.as_deref().unwrap_or_default().is_empty() {
-            return Err(broken(None, &"its request has no uid"));
+            return Err(broken(None, &".request.uid is missing"));
         }
         Self::deserialize(request).map_err(|e| broken(uid, &e))
     }
@@ -151,6 +158,14 @@ impl Request {
             .filter_map(|o| o.as_ref()?.pointer("/metadata/name")?.as_str())
             .find(|name| !name.is_empty())
             .unwrap_or(&self.name)
+    }
+
+    /// JSON pointers to the fields that an update changes. Empty for other operations.
+    pub(crate) fn changes(&self) -> Vec<String> {
+        match (self.operation, &self.old_object, &self.object) {
+            (Operation::Update, Some(old), Some(new)) => objects::changes(old, new),
+            _ => Vec::new(),
+        }
     }
 
     /// Who the fields that are written belong to.
@@ -175,20 +190,24 @@ impl Request {
     fn typed<T: DeserializeOwned>(&self, value: Option<&Value>, which: &str) -> Result<T, Refusal> {
         let unreadable = |cause: &dyn std::fmt::Display| Refusal::Unreadable {
             message: format!(
-                "{} {} cannot be judged: the request's {which} {cause}",
+                "cannot validate {} {}: request.{which} {cause}",
                 self.resource.resource,
                 self.name()
             ),
         };
         match value.filter(|v| !v.is_null()) {
             None => Err(unreadable(&"is missing")),
-            Some(value) => T::deserialize(value)
-                .map_err(|e| unreadable(&format!("is not what this version of Ichor knows: {e}"))),
+            Some(value) => T::deserialize(value).map_err(|e| {
+                unreadable(&format!(
+                    "does not match the schema of this Ichor version: {e}"
+                ))
+            }),
         }
     }
 }
 
-/// The review that answers request `uid`.
+/// The response to request `uid`. kubectl prints refusals and warnings unchanged, so this is where
+/// control characters from objects are escaped.
 pub fn response(uid: &str, user: &str, judged: &Result<Admitted, Refusal>) -> Value {
     let mut audit = serde_json::Map::new();
     audit.insert("user".into(), json!(user));
@@ -201,9 +220,7 @@ pub fn response(uid: &str, user: &str, judged: &Result<Admitted, Refusal>) -> Va
                 audit.insert("manager".into(), json!(manager));
             }
             let mut response = json!({ "uid": uid, "allowed": true });
-            // The API server silently drops a warning that has a line break.
-            let lines = admitted.warnings.iter().flat_map(|warning| warning.lines());
-            let warnings: Vec<&str> = lines.map(str::trim).collect();
+            let warnings: Vec<_> = admitted.warnings.iter().map(|w| printable(w)).collect();
             if !warnings.is_empty() {
                 response["warnings"] = json!(warnings);
             }
@@ -221,7 +238,7 @@ pub fn response(uid: &str, user: &str, judged: &Result<Admitted, Refusal>) -> Va
                     "status": "Failure",
                     "code": refusal.code(),
                     "reason": refusal.reason(),
-                    "message": refusal.to_string(),
+                    "message": printable(&refusal.to_string()),
                     // For programs: the message is for people.
                     "details": {"causes": [{"reason": refusal.rule_name()}]},
                 },

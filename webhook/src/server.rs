@@ -1,5 +1,4 @@
-//! The HTTPS server: one route per path, each request bounded and answered, whatever
-//! happens to it.
+//! The HTTPS server. It limits the size, duration and concurrency of reviews.
 
 use std::io;
 use std::net::SocketAddr;
@@ -18,6 +17,8 @@ use axum_server::Handle;
 use axum_server::accept::NoDelayAcceptor;
 use axum_server::tls_rustls::{RustlsAcceptor, RustlsConfig};
 use futures::FutureExt;
+use ichor_api::names;
+use ichor_rules::write_plan::OVERRIDE_RECEIPT;
 use kube::Client;
 use prometheus_client::registry::Registry;
 use tokio_util::sync::CancellationToken;
@@ -26,9 +27,9 @@ use crate::answer::{Admitted, Refusal};
 use crate::config::WebhookConfig;
 use crate::judge::Judge;
 use crate::metrics::{Metrics, PathLabels, ReviewLabels};
-use crate::paths::Entry;
+use crate::paths::{Entry, Route};
 use crate::record;
-use crate::review::{self, Malformed, Request};
+use crate::review::{self, Malformed, Operation, Request};
 use crate::tls::{Certificates, Keeper, Readiness};
 
 /// How long open connections have to finish at shutdown.
@@ -50,7 +51,7 @@ pub enum WebhookError {
     #[error("failed to set up TLS for the webhook: {0}")]
     Tls(#[from] rustls::Error),
     /// The server ended by itself.
-    #[error("the webhook's server ended: {0}")]
+    #[error("the webhook server stopped unexpectedly: {0}")]
     Serve(#[source] io::Error),
 }
 
@@ -99,6 +100,11 @@ impl Webhook {
     /// Tells at any time whether it can be reached over TLS; for `/readyz`.
     pub fn readiness(&self) -> Readiness {
         Readiness::new(self.certificates.clone())
+    }
+
+    /// The state that the reviews share. [`Judge::settled`] waits for pending audit records.
+    pub fn judge(&self) -> Arc<Judge> {
+        self.judge.clone()
     }
 
     /// Serves until `shutdown`, then finishes what it has begun.
@@ -164,12 +170,12 @@ pub async fn serve_tls(
 /// The routes, without TLS: what tests call and [`Webhook::serve`] serves.
 pub fn router(judge: Arc<Judge>) -> Router {
     let mut router = Router::new();
-    for entry in Entry::ALL {
+    for route in Route::all() {
         router = router.route(
-            entry.path(),
+            route.path,
             post(
                 move |State(judge): State<Arc<Judge>>, body: Result<Bytes, BytesRejection>| {
-                    answer(entry, judge, body)
+                    answer(route, judge, body)
                 },
             ),
         );
@@ -179,7 +185,7 @@ pub fn router(judge: Arc<Judge>) -> Router {
         .with_state(judge)
 }
 
-async fn answer(entry: Entry, judge: Arc<Judge>, body: Result<Bytes, BytesRejection>) -> Response {
+async fn answer(route: Route, judge: Arc<Judge>, body: Result<Bytes, BytesRejection>) -> Response {
     let body = match body {
         Ok(body) => body,
         Err(rejection) => return plain(rejection.status(), &rejection.body_text()),
@@ -197,10 +203,16 @@ async fn answer(entry: Entry, judge: Arc<Judge>, body: Result<Bytes, BytesReject
         }
     };
     drop(body);
-    request.holds = entry.holds(&judge.users, &request);
-    let judged = judged(entry, &judge, &request).await;
+    request.exempt = judge.users.is_exempt(&request.user_info.username);
+    let mut judged = judged(route, &judge, &mut request).await;
+    if let Ok(admitted) = &mut judged
+        && admitted.crossing.is_some()
+        && expects_receipt(&request)
+    {
+        admitted.warnings.insert(0, OVERRIDE_RECEIPT.to_owned());
+    }
     let labels = ReviewLabels {
-        path: entry.as_str(),
+        path: route.label,
         answer: judged
             .as_ref()
             .map_or_else(Refusal::rule_name, |_| "allowed"),
@@ -209,44 +221,53 @@ async fn answer(entry: Entry, judge: Arc<Judge>, body: Result<Bytes, BytesReject
     judge
         .metrics
         .durations
-        .get_or_create(&PathLabels {
-            path: entry.as_str(),
-        })
+        .get_or_create(&PathLabels { path: route.label })
         .observe(began.elapsed().as_secs_f64());
     let user = request.user_info.username.clone();
     let response = Json(review::response(&request.uid, &user, &judged));
     match judged {
         Ok(admitted) => record::spawn(&judge, request, admitted),
         Err(refusal) => tracing::info!(
-            path = entry.as_str(), %user, operation = ?request.operation,
+            path = route.label, %user, operation = ?request.operation,
             object = %format!("{}/{}", request.namespace, request.name()),
-            dry_run = request.dry_run, rule = refusal.rule_name(), "refused: {refusal}"
+            dry_run = request.dry_run, rule = refusal.rule_name(), "admission request denied: {refusal}"
         ),
     }
     response.into_response()
 }
 
+/// An update passes even if no agent responds, so the plugin needs to hear that one did.
+fn expects_receipt(request: &Request) -> bool {
+    request.operation == Operation::Update
+        && !request.dry_run
+        && request.field_manager() == names::FIELD_MANAGER
+}
+
 /// Judges within the bounds: not too many at once, not too long, and a panic is an
 /// answer too.
-async fn judged(entry: Entry, judge: &Arc<Judge>, request: &Request) -> Result<Admitted, Refusal> {
+async fn judged(
+    route: Route,
+    judge: &Arc<Judge>,
+    request: &mut Request,
+) -> Result<Admitted, Refusal> {
     let limit = judge.limits.review;
     let bounded = async {
         let _permit = judge.permits.acquire().await.ok();
-        entry.judge(judge, request).await
+        route.identify(judge, request).await?;
+        route.entry.judge(judge, request).await
     };
     let caught = AssertUnwindSafe(bounded).catch_unwind();
     let cause = match tokio::time::timeout(limit, caught).await {
+        Ok(Ok(Err(Refusal::CannotTell { cause }))) => cause,
         Ok(Ok(judged)) => return judged,
-        Ok(Err(_)) => {
-            "the webhook failed while judging this (a defect; its log has the panic)".to_owned()
-        }
+        Ok(Err(_)) => "internal error in the webhook (the agent's log has the panic)".to_owned(),
         Err(_) => format!(
-            "it took longer than {} ms: the API server is slow or the webhook busy",
+            "the review timed out after {} ms, because the API server or the agent is overloaded",
             limit.as_millis()
         ),
     };
-    if entry == Entry::Holders {
-        return Ok(Admitted::default().unchecked(&cause));
+    if route.entry == Entry::Holders {
+        return Ok(Admitted::default().unchecked(request, &cause));
     }
     Err(Refusal::CannotTell { cause })
 }

@@ -1,4 +1,4 @@
-//! Who manages an object, asked beside the access review and told to whoever writes it.
+//! Determines GitOps ownership during a review, and warns when a sync will revert an override.
 
 use ichor_api::names;
 use ichor_rules::forecast::{self, Change, InGit};
@@ -25,27 +25,45 @@ pub(crate) struct Told {
 pub(crate) fn joined(answer: Result<TrackingDecision, JoinError>) -> TrackingDecision {
     answer.unwrap_or_else(|error| {
         TrackingDecision::CannotTell(CannotTell {
-            read: "who manages the object".to_owned(),
-            cause: format!("the task that asked ended ({error}): a defect, see the log"),
+            read: "the object's GitOps owner".to_owned(),
+            cause: format!("internal error ({error}); see the agent's log"),
         })
     })
 }
 
+fn is_unmanaged(decision: &TrackingDecision) -> bool {
+    matches!(decision, TrackingDecision::Known(owner) if !owner.is_managed())
+}
+
 impl Judge {
-    /// Begins to ask who manages the object as it is stored: an update cannot take the
-    /// marks off to get past.
-    pub(crate) fn ask_tracking(&self, stored: &Value) -> JoinHandle<TrackingDecision> {
-        let subject = Subject::from_json(stored);
+    /// Starts to determine the owner of `object`. For an update, pass the stored object, so that
+    /// removing the tracking labels does not bypass the rule.
+    ///
+    /// If `object` is unmanaged but `claimed` is managed, the result is the owner of `claimed`.
+    pub(crate) fn ask_tracking(
+        &self,
+        object: &Value,
+        claimed: Option<&Value>,
+    ) -> JoinHandle<TrackingDecision> {
+        let subject = Subject::from_json(object);
+        let claimed = claimed.and_then(|claimed| Subject::from_json(claimed).ok());
         let reader = self.reader.clone();
         let argocd = self.users.argocd_namespace().to_owned();
         self.tasks.spawn(async move {
-            match subject {
+            let decision = match subject {
                 Ok(subject) => track(&reader, &subject, &argocd).await,
                 Err(error) => TrackingDecision::CannotTell(CannotTell {
                     read: "the stored object".to_owned(),
                     cause: error.to_string(),
                 }),
+            };
+            if let Some(claimed) = claimed.filter(|_| is_unmanaged(&decision)) {
+                let claim = track(&reader, &claimed, &argocd).await;
+                if !is_unmanaged(&claim) {
+                    return claim;
+                }
             }
+            decision
         })
     }
 
@@ -72,15 +90,15 @@ impl Judge {
             TrackingDecision::Known(_) if request.field_manager() == names::FIELD_MANAGER => {}
             TrackingDecision::Known(manager) => {
                 warnings.push(format!(
-                    "{object} is managed by {manager}; this writes it in the cluster under override, and Git does not have it yet"
+                    "{object} is managed by {manager}. This override changes only the cluster; make the same change in Git"
                 ));
                 let forecast = self.forecast(request, stored, &decision);
-                if let Ok(notice) = tokio::time::timeout_at(deadline, forecast).await {
-                    warnings.extend(notice);
+                if let Ok(Some(notice)) = tokio::time::timeout_at(deadline, forecast).await {
+                    warnings.extend(notice.lines().map(|line| line.trim().to_owned()));
                 }
             }
             TrackingDecision::CannotTell(why) => warnings.push(format!(
-                "it could not be told who manages {object}, so this goes through under override alone: {why}"
+                "the change is allowed as an override, but the GitOps owner of {object} is unknown and a sync might revert it: {why}"
             )),
         }
         Told {

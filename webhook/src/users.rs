@@ -1,10 +1,10 @@
-//! Who is known by name: always the exact user name, never a group or a namespace.
+//! Recognizes the agent and the GitOps service accounts by their exact user names.
 
 use std::collections::BTreeSet;
 
 /// The accounts that write for Git in ordinary installations, separated by commas: the first
 /// quoted text in the webhook's conditions is the same.
-pub const GITOPS: &str = "system:serviceaccount:argocd:argocd-application-controller,system:serviceaccount:flux-system:kustomize-controller,system:serviceaccount:flux-system:helm-controller";
+pub const GITOPS: &str = "system:serviceaccount:argocd:argocd-application-controller,system:serviceaccount:flux-system:kustomize-controller,system:serviceaccount:flux-system:helm-controller,system:serviceaccount:flux-system:flux-operator";
 
 /// The controllers of Kubernetes that delete what a deleted owner or namespace leaves.
 const CASCADE: [&str; 3] = [
@@ -13,6 +13,11 @@ const CASCADE: [&str; 3] = [
     // Where the controller manager runs without an account per controller.
     "system:kube-controller-manager",
 ];
+
+/// Whether the user is a Kubernetes controller that performs cascading deletions.
+pub(crate) fn is_cascade(user: &str) -> bool {
+    CASCADE.contains(&user)
+}
 
 /// User names that rules treat differently.
 #[derive(Clone, Debug)]
@@ -31,7 +36,10 @@ impl Users {
         let exempt = CASCADE.into_iter().chain(gitops).chain([agent.as_str()]);
         Self {
             exempt: exempt.map(str::to_owned).collect(),
-            argocd_namespace: argocd_namespace.to_owned(),
+            argocd_namespace: match argocd_namespace.trim() {
+                "" => ichor_rules::tracking::ARGOCD_NAMESPACE.to_owned(),
+                namespace => namespace.to_owned(),
+            },
             agent,
         }
     }
@@ -47,7 +55,16 @@ impl Users {
         user == self.agent
     }
 
-    /// Whether the override gate lets it pass unasked.
+    /// Whether the user is exempt unless the default accounts were replaced.
+    pub(crate) fn is_exempt_by_default(&self, user: &str) -> bool {
+        let controller_namespace = user
+            .strip_prefix("system:serviceaccount:")
+            .and_then(|account| account.strip_suffix(":argocd-application-controller"));
+        controller_namespace == Some(self.argocd_namespace())
+            || GITOPS.split(',').any(|account| account == user)
+    }
+
+    /// Whether the user may change GitOps-managed objects in every installation with these flags.
     pub fn is_exempt(&self, user: &str) -> bool {
         self.exempt.contains(user)
     }

@@ -1,13 +1,15 @@
-//! What may be done to a TalosCluster: the last worker, and machines that Git manages, which
-//! would go with it.
+//! Admission rules for TalosClusters: the last worker, and the cascading deletion of
+//! GitOps-managed machines.
 
+use ichor_api::TalosCluster;
 use ichor_api::cluster::DeletionPolicy;
-use ichor_api::{TalosCluster, names};
 use ichor_rules::deletion::list;
+use ichor_rules::text::count;
 use ichor_rules::tracking::{Subject, TrackingDecision, track_all};
 use ichor_rules::workers;
 
-use crate::answer::{Admitted, Refusal, TRACKED, require};
+use crate::access::override_permission;
+use crate::answer::{Admitted, Refusal, TRACKED};
 use crate::judge::Judge;
 use crate::objects;
 use crate::record::{OverrideUse, Told};
@@ -30,7 +32,7 @@ async fn delete(judge: &Judge, request: &Request) -> Result<Admitted, Refusal> {
     let mut admitted = tracked_machines(judge, request).await?;
     if cluster.spec.deletion_policy == DeletionPolicy::Reset {
         admitted.warnings.push(format!(
-            "deletionPolicy of TalosCluster {} is Reset: its machines will be wiped",
+            "TalosCluster {} has deletionPolicy Reset, so its machines will be wiped",
             request.name()
         ));
     }
@@ -40,8 +42,7 @@ async fn delete(judge: &Judge, request: &Request) -> Result<Admitted, Refusal> {
 /// A cluster's TalosMachines are deleted with it, so deleting it asks of those that Git
 /// manages what deleting them would.
 async fn tracked_machines(judge: &Judge, request: &Request) -> Result<Admitted, Refusal> {
-    let user = &request.user_info.username;
-    if judge.users.is_exempt(user) {
+    if request.exempt {
         return Ok(Admitted::default());
     }
     let (namespace, name) = (&request.namespace, request.name());
@@ -73,7 +74,7 @@ async fn tracked_machines(judge: &Judge, request: &Request) -> Result<Admitted, 
                     Some(why) if tracked.is_empty() => Told::CannotTell(why),
                     _ => Told::Crossed,
                 },
-                ..OverrideUse::update(TRACKED, name, &["/metadata/ownerReferences"])
+                ..OverrideUse::of(TRACKED)
             }),
             ..Admitted::default()
         });
@@ -81,16 +82,18 @@ async fn tracked_machines(judge: &Judge, request: &Request) -> Result<Admitted, 
     let Some(manager) = managers.into_iter().next() else {
         let why = unknown.map(|why| why.to_string()).unwrap_or_default();
         return Err(Refusal::CannotTell {
-            cause: format!("failed to tell who manages the machines of TalosCluster {name}: {why}"),
+            cause: format!(
+                "the GitOps owner of the machines in TalosCluster {name} is unknown: {why}"
+            ),
         });
     };
     Err(Refusal::Tracked {
         message: format!(
-            "TalosCluster {name} still has {} TalosMachines ({}) that are managed by {manager}: take them out of Git first. \
-             To delete it now takes the verb {} on talosmachines in namespace {namespace}, which {user} does not hold (ClusterRole ichor-override-role)",
-            tracked.len(),
+            "deleting TalosCluster {name} would also delete {} ({}) managed by {manager}. \
+             Remove the machines from Git first. Bypassing Git requires {}",
+            count(tracked.len(), "TalosMachine"),
             list(&tracked),
-            names::OVERRIDE_VERB,
+            override_permission(request, "talosmachines", ""),
         ),
         manager,
     })
@@ -119,12 +122,8 @@ async fn update(judge: &Judge, request: &Request) -> Result<Admitted, Refusal> {
         .machines_of(&request.namespace, request.name())
         .await?;
     let check = workers::turning_unschedulable(&machines, from, to);
-    if let Err(refusal) = require(&check) {
-        judge.require_override(request, refusal).await?;
-        let fields = ["/spec/schedulable"];
-        let crossing = OverrideUse::update(check.rule.as_str(), request.name(), &fields);
-        admitted.crossing = Some(crossing);
-    }
+    let crossing = judge.require_or_override(request, &check).await?;
+    admitted.crossing = crossing.or(admitted.crossing);
     Ok(admitted)
 }
 
@@ -133,7 +132,7 @@ impl Refusal {
     pub(crate) fn of_an_owner(self) -> Self {
         let told = |message| {
             format!(
-                "an ownerReference lets the garbage collector delete the object, so it is refused like a deletion: {message}"
+                "adding an ownerReference allows garbage collection, so the rules for deletion apply: {message}"
             )
         };
         match self {

@@ -1,4 +1,4 @@
-//! What a TalosConfigPatch may say: only what the agent sets, and its target is one that it may have.
+//! Validates the content and the target of a TalosConfigPatch.
 
 use ichor_api::{TalosConfigPatch, TalosMachine};
 use ichor_rules::configuration;
@@ -30,7 +30,7 @@ pub async fn judge(judge: &Judge, request: &Request) -> Result<Admitted, Refusal
             Refusal::rule(
                 PATCH,
                 format!(
-                    "spec.patch of TalosConfigPatch {} cannot be used: {error}",
+                    "spec.patch of TalosConfigPatch {} is invalid: {error}",
                     request.name()
                 ),
             )
@@ -64,7 +64,7 @@ async fn target(
         return Err(Refusal::rule(
             TARGET,
             format!(
-                "spec.target of TalosConfigPatch {} says exactly one of role, machines and selector",
+                "spec.target of TalosConfigPatch {} must specify exactly one of role, machines or selector",
                 request.name()
             ),
         ));
@@ -90,7 +90,7 @@ async fn target(
         return Err(Refusal::rule(
             TARGET,
             format!(
-                "spec.target of TalosConfigPatch {} names TalosMachine {}, which belongs to TalosCluster {}, not to {cluster}: a patch is for machines of its own cluster",
+                "spec.target of TalosConfigPatch {} lists TalosMachine {}, which belongs to TalosCluster {}. The patch can target only machines of TalosCluster {cluster}",
                 request.name(),
                 other.metadata.name.as_deref().unwrap_or_default(),
                 other.spec.cluster_ref.name
@@ -100,7 +100,7 @@ async fn target(
     let missing: Vec<String> = named.iter().filter(|n| of(n).is_none()).cloned().collect();
     Ok((!missing.is_empty()).then(|| {
         format!(
-            "spec.target names TalosMachines that do not exist yet: {}",
+            "spec.target.machines lists names that match no TalosMachine yet: {}",
             list(&missing)
         )
     }))

@@ -1,5 +1,6 @@
-//! What may be done to a TalosMachine.
+//! Admission rules for creating, updating and deleting TalosMachines.
 
+use ichor_api::cluster::Approval;
 use ichor_api::conditions::TRANSITIONING;
 use ichor_api::{
     ConditionStatus, MachineRole, TalosCluster, TalosConfigPatch, TalosMachine, names,
@@ -7,6 +8,7 @@ use ichor_api::{
 use ichor_rules::belonging::{Belonging, belonging};
 use ichor_rules::count::{Basis, count, counts_as_approved};
 use ichor_rules::deletion::{self, TargetHealth};
+use ichor_rules::shell::Command;
 use ichor_rules::taken_back::with_taken_back;
 use ichor_rules::{unique, workers};
 use k8s_openapi::api::coordination::v1::Lease;
@@ -15,7 +17,7 @@ use k8s_openapi::api::core::v1::Namespace;
 use crate::answer::{Admitted, Refusal, require};
 use crate::judge::Judge;
 use crate::objects;
-use crate::record::OverrideUse;
+use crate::record::{self, OverrideUse};
 use crate::review::{Operation, Request};
 
 /// Name of the rule that no two machines share an address or a Node.
@@ -24,6 +26,8 @@ pub const UNIQUE: &str = "unique";
 pub const SELECTED: &str = "selected";
 /// Name of the rule on the second control plane of a cluster of one.
 pub const SINGLE_CONTROL_PLANE: &str = "single-control-plane";
+/// The rule that `spec.approval: strict` sends approvals through Git. The plugin enforces it.
+pub const STRICT_APPROVAL: &str = "strict-approval";
 
 /// Judges a write to a TalosMachine.
 pub async fn judge(judge: &Judge, request: &Request) -> Result<Admitted, Refusal> {
@@ -79,11 +83,15 @@ async fn deletion(
         ))?;
     }
     let cluster_name = &machine.spec.cluster_ref.name;
-    // Each rule here counts machines of the target's own role.
-    let machines = judge
-        .reader
-        .machines_with_role(namespace, cluster_name, machine.spec.role)
-        .await?;
+    // The last-worker rule also needs the control planes, which may accept workloads.
+    let reader = &judge.reader;
+    let machines = if machine.is_control_plane() {
+        reader
+            .machines_with_role(namespace, cluster_name, machine.spec.role)
+            .await?
+    } else {
+        reader.machines_of(namespace, cluster_name).await?
+    };
     let counted = count(&machines, name, Basis::Admission);
     if machine.is_control_plane() {
         require(&deletion::quorum(&counted, name))?;
@@ -96,15 +104,10 @@ async fn deletion(
             .and_then(|s| s.removal.as_ref())
             .is_some_and(|r| r.last_worker_waived_by.is_some());
     let last = workers::last_worker(&machines, machine, cluster.spec.schedulable, waived);
-    if let Err(refusal) = require(&last) {
-        judge.require_override(request, refusal).await?;
+    if let Some(crossing) = judge.require_or_override(request, &last).await? {
         admitted.crossing = Some(OverrideUse {
             waives_last_worker: request.operation == Operation::Delete,
-            ..OverrideUse::update(
-                last.rule.as_str(),
-                cluster_name,
-                &["/metadata/ownerReferences"],
-            )
+            ..crossing
         });
     }
     let declared = deletion::declared_count(
@@ -136,7 +139,7 @@ impl Judge {
 }
 
 fn will_wait(name: &str, why: &str) -> String {
-    format!("the removal of {name} will wait: {why}")
+    format!("the removal of {name} is queued and cannot start yet: {why}")
 }
 
 /// How the target stands by the agent's last report: good enough for a warning.
@@ -172,7 +175,7 @@ fn transition_warning(
         will_wait(
             name,
             &format!(
-                "the cluster is transitioning ({}): {}",
+                "the set of control planes is changing ({}): {}",
                 condition.reason, condition.message
             ),
         )
@@ -204,7 +207,7 @@ async fn lock_warning(
         .unwrap_or_default();
     Some(will_wait(
         name,
-        &format!("the lock of cluster {cluster} is held{since} by {holder}"),
+        &format!("the lock of TalosCluster {cluster} has been held{since} by {holder}"),
     ))
 }
 
@@ -239,9 +242,14 @@ async fn write(
     }
     let relabelled = old.filter(|old| old.metadata.labels != new.metadata.labels);
     if let Some(old) = relabelled
-        && !judge.users.is_exempt(&request.user_info.username)
+        && !request.exempt
     {
         selected(judge, request, old, new).await?;
+    }
+    if let Some(old) = old
+        && overrides_strict_approval(judge, request, old, new).await?
+    {
+        admitted.crossing = Some(OverrideUse::of(STRICT_APPROVAL));
     }
     let placed = old.is_none_or(|old| {
         old.spec.address != new.spec.address || old.spec.node_name != new.spec.node_name
@@ -269,8 +277,9 @@ async fn write(
         let mut statuses = clusters.iter().filter_map(|c| c.status.as_ref());
         let comes_again = statuses.any(|s| s.taken_back.iter().any(|entry| entry.name == name));
         if comes_again || same_name.is_some_and(|there| there.is_being_deleted()) {
+            let status = Command::new("kubectl ichor status").namespace(namespace);
             let text = format!(
-                "TalosMachine {name} is being removed, or its removal is taken back: wait until that is over"
+                "cannot create TalosMachine {name}: a removal of that machine is in progress or is being canceled. To see the progress: {status}"
             );
             return Err(Refusal::rule(UNIQUE, text));
         }
@@ -290,16 +299,29 @@ async fn write(
     {
         // Neither annotation nor record of a waiver counts: they speak of a removal.
         let last = workers::last_worker(&machines, old, cluster.spec.schedulable, false);
-        if let Err(refusal) = require(&last) {
-            judge.require_override(request, refusal).await?;
-            admitted.crossing = Some(OverrideUse::update(
-                last.rule.as_str(),
-                cluster_name,
-                &["/spec/approved"],
-            ));
-        }
+        let crossing = judge.require_or_override(request, &last).await?;
+        admitted.crossing = crossing.or(admitted.crossing);
     }
     Ok(admitted)
+}
+
+/// Whether a user with the verb `override` approves a machine that needs a pull request.
+async fn overrides_strict_approval(
+    judge: &Judge,
+    request: &Request,
+    old: &TalosMachine,
+    new: &TalosMachine,
+) -> Result<bool, Refusal> {
+    let joins = new.spec.join.is_some() && new.spec.join != old.spec.join;
+    let approves = new.spec.approved && (!old.spec.approved || joins);
+    if !approves || request.holds != Some(true) || record::manager(request).is_some() {
+        return Ok(false);
+    }
+    let cluster = judge
+        .reader
+        .get::<TalosCluster>(&request.namespace, &new.spec.cluster_ref.name)
+        .await?;
+    Ok(cluster.is_some_and(|cluster| cluster.spec.approval == Approval::Strict))
 }
 
 /// A patch is root on the machines that it selects: whoever may not write it does not choose them by their labels.
@@ -324,7 +346,7 @@ async fn selected(
             .await?
         {
             let text = format!(
-                "by these labels TalosConfigPatch {patch} would reach {name}, or no longer: to change them takes the verb update on that patch (ClusterRole ichor-admin has it)",
+                "this label change affects whether TalosConfigPatch {patch} applies to TalosMachine {name}, so it requires permission to update that patch (ClusterRole ichor-admin grants it)",
                 name = request.name(),
             );
             return Err(Refusal::rule(SELECTED, text));
@@ -354,11 +376,9 @@ fn second_control_plane(
     Err(Refusal::rule(
         SINGLE_CONTROL_PLANE,
         format!(
-            "control plane {name} is not approved: spec.controlPlane.count is 1 and {} is approved already ({} now, {} after). \
-             Two control planes have no quorum once one is away, and neither could be removed again. To grow the cluster, set count to 3 first",
+            "cannot approve control plane {name}: spec.controlPlane.count is 1 and {} is already approved. \
+             With two control planes, etcd loses quorum if either fails, and neither can be removed. To grow the cluster, first set spec.controlPlane.count to 3",
             deletion::list(&others),
-            others.len(),
-            others.len() + 1
         ),
     ))
 }

@@ -1,5 +1,4 @@
-//! One path for each entry of the webhook configuration, and one module for each kind that is
-//! judged: read what is needed, ask the rules, answer.
+//! The webhook's URL paths. Dispatches each review to the rules for its kind.
 
 pub mod cluster;
 pub mod config_patch;
@@ -12,7 +11,6 @@ use crate::answer::{Admitted, Refusal};
 use crate::judge::Judge;
 use crate::objects::Kind;
 use crate::review::{Operation, Request};
-use crate::users::Users;
 
 /// An entry of the webhook configuration. The API server has asked already whether the caller
 /// holds the verb `override`, and chosen the entry by it.
@@ -24,6 +22,98 @@ pub enum Entry {
     Holders,
     /// Deletions of guarded Namespaces.
     Namespace,
+}
+
+/// A URL path of the server.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Route {
+    pub path: &'static str,
+    /// The value of the label `path` in metrics and logs.
+    pub label: &'static str,
+    pub entry: Entry,
+    /// Only an earlier webhook configuration uses this path. It has no match conditions for users.
+    is_former: bool,
+}
+
+/// The paths of the earlier configuration, which had one entry for each kind. Serving them lets
+/// an upgrade replace the pods before the webhook configuration.
+const FORMER: [(&str, &str, Entry); 6] = [
+    (
+        "/validate-ichor-maesh-dev-v1alpha1-override",
+        "override",
+        Entry::Gate,
+    ),
+    (
+        "/validate-ichor-maesh-dev-v1alpha1-talosmachine",
+        "talosmachine",
+        Entry::Gate,
+    ),
+    (
+        "/validate-ichor-maesh-dev-v1alpha1-taloscluster",
+        "taloscluster",
+        Entry::Gate,
+    ),
+    (
+        "/validate-ichor-maesh-dev-v1alpha1-talosconfigpatch",
+        "talosconfigpatch",
+        Entry::Gate,
+    ),
+    (
+        "/validate-ichor-maesh-dev-v1alpha1-talosoperation",
+        "talosoperation",
+        Entry::Gate,
+    ),
+    (
+        "/validate-ichor-maesh-dev-namespace",
+        "namespace",
+        Entry::Namespace,
+    ),
+];
+
+impl Route {
+    pub(crate) fn all() -> impl Iterator<Item = Self> {
+        let current = Entry::ALL.map(|entry| Self {
+            path: entry.path(),
+            label: entry.as_str(),
+            entry,
+            is_former: false,
+        });
+        let former = FORMER.map(|(path, label, entry)| Self {
+            path,
+            label,
+            entry,
+            is_former: true,
+        });
+        current.into_iter().chain(former)
+    }
+
+    /// Completes `request.exempt`, and sets `request.holds` where the path determines it.
+    pub(crate) async fn identify(
+        self,
+        judge: &Judge,
+        request: &mut Request,
+    ) -> Result<(), Refusal> {
+        let user = &request.user_info.username;
+        if self.entry == Entry::Namespace || judge.users.is_agent(user) {
+            return Ok(());
+        }
+        if self.is_former {
+            judge.require_policy().await?;
+        }
+        if !request.exempt && judge.users.is_exempt_by_default(user) {
+            request.exempt = self.is_former || judge.has_default_accounts().await?;
+        }
+        request.holds = match (self.entry, request.operation) {
+            // GitOps service accounts arrive at `Holders` with or without the verb.
+            _ if request.exempt => None,
+            (Entry::Holders, _) => Some(true),
+            (_, Operation::Create | Operation::Update) => {
+                Some(self.is_former && judge.may_override(request).await?)
+            }
+            _ => None,
+        };
+        Ok(())
+    }
 }
 
 impl Entry {
@@ -48,17 +138,6 @@ impl Entry {
         }
     }
 
-    /// Whether the caller holds `override` on the object, as far as the entry tells: an
-    /// account that writes for Git comes with the holders, whether it does or not.
-    pub(crate) fn holds(self, users: &Users, request: &Request) -> Option<bool> {
-        match (self, request.operation) {
-            _ if users.is_exempt(&request.user_info.username) => None,
-            (Self::Holders, _) => Some(true),
-            (Self::Gate, Operation::Create | Operation::Update) => Some(false),
-            _ => None,
-        }
-    }
-
     fn judges(self, group: &str, resource: &str) -> bool {
         match self {
             Self::Gate | Self::Holders => {
@@ -74,7 +153,7 @@ impl Entry {
         if !self.judges(&resource.group, &resource.resource) {
             return Err(Refusal::Unreadable {
                 message: format!(
-                    "the webhook configuration sends {}.{} to {}, which does not judge it: apply the shipped configuration again",
+                    "ValidatingWebhookConfiguration ichor sends {}.{} to the path {}, which does not handle that resource. Reapply Ichor's manifests",
                     resource.resource,
                     resource.group,
                     self.path()
@@ -97,7 +176,7 @@ impl Entry {
         let admitted = gate?;
         match rules {
             Err(Refusal::CannotTell { cause }) if self == Self::Holders => {
-                Ok(admitted.unchecked(&cause))
+                Ok(admitted.unchecked(request, &cause))
             }
             rules => rules.map(|rules| admitted.and(rules)),
         }

@@ -1,8 +1,10 @@
-//! The namespace guard: a Namespace labelled `ichor.maesh.dev/guard: "true"` is not
-//! deleted while it holds TalosMachines.
+//! Refuses to delete a Namespace that has the label `ichor.maesh.dev/guard: "true"` and contains
+//! TalosMachines.
 
 use ichor_api::{TalosMachine, names};
 use ichor_rules::deletion::list;
+use ichor_rules::shell::Command;
+use ichor_rules::text::count;
 
 use crate::answer::{Admitted, Refusal};
 use crate::judge::Judge;
@@ -39,15 +41,16 @@ pub async fn judge(judge: &Judge, request: &Request) -> Result<Admitted, Refusal
         .filter_map(|machine| machine.metadata.name)
         .collect();
     held.sort();
+    let unguard = Command::new("kubectl label")
+        .object("ns", name)
+        .arg(format_args!("{}-", names::GUARD_LABEL));
     Err(Refusal::rule(
         NAMESPACE_GUARD,
         format!(
-            "Namespace {name} still holds {} TalosMachine{} ({}), which would be neither drained nor wiped. Delete them first. \
-             To delete it all the same: kubectl label ns {name} {}-",
-            held.len(),
-            if held.len() == 1 { "" } else { "s" },
+            "Namespace {name} contains {} ({}), and deleting a namespace neither drains nor wipes machines. \
+             Remove the machines first, or turn off this protection: {unguard}",
+            count(held.len(), "TalosMachine"),
             list(&held),
-            names::GUARD_LABEL
         ),
     ))
 }

@@ -1,13 +1,15 @@
-//! Who may ask for which TalosOperation. An operation is
-//! admitted here and carried out by the agent, which cannot know the caller: so the verb
-//! is asked for now, and every other rule again by the agent, under the lock.
+//! Admission rules for TalosOperations.
+//!
+//! The controller does not know who created an operation, so permissions are checked here. The
+//! controller checks the safety rules again while it holds the cluster lock.
 
 use ichor_api::operation::NodeAction;
-use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
+use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_rules::belonging::{Belonging, belonging};
 use ichor_rules::count::{Basis, count};
 use ichor_rules::deletion;
 
+use crate::access::override_permission;
 use crate::answer::{Admitted, Refusal, require};
 use crate::judge::Judge;
 use crate::record::OverrideUse;
@@ -41,7 +43,7 @@ async fn create(judge: &Judge, request: &Request) -> Result<Admitted, Refusal> {
         return Err(Refusal::rule(
             ONE_OPERATION,
             format!(
-                "TalosOperation {} is exactly one of node, reboot, upgrade, rollback, etcdSnapshot and etcdRestore",
+                "TalosOperation {} must specify exactly one of node, reboot, upgrade, rollback, etcdSnapshot or etcdRestore",
                 request.name()
             ),
         ));
@@ -70,7 +72,7 @@ async fn create(judge: &Judge, request: &Request) -> Result<Admitted, Refusal> {
         return Err(Refusal::rule(
             CLUSTER_MISMATCH,
             format!(
-                "TalosOperation {} is for TalosCluster {cluster}, but TalosMachine {} belongs to {}: it would run under the wrong cluster's lock",
+                "TalosOperation {} refers to TalosCluster {cluster}, but TalosMachine {} belongs to TalosCluster {}. Correct spec.clusterRef or the machine name",
                 request.name(),
                 other.metadata.name.as_deref().unwrap_or_default(),
                 other.spec.cluster_ref.name
@@ -87,13 +89,13 @@ async fn create(judge: &Judge, request: &Request) -> Result<Admitted, Refusal> {
             let why = "a reset wipes the machine";
             Some((RESET_GATE, "talosmachines", name, why))
         } else if node.is_override() {
-            let why = "spec.node.override (or a deprecated reason beside it) waives rules";
+            let why = "spec.node.override (like the deprecated overrideReason and breakGlassReason) waives safety rules";
             Some((OVERRIDE_GATE, "talosmachines", name, why))
         } else {
             None
         }
     } else if spec.etcd_restore.is_some() {
-        let why = "a restore loses what was written since its snapshot";
+        let why = "an etcd restore discards every change made after the snapshot";
         Some((RESTORE_GATE, "talosclusters", cluster, why))
     } else if spec.upgrade.is_some() || spec.rollback.is_some() {
         let why = "an installer image runs as root on the machines";
@@ -108,17 +110,17 @@ async fn create(judge: &Judge, request: &Request) -> Result<Admitted, Refusal> {
         return Err(Refusal::rule(
             gate,
             format!(
-                "TalosOperation {} is not created: {why}, so it takes the verb {} on {resource} {name} in namespace {}, which {} does not hold. \
-                 Ask somebody who holds it (ClusterRole ichor-override-role grants it)",
+                "cannot create TalosOperation {}: {why}, so the operation requires {}",
                 request.name(),
-                names::OVERRIDE_VERB,
-                request.namespace,
-                request.user_info.username
+                override_permission(request, resource, name),
             ),
         ));
     }
     Ok(Admitted {
-        crossing: Some(OverrideUse::update(gate, cluster, &["/spec"])),
+        crossing: Some(OverrideUse {
+            machine_uid: machine.and_then(|machine| machine.metadata.uid),
+            ..OverrideUse::of(gate)
+        }),
         ..Admitted::default()
     })
 }

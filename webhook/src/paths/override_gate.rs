@@ -1,51 +1,53 @@
-//! The gate before what Git manages: exempt by exact name, a holder of `override`, consent, or
-//! written in Git.
-//!
-//! The access review of a deletion is left out only where neither of its answers would change
-//! anything. Who manages the object is asked beside it, since whoever does not hold the verb
-//! hangs on it.
+//! Refuses direct writes to GitOps-managed objects, unless the user is a GitOps service account
+//! or has the RBAC verb `override`.
 
-use ichor_api::names;
+use ichor_rules::shell::Command;
 use ichor_rules::tracking::{CannotTell, INSTALLATION_ID, TRACKING_ID, Tracking, TrackingDecision};
 use serde_json::Value;
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+use crate::access::override_permission;
 use crate::answer::{Admitted, Refusal, TRACKED};
 use crate::judge::Judge;
 use crate::objects::{self, Kind};
+use crate::policy;
 use crate::record::{self, OverrideUse, Told};
 use crate::review::{Operation, Request};
 use crate::tracked::{joined, object_of};
 
 /// Judges a write to any of Ichor's resources.
 pub async fn judge(judge: &Judge, request: &Request) -> Result<Admitted, Refusal> {
-    if judge.users.is_exempt(&request.user_info.username) {
-        return Ok(Admitted::exempt("exempt-user"));
+    let overridden = policy::overridden(request).map(OverrideUse::of);
+    if request.exempt {
+        return Ok(Admitted {
+            crossing: overridden,
+            ..Admitted::exempt("exempt-user")
+        });
     }
     if !matches!(request.operation, Operation::Update | Operation::Delete) {
-        let kind = Kind::of_resource(&request.resource.resource);
-        if let Some(kind) = kind.filter(|kind| kind.is_tracked() && request.holds != Some(true)) {
-            bears_no_mark(judge, request, kind, false).await?;
-        }
-        return Ok(created(request));
+        return create(judge, request, overridden).await;
     }
     let write = Write::of(request)?;
     if write.is_consent() {
         return Ok(Admitted::exempt("consent"));
     }
-    if !write.kind.is_tracked() {
-        return Ok(Admitted::default());
+    let is_holder = request.holds == Some(true);
+    if !write.kind.is_tracked()
+        || (is_holder && overridden.is_some() && policy::only_resumes(request))
+    {
+        return Ok(Admitted {
+            crossing: overridden,
+            ..Admitted::default()
+        });
     }
     let began = Instant::now();
-    let mut asked = judge.ask_tracking(write.old);
-    let holds = judge.may_override(request).await;
-    if !matches!(holds, Ok(false)) {
-        if holds? {
-            return Ok(held(judge, &write, asked, began).await);
-        }
-        asked.abort();
+    let claimed = write.new.filter(|_| is_holder && write.changes_marks());
+    let asked = judge.ask_tracking(write.old, claimed);
+    if judge.may_override(request).await? {
+        return Ok(held(judge, &write, overridden, asked, began).await);
     }
-    match joined((&mut asked).await) {
+    match joined(asked.await) {
         TrackingDecision::Known(manager) if manager.is_managed() => Err(write.tracked(&manager)),
         TrackingDecision::Known(nobody) => {
             if write.changes_marks() {
@@ -65,7 +67,7 @@ pub async fn judge(judge: &Judge, request: &Request) -> Result<Admitted, Refusal
 fn cannot_tell(request: &Request, object: &Value, why: &CannotTell) -> Refusal {
     let object = object_of(request, object);
     Refusal::CannotTell {
-        cause: format!("failed to tell who manages {object}: {why}"),
+        cause: format!("the GitOps owner of {object} is unknown: {why}"),
     }
 }
 
@@ -77,19 +79,10 @@ async fn bears_no_mark(
     kind: Kind,
     was_dropped: bool,
 ) -> Result<(), Refusal> {
-    let Some(mut object) = request.object.clone() else {
+    let Some(object) = with_metadata(request) else {
         return Ok(());
     };
-    let is_bare = |key: &str| {
-        let map = object["metadata"][key].as_object();
-        map.is_none_or(serde_json::Map::is_empty)
-    };
-    if is_bare("labels") && is_bare("annotations") {
-        return Ok(());
-    }
-    // The API server may name it only afterwards.
-    object["metadata"]["name"] = request.name().into();
-    match joined(judge.ask_tracking(&object).await) {
+    match joined(judge.ask_tracking(&object, None).await) {
         TrackingDecision::Known(manager)
             if manager.is_managed() || (manager.dropped().is_some() && !was_dropped) =>
         {
@@ -101,13 +94,13 @@ async fn bears_no_mark(
                 manager => manager.to_string(),
             };
             let way_out = if user.starts_with("system:serviceaccount:") {
-                ". If that is an account of Argo CD's or Flux', it has to be let through: kubectl ichor doctor"
+                "If this account belongs to Argo CD or Flux, add it to the chart value gitopsAccounts or to ICHOR_OVERRIDE_EXEMPT_USERS"
             } else {
-                ": leave those out"
+                "Remove the tracking labels and annotations, or apply the object from Git"
             };
             Err(Refusal::Tracked {
                 message: format!(
-                    "the labels and annotations of {} {} say that {manager} manages it, but {user} writes it{way_out}",
+                    "{} {} has the tracking labels or annotations of {manager}, but user {user} is not a known GitOps service account. {way_out}",
                     kind.as_str(),
                     request.name(),
                 ),
@@ -119,66 +112,90 @@ async fn bears_no_mark(
     }
 }
 
-/// What a holder creates that nobody else could.
-fn created(request: &Request) -> Admitted {
-    let kind = Kind::of_resource(&request.resource.resource);
-    let (Some(kind), Some(new), Some(true)) = (kind, &request.object, request.holds) else {
-        return Admitted::default();
+/// The new object, if it has any label or annotation.
+fn with_metadata(request: &Request) -> Option<Value> {
+    let object = request.object.as_ref()?;
+    let is_bare = |key: &str| {
+        let map = object["metadata"][key].as_object();
+        map.is_none_or(serde_json::Map::is_empty)
     };
-    Admitted {
-        crossing: objects::needs_the_verb(kind, &Value::Null, Some(new)).map(|rule| {
-            let cluster = cluster_of(kind, request, new);
-            OverrideUse::update(rule, cluster, &[])
-        }),
+    if is_bare("labels") && is_bare("annotations") {
+        return None;
+    }
+    let mut object = object.clone();
+    // The API server may generate the name later.
+    object["metadata"]["name"] = request.name().into();
+    Some(object)
+}
+
+/// Creating an object with GitOps tracking labels requires the verb `override`.
+async fn create(
+    judge: &Judge,
+    request: &Request,
+    mut crossing: Option<OverrideUse>,
+) -> Result<Admitted, Refusal> {
+    let kind = Kind::of_resource(&request.resource.resource);
+    let Some(kind) = kind.filter(|kind| kind.is_tracked()) else {
+        return Ok(Admitted::default());
+    };
+    if request.holds != Some(true) {
+        bears_no_mark(judge, request, kind, false).await?;
+        return Ok(Admitted::default());
+    }
+    if crossing.is_none()
+        && let Some(object) = with_metadata(request)
+    {
+        let mut asked = judge.ask_tracking(&object, None);
+        let decision = tokio::time::timeout(judge.limits.told_within, &mut asked).await;
+        crossing = override_of_tracked(decision.ok().map(joined).as_ref(), asked);
+    }
+    Ok(Admitted {
+        crossing,
         ..Admitted::default()
-    }
+    })
 }
 
-/// Name of the TalosCluster that `object` belongs to, or is.
-fn cluster_of<'o>(kind: Kind, request: &'o Request, object: &'o Value) -> &'o str {
-    match kind {
-        Kind::Cluster => request.name(),
-        _ => objects::text(object, "/spec/clusterRef/name"),
-    }
+/// The override of GitOps ownership, if there is or may be one. Without a `decision`, `asked`
+/// decides after the response.
+fn override_of_tracked(
+    decision: Option<&TrackingDecision>,
+    asked: JoinHandle<TrackingDecision>,
+) -> Option<OverrideUse> {
+    let told = match decision {
+        Some(TrackingDecision::Known(by)) => by.is_managed().then_some(Told::Crossed)?,
+        Some(TrackingDecision::CannotTell(why)) => Told::CannotTell(why.clone()),
+        None => Told::Later(asked),
+    };
+    Some(OverrideUse {
+        told,
+        ..OverrideUse::of(TRACKED)
+    })
 }
 
-/// A holder's write: it passes, whoever manages the object.
+/// Admits the write of a user with the verb `override`, whoever manages the object.
 async fn held(
     judge: &Judge,
     write: &Write<'_>,
-    mut asked: tokio::task::JoinHandle<TrackingDecision>,
+    overridden: Option<OverrideUse>,
+    mut asked: JoinHandle<TrackingDecision>,
     began: Instant,
 ) -> Admitted {
     let request = write.request;
-    let changed = write.changed();
-    if changed.is_none() {
+    if write.changes_nothing() {
         asked.abort();
         return Admitted::default();
     }
     if record::manager(request).is_some() {
-        // A sync, which reads no warning and waits for none.
+        // Nobody reads the warnings of a sync, so do not wait for them.
         return Admitted {
-            crossing: changed.map(|fields| OverrideUse {
-                told: Told::Later(asked),
-                ..write.crossing(TRACKED, fields)
-            }),
+            crossing: overridden.or_else(|| override_of_tracked(None, asked)),
             ..Admitted::default()
         };
     }
     let deadline = began + judge.limits.told_within;
     let told = judge.told(request, write.old, &mut asked, deadline).await;
-    let rule = objects::needs_the_verb(write.kind, write.old, write.new);
-    let crossed = match &told.decision {
-        _ if rule.is_some() => Some(Told::Crossed),
-        Some(TrackingDecision::Known(by)) => by.is_managed().then_some(Told::Crossed),
-        Some(TrackingDecision::CannotTell(why)) => Some(Told::CannotTell(why.clone())),
-        None => Some(Told::Later(asked)),
-    };
     Admitted {
-        crossing: crossed.zip(changed).map(|(told, fields)| OverrideUse {
-            told,
-            ..write.crossing(rule.unwrap_or(TRACKED), fields)
-        }),
+        crossing: overridden.or_else(|| override_of_tracked(told.decision.as_ref(), asked)),
         warnings: told.warnings,
         manager: told.decision.as_ref().and_then(manager),
         notice: match &told.decision {
@@ -212,7 +229,7 @@ impl<'r> Write<'r> {
     fn of(request: &'r Request) -> Result<Self, Refusal> {
         let missing = |which: &str| Refusal::Unreadable {
             message: format!(
-                "{} {} cannot be judged: the request's {which} is missing",
+                "cannot validate {} {}: request.{which} is missing",
                 request.resource.resource,
                 request.name()
             ),
@@ -234,11 +251,13 @@ impl<'r> Write<'r> {
         })
     }
 
-    /// An UPDATE of an object being deleted that changes consent annotations alone.
+    /// Whether the update only responds to a blocked removal or retries a machine's reverted
+    /// configuration. Neither belongs in Git.
     fn is_consent(&self) -> bool {
-        self.new.is_some_and(|new| {
+        let continues_removal = self.new.is_some_and(|new| {
             objects::is_being_deleted(self.old) && objects::changes_only_consent(self.old, new)
-        })
+        });
+        continues_removal || (self.kind == Kind::Machine && policy::only_resumes(self.request))
     }
 
     /// Whether labels or annotations change, by which Git's tools know what is theirs.
@@ -252,20 +271,10 @@ impl<'r> Write<'r> {
         self.new.is_some_and(|new| marks(new) != marks(self.old))
     }
 
-    /// The fields by which it is known to have persisted (none for a deletion); `None`
-    /// where it changes nothing: then no gate is crossed.
-    fn changed(&self) -> Option<Vec<String>> {
+    fn changes_nothing(&self) -> bool {
         match self.new {
-            Some(new) => Some(objects::changes(self.old, new)).filter(|f| !f.is_empty()),
-            None => (!objects::is_being_deleted(self.old)).then(Vec::new),
-        }
-    }
-
-    fn crossing(&self, gate: &'static str, fields: Vec<String>) -> OverrideUse {
-        let cluster = cluster_of(self.kind, self.request, self.old);
-        OverrideUse {
-            fields,
-            ..OverrideUse::update(gate, cluster, &[])
+            Some(_) => self.request.changes().is_empty(),
+            None => objects::is_being_deleted(self.old),
         }
     }
 
@@ -277,19 +286,20 @@ impl<'r> Write<'r> {
             .is_some_and(|new| objects::gains_an_owner(Some(self.old), new));
         let what = match self.new {
             None => "deleted",
-            Some(_) if gains_an_owner => "given an owner",
+            Some(_) if gains_an_owner => "given an ownerReference",
             Some(_) => "changed",
         };
         let lower = self.kind.as_str().to_lowercase();
+        let find = Command::new("kubectl ichor where")
+            .arg(format_args!("{lower}/{name}"))
+            .namespace(&self.request.namespace);
         Refusal::Tracked {
             manager: manager.to_string(),
             message: format!(
-                "{} {name} is managed by {manager}, so it must be {what} in Git (which file: kubectl ichor where {lower}/{name} -n {namespace}). \
-                 To do it here now takes the verb {verb} on {resource} {name} in namespace {namespace}, which {} does not hold (ClusterRole ichor-override-role)",
+                "{} {name} is managed by {manager}, so it must be {what} in Git. \
+                 Bypassing Git requires {}. To find the manifest: {find}",
                 self.kind.as_str(),
-                self.request.user_info.username,
-                verb = names::OVERRIDE_VERB,
-                namespace = self.request.namespace,
+                override_permission(self.request, resource, name),
             ),
         }
     }

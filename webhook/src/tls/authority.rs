@@ -1,5 +1,4 @@
-//! A certificate authority of our own: what it consists of, and when what is due.
-//! Pure: times come in, nothing is read or written.
+//! Generates and parses the webhook's certificate authority, and issues serving certificates.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -94,15 +93,20 @@ impl Authority {
     /// Reads one: certificate and key parse, belong together, and it may sign.
     pub fn parse(what: &str, certificate: &str, key: &str) -> Result<Self, TlsError> {
         let der = CertificateDer::from_pem_slice(certificate.as_bytes())
-            .map_err(|e| unusable(what, format!("its certificate is no PEM: {e}")))?;
-        let (_, parsed) = X509Certificate::from_der(&der)
-            .map_err(|e| unusable(what, format!("its certificate is none: {e}")))?;
-        let pair = KeyPair::from_pem(key).map_err(|e| unusable(what, format!("its key: {e}")))?;
+            .map_err(|e| unusable(what, format!("ca.crt is not valid PEM: {e}")))?;
+        let (_, parsed) = X509Certificate::from_der(&der).map_err(|e| {
+            unusable(
+                what,
+                format!("ca.crt is not a valid X.509 certificate: {e}"),
+            )
+        })?;
+        let pair = KeyPair::from_pem(key)
+            .map_err(|e| unusable(what, format!("ca.key is invalid: {e}")))?;
         if !parsed.is_ca() {
-            return Err(unusable(what, "its certificate may not sign others"));
+            return Err(unusable(what, "ca.crt is not a CA certificate"));
         }
         if parsed.public_key().subject_public_key.data.as_ref() != pair.public_key_raw() {
-            return Err(unusable(what, "certificate and key do not belong together"));
+            return Err(unusable(what, "ca.key does not match ca.crt"));
         }
         let (not_before, not_after) = validity(&parsed);
         Ok(Self {
@@ -142,7 +146,10 @@ impl Authority {
         let what = "the certificate authority";
         let authority = Self::parse(what, text(CERTIFICATE), text(KEY))?;
         if now >= authority.not_after {
-            let why = format!("it expired at {}, and it is {now} now", authority.not_after);
+            let why = format!(
+                "ca.crt expired at {} (the current time is {now})",
+                authority.not_after
+            );
             return Err(unusable(what, why));
         }
         Ok(authority)
@@ -168,7 +175,7 @@ impl Authority {
             return Err(unusable(
                 "the certificate authority",
                 format!(
-                    "it is valid from {}, and by this machine's clock it is {now}: the clock is behind",
+                    "ca.crt is not valid before {}, but the current time is {now}. Check this node's clock",
                     self.not_before
                 ),
             ));

@@ -1,7 +1,6 @@
-//! A folder with `tls.crt` and `tls.key`, as cert-manager's Secret is mounted.
+//! Loads the serving certificate from a directory, such as a mounted cert-manager Secret.
 //!
-//! It is read again by its content at every look: a Secret volume is swapped by symbolic
-//! links, and a watch on the file would see nothing of that.
+//! The files are polled, because the kubelet updates a Secret volume by replacing a symbolic link.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,4 @@
-//! The serving certificate: signed by a certificate authority of our own, or read from a folder.
+//! Keeps the serving certificate current, from Ichor's own CA or from a directory.
 
 pub mod authority;
 pub mod folder;
@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ichor_rules::shell::Command;
 use kube::Client;
 use tokio_util::sync::CancellationToken;
 
@@ -32,8 +33,8 @@ pub enum TlsError {
     },
     /// Nobody has made the certificate authority yet.
     #[error(
-        "there is no Secret {namespace}/{name} with the webhook's certificate authority; Deployment ichor-webhook-ca makes it: \
-         kubectl logs -n {namespace} deployment/ichor-webhook-ca"
+        "Secret {namespace}/{name} with the webhook CA does not exist. Check the Deployment that creates it: {}",
+        publisher_logs(namespace)
     )]
     NoAuthority {
         /// Its namespace.
@@ -60,11 +61,17 @@ pub enum TlsError {
         source: Box<kube::Error>,
     },
     /// It did not answer.
-    #[error("failed to {what}: no answer within {} s", API_DEADLINE.as_secs())]
+    #[error("failed to {what}: the API server did not respond within {} s", API_DEADLINE.as_secs())]
     Silent {
         /// What was asked of it.
         what: String,
     },
+}
+
+fn publisher_logs(namespace: &str) -> Command {
+    Command::new("kubectl logs")
+        .namespace(namespace)
+        .words("deployment/ichor-webhook-ca")
 }
 
 /// How long one call to the API server may take while certificates are kept.
@@ -166,7 +173,7 @@ async fn ends(shutdown: &CancellationToken, passed: Result<(), TlsError>, every:
     let pause = match passed {
         Ok(()) => every,
         Err(error) => {
-            tracing::warn!(%error, "the webhook's certificates need attention");
+            tracing::warn!(%error, "failed to refresh the webhook certificates; retrying");
             every.min(Duration::from_secs(5))
         }
     };

@@ -1,5 +1,5 @@
-//! Serving certificates by the certificate authority in the Secret that the replicas share.
-//! It is only read here: [`publish`](super::publish) makes it, under another account.
+//! Issues this replica's serving certificate from the CA that [`publish`](super::publish) stores
+//! in a Secret.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 
 use crate::tls::authority::{Authority, Lifetimes};
 use crate::tls::served::{Certificates, Served};
-use crate::tls::{TlsError, ask};
+use crate::tls::{TlsError, ask, publisher_logs};
 
 /// Tells the time; tests bring their own.
 pub type Now = Arc<dyn Fn() -> Timestamp + Send + Sync>;
@@ -80,9 +80,8 @@ impl OwnAuthority {
         if authority.has_less_than(4, now) {
             tracing::warn!(
                 expires = %authority.not_after(),
-                "the webhook's certificate authority is not renewed; when it expires every write to Ichor's resources is refused. \
-                 See kubectl logs -n {} deployment/ichor-webhook-ca",
-                self.namespace
+                "the webhook CA has not been renewed, and admission will fail when it expires. To find the cause: {}",
+                publisher_logs(&self.namespace)
             );
         }
         let (chain, key) = authority.leaf(&self.server_name, now, self.lifetimes.leaf)?;
@@ -127,5 +126,5 @@ fn verify(
     verifier
         .verify_server_cert(served.leaf(), &[], &name, &[], at)
         .map(|_| ())
-        .map_err(|e| failed(format!("it does not verify against its authority: {e}")))
+        .map_err(|e| failed(format!("verification against the CA failed: {e}")))
 }

@@ -1,11 +1,11 @@
-//! The webhook's certificate authority: made, published as the CA bundle in the
-//! ValidatingWebhookConfiguration, and only then stored where the agent's replicas sign by it.
+//! Creates and renews the webhook's CA. A CA is published in the ValidatingWebhookConfiguration
+//! before it is stored in the Secret that the replicas read.
 //!
-//! This runs under an account of its own. Who may patch a webhook configuration can have every
-//! write in the cluster sent to themselves, so the agent, which acts on what others write, may not.
+//! This runs under its own service account, because permission to patch a webhook configuration
+//! allows intercepting every write in the cluster.
 //!
-//! The shipped manifests carry no bundle, so that applying them again takes nothing away; a
-//! tool that replaces the object does, and then it is written again at the next look.
+//! The manifests contain no CA bundle, so reapplying them keeps it. If a tool replaces the whole
+//! object, the next pass restores the bundle.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -100,7 +100,7 @@ impl Publisher {
         let secret = ask(what, self.secrets.get_opt(SECRET)).await?;
         let active = secret.as_ref().map(|secret| Authority::read(secret, now));
         if let Some(Err(error)) = &active {
-            tracing::error!(%error, "Secret {}/{SECRET} is made anew", self.namespace);
+            tracing::error!(%error, "replacing the unusable CA in Secret {}/{SECRET}", self.namespace);
         }
         let active = active.and_then(Result::ok);
         if let Some(active) = active.as_ref().filter(|a| !a.has_less_than(3, now)) {
@@ -122,7 +122,7 @@ impl Publisher {
             return Ok(());
         }
         self.store(secret, &next).await?;
-        tracing::info!(expires = %next.not_after(), "the webhook has a new certificate authority");
+        tracing::info!(expires = %next.not_after(), "stored a new webhook CA");
         Ok(())
     }
 

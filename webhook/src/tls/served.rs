@@ -1,4 +1,4 @@
-//! The certificate that is being served, swapped without a restart.
+//! Validates and holds the serving certificate, which is replaced without a restart.
 
 use std::sync::Arc;
 
@@ -51,14 +51,14 @@ impl Served {
         };
         let chain = CertificateDer::pem_slice_iter(chain_pem)
             .collect::<Result<Vec<_>, _>>()
-            .map_err(|e| unusable(format!("the certificate chain is no PEM: {e}")))?;
+            .map_err(|e| unusable(format!("the certificate chain is not valid PEM: {e}")))?;
         let key = PrivateKeyDer::from_pem_slice(key_pem)
-            .map_err(|e| unusable(format!("the private key is no PEM: {e}")))?;
+            .map_err(|e| unusable(format!("the private key is not valid PEM: {e}")))?;
         let Some(leaf) = chain.first() else {
-            return Err(unusable("there is no certificate in it".into()));
+            return Err(unusable("the certificate chain is empty".into()));
         };
         let (_, leaf) = X509Certificate::from_der(leaf)
-            .map_err(|e| unusable(format!("the certificate is none: {e}")))?;
+            .map_err(|e| unusable(format!("the certificate is not valid X.509: {e}")))?;
         let names: Vec<&str> = leaf
             .subject_alternative_name()
             .ok()
@@ -72,9 +72,9 @@ impl Served {
             .collect();
         if !names.contains(&server_name) {
             return Err(unusable(format!(
-                "it is not made out for {server_name} but for {}",
+                "the certificate must be issued for {server_name}, but is issued for {}",
                 if names.is_empty() {
-                    "no name".to_owned()
+                    "no DNS name".to_owned()
                 } else {
                     names.join(", ")
                 }
@@ -83,12 +83,15 @@ impl Served {
         let (not_before, not_after) = validity(&leaf);
         if now < not_before || now >= not_after {
             return Err(unusable(format!(
-                "it is valid from {not_before} to {not_after}, and it is {now} now"
+                "the certificate is valid from {not_before} to {not_after}, but the current time is {now}"
             )));
         }
         let provider = rustls::crypto::ring::default_provider();
-        let key = CertifiedKey::from_der(chain, key, &provider)
-            .map_err(|e| unusable(format!("certificate and key do not belong together: {e}")))?;
+        let key = CertifiedKey::from_der(chain, key, &provider).map_err(|e| {
+            unusable(format!(
+                "the private key does not match the certificate: {e}"
+            ))
+        })?;
         Ok(Self {
             key: Arc::new(key),
             not_before,

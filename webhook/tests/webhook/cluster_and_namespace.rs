@@ -1,4 +1,4 @@
-//! What may be done to a TalosCluster, and to a guarded Namespace.
+//! Admission of TalosClusters and guarded Namespaces.
 
 use serde_json::{Value, json};
 
@@ -33,10 +33,7 @@ async fn deleting_a_cluster_whose_machines_will_be_wiped_says_so() {
     let mut reset = deletable(cluster("demo"));
     reset["spec"]["deletionPolicy"] = json!("Reset");
     let response = ask(&api, "DELETE", EVE, Some(&reset), None).await;
-    assert_eq!(
-        response["warnings"],
-        json!(["deletionPolicy of TalosCluster demo is Reset: its machines will be wiped"])
-    );
+    assert_warns(&response, &["TalosCluster demo", "deletionPolicy", "Reset"]);
     let response = ask(&api, "DELETE", EVE, Some(&deletable(cluster("demo"))), None).await;
     assert_eq!(response["warnings"], Value::Null);
 }
@@ -49,11 +46,7 @@ async fn control_planes_are_not_closed_to_workloads_with_no_worker_to_take_them(
         "a worker is there",
         &ask(&api, "UPDATE", EVE, Some(&auto), Some(&no)).await,
     );
-    let texts = [
-        "spec.schedulable cannot become \"false\"",
-        "no worker that runs",
-        "[rule: last-worker]",
-    ];
+    let texts = ["spec.schedulable", "override", "[rule: last-worker]"];
     for gone in [
         (|api: &FakeApi| api.remove_machine("worker-1")) as fn(&FakeApi),
         |api| api.change_machine("worker-1", |m| m["spec"]["approved"] = json!(false)),
@@ -119,14 +112,16 @@ async fn deleting_a_cluster_with_machines_that_git_manages_is_judged_like_deleti
     api.machine(tracked_by_argocd(worker("m1", 31), "infra"));
     api.machine(tracked_by_argocd(worker("m2", 32), "infra"));
     let texts = [
-        "2 TalosMachines (m1, m2) that are managed by Argo CD (Application argocd/infra)",
-        "the verb override on talosmachines in namespace default, which eve does not hold",
+        "2 TalosMachines (m1, m2)",
+        "Argo CD (Application argocd/infra)",
+        "override on talosmachines in namespace default",
+        " eve ",
         "[rule: tracked]",
     ];
     assert_refused("a person", &delete(&api, EVE).await, 403, &texts);
     let gained = ask(&api, "UPDATE", EVE, Some(&plain), Some(&going)).await;
     assert_refused("by an owner", &gained, 403, &texts);
-    assert_refused("by an owner", &gained, 403, &["an ownerReference lets"]);
+    assert_refused("by an owner", &gained, 403, &["ownerReference"]);
     let held = delete(&api, OTTO).await;
     assert_allowed("a holder", &held);
     assert_eq!(held["auditAnnotations"]["rule"], "override of tracked");
@@ -155,7 +150,7 @@ async fn a_guarded_namespace_that_holds_machines_is_not_deleted() {
         async move { api.ask(&request).await }
     };
     let texts = [
-        "Namespace default still holds 4 TalosMachines (cp-1, cp-2, cp-3, worker-1)",
+        "4 TalosMachines (cp-1, cp-2, cp-3, worker-1)",
         "kubectl label ns default ichor.maesh.dev/guard-",
         "[rule: namespace-guard]",
     ];

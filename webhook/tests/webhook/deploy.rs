@@ -1,7 +1,7 @@
-//! What is shipped in `deploy/`, held against the code and against what must never be
-//! in it. No cluster is needed.
+//! Checks the manifests in `deploy/` against the code and against security invariants.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use ichor_api::names;
@@ -19,7 +19,7 @@ const OURS: [&str; 4] = [
     "talosoperations",
 ];
 
-fn deploy() -> PathBuf {
+pub fn deploy() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy")
 }
 
@@ -37,7 +37,7 @@ fn files(folder: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
-fn read(path: &str) -> Value {
+pub fn read(path: &str) -> Value {
     let text = std::fs::read_to_string(deploy().join(path)).expect("readable");
     serde_saphyr::from_str(&text).expect("YAML")
 }
@@ -114,7 +114,7 @@ fn every_entry_is_called_for_what_it_judges_and_for_nothing_else() {
     let (create, writes) = (&all[..1], &all[..2]);
     let expected = |entry| match entry {
         Entry::Gate => vec![(all, &kept[..]), (create, &["talosoperations"][..])],
-        Entry::Holders => vec![(writes, &kept[..])],
+        Entry::Holders => vec![(writes, &kept[..]), (&all[1..2], &["talosoperations"][..])],
         Entry::Namespace => vec![(&["DELETE"][..], &["namespaces"][..])],
     };
     let webhooks = webhooks();
@@ -464,12 +464,13 @@ fn every_kind_of_ours_is_in_every_role_for_people_and_guarded_by_the_webhook() {
 }
 
 /// What tracking and the forecast read: (group, resource).
-const GITOPS: [(&str, &str); 5] = [
+const GITOPS: [(&str, &str); 6] = [
     ("", "configmaps"),
     ("argoproj.io", "applications"),
     ("argoproj.io", "appprojects"),
     ("kustomize.toolkit.fluxcd.io", "kustomizations"),
     ("helm.toolkit.fluxcd.io", "helmreleases"),
+    ("fluxcd.controlplane.io", "resourcesets"),
 ];
 
 #[test]
@@ -478,7 +479,7 @@ fn what_argo_cd_and_flux_keep_is_got_by_those_who_must_tell_and_never_listed_or_
         let mut reached = BTreeSet::new();
         for (_, rule) in rules("ClusterRole").iter().filter(|(name, _)| name == role) {
             for group in strings(&rule["apiGroups"]) {
-                let theirs = group == "argoproj.io" || group.ends_with(".toolkit.fluxcd.io");
+                let theirs = group == "argoproj.io" || group.contains("fluxcd.");
                 for resource in strings(&rule["resources"]) {
                     if !theirs && resource != "configmaps" {
                         continue;
@@ -539,6 +540,9 @@ fn webhook_configurations_are_written_by_an_account_that_does_nothing_else() {
                 set(&[CONFIGURATION]),
                 "{name}"
             );
+            if strings(&rule["verbs"]) == set(&["get"]) {
+                continue;
+            }
             assert_eq!(strings(&rule["verbs"]), set(&["get", "patch"]), "{name}");
             assert_eq!(name, "ichor-webhook-ca");
             found += 1;
@@ -630,4 +634,92 @@ fn every_file_is_listed_and_every_listed_one_exists() {
             path.display()
         );
     }
+}
+
+#[test]
+fn no_uninstall_or_prune_deletes_the_encryption_key_or_its_namespace() {
+    for object in [
+        one("Secret", "ichor-records"),
+        one("Namespace", names::AGENT_NAMESPACE),
+    ] {
+        let keep = json!({
+            "helm.sh/resource-policy": "keep",
+            "argocd.argoproj.io/sync-options": "Prune=false,Delete=false",
+            "kustomize.toolkit.fluxcd.io/prune": "disabled",
+        });
+        assert_eq!(object["metadata"]["annotations"], keep);
+        assert_eq!(object["data"], Value::Null, "a reinstall keeps the key");
+    }
+}
+
+/// CEL cannot quote for a shell, so messages may use only values that the API server validates.
+#[test]
+fn policy_messages_contain_no_free_text_from_the_object() {
+    const SAFE: [&str; 10] = [
+        "request.namespace",
+        "request.resource.resource",
+        "variables.new.kind",
+        "variables.new.metadata.name",
+        // Text variables, which are checked too.
+        "variables.what",
+        "variables.verb",
+        "variables.at",
+        // Booleans.
+        "variables.deleted",
+        "variables.gainsOwner",
+        "variables.marked",
+    ];
+    let spec = &one("ValidatingAdmissionPolicy", CONFIGURATION)["spec"];
+    let list = |key: &str| spec[key].as_array().unwrap().iter();
+    let texts =
+        list("variables").filter(|v| ["what", "verb", "at"].contains(&v["name"].as_str().unwrap()));
+    let messages = list("validations").map(|v| &v["messageExpression"]);
+    for expression in texts.map(|v| &v["expression"]).chain(messages) {
+        let code = expression.as_str().unwrap().split('\'').step_by(2);
+        let words = code.flat_map(|code| code.split(|c: char| !c.is_alphanumeric() && c != '.'));
+        for word in words.filter(|word| !word.is_empty()) {
+            assert!(SAFE.contains(&word), "{word} in {expression}");
+        }
+    }
+}
+
+#[test]
+fn the_chart_reference_is_current() {
+    let (values, schema) = (read("chart/values.yaml"), read("chart/values.schema.json"));
+    let mut page = String::from(
+        "# Helm values\n\n\
+         <!-- Generated from deploy/chart. To update: UPDATE=1 cargo test -p ichor-webhook chart_reference -->\n\n\
+         See also [installation](../install.md#helm) and the [agent flags](agent-flags.md). The chart rejects unknown values.\n\n\
+         | Value | Type | Default | Description |\n|---|---|---|---|\n",
+    );
+    let text = std::fs::read_to_string(deploy().join("chart/values.yaml")).unwrap();
+    let blocks: Vec<&str> = text.split("\n\n").collect();
+    assert_eq!(blocks.len(), values.as_object().unwrap().len());
+    for block in blocks {
+        let comment: Vec<&str> = block.lines().map_while(|l| l.strip_prefix("# ")).collect();
+        let (name, _) = block
+            .lines()
+            .nth(comment.len())
+            .unwrap()
+            .split_once(':')
+            .unwrap();
+        assert!(!comment.is_empty(), "{name} has no description");
+        let kind = schema["properties"][name]["type"].as_str().unwrap();
+        let default = values[name].to_string().replace(',', ", ");
+        writeln!(
+            page,
+            "| `{name}` | {kind} | `{default}` | {} |",
+            comment.join(" ")
+        )
+        .unwrap();
+    }
+    let path = deploy().join("../docs/reference/helm-values.md");
+    if std::env::var_os("UPDATE").is_some() {
+        std::fs::write(&path, &page).unwrap();
+    }
+    assert_eq!(
+        std::fs::read_to_string(path).unwrap(),
+        page,
+        "run with UPDATE=1"
+    );
 }

@@ -1,6 +1,5 @@
-//! Generated reviews against an oracle that was written apart from the rules: it sees the
-//! choices that a case was made of, never the JSON that came of them. Deterministic; `SEED`
-//! picks another run.
+//! Compares the responses to random reviews with an independent oracle, which sees the generated
+//! choices but not their JSON. Set `SEED` for another run.
 
 mod case;
 mod oracle;
@@ -63,10 +62,10 @@ async fn run(reviews: u64, seed: u64) -> (Vec<String>, BTreeMap<&'static str, u6
         let body: Value = serde_json::from_slice(&body.to_bytes()).expect("JSON");
         judge.settled().await;
         *answers.entry(expected.answer.as_str()).or_insert(0) += 1;
-        for note in &expected.events {
-            let kind = if note.contains("could not be told") {
+        for event in &expected.events {
+            let kind = if !event.failed.is_empty() {
                 "event with a doubt"
-            } else if note.starts_with("its labels name") {
+            } else if event.reason == "NotInGit" {
                 "let go of"
             } else {
                 "event"
@@ -130,10 +129,14 @@ fn compare(expected: &Expected, response: &Value, world: &World) -> Result<(), S
         return fail("nothing is read");
     }
     let same = events.len() == expected.events.len()
-        && events
-            .iter()
-            .zip(&expected.events)
-            .all(|(event, note)| event.starts_with(note.as_str()));
+        && events.iter().zip(&expected.events).all(|(event, wanted)| {
+            let note = event["note"].as_str().unwrap_or_default();
+            let has_cause = wanted.failed.iter().any(|lookup| note.contains(lookup));
+            event["reason"] == wanted.reason
+                && event["action"] == wanted.action
+                && note.contains(wanted.names)
+                && (has_cause || wanted.failed.is_empty())
+        });
     if !same {
         return fail(&format!("Events {events:?}"));
     }

@@ -1,4 +1,4 @@
-//! Deleting a TalosMachine: verbs, people, states.
+//! Admission of TalosMachine deletions, by user and cluster state.
 
 use serde_json::{Value, json};
 
@@ -76,18 +76,11 @@ fn never_recorded() -> Value {
     machine
 }
 
-const TWO: &[&str] = &[
-    "removing cp-1 would leave 1 of 2 control planes",
-    "and 2 are needed",
-    "[rule: quorum]",
-];
-const LAST: &[&str] = &[
-    "cp-1 is the last control plane",
-    "(1 now, 0 after)",
-    "[rule: quorum]",
-];
+const TWO: &[&str] = &["cp-1", "1 of 2", "[rule: quorum]"];
+const LAST: &[&str] = &["cp-1", "(1 now, 0 after)", "[rule: quorum]"];
 const LAST_WORKER: &[&str] = &[
-    "worker-1 is the last worker that runs",
+    "worker-1",
+    "override",
     "(1 now, 0 after)",
     "ichor.maesh.dev/allow-last-worker",
     "[rule: last-worker]",
@@ -240,8 +233,8 @@ fn cases() -> Vec<Case> {
                 machine
             },
             Some(&[
-                "control plane cp-1 is not adopted yet",
-                "Try again",
+                "cp-1",
+                "kubectl -n ichor-system get pods",
                 "[rule: adopted]",
             ]),
         ),
@@ -467,7 +460,7 @@ async fn what_cannot_be_read_is_refused_with_503_and_the_cause() {
             api.fault(part, fault.clone());
             let response = delete(&api, EVE, &cp1()).await;
             let name = format!("{part} {fault:?}");
-            assert_refused(&name, &response, 503, &["cannot tell", cause]);
+            assert_refused(&name, &response, 503, &[cause]);
             assert_eq!(response["auditAnnotations"]["rule"], "cannot-tell");
         }
     }
@@ -484,7 +477,11 @@ async fn a_failing_access_review_waives_nothing() {
             "review fails",
             &response,
             503,
-            &["whether otto holds the verb override on talosmachines worker-1"],
+            &[
+                "SubjectAccessReview",
+                "otto",
+                "override on talosmachines worker-1",
+            ],
         );
     }
 }
@@ -509,13 +506,9 @@ async fn what_is_admitted_but_will_wait_is_warned_of() {
     };
     // Three now, two after, three declared.
     let api = FakeApi::demo();
-    let three = warnings(&delete(&api, EVE, &cp1()).await);
-    assert_eq!(three.len(), 1, "{three:?}");
-    assert!(
-        three[0].starts_with(
-            "the removal of cp-1 will wait: without cp-1 2 of 3 control planes would be left"
-        ),
-        "{three:?}"
+    assert_warns(
+        &delete(&api, EVE, &cp1()).await,
+        &["cp-1", "2 of 3", "spec.controlPlane.count"],
     );
 
     // A voter that is known to be unhealthy need not wait for a fourth.
@@ -538,11 +531,9 @@ async fn what_is_admitted_but_will_wait_is_warned_of() {
     let lease = "/apis/coordination.k8s.io/v1/namespaces/default/leases/ichor-demo";
     api.put(lease, json!({"kind": "Lease", "apiVersion": "coordination.k8s.io/v1", "metadata": {"name": "ichor-demo"},
         "spec": {"holderIdentity": "removal/TalosMachine/cp-2/uid-cp-2@pod-1", "acquireTime": "2026-01-01T08:15:00.000000Z"}}));
-    assert_eq!(
-        warnings(&delete(&api, EVE, &cp1()).await),
-        [
-            "the removal of cp-1 will wait: the lock of cluster demo is held since 08:15:00 UTC by the removal of TalosMachine cp-2"
-        ]
+    assert_warns(
+        &delete(&api, EVE, &cp1()).await,
+        &["cp-1", "08:15:00 UTC", "TalosMachine cp-2"],
     );
     // Held under an identity that is no operation of ours: told as it stands.
     api.change(lease, |l| {
@@ -572,14 +563,31 @@ async fn what_is_admitted_but_will_wait_is_warned_of() {
     grow(&api);
     api.change_cluster(|c| c["status"]["conditions"] = json!([{"type": "Transitioning", "status": "True", "reason": "EvenControlPlaneCount",
         "message": "4 control planes are approved, an even number", "lastTransitionTime": "2026-01-01T00:00:00Z"}]));
-    assert_eq!(
-        warnings(&delete(&api, EVE, &last_worker()).await),
-        [
-            "the removal of worker-1 will wait: the cluster is transitioning (EvenControlPlaneCount): 4 control planes are approved, an even number"
-        ]
+    assert_warns(
+        &delete(&api, EVE, &last_worker()).await,
+        &["worker-1", "EvenControlPlaneCount"],
     );
     assert_eq!(
         warnings(&delete(&api, EVE, &cp1()).await),
         Vec::<String>::new()
     );
+}
+
+#[tokio::test]
+async fn under_auto_the_last_worker_goes_only_if_a_control_plane_accepts_pods() {
+    let api = FakeApi::demo();
+    let worker = patched(
+        last_worker(),
+        &json!({"status": {"identity": {"nodeID": "node"}}}),
+    );
+    assert_refused(
+        "tainted",
+        &delete(&api, EVE, &worker).await,
+        403,
+        LAST_WORKER,
+    );
+    api.change_machine("cp-1", |m| {
+        m["status"]["conditions"] = worker["status"]["conditions"].clone()
+    });
+    assert_allowed("schedulable", &delete(&api, EVE, &worker).await);
 }

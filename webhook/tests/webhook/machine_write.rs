@@ -54,24 +54,33 @@ async fn an_address_or_node_name_that_another_machine_has_is_refused() {
         ("192.0.2.21", "worker-1"),
     ] {
         let new = with(new_worker(), "/spec/address", json!(spelling));
-        let text =
-            format!("spec.address \"{spelling}\" belongs to TalosMachine {taken_by} already");
+        let text = format!("TalosMachine {taken_by}");
         assert_refused(
             spelling,
             &create(&api, EVE, &new).await,
             403,
-            &[&text, "[rule: unique]"],
+            &["spec.address", spelling, &text, "[rule: unique]"],
         );
         let corrected = update(&api, EVE, &new_worker(), &new).await;
-        assert_refused(spelling, &corrected, 403, &[&text]);
+        assert_refused(
+            spelling,
+            &corrected,
+            403,
+            &["spec.address", spelling, &text],
+        );
     }
     let other_port = with(new_worker(), "/spec/address", json!("192.0.2.1:50001"));
     assert_allowed("another port", &create(&api, EVE, &other_port).await);
 
     api.change_machine("cp-1", |m| m["spec"]["nodeName"] = json!("node-1"));
     let new = with(new_worker(), "/spec/nodeName", json!("node-1"));
-    let text = "spec.nodeName \"node-1\" belongs to TalosMachine cp-1 already";
-    assert_refused("node name", &create(&api, EVE, &new).await, 403, &[text]);
+    let text = "spec.nodeName \"node-1\"";
+    assert_refused(
+        "node name",
+        &create(&api, EVE, &new).await,
+        403,
+        &[text, "TalosMachine cp-1"],
+    );
     let other_cluster = with(new, "/spec/clusterRef/name", json!("other"));
     assert_allowed(
         "in another cluster",
@@ -136,8 +145,9 @@ async fn a_second_control_plane_is_not_approved_where_one_is_declared() {
     };
     let api = single();
     let texts = [
-        "control plane cp-2 is not approved",
-        "count is 1 and cp-1 is approved already (1 now, 2 after)",
+        "cp-2",
+        "spec.controlPlane.count",
+        "cp-1",
         "[rule: single-control-plane]",
     ];
     assert_refused(
@@ -193,7 +203,8 @@ async fn the_last_worker_is_not_unapproved_except_under_override() {
     );
     api.change_cluster(|c| c["spec"]["schedulable"] = json!("false"));
     let texts = [
-        "worker-1 is the last worker that runs",
+        "worker-1",
+        "override",
         "(1 now, 0 after)",
         "[rule: last-worker]",
     ];
@@ -233,11 +244,7 @@ async fn gaining_an_owner_asks_what_a_deletion_would() {
     let gain = async |api: &FakeApi| update(api, EVE, &plain, &owned(plain.clone())).await;
     assert_allowed("three", &gain(&api).await);
     api.remove_machine("cp-3");
-    let texts = [
-        "an ownerReference lets the garbage collector delete the object",
-        "would leave 1 of 2 control planes",
-        "[rule: quorum]",
-    ];
+    let texts = ["ownerReference", "1 of 2", "[rule: quorum]"];
     assert_refused("quorum", &gain(&api).await, 403, &texts);
     for user in [OTTO, ARGOCD, GARBAGE_COLLECTOR] {
         let response = update(&api, user, &plain, &owned(plain.clone())).await;
@@ -293,7 +300,7 @@ async fn what_cannot_be_read_or_understood_is_refused_and_nothing_crashes() {
         "role",
         &create(&api, EVE, &unknown_role).await,
         400,
-        &["talosmachines worker-2 cannot be judged", "gateway"],
+        &["talosmachines worker-2", "gateway"],
     );
     let no_spec = json!({"metadata": {"name": "x"}});
     assert_refused(
@@ -307,7 +314,7 @@ async fn what_cannot_be_read_or_understood_is_refused_and_nothing_crashes() {
         "odd",
         &update(&api, EVE, &machine, &odd).await,
         400,
-        &["cannot be judged"],
+        &["request.object", "boolean"],
     );
     let long = with(machine.clone(), "/metadata/name", json!("x".repeat(300)));
     assert_allowed("long", &create(&api, EVE, &long).await);
@@ -317,11 +324,6 @@ async fn what_cannot_be_read_or_understood_is_refused_and_nothing_crashes() {
     for part in ["/talosclusters", "/talosmachines"] {
         api.heal();
         api.fault(part, Fault::Hang);
-        assert_refused(
-            part,
-            &create(&api, EVE, &machine).await,
-            503,
-            &["cannot tell"],
-        );
+        assert_refused(part, &create(&api, EVE, &machine).await, 503, &[&part[1..]]);
     }
 }

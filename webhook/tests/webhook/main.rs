@@ -5,10 +5,12 @@
 mod support;
 
 mod cluster_and_namespace;
+mod compatibility;
 mod deploy;
 mod generated;
 mod machine_delete;
 mod machine_write;
+mod messages;
 mod override_gate;
 mod patches_and_operations;
 mod record;
@@ -16,3 +18,4 @@ mod server;
 mod tls;
 mod tls_folder;
 mod tracked;
+mod trail;

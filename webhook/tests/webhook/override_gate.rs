@@ -1,4 +1,4 @@
-//! Consent on what is being deleted, and what has no object to be judged by.
+//! Annotations that need no change in Git, and requests that lack an object.
 
 use serde_json::Value;
 
@@ -51,7 +51,25 @@ async fn a_write_without_the_stored_object_is_not_judged_and_so_not_admitted() {
             operation,
             &api.ask(&request).await,
             400,
-            &["cannot be judged", "is missing"],
+            &[if old.is_none() {
+                "request.oldObject"
+            } else {
+                "request.object"
+            }],
         );
     }
+}
+
+#[tokio::test]
+async fn an_editor_can_resume_a_managed_machine_but_change_nothing_else_with_it() {
+    let api = FakeApi::demo();
+    let old = tracked_by_argocd(worker("m1", 31), "infra");
+    let resumed = annotated(old.clone(), &[("resume", "boot-1")]);
+    assert_allowed(
+        "resume",
+        &update(&api, "talosmachines", EVE, &old, &resumed).await,
+    );
+    let more = labelled(resumed, &[("a", "b")]);
+    let response = update(&api, "talosmachines", EVE, &old, &more).await;
+    assert_refused("and a label", &response, 403, &["[rule: tracked]"]);
 }

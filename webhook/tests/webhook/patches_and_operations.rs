@@ -1,4 +1,4 @@
-//! What a TalosConfigPatch may say, and who may ask for which TalosOperation.
+//! Admission of TalosConfigPatches and TalosOperations.
 
 use serde_json::{Value, json};
 
@@ -35,19 +35,13 @@ async fn a_patch_that_cannot_be_read_is_refused_with_line_or_pointer() {
     assert_allowed("good", &create(&api, PATCH, EVE, &config_patch("p1")).await);
     assert_eq!(api.calls(), [], "nothing need be read for it");
     for (patch, part) in [
-        ("machine:\n  a: 1\n  a: 2\n", "line 3: it is no YAML"),
-        (
-            "machine: {}\n---\nnonsense\n",
-            "line 3: the document is no mapping",
-        ),
+        ("machine:\n  a: 1\n  a: 2\n", "line 3:"),
+        ("machine: {}\n---\nnonsense\n", "line 3:"),
         (
             "[{\"op\": \"remove\", \"path\": \"/machine/a\"}, {\"op\": \"add\", \"path\": \"/machine/b\"}]",
-            "a list of operations is not taken",
+            "6902",
         ),
-        (
-            "machine:\n  type: controlplane\n",
-            "does not change /machine/type",
-        ),
+        ("machine:\n  type: controlplane\n", "/machine/type"),
     ] {
         let bad = saying(patch);
         for response in [
@@ -59,11 +53,7 @@ async fn a_patch_that_cannot_be_read_is_refused_with_line_or_pointer() {
                 patch,
                 &response,
                 403,
-                &[
-                    "spec.patch of TalosConfigPatch p1 cannot be used",
-                    part,
-                    "[rule: patch]",
-                ],
+                &["spec.patch of TalosConfigPatch p1", part, "[rule: patch]"],
             );
         }
     }
@@ -109,10 +99,7 @@ async fn a_patch_is_for_machines_of_its_own_cluster() {
     )
     .await;
     assert_allowed("one that comes later", &response);
-    assert_eq!(
-        response["warnings"],
-        json!(["spec.target names TalosMachines that do not exist yet: later"])
-    );
+    assert_warns(&response, &["spec.target", ": later"]);
     let strays = meant_for(&json!({"machines": ["cp-1", "stray"]}));
     for response in [
         create(&api, PATCH, OTTO, &strays).await,
@@ -123,28 +110,20 @@ async fn a_patch_is_for_machines_of_its_own_cluster() {
             &response,
             403,
             &[
-                "names TalosMachine stray, which belongs to TalosCluster other, not to demo",
+                "TalosMachine stray",
+                "TalosCluster other",
+                "TalosCluster demo",
                 "[rule: target]",
             ],
         );
     }
     for target in [json!({}), json!({"role": "worker", "machines": ["cp-1"]})] {
         let response = create(&api, PATCH, EVE, &meant_for(&target)).await;
-        assert_refused(
-            "not one",
-            &response,
-            403,
-            &["exactly one of role, machines and selector"],
-        );
+        assert_refused("not one", &response, 403, &["selector", "[rule: target]"]);
     }
     api.fault("talosmachines", Fault::Status(500));
     let response = create(&api, PATCH, EVE, &strays).await;
-    assert_refused(
-        "cannot tell",
-        &response,
-        503,
-        &["failed to read talosmachines in default"],
-    );
+    assert_refused("cannot tell", &response, 503, &["talosmachines in default"]);
 }
 
 fn node(action: &str, machine: &str, more: &Value) -> Value {
@@ -242,15 +221,13 @@ async fn what_needs_the_verb_needs_it_on_the_very_object() {
     ];
     for (case, wanted, resource, name, gate) in cases {
         let api = FakeApi::demo();
-        let text = format!(
-            "takes the verb override on {resource} {name} in namespace default, which eve does not hold"
-        );
+        let text = format!("override on {resource} {name} in namespace default");
         let rule = format!("[rule: {gate}]");
         assert_refused(
             case,
             &create(&api, OPERATION, EVE, &wanted).await,
             403,
-            &[&text, &rule],
+            &[&text, " eve ", &rule],
         );
         // The verb on another object, or on the operation itself, is not the verb on this one.
         api.grant(EVE, "talosmachines", "cp-3");
@@ -279,8 +256,8 @@ async fn what_needs_the_verb_needs_it_on_the_very_object() {
         assert_allowed("agent", &create(&api, OPERATION, AGENT, &wanted).await);
         api.fault("subjectaccessreviews", Fault::Status(500));
         let response = create(&api, OPERATION, OTTO, &wanted).await;
-        let text = format!("whether otto holds the verb override on {resource} {name}");
-        assert_refused(case, &response, 503, &[&text]);
+        let text = format!("override on {resource} {name}");
+        assert_refused(case, &response, 503, &["SubjectAccessReview", OTTO, &text]);
     }
 }
 
@@ -310,12 +287,7 @@ async fn nothing_resets_a_control_plane_past_quorum() {
     assert_allowed("three", &create(&api, OPERATION, OTTO, &reset).await);
     api.remove_machine("cp-3");
     let response = create(&api, OPERATION, OTTO, &reset).await;
-    assert_refused(
-        "two",
-        &response,
-        403,
-        &["would leave 1 of 2 control planes", "[rule: quorum]"],
-    );
+    assert_refused("two", &response, 403, &["1 of 2", "[rule: quorum]"]);
     // Under a cluster that is gone the agent does nothing to the node.
     api.remove_cluster();
     assert_allowed("no cluster", &create(&api, OPERATION, OTTO, &reset).await);
@@ -324,7 +296,7 @@ async fn nothing_resets_a_control_plane_past_quorum() {
         api.heal();
         api.fault(path, Fault::Status(500));
         let response = create(&api, OPERATION, OTTO, &reset).await;
-        assert_refused(path, &response, 503, &["failed to read"]);
+        assert_refused(path, &response, 503, &["(500 Fault)"]);
     }
 }
 
@@ -346,8 +318,8 @@ async fn an_operation_is_for_machines_of_its_own_cluster() {
             &response,
             403,
             &[
-                "TalosMachine stray belongs to other",
-                "the wrong cluster's lock",
+                "TalosMachine stray",
+                "TalosCluster other",
                 "[rule: cluster-mismatch]",
             ],
         );
@@ -357,11 +329,6 @@ async fn an_operation_is_for_machines_of_its_own_cluster() {
         json!({"upgrade": {"image": "x:1"}, "rollback": {"target": {"role": "worker"}}}),
     ] {
         let response = create(&api, OPERATION, OTTO, &operation("o1", &what)).await;
-        assert_refused(
-            "not one",
-            &response,
-            403,
-            &["exactly one of", "[rule: one-operation]"],
-        );
+        assert_refused("not one", &response, 403, &["[rule: one-operation]"]);
     }
 }

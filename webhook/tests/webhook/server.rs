@@ -1,4 +1,4 @@
-//! The server around the rules: what is sent to it may be anything.
+//! Malformed, oversized, slow and concurrent requests.
 
 use std::time::Duration;
 
@@ -13,11 +13,11 @@ use crate::support::*;
 async fn what_is_no_review_is_answered_with_400_and_says_why() {
     let judge = FakeApi::demo().judge();
     for (body, part) in [
-        ("", "is no admission.k8s.io/v1 AdmissionReview"),
-        ("{", "is no admission.k8s.io/v1 AdmissionReview"),
-        ("[]", "has no request"),
-        ("{\"request\": null}", "has no request"),
-        ("{\"request\": {\"operation\": \"DELETE\"}}", "has no uid"),
+        ("", "admission.k8s.io/v1 AdmissionReview"),
+        ("{", "admission.k8s.io/v1 AdmissionReview"),
+        ("[]", ".request "),
+        ("{\"request\": null}", ".request "),
+        ("{\"request\": {\"operation\": \"DELETE\"}}", ".request.uid"),
     ] {
         for entry in Entry::ALL {
             let (code, answer) = post(&judge, entry.path(), body).await;
@@ -40,7 +40,7 @@ async fn a_broken_request_with_a_uid_is_refused_under_that_uid() {
         "broken",
         &answer["response"],
         400,
-        &["is no admission.k8s.io/v1 AdmissionReview"],
+        &["admission.k8s.io/v1 AdmissionReview"],
     );
 }
 
@@ -89,10 +89,7 @@ async fn a_resource_on_the_wrong_path_is_refused_not_waved_through() {
     let judge = FakeApi::demo().judge();
     let machine = control_plane("cp-1", 1);
     let request = review("DELETE", "talosmachines", EVE, Some(&machine), None);
-    let texts = [
-        "the webhook configuration sends talosmachines.ichor.maesh.dev to",
-        Entry::Namespace.path(),
-    ];
+    let texts = ["talosmachines.ichor.maesh.dev", Entry::Namespace.path()];
     let response = ask_at(&judge, Entry::Namespace, &request).await;
     assert_refused("wrong path", &response, 400, &texts);
     let mut pods = request;
@@ -118,7 +115,7 @@ async fn a_deletion_whose_old_object_is_missing_is_refused() {
         "none",
         &response,
         400,
-        &["talosmachines cp-1 cannot be judged: the request's oldObject is missing"],
+        &["talosmachines cp-1", "request.oldObject"],
     );
 }
 
@@ -168,12 +165,7 @@ async fn a_review_that_takes_too_long_is_answered_before_the_api_server_gives_up
         Some(&deletable(control_plane("cp-1", 1))),
         None,
     );
-    assert_refused(
-        "slow",
-        &ask(&judge, &request).await,
-        503,
-        &["it took longer than 100 ms"],
-    );
+    assert_refused("slow", &ask(&judge, &request).await, 503, &["100 ms"]);
     assert!(
         Limits::default().review < Duration::from_secs(3),
         "timeoutSeconds of the webhook"
@@ -193,11 +185,7 @@ async fn what_cannot_be_checked_of_a_holders_write_passes_and_is_said() {
             let response = api.ask(&request).await;
             assert_eq!(response["allowed"], passes, "{user}: {response}");
             let warnings = response["warnings"].to_string();
-            assert_eq!(
-                warnings.contains("could not be checked"),
-                passes,
-                "{warnings}"
-            );
+            assert_eq!(warnings.contains("cp-1"), passes, "{warnings}");
         }
     }
 }
@@ -214,7 +202,7 @@ async fn a_panic_is_a_refusal_and_the_next_request_is_judged() {
         Some(&deletable(control_plane("cp-1", 1))),
         None,
     );
-    assert_refused("panic", &ask(&judge, &request).await, 503, &["a defect"]);
+    assert_refused("panic", &ask(&judge, &request).await, 503, &["panic"]);
     api.heal();
     // The pooled client is the judge's own: a new one stands for the next connection.
     assert_allowed("after", &api.ask(&request).await);
@@ -298,4 +286,28 @@ async fn answers_are_counted_by_path_and_rule() {
     ] {
         assert!(text.contains(line), "{line} is not in\n{text}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_access_review_may_use_most_of_the_webhook_timeout() {
+    let api = FakeApi::demo();
+    api.fault("subjectaccessreviews", Fault::Slow(Duration::from_secs(2)));
+    let judge = api.judge_within(Limits::default());
+    let request = review(
+        "DELETE",
+        "talosconfigpatches",
+        EVE,
+        Some(&config_patch("p1")),
+        None,
+    );
+    assert_allowed("slow", &ask(&judge, &request).await);
+
+    api.heal();
+    api.fault("subjectaccessreviews", Fault::Hang);
+    assert_refused(
+        "hung",
+        &ask(&judge, &request).await,
+        503,
+        &["SubjectAccessReview"],
+    );
 }

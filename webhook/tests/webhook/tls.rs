@@ -1,4 +1,4 @@
-//! Certificates: shared, published, rotated; the clock is the test's.
+//! Creation, publication and renewal of the webhook's own CA.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -212,7 +212,10 @@ async fn an_expired_authority_is_made_anew_but_a_clock_that_is_behind_changes_no
     ca.pass().await.expect("nothing is due");
     let error = Replica::new(&api, &clock).pass().await;
     let error = error.expect_err("its clock is behind");
-    assert!(error.contains("the clock is behind"), "{error}");
+    assert!(
+        error.contains("ca.crt") && error.contains(&clock.now().to_string()),
+        "{error}"
+    );
     assert_eq!(signs(&api), before);
     clock.goes_to(start() + DAY * 400);
     ca.pass().await.expect("made anew");

@@ -89,46 +89,35 @@ async fn what_cannot_be_served_is_not_swapped_in() {
     let old = Authority::generate(past, HOUR * 40).expect("generated");
     let (mut keeper, certificates) = keeper(&api, root.path());
     let error = keeper.pass().await.expect_err("empty").to_string();
-    assert!(
-        error.starts_with("failed to read ") && error.contains("tls.crt"),
-        "{error}"
-    );
+    assert!(error.contains("tls.crt"), "{error}");
     write(root.path(), &good);
     keeper.pass().await.expect("passes");
     let served = leaf(&certificates);
-    for (name, pair, why) in [
-        (
-            "half written",
-            (good.0.clone(), other.1.clone()),
-            "certificate and key do not belong together",
-        ),
+    let mut errors = Vec::new();
+    for (name, pair) in [
+        ("half written", (good.0.clone(), other.1.clone())),
         (
             "another name",
             authority
                 .leaf("other.ichor-system.svc", Timestamp::now(), HOUR)
                 .expect("a leaf"),
-            "it is not made out for ichor-webhook.ichor-system.svc but for other.ichor-system.svc",
         ),
-        (
-            "expired",
-            old.leaf(NAME, past, HOUR).expect("a leaf"),
-            "it is valid from ",
-        ),
-        ("garbage", ("x".into(), "y".into()), "no PEM"),
-        (
-            "no certificate",
-            (String::new(), good.1.clone()),
-            "there is no certificate in it",
-        ),
+        ("expired", old.leaf(NAME, past, HOUR).expect("a leaf")),
+        ("garbage", ("x".into(), "y".into())),
+        ("no certificate", (String::new(), good.1.clone())),
     ] {
         write(root.path(), &pair);
         let error = keeper.pass().await.expect_err(name).to_string();
-        assert!(
-            error.contains("the certificate in ") && error.contains(why),
-            "{name}: {error}"
-        );
+        let error = error.replace(root.path().to_str().unwrap(), "/tls");
+        let is_time = |word: &str| word.trim_end_matches(',').parse::<Timestamp>().is_ok();
+        let words: Vec<_> = error
+            .split(' ')
+            .map(|w| if is_time(w) { "TIME" } else { w })
+            .collect();
+        errors.push(format!("{name}: {}", words.join(" ")));
         assert_eq!(leaf(&certificates), served, "{name}");
     }
+    insta::assert_snapshot!("unusable_certificates", errors.join("\n"));
     write(root.path(), &other);
     keeper.pass().await.expect("recovers");
     assert_ne!(leaf(&certificates), served);

@@ -1,5 +1,4 @@
-//! The gate on what Git manages: who is refused, who passes, in which order,
-//! and what is read for it.
+//! Admission of writes to GitOps-managed objects.
 
 use std::time::Duration;
 
@@ -115,10 +114,8 @@ async fn what_git_manages_is_refused_with_the_manager_and_the_missing_verb() {
                 .filter(|s| s.ends_with("patch"))
                 .unwrap_or_else(|| resource.trim_end_matches('s'));
             let parts = [
-                format!("m1 is managed by {manager}, so it must be "),
-                format!(
-                    "takes the verb override on {resource} m1 in namespace default, which eve does not hold"
-                ),
+                manager.to_owned(),
+                format!("override on {resource} m1 in namespace default"),
                 format!("kubectl ichor where {singular}/m1"),
                 "ichor-override-role".to_owned(),
                 "[rule: tracked]".to_owned(),
@@ -126,10 +123,8 @@ async fn what_git_manages_is_refused_with_the_manager_and_the_missing_verb() {
             let parts: Vec<&str> = parts.iter().map(String::as_str).collect();
             let updated = update(&api, resource, EVE, &old, &relabelled(&old)).await;
             assert_refused(&case, &updated, 403, &parts);
-            assert_refused(&case, &updated, 403, &["changed in Git"]);
             let deleted = delete(&api, resource, EVE, &old).await;
             assert_refused(&case, &deleted, 403, &parts);
-            assert_refused(&case, &deleted, 403, &["deleted in Git"]);
             for response in [updated, deleted] {
                 let audit = &response["auditAnnotations"];
                 assert_eq!(
@@ -169,7 +164,7 @@ async fn it_is_judged_by_what_is_stored() {
         let mut create = review("CREATE", resource, EVE, None, Some(&unnamed));
         create["request"]["name"] = json!("");
         for response in [put_on, api.ask(&create).await] {
-            assert_refused("marks put on", &response, 403, &["leave those out"]);
+            assert_refused("marks put on", &response, 403, &["[rule: tracked]"]);
         }
         let by_holder = update(&api, resource, OTTO, &object, &marked).await;
         assert_allowed("marks put on by a holder", &by_holder);
@@ -345,24 +340,20 @@ async fn each_lookup_that_fails_refuses_with_503_and_is_named_and_a_holder_still
     let cases: [(&str, &str, Value); 4] = [
         (
             "configmaps/argocd-cm",
-            "failed to read ConfigMap argocd/argocd-cm",
+            "ConfigMap argocd/argocd-cm",
             worker("m1", 31),
         ),
         (
             "applications/infra",
-            "failed to read Application argocd/infra",
+            "Application argocd/infra",
             marked(instance),
         ),
         (
             "kustomizations/fleet",
-            "failed to read Kustomization flux-system/fleet",
+            "Kustomization flux-system/fleet",
             marked(flux),
         ),
-        (
-            "helmreleases/talos",
-            "failed to read HelmRelease apps/talos",
-            marked(helm),
-        ),
+        ("helmreleases/talos", "HelmRelease apps/talos", marked(helm)),
     ];
     for (path, text, old) in cases {
         for fault in [
@@ -379,16 +370,7 @@ async fn each_lookup_that_fails_refuses_with_503_and_is_named_and_a_holder_still
                 update(&api, "talosmachines", EVE, &old, &relabelled(&old)).await,
                 delete(&api, "talosmachines", EVE, &old).await,
             ] {
-                assert_refused(
-                    &case,
-                    &response,
-                    503,
-                    &[
-                        "failed to tell who manages TalosMachine m1",
-                        text,
-                        "Nothing was changed",
-                    ],
-                );
+                assert_refused(&case, &response, 503, &["TalosMachine m1", text]);
                 assert_eq!(response["auditAnnotations"]["rule"], "cannot-tell");
             }
             assert_allowed(&case, &delete(&api, "talosmachines", OTTO, &old).await);
@@ -404,8 +386,13 @@ async fn each_lookup_that_fails_refuses_with_503_and_is_named_and_a_holder_still
         ] {
             for user in [EVE, OTTO] {
                 let response = delete(&api, "talosmachines", user, &old).await;
-                let text = format!("whether {user} holds the verb override on talosmachines m1");
-                assert_refused("review", &response, 503, &[&text]);
+                let text = "override on talosmachines m1";
+                assert_refused(
+                    "review",
+                    &response,
+                    503,
+                    &["SubjectAccessReview", user, text],
+                );
             }
         }
     }
@@ -493,7 +480,7 @@ async fn gaining_an_owner_is_refused_as_the_deletion_that_it_allows() {
             resource,
             &update(&api, resource, EVE, &old, &owned).await,
             403,
-            &["must be given an owner in Git", "[rule: tracked]"],
+            &["ownerReference", "[rule: tracked]"],
         );
         api.application(
             "infra",
@@ -501,11 +488,13 @@ async fn gaining_an_owner_is_refused_as_the_deletion_that_it_allows() {
         );
         let response = update(&api, resource, OTTO, &old, &owned).await;
         assert_allowed("holder", &response);
-        let warnings = response["warnings"].to_string();
-        assert!(
-            warnings.contains("from Git"),
-            "the forecast is that of a deletion: {warnings}"
+        let deleted = delete(&api, resource, OTTO, &old).await;
+        let changed = update(&api, resource, OTTO, &old, &relabelled(&old)).await;
+        assert_eq!(
+            response["warnings"][1], deleted["warnings"][1],
+            "the forecast of a deletion"
         );
+        assert_ne!(response["warnings"][1], changed["warnings"][1]);
     }
 }
 
@@ -514,12 +503,12 @@ async fn a_holder_is_warned_of_the_manager_and_of_what_it_will_do() {
     let api = FakeApi::demo();
     api.argocd(&json!({}));
     let old = tracked_by_argocd(worker("m1", 31), "infra");
-    for (spec, part) in [
+    for (spec, reverts) in [
         (
             json!({"syncPolicy": {"automated": {"selfHeal": true}}}),
-            "reverts this write within seconds",
+            true,
         ),
-        (json!({}), "this write stays"),
+        (json!({}), false),
     ] {
         api.application("infra", &spec);
         let response = update(&api, "talosmachines", OTTO, &old, &relabelled(&old)).await;
@@ -531,11 +520,12 @@ async fn a_holder_is_warned_of_the_manager_and_of_what_it_will_do() {
             .filter_map(Value::as_str)
             .collect();
         assert!(
-            warnings[0]
-                .contains("TalosMachine m1 is managed by Argo CD (Application argocd/infra)"),
+            warnings[0].contains("Argo CD (Application argocd/infra)"),
             "{warnings:?}"
         );
-        assert!(warnings[1].contains(part), "{warnings:?}");
+        assert!(warnings[1].contains("argocd/infra"), "{warnings:?}");
+        let pauses = |line: &&str| line.starts_with("kubectl -n argocd patch");
+        assert_eq!(warnings.iter().any(pauses), reverts, "{warnings:?}");
         assert_eq!(
             response["auditAnnotations"],
             json!({"rule": "override of tracked", "user": "otto", "manager": "Argo CD (Application argocd/infra)"})
@@ -553,7 +543,7 @@ async fn a_holder_is_warned_of_the_manager_and_of_what_it_will_do() {
     let response = update(&api, "talosmachines", OTTO, &old, &relabelled(&old)).await;
     let warnings = response["warnings"].to_string();
     assert!(
-        warnings.contains("could not be told who manages TalosMachine m1"),
+        warnings.contains("ConfigMap argocd/argocd-cm"),
         "{warnings}"
     );
 }

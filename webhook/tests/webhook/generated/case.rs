@@ -1,4 +1,4 @@
-//! What a review is made of, and its JSON.
+//! Generates a random admission request and its environment.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! What must come of a case: who may write what Git manages, and what is said of it.
+//! The expected response and Events for a generated request.
 #![allow(clippy::match_same_arms)] // one arm per sentence of the specification
 
 use super::case::{ArgoCd, Case, Change, Holds, Id, Instance, Kind, Op, Owner, There};
@@ -28,8 +28,17 @@ pub struct Expected {
     /// What the audit log says, where that is certain.
     pub rule: Option<&'static str>,
     pub reads_nothing: bool,
-    /// How the notes of the Events begin.
-    pub events: Vec<String>,
+    pub events: Vec<Event>,
+}
+
+#[derive(Debug)]
+pub struct Event {
+    pub reason: &'static str,
+    pub action: &'static str,
+    /// The user or the owner that the note names.
+    pub names: &'static str,
+    /// The note names one of these failed lookups, if there are any.
+    pub failed: Vec<String>,
 }
 
 fn plain(answer: Answer) -> Expected {
@@ -63,24 +72,23 @@ pub fn expect(case: &Case) -> Expected {
     if case.op == Op::Connect {
         return unread(None);
     }
+    let waived = waives(case);
     if case.person.exempt {
         return Expected {
-            rule: Some("exempt-user"),
+            rule: waived.or(Some("exempt-user")),
+            events: waived
+                .filter(|_| !case.dry_run)
+                .map(|_| event(case))
+                .into_iter()
+                .collect(),
             ..plain(Answer::Allow)
         };
     }
     let holder = case.person.holds != Holds::Not;
-    let waived = waives(case);
+    if case.op == Op::Create && case.change == Change::TakeMarksOff {
+        return plain(Answer::Allow);
+    }
     if case.op == Op::Create && !holder {
-        let metadata = &case.wanted()["metadata"];
-        let is_bare = |key: &str| {
-            metadata[key]
-                .as_object()
-                .is_none_or(serde_json::Map::is_empty)
-        };
-        if is_bare("labels") && is_bare("annotations") {
-            return plain(Answer::Allow);
-        }
         let managed = managed(case);
         return plain(if !managed.by.is_empty() {
             Answer::Tracked(managed.by)
@@ -92,17 +100,6 @@ pub fn expect(case: &Case) -> Expected {
             Answer::Allow
         });
     }
-    if case.op == Op::Create {
-        return Expected {
-            rule: waived,
-            events: waived
-                .into_iter()
-                .filter(|_| !case.dry_run)
-                .map(|_| note(case))
-                .collect(),
-            ..plain(Answer::Allow)
-        };
-    }
     let update = case.op == Op::Update;
     if update && case.deleted && case.change == Change::Consent {
         return Expected {
@@ -111,19 +108,22 @@ pub fn expect(case: &Case) -> Expected {
         };
     }
     // Of a write, the API server has said already whether the caller holds the verb.
-    if !update && case.review.is_some() {
-        return plain(Answer::CannotTell(vec![
-            "holds the verb override".to_owned(),
-        ]));
+    if case.op == Op::Delete && case.review.is_some() {
+        return plain(Answer::CannotTell(vec!["SubjectAccessReview".to_owned()]));
     }
     let managed = managed(case);
     let known = !managed.by.is_empty();
     let doubt = !known && !managed.failed.is_empty();
     let dropped = managed
         .dropped
-        .filter(|_| !known && !doubt && !case.dry_run);
-    let mut events: Vec<String> = dropped
-        .map(|owner| format!("its labels name {owner}, which does not "))
+        .filter(|_| !known && !doubt && !case.dry_run && case.op != Op::Create);
+    let mut events: Vec<Event> = dropped
+        .map(|owner| Event {
+            reason: "NotInGit",
+            action: "Write",
+            names: owner,
+            failed: Vec::new(),
+        })
         .into_iter()
         .collect();
     if !holder {
@@ -139,12 +139,12 @@ pub fn expect(case: &Case) -> Expected {
             ..plain(answer)
         };
     }
-    if !changes(case) {
+    if case.op != Op::Create && !changes(case) {
         return plain(Answer::Allow);
     }
-    let mut event = note(case);
+    let mut event = event(case);
     if doubt && waived.is_none() {
-        event.push_str("; it could not be told whether the object is tracked: failed to read ");
+        event.failed = managed.failed;
     }
     if !case.dry_run && (known || doubt || waived.is_some()) {
         events.push(event);
@@ -186,7 +186,7 @@ fn changes(case: &Case) -> bool {
     }
 }
 
-fn note(case: &Case) -> String {
+fn event(case: &Case) -> Event {
     let verb = match (case.op, case.change) {
         (Op::Delete, _) => "delete",
         (Op::Create, _) => "create",
@@ -194,7 +194,12 @@ fn note(case: &Case) -> String {
         (_, Change::Reject) => "reject",
         _ => "update",
     };
-    format!("{verb} m1 by {} under override", case.person.name)
+    Event {
+        reason: "Override",
+        action: verb,
+        names: case.person.name,
+        failed: Vec::new(),
+    }
 }
 
 fn managed(case: &Case) -> Managed {
@@ -230,7 +235,7 @@ fn by(manager: &str) -> Managed {
 
 fn failed(lookup: &str) -> Managed {
     Managed {
-        failed: vec![format!("failed to read {lookup}")],
+        failed: vec![lookup.to_owned()],
         ..NOBODY
     }
 }
@@ -244,8 +249,12 @@ fn argocd(case: &Case) -> Managed {
         _ => None,
     };
     let annotated = match case.id {
-        Id::This if !own => Some("Argo CD (Application argocd/infra of another Argo CD)"),
-        Id::ThisElsewhere if !own => Some("Argo CD (Application teams/infra of another Argo CD)"),
+        Id::This if !own => {
+            Some("Argo CD (Application argocd/infra of another Argo CD installation)")
+        }
+        Id::ThisElsewhere if !own => {
+            Some("Argo CD (Application teams/infra of another Argo CD installation)")
+        }
         _ => names_it,
     };
     let label = if case.custom_key {

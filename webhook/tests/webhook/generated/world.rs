@@ -1,4 +1,4 @@
-//! The API server that a case is judged in.
+//! A fake API server for one generated request.
 
 use std::sync::{Arc, Mutex};
 
@@ -14,7 +14,7 @@ use super::case::{ArgoCd, Case, Op, There};
 struct Inside {
     case: Option<Case>,
     calls: usize,
-    events: Vec<String>,
+    events: Vec<Value>,
     strange: Option<String>,
 }
 
@@ -45,8 +45,8 @@ impl World {
         };
     }
 
-    /// Calls that were made; notes of the Events; and a call that should not have been.
-    pub fn seen(&self) -> (usize, Vec<String>, Option<String>) {
+    /// Calls that were made; the Events; and a call that should not have been.
+    pub fn seen(&self) -> (usize, Vec<Value>, Option<String>) {
         let inside = self.0.lock().expect("lock");
         (inside.calls, inside.events.clone(), inside.strange.clone())
     }
@@ -119,8 +119,7 @@ impl Inside {
             "/apis/helm.toolkit.fluxcd.io" => Self::group(case.release, "v2"),
             path if path.contains("/appprojects/") => failure(404),
             "/apis/events.k8s.io/v1/namespaces/default/events" => {
-                self.events
-                    .push(body["note"].as_str().unwrap_or_default().to_owned());
+                self.events.push(body.clone());
                 (201, body)
             }
             // The write has persisted by the time it is looked for.

@@ -1,4 +1,4 @@
-//! An API server in memory, as far as the webhook uses one, and reviews to send.
+//! An in-memory API server, and builders for objects and reviews.
 #![allow(dead_code, clippy::expect_used, clippy::missing_panics_doc)] // each test uses a part of it
 
 pub mod tls;
@@ -37,6 +37,7 @@ pub const APPLICATIONS: &str = "/apis/argoproj.io/v1alpha1/namespaces/argocd/app
 pub const KUSTOMIZATIONS: &str =
     "/apis/kustomize.toolkit.fluxcd.io/v1/namespaces/flux-system/kustomizations";
 pub const HELM_RELEASES: &str = "/apis/helm.toolkit.fluxcd.io/v2/namespaces/apps/helmreleases";
+pub const EVENTS: &str = "/apis/events.k8s.io/v1/namespaces/default/events/";
 pub const REVIEWS: &str = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
 
 #[derive(Clone, Debug, PartialEq)]
@@ -52,6 +53,10 @@ pub enum Fault {
     Status(u16),
     Hang,
     Panic,
+    /// The response is delayed.
+    Slow(Duration),
+    /// The next write takes effect, but its response is a 504.
+    LostResponse,
     /// It is answered as ever, once this is notified.
     Until(Arc<tokio::sync::Notify>),
 }
@@ -63,6 +68,8 @@ struct Stored {
     faults: Vec<(String, Fault)>,
     calls: Vec<Call>,
     version: u64,
+    /// Every stored version, while watches are served.
+    history: Option<Vec<Value>>,
 }
 
 /// The API server.
@@ -116,6 +123,25 @@ impl Stored {
     fn bump(&mut self, object: &mut Value) {
         self.version += 1;
         object["metadata"]["resourceVersion"] = json!(self.version.to_string());
+        if let Some(history) = &mut self.history {
+            history.push(object.clone());
+        }
+    }
+
+    /// The first event of a watch on one object.
+    fn watch(&self, query: &str) -> Value {
+        let parameter = |prefix| query.split('&').find_map(|p| p.strip_prefix(prefix));
+        let number = |version: Option<&str>| version.unwrap().parse::<u64>().unwrap();
+        let next = self.history.iter().flatten().find(|object| {
+            let metadata = &object["metadata"];
+            metadata["name"].as_str() == parameter("fieldSelector=metadata.name%3D")
+                && number(metadata["resourceVersion"].as_str())
+                    > number(parameter("resourceVersion="))
+        });
+        match next {
+            Some(object) => json!({"type": "MODIFIED", "object": object}),
+            None => json!({"type": "ERROR", "object": status(410, "Expired", "too old").1}),
+        }
     }
 
     fn answer(
@@ -141,6 +167,7 @@ impl Stored {
             return (201, review);
         }
         match *method {
+            Method::GET if query.contains("watch=true") => (200, self.watch(query)),
             Method::GET if self.objects.contains_key(path) => (200, self.objects[path].clone()),
             Method::GET
                 if ["talosmachines", "talosclusters", "talosconfigpatches"]
@@ -222,6 +249,11 @@ impl FakeApi {
         api.machine(worker("worker-1", 21));
         api.0.lock().expect("lock").holders.insert(OTTO.into());
         api
+    }
+
+    /// From now on, a watch returns the next version of its object instead of 410.
+    pub fn serve_watches(&self) {
+        self.0.lock().expect("lock").history = Some(Vec::new());
     }
 
     /// `user` may override this one object.
@@ -402,11 +434,20 @@ impl FakeApi {
         if let Some(Fault::Until(released)) = &fault {
             released.notified().await;
         }
+        if let Some(Fault::Slow(delay)) = &fault {
+            tokio::time::sleep(*delay).await;
+        }
         let (code, answer) = match fault {
+            Some(Fault::LostResponse) if parts.method != Method::GET => {
+                let mut stored = self.0.lock().expect("lock");
+                stored.faults.clear();
+                stored.answer(&parts.method, &path, &query, &kind, body);
+                status(504, "Timeout", "the response was lost")
+            }
             Some(Fault::Status(code)) => status(code, "Fault", "a fault was injected"),
             Some(Fault::Hang) => std::future::pending().await,
             Some(Fault::Panic) => panic!("a fault was injected"),
-            None | Some(Fault::Until(_)) => {
+            None | Some(Fault::Until(_) | Fault::Slow(_) | Fault::LostResponse) => {
                 let mut stored = self.0.lock().expect("lock");
                 stored.answer(&parts.method, &path, &query, &kind, body)
             }
@@ -447,7 +488,7 @@ pub fn entry(review: &Value) -> Entry {
     let holder = user == OTTO || GITOPS.split(',').any(|exempt| exempt == user);
     match request["resource"]["resource"].as_str() {
         Some("namespaces") => Entry::Namespace,
-        Some("talosoperations") => Entry::Gate,
+        Some("talosoperations") if request["operation"] == "CREATE" => Entry::Gate,
         _ if holder && request["operation"] != "DELETE" => Entry::Holders,
         _ => Entry::Gate,
     }
@@ -526,6 +567,7 @@ pub fn worker(name: &str, host: u32) -> Value {
     let mut machine = control_plane(name, host);
     machine["spec"]["role"] = json!("worker");
     machine["status"]["conditions"] = json!([{"type": "Ready", "status": "True", "reason": "Healthy", "message": "",
+        "lastTransitionTime": "2026-01-01T00:00:00Z"}, {"type": "Schedulable", "status": "True", "reason": "AcceptsPods", "message": "",
         "lastTransitionTime": "2026-01-01T00:00:00Z"}]);
     machine
 }
@@ -586,6 +628,26 @@ pub fn annotated(mut object: Value, annotations: &[(&str, &str)]) -> Value {
         object["metadata"]["annotations"][format!("ichor.maesh.dev/{key}")] = json!(value);
     }
     object
+}
+
+/// The object after a JSON merge patch.
+pub fn patched(mut object: Value, patch: &Value) -> Value {
+    merge(&mut object, patch);
+    object
+}
+
+/// Asserts that the response has exactly one warning, which contains all `parts`.
+#[track_caller]
+pub fn assert_warns(response: &Value, parts: &[&str]) {
+    assert_eq!(
+        response["warnings"].as_array().map(Vec::len),
+        Some(1),
+        "{response}"
+    );
+    let warning = response["warnings"][0].as_str().expect("a text");
+    for part in parts {
+        assert!(warning.contains(part), "{part:?} is not in {warning:?}");
+    }
 }
 
 pub fn deletable(object: Value) -> Value {

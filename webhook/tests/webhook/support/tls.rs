@@ -1,4 +1,4 @@
-//! What looks at certificates the way an API server does.
+//! Helpers for the certificate tests.
 #![allow(dead_code, clippy::expect_used)] // each test uses a part of it
 
 use std::sync::Arc;

@@ -1,0 +1,53 @@
+//! Recognizes the writes for which the admission policy requires the RBAC verb `override`.
+//!
+//! The API server enforces `deploy/base/policy.yaml` before it calls the webhook, so such a write
+//! arrives here only if its user has the verb. The webhook's part is to record it.
+
+use ichor_api::names;
+use serde_json::Value;
+
+use crate::objects::{self, Kind, our_finalizers, text};
+use crate::review::{Operation, Request};
+use crate::users;
+
+const NEEDS_OVERRIDE: &str = "needs-override";
+
+/// The policy rule that the request overrides.
+pub(crate) fn overridden(request: &Request) -> Option<&'static str> {
+    let kind = Kind::of_resource(&request.resource.resource)?;
+    let old = request.old_object.as_ref().unwrap_or(&Value::Null);
+    let resets = |object: &Value| text(object, "/spec/deletionPolicy") == "Reset";
+    let new = match request.operation {
+        Operation::Create | Operation::Update => request.object.as_ref()?,
+        Operation::Delete => {
+            let is_checked =
+                !objects::is_being_deleted(old) && !users::is_cascade(&request.user_info.username);
+            return (is_checked && kind == Kind::Cluster && resets(old)).then_some(NEEDS_OVERRIDE);
+        }
+        Operation::Other => return None,
+    };
+    if !our_finalizers(old).is_subset(&our_finalizers(new)) {
+        return Some("finalizer-removal");
+    }
+    let sets = |pointer: &str| !["", text(old, pointer)].contains(&text(new, pointer));
+    let annotates = |key: &str| sets(&annotation(key));
+    let needs_override = match kind {
+        Kind::Machine => {
+            names::OVERRIDE_ANNOTATIONS.into_iter().any(annotates)
+                || sets("/spec/drain/skipSelector")
+        }
+        Kind::Cluster => (resets(new) && !resets(old)) || annotates(names::RESUME),
+        Kind::Patch | Kind::Operation => false,
+    };
+    needs_override.then_some(NEEDS_OVERRIDE)
+}
+
+/// Whether the update only releases held work. Its token does not belong in Git.
+pub(crate) fn only_resumes(request: &Request) -> bool {
+    request.changes() == [annotation(names::RESUME)]
+}
+
+/// The JSON pointer to an annotation.
+fn annotation(key: &str) -> String {
+    format!("/metadata/annotations/{}", key.replace('/', "~1"))
+}

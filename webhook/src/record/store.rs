@@ -1,0 +1,174 @@
+//! Writes audit records to the API server, and retries after transient failures.
+
+use std::time::Duration;
+
+use ichor_api::cluster::OverrideRecord;
+use ichor_api::common::{NOTE, one_line};
+use ichor_api::{TalosCluster, TalosMachine, names};
+use ichor_rules::text::printable;
+use k8s_openapi::api::core::v1::ObjectReference;
+use k8s_openapi::api::events::v1::Event;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
+use k8s_openapi::jiff::Timestamp;
+use kube::api::{Api, ObjectMeta, Patch, PatchParams, PostParams};
+use serde_json::json;
+
+use crate::judge::Judge;
+use crate::review::Request;
+
+/// The maximum length of `status.overrides`.
+const REMEMBERED: usize = 50;
+/// With [`Backoff`], these retries span about 25 seconds.
+const RETRIES: u32 = 18;
+
+/// Whether a retry may succeed. The failed request may have taken effect.
+pub(super) fn is_transient(error: &kube::Error) -> bool {
+    match error {
+        kube::Error::Api(status) => status.code == 429 || status.code >= 500,
+        _ => true,
+    }
+}
+
+#[derive(Default)]
+struct Backoff {
+    retries: u32,
+}
+
+impl Backoff {
+    /// Waits before the next attempt, or returns the error if there should be none.
+    async fn after(&mut self, error: kube::Error) -> Result<(), kube::Error> {
+        let is_conflict = matches!(&error, kube::Error::Api(status) if status.is_conflict());
+        if self.retries == RETRIES || !(is_conflict || is_transient(&error)) {
+            return Err(error);
+        }
+        tokio::time::sleep(Duration::from_millis(50 << self.retries.min(5))).await;
+        self.retries += 1;
+        Ok(())
+    }
+}
+
+/// A Warning Event.
+pub(super) struct Warning<'w> {
+    /// The Event's name, which keeps it from being recorded twice.
+    pub name: String,
+    pub regarding: ObjectReference,
+    pub related: Option<ObjectReference>,
+    pub reason: &'static str,
+    pub action: &'w str,
+    pub note: &'w str,
+}
+
+impl Warning<'_> {
+    /// Creates the Event. Returns false if another review has created it.
+    pub(super) async fn emit(self, judge: &Judge) -> Result<bool, kube::Error> {
+        let namespace = self.regarding.namespace.clone().unwrap_or_default();
+        let api: Api<Event> = Api::namespaced(judge.client.clone(), &namespace);
+        let event = Event {
+            metadata: ObjectMeta {
+                name: Some(self.name),
+                namespace: Some(namespace),
+                ..ObjectMeta::default()
+            },
+            event_time: Some(MicroTime(Timestamp::now())),
+            type_: Some("Warning".into()),
+            reason: Some(self.reason.to_owned()),
+            action: Some(self.action.to_owned()),
+            note: Some(one_line(&printable(self.note), NOTE)),
+            regarding: Some(self.regarding),
+            related: self.related,
+            reporting_controller: Some(format!("{}/webhook", names::GROUP)),
+            reporting_instance: Some(judge.pod_name.chars().take(128).collect()),
+            ..Event::default()
+        };
+        let mut backoff = Backoff::default();
+        loop {
+            match api.create(&PostParams::default(), &event).await {
+                Ok(_) => return Ok(true),
+                // After a lost response, the existing Event is probably this one.
+                Err(kube::Error::Api(status)) if status.is_already_exists() => {
+                    return Ok(backoff.retries > 0);
+                }
+                Err(error) => backoff.after(error).await?,
+            }
+        }
+    }
+}
+
+/// Writes the user's name to `status.removal.FIELD` of the TalosMachine with this UID.
+pub(super) async fn name_caller(
+    judge: &Judge,
+    request: &Request,
+    uid: &str,
+    field: &str,
+) -> Result<(), kube::Error> {
+    let api: Api<TalosMachine> = Api::namespaced(judge.client.clone(), &request.namespace);
+    let patch = Patch::Merge(json!({
+        "metadata": { "uid": uid },
+        "status": { "removal": { field: request.user_info.username } },
+    }));
+    let mut backoff = Backoff::default();
+    loop {
+        let written = api
+            .patch_status(request.name(), &PatchParams::default(), &patch)
+            .await
+            .map(drop);
+        match written {
+            Ok(()) => return Ok(()),
+            // The machine is gone, or another object has its name.
+            Err(kube::Error::Api(status)) if status.is_not_found() || status.is_conflict() => {
+                return Ok(());
+            }
+            Err(error) => backoff.after(error).await?,
+        }
+    }
+}
+
+/// Appends the entry to `status.overrides`, if the TalosCluster exists.
+pub(super) async fn remember(
+    judge: &Judge,
+    namespace: &str,
+    cluster: &str,
+    entry: &OverrideRecord,
+) -> Result<(), kube::Error> {
+    let api: Api<TalosCluster> = Api::namespaced(judge.client.clone(), namespace);
+    let mut backoff = Backoff::default();
+    let mut may_be_stored = false;
+    while let Err(error) = append(&api, cluster, entry, may_be_stored).await {
+        may_be_stored |= is_transient(&error);
+        backoff.after(error).await?;
+    }
+    Ok(())
+}
+
+async fn append(
+    api: &Api<TalosCluster>,
+    cluster: &str,
+    entry: &OverrideRecord,
+    may_be_stored: bool,
+) -> Result<(), kube::Error> {
+    let Some(found) = api.get_opt(cluster).await? else {
+        return Ok(());
+    };
+    let mut list = found.status.map(|s| s.overrides).unwrap_or_default();
+    // A stored time has whole seconds, and the controller may have settled the entry since.
+    let is_entry = |stored: &OverrideRecord| {
+        let normalized = OverrideRecord {
+            time: entry.time.clone(),
+            settled: entry.settled,
+            ..stored.clone()
+        };
+        normalized == *entry && stored.time.0.as_second() == entry.time.0.as_second()
+    };
+    if may_be_stored && list.iter().any(is_entry) {
+        return Ok(());
+    }
+    list.push(entry.clone());
+    list.drain(..list.len().saturating_sub(REMEMBERED));
+    let patch = Patch::Merge(json!({
+        "metadata": { "resourceVersion": found.metadata.resource_version },
+        "status": { "overrides": list },
+    }));
+    api.patch_status(cluster, &PatchParams::default(), &patch)
+        .await
+        .map(drop)
+}
