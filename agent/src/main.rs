@@ -1,4 +1,4 @@
-//! The agent's program.
+//! The entry point of `ichor-agent`: sets up logging, TLS and the runtime.
 
 use clap::Parser;
 use ichor_agent::run::{Args, Command, publish_ca, run};
@@ -16,7 +16,7 @@ fn main() -> std::process::ExitCode {
         .install_default()
         .is_err()
     {
-        tracing::error!("another TLS provider is installed already");
+        tracing::error!("failed to set up TLS: another crypto provider is already installed");
         return std::process::ExitCode::FAILURE;
     }
     let runtime = match tokio::runtime::Builder::new_multi_thread()
@@ -25,7 +25,7 @@ fn main() -> std::process::ExitCode {
     {
         Ok(runtime) => runtime,
         Err(error) => {
-            tracing::error!(error = %error, "failed to start");
+            tracing::error!(error = %error, "failed to start the async runtime");
             return std::process::ExitCode::FAILURE;
         }
     };
@@ -40,7 +40,10 @@ fn main() -> std::process::ExitCode {
     match ended {
         Ok(()) => std::process::ExitCode::SUCCESS,
         Err(error) => {
-            tracing::error!(error = ichor_agent::errors::chain(&error), "agent ended");
+            tracing::error!(
+                error = ichor_agent::errors::chain(&error),
+                "agent exited with an error"
+            );
             std::process::ExitCode::FAILURE
         }
     }

@@ -1,4 +1,4 @@
-//! What Prometheus reads.
+//! The agent's Prometheus metrics.
 
 mod objects;
 
@@ -48,7 +48,7 @@ impl Metrics {
         let sub = registry.sub_registry_with_prefix("ichor");
         sub.register(
             "locks_taken",
-            "Cluster locks taken",
+            "Cluster locks acquired",
             self.locks_taken.clone(),
         );
         sub.register(
@@ -58,33 +58,37 @@ impl Metrics {
         );
         sub.register(
             "irreversible_calls_sent",
-            "Irreversible calls sent",
+            "Talos API calls that change a machine or the etcd membership",
             self.calls_sent.clone(),
         );
         sub.register(
             "outcomes_unknown",
-            "Irreversible calls whose outcome was not known",
+            "Talos API calls that change a machine or the etcd membership and got no response",
             self.outcomes_unknown.clone(),
         );
         sub.register(
             "members_left",
-            "Members that left etcd",
+            "Members removed from etcd",
             self.members_left.clone(),
         );
         sub.register(
             "removals_finished",
-            "Removals that came to their end",
+            "Completed machine removals",
             self.removals_finished.clone(),
         );
         sub.register(
             "reconcile_errors",
-            "Passes that broke off with an error",
+            "Reconciliations that failed with an error",
             self.reconcile_errors.clone(),
         );
-        sub.register("leader", "1 while this replica leads", self.leader.clone());
+        sub.register(
+            "leader",
+            "1 if this replica is the leader, otherwise 0",
+            self.leader.clone(),
+        );
         sub.register(
             "standstills",
-            "Times that a removal stood still, by reason",
+            "Times that a machine removal was found blocked, by reason",
             self.standstills.clone(),
         );
         sub.register_collector(Box::new(self.objects.clone()));

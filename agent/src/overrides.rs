@@ -1,4 +1,4 @@
-//! Overrides that need nobody any more: Git has caught up with them, or they were taken back.
+//! Marks an entry of `status.overrides` as settled once its object matches Git again.
 
 use std::collections::BTreeMap;
 

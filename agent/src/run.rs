@@ -1,4 +1,4 @@
-//! The process: what it serves always, and what it does while it leads.
+//! The command line and the life cycle of the agent process: servers, leader election and shutdown.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -23,12 +23,15 @@ use crate::leading::lead;
 use crate::metrics::Metrics;
 use crate::settings::Settings;
 
+/// How long shutdown waits for the audit records of the last admitted writes.
+const RECORDS_WAIT: Duration = Duration::from_secs(3);
+
 /// Ichor's agent.
 #[derive(Debug, Parser)]
 #[command(
     name = "ichor-agent",
     version,
-    about = "Removes Talos Linux machines in order, and guards them at admission"
+    about = "Joins, configures, reboots and removes Talos Linux machines from inside Kubernetes"
 )]
 pub struct Args {
     /// What to do.
@@ -39,9 +42,9 @@ pub struct Args {
 /// What the program can do.
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
-    /// Runs the agent.
+    /// Run the controllers and the admission webhook.
     Run(Box<RunArgs>),
-    /// Keeps the webhook's certificate authority, and its CA bundle published.
+    /// Create and renew the webhook's CA, and publish it in the webhook configuration.
     PublishCa(PublishCaArgs),
 }
 
@@ -51,7 +54,7 @@ pub struct PublishCaArgs {
     /// Namespace of the webhook's Service and Secret.
     #[arg(long, env = "POD_NAMESPACE", default_value = ichor_api::names::AGENT_NAMESPACE)]
     pub pod_namespace: String,
-    /// A kubeconfig to reach the API server by; without it, the pod's own account.
+    /// Path to a kubeconfig file. By default, the pod's service account is used.
     #[arg(long, env = "ICHOR_KUBECONFIG")]
     pub kubeconfig: Option<PathBuf>,
     /// Address of the readiness endpoint. By default, none is served.
@@ -68,20 +71,21 @@ pub struct RunArgs {
     /// How long it waits for what.
     #[command(flatten)]
     pub settings: Settings,
-    /// A kubeconfig to reach the API server by; without it, the pod's own account.
+    /// Path to a kubeconfig file. By default, the pod's service account is used.
     #[arg(long, env = "ICHOR_KUBECONFIG")]
     pub kubeconfig: Option<PathBuf>,
     /// Address of the webhook. `[::]` accepts IPv4 and IPv6, or only IPv4 on a host without IPv6.
     #[arg(long, default_value = "[::]:9443")]
     pub webhook_bind: SocketAddr,
-    /// Where health and metrics are served.
+    /// Address of the health and metrics endpoints.
     #[arg(long, default_value = "[::]:8080")]
     pub http_bind: SocketAddr,
-    /// A folder with tls.crt and tls.key for the webhook, as cert-manager's Secret is mounted;
-    /// without it, one signed by the authority that `publish-ca` keeps.
+    /// Directory with the webhook's tls.crt and tls.key, such as a mounted cert-manager Secret.
+    /// By default, the agent issues a certificate from the CA that `publish-ca` maintains.
     #[arg(long)]
     pub tls_dir: Option<PathBuf>,
-    /// The accounts that write for Git, separated by commas: the same as in the webhook's conditions.
+    /// Comma-separated user names of GitOps service accounts. They add to the default accounts,
+    /// unless the list in the ValidatingWebhookConfiguration was changed too.
     #[arg(long, env = "ICHOR_OVERRIDE_EXEMPT_USERS", default_value = ichor_webhook::users::GITOPS)]
     pub override_exempt_users: String,
     /// Leads without an election; for tests of two agents that both believe they lead.
@@ -99,7 +103,7 @@ pub enum RunError {
     #[error("failed to set up the connection to the API server: {0}")]
     Connect(String),
     /// Durations that cannot keep the lock safe.
-    #[error("the durations do not fit together: {0}")]
+    #[error("invalid combination of duration flags: {0}")]
     Durations(#[from] ichor_lock::DurationsError),
     /// The webhook cannot be served.
     #[error("failed to serve the webhook: {0}")]
@@ -108,11 +112,14 @@ pub enum RunError {
     #[error("failed to listen on {0}: {1}")]
     Listen(SocketAddr, std::io::Error),
     /// Signals cannot be caught.
-    #[error("failed to catch signals: {0}")]
+    #[error("failed to install signal handlers: {0}")]
     Signals(std::io::Error),
     /// What a term of leadership began does not end.
-    #[error("{0}; the process ends, so that it begins anew")]
+    #[error("{0}; exiting so that Kubernetes restarts the agent")]
     Stuck(String),
+    /// A server task panicked.
+    #[error("a server task stopped unexpectedly: {0}")]
+    Task(#[from] tokio::task::JoinError),
 }
 
 async fn client(kubeconfig: Option<&PathBuf>) -> Result<Client, RunError> {
@@ -195,6 +202,7 @@ pub async fn run(args: RunArgs) -> Result<(), RunError> {
         webhook: webhook.readiness(),
     };
     let http = tokio::spawn(http::serve(args.http_bind, health, serving.clone()));
+    let judge = webhook.judge();
     let webhook = tokio::spawn(webhook.serve(serving.clone()));
 
     let signals = tokio::spawn(wait_for_signals(stop.clone()));
@@ -209,8 +217,8 @@ pub async fn run(args: RunArgs) -> Result<(), RunError> {
     // A server that ends by itself ends the process: its replica would refuse every write.
     let served = async {
         tokio::select! {
-            ended = webhook => flatten(ended)?.map_err(RunError::from),
-            ended = http => flatten(ended)?.map_err(|e| RunError::Listen(args.http_bind, e)),
+            ended = webhook => ended?.map_err(RunError::from),
+            ended = http => ended?.map_err(|e| RunError::Listen(args.http_bind, e)),
         }
     };
     let result = tokio::select! {
@@ -223,13 +231,15 @@ pub async fn run(args: RunArgs) -> Result<(), RunError> {
     // The last stage: reviews that are under way get their answers.
     serving.cancel();
     tokio::time::sleep(Duration::from_millis(200)).await;
+    if tokio::time::timeout(RECORDS_WAIT, judge.settled())
+        .await
+        .is_err()
+    {
+        tracing::warn!("exiting with audit records still pending");
+    }
     signals.abort();
     tracing::info!("agent stopped");
     result
-}
-
-fn flatten<T>(joined: Result<T, tokio::task::JoinError>) -> Result<T, RunError> {
-    joined.map_err(|e| RunError::Connect(format!("a task ended by itself: {e}")))
 }
 
 /// The first SIGTERM or SIGINT begins an orderly stop, the second ends the process.
@@ -239,20 +249,86 @@ async fn wait_for_signals(stop: CancellationToken) -> Result<(), RunError> {
     for first in [true, false] {
         tokio::select! { _ = term.recv() => {}, _ = int.recv() => {} }
         if first {
-            tracing::info!("told to stop: calls in flight are awaited, nothing new is begun");
+            tracing::info!(
+                "received a termination signal; waiting for calls in progress before shutting down"
+            );
             stop.cancel();
         }
     }
-    tracing::warn!("told to stop twice: stopping at once");
+    tracing::warn!("received a second termination signal; exiting immediately");
     std::process::exit(1);
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fmt::Write as _;
+
     use clap::CommandFactory as _;
     use serde_json::Value;
 
     use super::*;
+
+    #[test]
+    fn released_flags_and_variables_are_still_accepted() {
+        let program = Args::command();
+        let released = include_str!("../../deploy/released/agent-flags.txt");
+        for line in released.lines().filter(|line| !line.starts_with('#')) {
+            let words: Vec<&str> = line.split(' ').collect();
+            let mut flags = program.find_subcommand(words[0]).unwrap().get_arguments();
+            let flag = flags.find(|flag| flag.get_long() == words[1].strip_prefix("--"));
+            let flag = flag.unwrap_or_else(|| panic!("not accepted: {line}"));
+            if let Some(variable) = words.get(2) {
+                assert_eq!(
+                    flag.get_env(),
+                    Some(std::ffi::OsStr::new(variable)),
+                    "{line}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn the_flag_reference_is_current() {
+        let mut page = String::from(
+            "# Agent flags\n\n\
+             <!-- Generated from the agent's help. To update: UPDATE=1 cargo test -p ichor-agent flag_reference -->\n\n\
+             Pass flags with the [chart value](helm-values.md) `extraArgs`, or patch the Deployment `ichor-agent`.\n\
+             A flag takes precedence over its environment variable. Write durations as `250ms`, `300s` or `1h30m`.\n\
+             The variable `ICHOR_LOG` sets the log level: `error`, `warn`, `info` (the default), `debug` or `trace`.\n",
+        );
+        let code = |text: Option<&std::ffi::OsStr>| match text.and_then(std::ffi::OsStr::to_str) {
+            None | Some("") => String::new(),
+            Some(text) => format!("`{}`", text.replace(',', "`, `")),
+        };
+        for command in Args::command().get_subcommands() {
+            let (name, about) = (command.get_name(), command.get_about().unwrap());
+            writeln!(page, "\n## ichor-agent {name}\n\n{about}.\n").unwrap();
+            page.push_str("| Flag | Variable | Default | Description |\n|---|---|---|---|\n");
+            let mut flags: Vec<_> = command
+                .get_arguments()
+                .filter(|f| !f.is_hide_set())
+                .collect();
+            flags.sort_by_key(|flag| flag.get_long());
+            for flag in flags {
+                let default = code(flag.get_default_values().first().map(|value| &**value));
+                let (long, help) = (flag.get_long().unwrap(), flag.get_help().unwrap());
+                let variable = code(flag.get_env());
+                writeln!(page, "| `--{long}` | {variable} | {default} | {help}. |").unwrap();
+            }
+        }
+        let path = concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../docs/reference/agent-flags.md"
+        );
+        if std::env::var_os("UPDATE").is_some() {
+            std::fs::write(path, &page).unwrap();
+        }
+        assert_eq!(
+            std::fs::read_to_string(path).unwrap(),
+            page,
+            "run with UPDATE=1"
+        );
+    }
 
     #[test]
     fn the_deployment_starts_the_program_with_what_its_parser_takes() {
@@ -322,7 +398,7 @@ mod tests {
             loop {
                 let request = ::http::Request::get("/readyz").body(Vec::new()).unwrap();
                 let failure = kubelet.request_text(request).await.unwrap_err().to_string();
-                if failure.contains("failed to read") {
+                if failure.contains("ValidatingWebhookConfiguration") {
                     return failure;
                 }
                 tokio::time::sleep(Duration::from_millis(20)).await;

@@ -1,5 +1,4 @@
-//! Every duration the agent waits by, each a flag. The defaults
-//! are the specification's; the tests divide them.
+//! The agent's timeouts and intervals. Each one is a command-line flag.
 
 use std::time::Duration;
 
@@ -10,10 +9,10 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     if let Ok(seconds) = text.parse::<u64>() {
         return Ok(Duration::from_secs(seconds));
     }
-    let span: jiff::SignedDuration = text
-        .parse()
-        .map_err(|_| format!("{text:?} is no duration: write it as 300s, 5m or 250ms"))?;
-    Duration::try_from(span).map_err(|_| format!("{text:?} is negative"))
+    let span: jiff::SignedDuration = text.parse().map_err(|_| {
+        format!("{text:?} is not a duration; use a value such as 300s, 5m or 250ms")
+    })?;
+    Duration::try_from(span).map_err(|_| format!("the duration {text:?} must not be negative"))
 }
 
 macro_rules! settings {
@@ -46,6 +45,7 @@ macro_rules! settings {
                         (&mut self.forfeit_deadline, 3),
                         (&mut self.leave_deadline, 10),
                         (&mut self.configuration_health, 2),
+                        (&mut self.configuration_boot, 30),
                         (&mut self.standby_wait, 30),
                     ] {
                         *field = (*field).max(Duration::from_secs(floor));
@@ -83,71 +83,73 @@ macro_rules! settings {
 }
 
 settings! {
-    /// How long a lock is held without renewal.
+    /// Time after which a cluster lock expires unless it is renewed.
     lease_duration: "300s",
-    /// How often a held lock is renewed.
+    /// Interval between renewals of a held cluster lock.
     lease_renew: "60s",
-    /// How long after its intent was written an irreversible call may get its permit.
+    /// Maximum time between recording an irreversible Talos call in status and renewing the cluster lock for it.
     intent_to_renew: "60s",
-    /// How long after the renewal an irreversible call may be sent.
+    /// Maximum time between renewing the cluster lock and sending an irreversible Talos call.
     send_within: "10s",
-    /// How long after its deadline a leave is waited for before it counts as not having happened.
+    /// Time to wait, after an irreversible Talos call has timed out, before assuming that it had no effect.
     settle_after: "300s",
-    /// Deadline of a leave.
+    /// Timeout for removing an etcd member.
     leave_deadline: "600s",
-    /// How long handing over etcd's leadership is tried.
+    /// Timeout for transferring etcd leadership.
     forfeit_deadline: "30s",
-    /// Deadline of a reset's answer.
+    /// Timeout for the response to a Talos reset call.
     reset_deadline: "30s",
-    /// How long a node has to answer when it is asked about its etcd.
+    /// Timeout for querying the etcd status of a machine.
     etcd_deadline: "5s",
-    /// How long Node and Talos API are both gone before a machine is dead.
+    /// Time for which both the Node and the Talos API must be down before a machine counts as dead.
     dead_after: "300s",
-    /// How long a voter is unhealthy before the rules treat it so.
+    /// Time for which an etcd member must be unhealthy before the safety rules treat it as failed.
     unhealthy_after: "300s",
-    /// How long no leader is seen before quorum counts as lost.
+    /// Time without an etcd leader after which quorum counts as lost.
     quorum_lost_after: "300s",
-    /// How often what stands still is tried again.
+    /// Interval between retries of blocked work.
     retry: "30s",
-    /// How often a blocked drain is tried again.
+    /// Interval between retries of a blocked drain.
     drain_retry: "15s",
-    /// How long detached volumes are waited for after a drain.
+    /// Maximum time to wait for volumes to detach after a drain.
     volume_wait: "300s",
-    /// How long a removal is refused before it is held for a person.
+    /// Time for which a safety rule can block a removal, reboot or shutdown before a user must confirm it again.
     hold_after: "3600s",
-    /// How long a machine runs on at the same boot before its reset counts as not started.
+    /// Time after which a reset counts as not started if the machine is still running and has not rebooted.
     reset_not_started: "600s",
-    /// How long a machine that was seen to reset is silent before it is done, though it did not come back.
+    /// Time after which a machine counts as wiped if it started its reset and has been unreachable since.
     wipe_wait: "1200s",
-    /// How often a reset machine is looked for.
+    /// Interval between checks for a reset machine in maintenance mode.
     wipe_poll: "1s",
-    /// The same for one that reset without rebooting. No other one is looked for under the lock for longer.
+    /// Replaces --wipe-wait for a machine that powers off after its reset. Also limits how long a removal holds the cluster lock while a reset machine is unreachable.
     power_off_wait: "300s",
-    /// How long a machine that was rebooted may take to come back.
+    /// Maximum time for a machine to come back after a reboot.
     return_wait: "900s",
-    /// How long patches must have stayed as they are before machines are given them.
+    /// Time for which patches must be unchanged before they are applied.
     configuration_settle: "120s",
-    /// How long the first machine that has a new entry is watched before the others are given it.
+    /// Time to monitor the first machine that receives a change before the rollout continues.
     configuration_watch: "60s",
     /// Time after which Talos reverts a configuration trial. The agent reverts it earlier if the machine is unhealthy for half of this time.
     configuration_trial: "360s",
     /// How long a machine must be continuously healthy before its trial is kept; at most a third of --configuration-trial.
     configuration_health: "60s",
+    /// Time for which a machine can be unhealthy after booting with a configuration change before the change is reverted. Also limits how long a reboot waits for changes to be staged.
+    configuration_boot: "300s",
     /// How long a drain waits for the standby replica of the agent to become Ready on another Node.
     standby_wait: "120s",
-    /// How long an operation that `kubectl ichor` made is kept after its end.
+    /// Time to keep a finished TalosOperation that `kubectl ichor` created.
     keep_operations: "168h",
-    /// How long a teardown finishes removals that are past their leave.
+    /// Maximum time that the deletion of a TalosCluster waits for removals whose machines have already left etcd.
     teardown_wait: "1200s",
-    /// How often the cluster and its etcd are looked at.
+    /// Interval between health checks of a cluster and its etcd.
     observe: "30s",
-    /// How often a worker is looked at.
+    /// Interval between health checks of a worker.
     observe_worker: "60s",
-    /// Lease of the agent's leader election.
+    /// Duration of the leader election Lease.
     election_duration: "15s",
-    /// How often the leader renews it.
+    /// Interval between renewals of the leader election Lease.
     election_renew: "5s",
-    /// How long running work is waited for at shutdown.
+    /// Maximum time to wait for work in progress when the agent shuts down.
     shutdown_wait: "630s",
 }
 

@@ -1,12 +1,14 @@
-//! Gauges of the watched objects. They are computed when Prometheus asks, so what is gone is gone
-//! there too; and only by the replica that leads, so that nothing is counted twice.
+//! Gauges for TalosClusters and TalosMachines. The leader computes them from its caches at each
+//! scrape, so a series disappears with its object and no replica duplicates it.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use ichor_api::cluster::{OverrideRecord, TalosClusterStatus};
 use ichor_api::common::find_condition;
-use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason as Reason, HEALTHY, REMOVAL};
+use ichor_api::conditions::{
+    CONFIG_APPLIED, ConfigurationReason as Reason, HEALTHY, REMOVAL, RESTORED,
+};
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine};
 use jiff::{SignedDuration, Timestamp};
 use kube::runtime::reflector::Store;
@@ -22,7 +24,7 @@ type Reading = (i64, Option<Label>);
 
 const STANDING: (&str, &str) = (
     "removal_standing_still_since_timestamp_seconds",
-    "Since when the removal of a machine stands still, and why",
+    "Unix time at which the removal of a machine became blocked",
 );
 
 fn standing(machine: &TalosMachine) -> Option<Reading> {
@@ -34,12 +36,17 @@ fn standing(machine: &TalosMachine) -> Option<Reading> {
 
 const CONFIGURATION: (&str, &str) = (
     "configuration_stopped_since_timestamp_seconds",
-    "Since when a machine does not have what its patches say and waits for somebody, and why",
+    "Unix time at which a machine's configuration began to need attention",
 );
 
 fn unconfigured(machine: &TalosMachine) -> Option<Reading> {
     let told = machine.condition(CONFIG_APPLIED)?;
-    let wants_somebody = [Reason::Conflict, Reason::Refused, Reason::NotWell];
+    let wants_somebody = [
+        Reason::Conflict,
+        Reason::Refused,
+        Reason::NotWell,
+        Reason::Reverted,
+    ];
     let is_stopped = wants_somebody
         .iter()
         .any(|reason| reason.as_str() == told.reason);
@@ -49,27 +56,38 @@ fn unconfigured(machine: &TalosMachine) -> Option<Reading> {
 
 type OfCluster = fn(&TalosClusterStatus) -> Option<Reading>;
 
-const OF_CLUSTERS: [(&str, &str, OfCluster); 7] = [
+const OF_CLUSTERS: [(&str, &str, OfCluster); 8] = [
     (
         "cluster_healthy",
-        "1 while the cluster needs nobody, else 0 and why",
+        "1 if the TalosCluster is healthy, otherwise 0",
         |status| {
             let condition = find_condition(&status.conditions, HEALTHY)?;
             let healthy = condition.status == ConditionStatus::True;
             Some((healthy.into(), Some(("reason", condition.reason.clone()))))
         },
     ),
-    ("etcd_voters", "Members of etcd that vote", |status| {
+    (
+        "restore_hold_since_timestamp_seconds",
+        "Unix time at which the agent paused pending work because of a possible etcd restore",
+        |status| {
+            let condition = find_condition(&status.conditions, RESTORED)?;
+            let since = condition.last_transition_time.0.as_second();
+            let reason = Some(("reason", condition.reason.clone()));
+            // Work is also held while the condition is Unknown.
+            (condition.status != ConditionStatus::False).then_some((since, reason))
+        },
+    ),
+    ("etcd_voters", "Voting etcd members", |status| {
         Some((status.etcd.as_ref()?.voters.into(), None))
     }),
     (
         "etcd_healthy_voters",
-        "Members of etcd that vote and are healthy",
+        "Healthy voting etcd members",
         |status| Some((status.etcd.as_ref()?.healthy.into(), None)),
     ),
     (
         "lock_held_since_timestamp_seconds",
-        "Since when an operation holds the cluster lock, and which",
+        "Unix time at which an operation acquired the cluster lock",
         |status| {
             let lock = status.lock.as_ref()?;
             let operation = Some(("operation", lock.operation.clone()));
@@ -78,17 +96,17 @@ const OF_CLUSTERS: [(&str, &str, OfCluster); 7] = [
     ),
     (
         "talosconfig_expiry_timestamp_seconds",
-        "When the client certificate in the cluster's talosconfig expires",
+        "Unix time at which the client certificate in the cluster's talosconfig expires",
         |status| Some((status.talosconfig_expires_at.as_ref()?.0.as_second(), None)),
     ),
     (
         "machines_not_wiped",
-        "Machines that were let go with their data and are not known to be wiped since",
+        "Machines that were removed without a wipe and may still contain data",
         |status| Some((count(status.not_wiped.len()), None)),
     ),
     (
         "overrides_not_in_git",
-        "Overrides of the last seven days that Git has not caught up with",
+        "Overrides from the last seven days that are not yet reconciled with Git",
         |status| {
             let now = Timestamp::now();
             // Not every manager says that it has caught up.
@@ -233,6 +251,9 @@ mod tests {
                 "conditions": [{
                     "type": HEALTHY, "status": "False", "reason": "EtcdUnhealthy", "message": "",
                     "lastTransitionTime": "1970-01-01T00:00:00Z",
+                }, {
+                    "type": RESTORED, "status": "True", "reason": "RaftIndexDecreased", "message": "",
+                    "lastTransitionTime": "1970-01-01T00:01:10Z",
                 }],
                 "etcd": {"voters": 3, "healthy": 2},
                 "lock": {"operation": "removal of TalosMachine w-1", "since": "1970-01-01T00:00:50Z"},
@@ -282,6 +303,9 @@ mod tests {
                     r#"ichor_configuration_stopped_since_timestamp_seconds{of},machine="w-1",reason="Refused"}} 30"#
                 ),
                 format!(r#"ichor_cluster_healthy{of},reason="EtcdUnhealthy"}} 0"#),
+                format!(
+                    r#"ichor_restore_hold_since_timestamp_seconds{of},reason="RaftIndexDecreased"}} 70"#
+                ),
                 format!("ichor_etcd_voters{of}}} 3"),
                 format!("ichor_etcd_healthy_voters{of}}} 2"),
                 format!(
@@ -295,12 +319,16 @@ mod tests {
 
         machine_writer.apply_watcher_event(&Event::Delete(machine("w-1", "False")));
         assert!(!told(&registry).concat().contains("w-1\",reason"));
+        let mut resumed = cluster();
+        resumed.status.as_mut().unwrap().conditions[1].status = ConditionStatus::False;
+        cluster_writer.apply_watcher_event(&Event::Apply(resumed));
+        assert!(!told(&registry).concat().contains("ichor_restore_hold"));
         term.cancel();
         assert!(told(&registry).is_empty(), "its term is over");
     }
 
-    #[test]
-    fn the_docs_have_every_metric_and_alerts_and_dashboard_no_other() {
+    /// A scrape that has a sample of every metric.
+    fn complete_scrape() -> String {
         let mut registry = Registry::default();
         let metrics = Metrics::default();
         metrics.register(&mut registry);
@@ -318,13 +346,37 @@ mod tests {
         let result = CertificateLabels { result };
         drop(webhook.certificate_loads.get_or_create(&result));
         drop(webhook.overrides.get_or_create(&result));
-        let (machines, _writer) = reflector::store();
-        let (clusters, _writer) = reflector::store();
+        let (machines, mut writer) = reflector::store();
+        writer.apply_watcher_event(&Event::Apply(machine("w-1", "False")));
+        let (clusters, mut writer) = reflector::store();
+        writer.apply_watcher_event(&Event::Apply(cluster()));
         metrics
             .objects
             .watch(machines, clusters, CancellationToken::new());
         let mut text = String::new();
         prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();
+        text
+    }
+
+    #[test]
+    fn released_metrics_keep_their_names_and_labels() {
+        let text = complete_scrape();
+        let released = include_str!("../../../deploy/released/metrics.txt");
+        for line in released.lines().filter(|line| !line.starts_with('#')) {
+            let mut words = line.split(' ');
+            let name = words.next();
+            let sample = text.lines().find(|l| l.split(['{', ' ']).next() == name);
+            let sample = sample.unwrap_or_else(|| panic!("not exported: {line}"));
+            for label in words {
+                let is_label = |pair: &str| pair.split('=').next() == Some(label);
+                assert!(sample.split(['{', ',']).any(is_label), "{label}: {sample}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_docs_have_every_metric_and_alerts_and_dashboard_no_other() {
+        let text = complete_scrape();
         let help = text.lines().filter_map(|l| l.strip_prefix("# HELP "));
         let names: BTreeSet<&str> = help.filter_map(|l| l.split(' ').next()).collect();
         // With what Prometheus adds to the name of a counter.
