@@ -63,7 +63,10 @@ pub async fn diff(
             && !group.machines.is_empty()
         {
             report.stale = true;
-            io.note(&format!("Warning: the agent has not reported on TalosCluster {}{lasting}, so this comparison may be stale.", group.name));
+            io.note(&format!(
+                "Warning: the agent has not reported on TalosCluster {}{lasting}, so this comparison may be stale.",
+                group.name
+            ));
         }
     }
     let code = if report.machines.is_empty() {

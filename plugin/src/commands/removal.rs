@@ -166,11 +166,7 @@ fn leftover(cluster: &TalosCluster, machine: &str, given: &Given) -> Option<Stri
         .abandoned
         .iter()
         .any(|entry| entry.machine == machine)
-        .then(|| {
-            format!(
-                "The removal of {machine} was abandoned because its finalizer was removed. For next steps:\n  kubectl ichor why{here}"
-            )
-        })
+        .then(|| format!("The removal of {machine} was abandoned because its finalizer was removed. For next steps:\n  kubectl ichor why{here}"))
 }
 
 /// Follows the removal of this very machine until it is gone.

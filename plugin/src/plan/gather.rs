@@ -101,9 +101,8 @@ pub async fn plan_for(
         if elsewhere {
             // The Node is another API server's: a Node of that name here is not it.
             seen = Seen::default();
-            unseen = vec![
-                "pods, PodDisruptionBudgets and volumes: they are in the remote cluster that spec.kubernetes refers to".to_owned(),
-            ];
+            unseen =
+                vec!["pods, PodDisruptionBudgets and volumes: they are in the remote cluster that spec.kubernetes refers to".to_owned()];
         } else if !undrained {
             if let Ok(policy) = DrainPolicy::new(&options) {
                 seen.tried = try_budgets(session, &seen, &policy).await;
@@ -111,7 +110,10 @@ pub async fn plan_for(
             if machine.is_control_plane() {
                 let leaving = match cordoned(&reader, &machines, name).await {
                     Err(error) if error.is_forbidden() => {
-                        unseen.push("cordons on the other control planes: you do not have permission to get Nodes".to_owned());
+                        unseen.push(
+                            "cordons on the other control planes: you do not have permission to get Nodes"
+                                .to_owned(),
+                        );
                         Vec::new()
                     }
                     other => other?,

@@ -42,7 +42,9 @@ impl Reset {
             format!("Wipes: the {always} partitions (and {separate} if separate). This is not a secure erase."),
             "Keeps: Talos itself, user volume partitions and data disks, such as Ceph OSDs and Mayastor pools.".to_owned(),
             match self.powers_off {
-                Some(true) => format!("Afterwards: {name} is POWERED OFF, because its platform could configure it again at boot. To reuse it, you must power it on."),
+                Some(true) => {
+                    format!("Afterwards: {name} is POWERED OFF, because its platform could configure it again at boot. To reuse it, you must power it on.")
+                }
                 Some(false) => format!("Afterwards: {name} reboots into maintenance mode."),
                 None => format!("Afterwards: {name} reboots into maintenance mode, or is powered off if it runs on a cloud platform or boots with talos.config."),
             },

@@ -397,7 +397,10 @@ pub fn awaiting_power_on<'a>(machine: &'a TalosMachine, group: &Group<'_>) -> Op
             reason: "AwaitingPowerOn".to_owned(),
             moving: false,
             since: Some(last.finished_at.clone()),
-            message: format!("{name} has not appeared in maintenance mode at {} since its reset, and is probably powered off", machine.spec.address),
+            message: format!(
+                "{name} has not appeared in maintenance mode at {} since its reset, and is probably powered off",
+                machine.spec.address
+            ),
         },
         subject: Subject::PowerOn(machine),
     })

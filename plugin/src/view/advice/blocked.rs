@@ -51,38 +51,111 @@ impl Advisor<'_> {
         }
         match reason {
             Reason::Restored => self.restored(),
-            Reason::ClusterLockHeld => Advice::note("The agent continues when the other operation releases the cluster lock."),
-            Reason::Yielded => Advice::note("The agent continues after the more urgent removal finishes."),
-            Reason::LearnerPresent => Advice::note("The agent continues when the new etcd member becomes a voter."),
-            Reason::OtherMayLeave => Advice::note("Wait until the other control plane is running, and uncordon its Node unless it is under maintenance."),
-            Reason::Rejoining => Advice::note(format!("No action is needed. After {name} rejoins etcd, the agent removes its member again.")),
-            Reason::LeaveFailed | Reason::ResetFailed | Reason::ReadsTooSlow => Advice::note("The agent retries every 30 seconds."),
-            Reason::OutcomeUnknown => Advice::note("No action is needed. The agent determines the result of its request within a few minutes."),
-            Reason::ClusterTransitioning | Reason::LastControlPlane | Reason::QuorumWouldBreak | Reason::BelowDeclaredCount => self.claimed_twice().unwrap_or_else(|| self.another(MachineRole::ControlPlane, machine)),
-            Reason::LastWorker if pending(MachineRole::Worker, self.group).is_some() => self.another(MachineRole::Worker, machine),
-            Reason::LastWorker => self.run("Add or uncordon another worker. Or waive the last-worker rule, which requires the RBAC verb override:", annotate(machine, names::ALLOW_LAST_WORKER)),
-            Reason::EtcdUnhealthy | Reason::EtcdUnreachable | Reason::QuorumLost => self.etcd(reason, Some(name)),
-            Reason::CannotRejoin => self.run("The removal continues when the join configuration is fixed. To cancel it instead:", cancel),
-Reason::UnknownMember => self.unknown_member(),
-            Reason::LocalData => self.run("Replicate or back up the data. To remove the machine anyway, confirm the data loss at the prompt:", resume),
-            Reason::DrainFailed => self.run("The agent keeps retrying the drain. To see how to unblock it:", ichor("why", name)),
-            Reason::IdentityMismatch => self.run(format!("Check that spec.address and spec.nodeName belong to {name}:"), edit),
-            Reason::DuplicateMachine | Reason::RoleMismatch => self.run("Cancel the removal. This deletes the TalosMachine and leaves the machine unchanged:", cancel),
-            Reason::NodeUnknown => self.run("Cancel the removal, then correct spec.nodeName:", cancel),
-            Reason::Reinstalled => self.run("Cancel the removal. You can start a new one after the agent has identified the reinstalled machine:", cancel),
+            Reason::ClusterLockHeld => {
+                Advice::note("The agent continues when the other operation releases the cluster lock.")
+            }
+            Reason::Yielded => {
+                Advice::note("The agent continues after the more urgent removal finishes.")
+            }
+            Reason::LearnerPresent => {
+                Advice::note("The agent continues when the new etcd member becomes a voter.")
+            }
+            Reason::OtherMayLeave => {
+                Advice::note("Wait until the other control plane is running, and uncordon its Node unless it is under maintenance.")
+            }
+            Reason::Rejoining => Advice::note(format!(
+                "No action is needed. After {name} rejoins etcd, the agent removes its member again."
+            )),
+            Reason::LeaveFailed | Reason::ResetFailed | Reason::ReadsTooSlow => {
+                Advice::note("The agent retries every 30 seconds.")
+            }
+            Reason::OutcomeUnknown => {
+                Advice::note("No action is needed. The agent determines the result of its request within a few minutes.")
+            }
+            Reason::ClusterTransitioning
+            | Reason::LastControlPlane
+            | Reason::QuorumWouldBreak
+            | Reason::BelowDeclaredCount => self
+                .claimed_twice()
+                .unwrap_or_else(|| self.another(MachineRole::ControlPlane, machine)),
+            Reason::LastWorker if pending(MachineRole::Worker, self.group).is_some() => {
+                self.another(MachineRole::Worker, machine)
+            }
+            Reason::LastWorker => self.run(
+                "Add or uncordon another worker. Or waive the last-worker rule, which requires the RBAC verb override:",
+                annotate(machine, names::ALLOW_LAST_WORKER),
+            ),
+            Reason::EtcdUnhealthy | Reason::EtcdUnreachable | Reason::QuorumLost => {
+                self.etcd(reason, Some(name))
+            }
+            Reason::CannotRejoin => self.run(
+                "The removal continues when the join configuration is fixed. To cancel it instead:",
+                cancel,
+            ),
+            Reason::UnknownMember => self.unknown_member(),
+            Reason::LocalData => self.run(
+                "Replicate or back up the data. To remove the machine anyway, confirm the data loss at the prompt:",
+                resume,
+            ),
+            Reason::DrainFailed => self.run(
+                "The agent keeps retrying the drain. To see how to unblock it:",
+                ichor("why", name),
+            ),
+            Reason::IdentityMismatch => self.run(
+                format!("Check that spec.address and spec.nodeName belong to {name}:"),
+                edit,
+            ),
+            Reason::DuplicateMachine | Reason::RoleMismatch => self.run(
+                "Cancel the removal. This deletes the TalosMachine and leaves the machine unchanged:",
+                cancel,
+            ),
+            Reason::NodeUnknown => {
+                self.run("Cancel the removal, then correct spec.nodeName:", cancel)
+            }
+            Reason::Reinstalled => self.run(
+                "Cancel the removal. You can start a new one after the agent has identified the reinstalled machine:",
+                cancel,
+            ),
             Reason::NoHardwareUUID => self.no_hardware_uuid(machine),
             Reason::CredentialsInvalid => self.credentials(),
-            Reason::NodeUnreachable if is_cut_off(machine) && !machine.is_being_deleted() => reachability::advice(machine, &self.here),
-            Reason::NodeUnreachable if machine.is_being_deleted() => Advice::note(format!("Restore access to the Talos API of {name}, or power the machine off. After five minutes off, it counts as dead and the removal continues.")),
-            Reason::NodeUnreachable => Advice::note(format!("Power {name} on, or restore access to its Talos API. Ichor cannot reboot or shut down an unreachable machine.")),
-            Reason::NoPartitions => self.run(format!("Power {name} off, wait five minutes, then finish the removal without wiping the machine:"), annotate(machine, names::SKIP_RESET)),
-            Reason::Rejoined => self.run(format!("Wipe {name} manually. Or keep it in the cluster as a new machine:"), annotate(machine, names::ACCEPT_REJOIN)),
-            Reason::AwaitingWipe if reset_powers_off(machine) => Advice::note(format!("The reset powers {name} off. Power it on to confirm the wipe or to reuse the machine.")),
-            Reason::AwaitingWipe => self.run(format!("If {name} is off, power it on. If its console shows a new address, update spec.address:"), edit),
-            Reason::SkipResetNeeded => self.run(format!("Power {name} on so that the agent can wipe it. Or finish the removal and leave the data and keys on its disk:"), annotate(machine, names::SKIP_RESET)),
-            Reason::Held if machine.is_being_deleted() => self.run("To resume the removal:", resume),
-            Reason::Held => self.doctor("If the agent does not adopt the machine within a minute, check the agent:"),
-            Reason::ClusterMissing => self.run("Recreate the TalosCluster. Or delete only the TalosMachine and leave the machine unchanged:", cancel),
+            Reason::NodeUnreachable if is_cut_off(machine) && !machine.is_being_deleted() => {
+                reachability::advice(machine, &self.here)
+            }
+            Reason::NodeUnreachable if machine.is_being_deleted() => Advice::note(format!(
+                "Restore access to the Talos API of {name}, or power the machine off. After five minutes off, it counts as dead and the removal continues."
+            )),
+            Reason::NodeUnreachable => Advice::note(format!(
+                "Power {name} on, or restore access to its Talos API. Ichor cannot reboot or shut down an unreachable machine."
+            )),
+            Reason::NoPartitions => self.run(
+                format!("Power {name} off, wait five minutes, then finish the removal without wiping the machine:"),
+                annotate(machine, names::SKIP_RESET),
+            ),
+            Reason::Rejoined => self.run(
+                format!("Wipe {name} manually. Or keep it in the cluster as a new machine:"),
+                annotate(machine, names::ACCEPT_REJOIN),
+            ),
+            Reason::AwaitingWipe if reset_powers_off(machine) => Advice::note(format!(
+                "The reset powers {name} off. Power it on to confirm the wipe or to reuse the machine."
+            )),
+            Reason::AwaitingWipe => self.run(
+                format!("If {name} is off, power it on. If its console shows a new address, update spec.address:"),
+                edit,
+            ),
+            Reason::SkipResetNeeded => self.run(
+                format!("Power {name} on so that the agent can wipe it. Or finish the removal and leave the data and keys on its disk:"),
+                annotate(machine, names::SKIP_RESET),
+            ),
+            Reason::Held if machine.is_being_deleted() => {
+                self.run("To resume the removal:", resume)
+            }
+            Reason::Held => {
+                self.doctor("If the agent does not adopt the machine within a minute, check the agent:")
+            }
+            Reason::ClusterMissing => self.run(
+                "Recreate the TalosCluster. Or delete only the TalosMachine and leave the machine unchanged:",
+                cancel,
+            ),
             Reason::ClusterReplaced => self.adopt(machine),
         }
     }

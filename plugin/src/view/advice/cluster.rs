@@ -69,21 +69,48 @@ impl Advisor<'_> {
         let is_deleted = cluster.is_some_and(TalosCluster::is_being_deleted);
         match reason {
             ClusterReason::EtcdUnhealthy => self.etcd(Reason::EtcdUnhealthy, None),
-            ClusterReason::EtcdUnreachable if !self.lacks_quorum() => self.etcd(Reason::EtcdUnreachable, None),
-            ClusterReason::EtcdUnreachable | ClusterReason::QuorumLost => self.etcd(Reason::QuorumLost, None),
+            ClusterReason::EtcdUnreachable if !self.lacks_quorum() => {
+                self.etcd(Reason::EtcdUnreachable, None)
+            }
+            ClusterReason::EtcdUnreachable | ClusterReason::QuorumLost => {
+                self.etcd(Reason::QuorumLost, None)
+            }
             ClusterReason::UnknownMember => self.unknown_member(),
-            ClusterReason::CredentialsInvalid if is_deleted => self.run("Renew the cluster's kubeconfig. Or finish the deletion without wiping the machines:", orphan),
+            ClusterReason::CredentialsInvalid if is_deleted => self.run(
+                "Renew the cluster's kubeconfig. Or finish the deletion without wiping the machines:",
+                orphan,
+            ),
             ClusterReason::CredentialsInvalid => self.credentials(),
-            ClusterReason::DuplicateCluster if would_reset => self.run(format!("If TalosCluster {name} is the duplicate, first make sure that deleting it wipes no machines:"), orphan),
-            ClusterReason::DuplicateCluster => self.run(format!("If TalosCluster {name} is the duplicate, delete it. The machines are not changed:"), allow).and(Command::new("kubectl delete tcl").arg(name), &self.here),
-            ClusterReason::OwnCluster => self.run("To finish the deletion without wiping the machines:", orphan),
-            ClusterReason::KubernetesUnreachable => self.run("The deletion continues when the Kubernetes API is reachable. To finish it without wiping the machines:", orphan),
-            ClusterReason::Held => self.run(format!("To confirm the deletion of TalosCluster {name}:"), allow),
+            ClusterReason::DuplicateCluster if would_reset => self.run(
+                format!("If TalosCluster {name} is the duplicate, first make sure that deleting it wipes no machines:"),
+                orphan,
+            ),
+            ClusterReason::DuplicateCluster => self
+                .run(
+                    format!("If TalosCluster {name} is the duplicate, delete it. The machines are not changed:"),
+                    allow,
+                )
+                .and(Command::new("kubectl delete tcl").arg(name), &self.here),
+            ClusterReason::OwnCluster => self.run(
+                "To finish the deletion without wiping the machines:",
+                orphan,
+            ),
+            ClusterReason::KubernetesUnreachable => self.run(
+                "The deletion continues when the Kubernetes API is reachable. To finish it without wiping the machines:",
+                orphan,
+            ),
+            ClusterReason::Held => self.run(
+                format!("To confirm the deletion of TalosCluster {name}:"),
+                allow,
+            ),
             ClusterReason::NoMachines => match pending(MachineRole::ControlPlane, self.group) {
                 Some(machine) => self.approve(machine),
                 None => self.declare("Create a TalosMachine for each Node"),
             },
-            ClusterReason::TearingDown | ClusterReason::AllHealthy | ClusterReason::AbandonedRemoval | ClusterReason::NotWipedSeenAgain => Advice::note(AUTOMATIC),
+            ClusterReason::TearingDown
+            | ClusterReason::AllHealthy
+            | ClusterReason::AbandonedRemoval
+            | ClusterReason::NotWipedSeenAgain => Advice::note(AUTOMATIC),
         }
     }
 
@@ -96,7 +123,10 @@ impl Advisor<'_> {
         if entry.seen_again_at.is_some() {
             return wipe(format!("Wipe {name}:"), &entry.address);
         }
-        self.run(format!("If {name} comes back online, Ichor shows how to wipe it. If its disk was destroyed, clear this record:"), self.annotate_cluster(names::FORGET, &entry.hardware_uuid))
+        self.run(
+            format!("If {name} comes back online, Ichor shows how to wipe it. If its disk was destroyed, clear this record:"),
+            self.annotate_cluster(names::FORGET, &entry.hardware_uuid),
+        )
     }
 
     pub(super) fn abandoned(&self, entry: &AbandonedRemoval) -> Advice {

@@ -157,7 +157,14 @@ impl Advisor<'_> {
         let mut assigned = self.group.machines.iter().copied();
         let (name, other) =
             assigned.find_map(|m| Some((name_of(&m.metadata), name_of(&twin(m)?.metadata))))?;
-        Some(self.run(format!("An annotation on {name} claims the etcd member of {other}. Remove the annotation:"), Command::new("kubectl annotate tm").arg(name).arg(format_args!("{}-", names::ETCD_MEMBER_ID))))
+        Some(
+            self.run(
+                format!("An annotation on {name} claims the etcd member of {other}. Remove the annotation:"),
+                Command::new("kubectl annotate tm")
+                    .arg(name)
+                    .arg(format_args!("{}-", names::ETCD_MEMBER_ID)),
+            ),
+        )
     }
 
     pub(super) fn unknown_member(&self) -> Advice {

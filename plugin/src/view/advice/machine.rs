@@ -33,23 +33,55 @@ impl Advisor<'_> {
         let kubelet_log = talosctl(address, "logs kubelet");
         match ready_reason(machine) {
             _ if is_cut_off(machine) => reachability::advice(machine, &self.here),
-            Some(Ready::NodeNotReady) if is_patched => Advice::run(format!("{EDIT_THE_PATCH}. To see the kubelet's log:"), kubelet_log, ""),
-            Some(Ready::NodeUnreachable | Ready::EtcdUnhealthy) if machine.is_control_plane() && self.lacks_quorum() => self.etcd(BlockedReason::QuorumLost, None),
-            Some(Ready::NodeUnreachable) => self.run(format!("Check the power and network of {name}. If the machine has failed permanently, remove it:"), ichor("remove", name).words("--queue")),
-            Some(Ready::NodeNotReady) => Advice::run(format!("Read the kubelet's log ({kubelet_log}), or restart the kubelet:"), talosctl(address, "service kubelet restart"), ""),
+            Some(Ready::NodeNotReady) if is_patched => Advice::run(
+                format!("{EDIT_THE_PATCH}. To see the kubelet's log:"),
+                kubelet_log,
+                "",
+            ),
+            Some(Ready::NodeUnreachable | Ready::EtcdUnhealthy)
+                if machine.is_control_plane() && self.lacks_quorum() =>
+            {
+                self.etcd(BlockedReason::QuorumLost, None)
+            }
+            Some(Ready::NodeUnreachable) => self.run(
+                format!("Check the power and network of {name}. If the machine has failed permanently, remove it:"),
+                ichor("remove", name).words("--queue"),
+            ),
+            Some(Ready::NodeNotReady) => Advice::run(
+                format!("Read the kubelet's log ({kubelet_log}), or restart the kubelet:"),
+                talosctl(address, "service kubelet restart"),
+                "",
+            ),
             Some(Ready::EtcdUnhealthy) if has_left_etcd(machine) => rejoin(machine),
-            Some(Ready::EtcdUnhealthy) => Advice::run("Read the etcd log:", talosctl(address, "logs etcd"), ""),
+            Some(Ready::EtcdUnhealthy) => {
+                Advice::run("Read the etcd log:", talosctl(address, "logs etcd"), "")
+            }
             Some(Ready::Maintenance) => self.maintenance(machine),
-            Some(Ready::IdentityMismatch | Ready::DuplicateAddress) => self.run("Correct spec.address or spec.nodeName:", edit),
-            Some(Ready::DuplicateMachine | Ready::RoleMismatch) => delete_object("Delete this TalosMachine and leave the machine unchanged:"),
-            Some(Ready::CredentialsInvalid) if self.group.cluster.is_some_and(is_ready) => self.run("Other machines accept the talosconfig. Check that spec.address is correct and is listed in this machine's certificate:", edit),
+            Some(Ready::IdentityMismatch | Ready::DuplicateAddress) => {
+                self.run("Correct spec.address or spec.nodeName:", edit)
+            }
+            Some(Ready::DuplicateMachine | Ready::RoleMismatch) => {
+                delete_object("Delete this TalosMachine and leave the machine unchanged:")
+            }
+            Some(Ready::CredentialsInvalid) if self.group.cluster.is_some_and(is_ready) => self
+                .run(
+                    "Other machines accept the talosconfig. Check that spec.address is correct and is listed in this machine's certificate:",
+                    edit,
+                ),
             Some(Ready::CredentialsInvalid) => self.credentials(),
             Some(Ready::ClusterReplaced) => self.adopt(machine),
-            Some(Ready::ClusterMissing) => delete_object("Create the TalosCluster. Or delete this TalosMachine and leave the machine unchanged:"),
+            Some(Ready::ClusterMissing) => {
+                delete_object("Create the TalosCluster. Or delete this TalosMachine and leave the machine unchanged:")
+            }
             Some(Ready::NotApproved) => self.approve(machine),
-            Some(Ready::Rejected) => self.run(format!("The agent ignores rejected machines. To approve {name} instead:"), ichor("approve", name)),
+            Some(Ready::Rejected) => self.run(
+                format!("The agent ignores rejected machines. To approve {name} instead:"),
+                ichor("approve", name),
+            ),
             Some(Ready::NoHardwareUUID) => self.no_hardware_uuid(machine),
-            Some(Ready::Healthy) | None => Advice::note("The agent checks the machine again automatically."),
+            Some(Ready::Healthy) | None => {
+                Advice::note("The agent checks the machine again automatically.")
+            }
         }
     }
 
@@ -97,13 +129,21 @@ impl Advisor<'_> {
         } else {
             String::new()
         };
-        self.run(format!("Talos in a container cannot be reset or given a hardware UUID. To remove {name}, drain its Node{leave} and delete the container. Then allow a removal without a reset:"), annotate(machine, names::SKIP_RESET))
+        self.run(
+            format!("Talos in a container cannot be reset or given a hardware UUID. To remove {name}, drain its Node{leave} and delete the container. Then allow a removal without a reset:"),
+            annotate(machine, names::SKIP_RESET),
+        )
     }
 
     pub(super) fn adopt(&self, machine: &TalosMachine) -> Advice {
         let uid = self.group.cluster.and_then(|c| c.metadata.uid.as_deref());
         let annotation = format!("{}={}", names::ADOPT_CLUSTER, uid.unwrap_or("UID"));
-        self.run("If the new TalosCluster describes the same cluster, assign the machine to it. This requires the RBAC verb override:", Command::new("kubectl annotate tm").arg(name_of(&machine.metadata)).arg(annotation))
+        self.run(
+            "If the new TalosCluster describes the same cluster, assign the machine to it. This requires the RBAC verb override:",
+            Command::new("kubectl annotate tm")
+                .arg(name_of(&machine.metadata))
+                .arg(annotation),
+        )
     }
 
     pub(super) fn control_plane_pods(&self, machine: &TalosMachine) -> Advice {
@@ -118,10 +158,26 @@ impl Advisor<'_> {
 
     pub(super) fn configuration(&self, machine: &TalosMachine, reason: &str) -> Advice {
         match ConfigurationReason::parse(reason) {
-            Some(ConfigurationReason::RebootPending) => self.run("To reboot the machines that require it, one at a time:", Command::new("kubectl ichor reboot --pending")),
-            Some(ConfigurationReason::Conflict) => self.run("Remove the setting from the patch, or overwrite the change made outside Ichor. To compare the values:", Command::new("kubectl ichor config diff")),
-            Some(ConfigurationReason::Reverted) if machine.boot_failure().is_some() => self.run("Correct or delete the TalosConfigPatch. If the patch did not cause the failure, retry the same value:", ichor("resume", name_of(&machine.metadata))),
-Some(ConfigurationReason::Reverted | ConfigurationReason::Refused | ConfigurationReason::NotWell) => self.run("Correct or delete the TalosConfigPatch. To list the patches:", Command::new("kubectl get tcp")),
+            Some(ConfigurationReason::RebootPending) => self.run(
+                "To reboot the machines that require it, one at a time:",
+                Command::new("kubectl ichor reboot --pending"),
+            ),
+            Some(ConfigurationReason::Conflict) => self.run(
+                "Remove the setting from the patch, or overwrite the change made outside Ichor. To compare the values:",
+                Command::new("kubectl ichor config diff"),
+            ),
+            Some(ConfigurationReason::Reverted) if machine.boot_failure().is_some() => self.run(
+                "Correct or delete the TalosConfigPatch. If the patch did not cause the failure, retry the same value:",
+                ichor("resume", name_of(&machine.metadata)),
+            ),
+            Some(
+                ConfigurationReason::Reverted
+                | ConfigurationReason::Refused
+                | ConfigurationReason::NotWell,
+            ) => self.run(
+                "Correct or delete the TalosConfigPatch. To list the patches:",
+                Command::new("kubectl get tcp"),
+            ),
             _ => Advice::note(AUTOMATIC),
         }
     }

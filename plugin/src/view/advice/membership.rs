@@ -35,7 +35,12 @@ impl Advisor<'_> {
             && group.machines.iter().any(|m| counts_as_approved(m))
         {
             let patch = json!({"spec": {"controlPlane": {"count": 3}}});
-            return self.run(format!("{name} cannot be approved while spec.controlPlane.count is 1. To grow to three control planes, raise the count first:"), Command::new("kubectl patch tcl").arg(group.name).merge_patch(&patch));
+            return self.run(
+                format!("{name} cannot be approved while spec.controlPlane.count is 1. To grow to three control planes, raise the count first:"),
+                Command::new("kubectl patch tcl")
+                    .arg(group.name)
+                    .merge_patch(&patch),
+            );
         }
         self.run(
             format!("{name} is waiting for approval. To approve it:"),
@@ -76,7 +81,10 @@ impl Advisor<'_> {
         }
         if let Some(other) = staying().find(|m| m.is_control_plane() && self.is_down(m)) {
             let other = name_of(&other.metadata);
-            return self.run(format!("The etcd member of {other} is unhealthy. Repair it, or remove that machine first:"), ichor("remove", other).words("--queue"));
+            return self.run(
+                format!("The etcd member of {other} is unhealthy. Repair it, or remove that machine first:"),
+                ichor("remove", other).words("--queue"),
+            );
         }
         if machine.spec.role != role && pending(role, group).is_none() {
             if let Some(other) = others().find(|m| m.is_being_deleted()) {

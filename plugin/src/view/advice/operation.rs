@@ -76,6 +76,12 @@ impl Advisor<'_> {
             return self.run(format!("{text}:"), delete);
         }
         let manual = json!({"spec": {"configuration": {"reboots": "Manual"}}});
-        self.run(format!("{text}, first set reboots: Manual (in Git, if Git manages the TalosCluster), or the agent starts another reboot:"), Command::new("kubectl patch tcl").arg(self.group.name).merge_patch(&manual)).and(delete, &self.here)
+        self.run(
+            format!("{text}, first set reboots: Manual (in Git, if Git manages the TalosCluster), or the agent starts another reboot:"),
+            Command::new("kubectl patch tcl")
+                .arg(self.group.name)
+                .merge_patch(&manual),
+        )
+        .and(delete, &self.here)
     }
 }

@@ -41,11 +41,28 @@ impl Advisor<'_> {
         let mut machines = self.group.machines.iter();
         let is_past_return = machines.any(|m| name_of(&m.metadata) == name && m.is_past_return());
         match work.kind {
-            HeldWorkKind::Removal if is_past_return => self.run(format!("The removal of {name} is held, and is too far along to cancel. To see its progress:"), ichor("status", name)),
-            HeldWorkKind::Removal => self.run(format!("The removal of {name} is held, and wipes the machine if released. To cancel it:"), ichor("remove", name).words("--cancel")),
-            HeldWorkKind::Operation => self.cancel_operation(&format!("TalosOperation {name} is held. To cancel it"), name),
-            HeldWorkKind::Join => self.run(format!("The join of {name} is held. To cancel it:"), Command::new("kubectl patch tm").arg(name).merge_patch(&json!({"spec": {"join": null}}))),
-            HeldWorkKind::Configuration => self.run("Configuration changes are held. To cancel one, edit or delete its TalosConfigPatch. To list the changes:", Command::new("kubectl ichor config diff")),
+            HeldWorkKind::Removal if is_past_return => self.run(
+                format!("The removal of {name} is held, and is too far along to cancel. To see its progress:"),
+                ichor("status", name),
+            ),
+            HeldWorkKind::Removal => self.run(
+                format!("The removal of {name} is held, and wipes the machine if released. To cancel it:"),
+                ichor("remove", name).words("--cancel"),
+            ),
+            HeldWorkKind::Operation => self.cancel_operation(
+                &format!("TalosOperation {name} is held. To cancel it"),
+                name,
+            ),
+            HeldWorkKind::Join => self.run(
+                format!("The join of {name} is held. To cancel it:"),
+                Command::new("kubectl patch tm")
+                    .arg(name)
+                    .merge_patch(&json!({"spec": {"join": null}})),
+            ),
+            HeldWorkKind::Configuration => self.run(
+                "Configuration changes are held. To cancel one, edit or delete its TalosConfigPatch. To list the changes:",
+                Command::new("kubectl ichor config diff"),
+            ),
         }
     }
 }

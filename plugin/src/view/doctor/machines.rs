@@ -82,7 +82,9 @@ pub(super) fn machines(found: &Found, clock: Clock) -> Vec<Check> {
             wrong(
                 title,
                 told,
-                advice::talosctl(&machine.spec.address, "edit machineconfig").into()).with_hint(&rule)
+                advice::talosctl(&machine.spec.address, "edit machineconfig").into(),
+            )
+            .with_hint(&rule)
         } else if reason == Some(MachineReadyReason::NodeUnreachable) {
             let told = format!(
                 "{}. If the command below works, allow traffic from the agent's pods to the machine",
@@ -91,7 +93,11 @@ pub(super) fn machines(found: &Found, clock: Clock) -> Vec<Check> {
             let command = advice::talosctl(&machine.spec.address, "version").into();
             wrong(title, told, command)
         } else {
-            let command = found.command(Command::new("kubectl ichor why").arg(name).namespace(namespace));
+            let command = found.command(
+                Command::new("kubectl ichor why")
+                    .arg(name)
+                    .namespace(namespace),
+            );
             wrong(title, &ready.message, command)
         });
     }
