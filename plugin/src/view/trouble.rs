@@ -518,7 +518,7 @@ pub fn merged<'a>(matters: &[Trouble<'a>]) -> Vec<Trouble<'a>> {
             Some((first, _)) if matches!(first.subject, Subject::Cluster) => {}
             // Any other subject has its own command.
             Some((first, names)) if matches!(first.subject, Subject::Configuration(_)) => {
-                names.push(&matter.on.name)
+                names.push(&matter.on.name);
             }
             _ => causes.push((matter, vec![&matter.on.name])),
         }

@@ -162,7 +162,7 @@ fn objects_and_errors_add_no_control_characters_or_lines() {
         server.with(|state| {
             state.fault = Some(Box::new(move |_| {
                 Some((400, status(400, "BadRequest", &name)))
-            }))
+            }));
         });
         for command in ["plan cp-1", "why", "status", "drain cp-1", "config diff"] {
             assert_inert(&server, command);

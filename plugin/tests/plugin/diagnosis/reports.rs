@@ -48,7 +48,7 @@ fn rebooting(state: &mut State, name: &str, reason: &str) {
 fn a_removal_plan_states_what_is_wiped_and_whether_the_machine_powers_off() {
     let texts = [Some(true), Some(false), None].map(|powers_off| {
         let server = installed(|state| {
-            machine_status(state, "cp-4")["powersOffAfterReset"] = json!(powers_off)
+            machine_status(state, "cp-4")["powersOffAfterReset"] = json!(powers_off);
         });
         let reset = &document(&server, "plan remove cp-4", 0)["reset"];
         assert_eq!(reset["partitions"], json!(["STATE", "EPHEMERAL"]));
@@ -103,7 +103,7 @@ fn a_machine_that_its_reset_powered_off_must_be_powered_on_before_approval() {
         expect(ichor(&server, command), 0, &["AwaitingPowerOn"], &[]);
     }
     server.with(|state| {
-        machine_status(state, "worker-1")["maintenance"] = json!({"fingerprint": "f"})
+        machine_status(state, "worker-1")["maintenance"] = json!({"fingerprint": "f"});
     });
     assert_eq!(why()["reason"], "NotApproved");
     server.with(|state| drop(state.machines.remove("worker-1")));
