@@ -1,101 +1,210 @@
-//! The last worker.
+//! The `last-worker` rule: an operation must leave a machine that can run workloads.
+//!
+//! Removals, reboots, shutdowns and withdrawn approvals share the rule and its messages.
 
 use ichor_api::cluster::Schedulable;
-use ichor_api::conditions::{BlockedReason, READY};
-use ichor_api::{ConditionStatus, MachineRole, TalosMachine, names};
+use ichor_api::conditions::{BlockedReason, NODE_READY, READY, SCHEDULABLE, SchedulableReason};
+use ichor_api::{Condition, ConditionStatus, MachineRole, TalosMachine, names};
+use kube::ResourceExt as _;
 
+use crate::deletion::list;
+use crate::shell::Command;
+use crate::text::count;
 use crate::verdict::{Check, Rule};
 
-/// Whether the machine is a worker that takes pods and stays. Approval makes no Node yet, and
-/// anybody may write a second object for a machine: only what the agent has found well counts.
-fn stays(machine: &TalosMachine) -> bool {
-    machine.spec.role == MachineRole::Worker
-        && machine.spec.approved
-        && !machine.is_being_deleted()
-        && machine
-            .condition(READY)
-            .is_some_and(|ready| ready.status == ConditionStatus::True)
+/// Whether a machine can take over pods, according to its status.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Availability {
+    Available,
+    Tainted,
+    Cordoned,
+    Unhealthy,
+    Unknown,
 }
 
-/// Where `schedulable` is `"false"`, the last worker is not removed.
+impl Availability {
+    fn of(machine: &TalosMachine) -> Self {
+        let Some(ready) = current(machine, READY) else {
+            return Self::Unknown;
+        };
+        if ready.status != ConditionStatus::True || is_false(machine, NODE_READY) {
+            return Self::Unhealthy;
+        }
+        let Some(schedulable) = current(machine, SCHEDULABLE) else {
+            return Self::Unknown;
+        };
+        match (
+            schedulable.status,
+            SchedulableReason::parse(&schedulable.reason),
+        ) {
+            (ConditionStatus::True, _) => Self::Available,
+            (ConditionStatus::False, Some(SchedulableReason::Tainted)) => Self::Tainted,
+            (ConditionStatus::False, Some(SchedulableReason::Cordoned)) => Self::Cordoned,
+            _ => Self::Unknown,
+        }
+    }
+
+    fn as_str(self) -> &'static str {
+        match self {
+            Self::Available => "available",
+            Self::Tainted => "tainted",
+            Self::Cordoned => "cordoned",
+            Self::Unhealthy => "not Ready",
+            Self::Unknown => "status missing or out of date",
+        }
+    }
+}
+
+/// The condition, unless it describes an earlier generation of the object.
+fn current<'m>(machine: &'m TalosMachine, kind: &str) -> Option<&'m Condition> {
+    machine.condition(kind).filter(|condition| {
+        let generations = condition
+            .observed_generation
+            .zip(machine.metadata.generation);
+        generations.is_none_or(|(observed, latest)| observed >= latest)
+    })
+}
+
+fn is_false(machine: &TalosMachine, kind: &str) -> bool {
+    machine
+        .condition(kind)
+        .is_some_and(|c| c.status == ConditionStatus::False)
+}
+
+/// The approved machines of `role` that are not being removed.
+fn remaining(machines: &[TalosMachine], role: MachineRole) -> impl Iterator<Item = &TalosMachine> {
+    machines
+        .iter()
+        .filter(move |m| m.spec.role == role && m.spec.approved && !m.is_being_deleted())
+}
+
+/// Refuses to take `target` out of service when no other machine could run its pods.
 ///
-/// `waived`: by `override`, recorded in `status.removal.lastWorkerWaivedBy` or by
-/// annotation `ichor.maesh.dev/allow-last-worker`.
+/// `machines` are all machines of the cluster, control planes included. `waived` means that a
+/// user with the RBAC verb `override` has allowed the operation.
+///
+/// The agent evaluates the rule again after it has cordoned the target. That cordon must neither
+/// lift the protection of a sole worker nor block an operation that was allowed.
 pub fn last_worker(
     machines: &[TalosMachine],
     target: &TalosMachine,
     schedulable: Schedulable,
     waived: bool,
 ) -> Check {
-    let name = target.metadata.name.as_deref().unwrap_or_default();
+    let name = target.name_any();
     if target.spec.role != MachineRole::Worker || !target.spec.approved {
         return Check::proceed(
             Rule::LastWorker,
             None,
-            format!("{name} is no approved worker"),
+            format!("{name} is not an approved worker"),
         );
     }
-    let others = machines
-        .iter()
-        .filter(|m| m.metadata.name.as_deref() != Some(name) && stays(m));
-    let n = i64::try_from(others.count()).unwrap_or(i64::MAX - 1) + 1;
-    let numbers = Some((n, n - 1));
-    if schedulable != Schedulable::False {
-        return Check::proceed(
-            Rule::LastWorker,
-            numbers,
-            if n > 1 {
-                format!("{n} workers now, {} after", n - 1)
-            } else {
-                format!(
-                    "{name} is the last worker: pods then need a control plane whose Node has no taint against them"
-                )
-            },
-        );
+    let mut candidates: Vec<_> = remaining(machines, MachineRole::Worker)
+        .filter(|m| m.metadata.name != target.metadata.name)
+        .collect();
+    let can_take_over = |worker: &&&TalosMachine| match Availability::of(worker) {
+        Availability::Available => true,
+        // Otherwise no worker could be rebooted in a cluster where all are tainted.
+        Availability::Tainted => is_false(target, SCHEDULABLE),
+        Availability::Cordoned | Availability::Unhealthy | Availability::Unknown => false,
+    };
+    let others = candidates.iter().filter(can_take_over).count();
+    let numbers = i64::try_from(others).ok().map(|n| (n + 1, n));
+    if others > 0 {
+        let message = format!("{} available without {name}", count(others, "worker"));
+        return Check::proceed(Rule::LastWorker, numbers, message);
     }
-    if n > 1 {
-        return Check::proceed(
-            Rule::LastWorker,
-            numbers,
-            format!("{n} workers now, {} after", n - 1),
-        );
+    let waiver = || waived.then(|| "the rule is overridden".to_owned());
+    if let Some(cause) = exemption(machines, target, schedulable).or_else(waiver) {
+        let message = format!("no worker other than {name} is available, but {cause}");
+        return Check::proceed(Rule::LastWorker, numbers, message);
     }
-    if waived {
-        return Check::proceed(
-            Rule::LastWorker,
-            numbers,
-            format!(
-                "{name} is the last worker; the rule was waived by a holder of the verb override"
-            ),
-        );
+    let cause = if schedulable == Schedulable::False {
+        "the TalosCluster's spec.schedulable is \"false\""
+    } else {
+        candidates.extend(remaining(machines, MachineRole::ControlPlane));
+        "no control plane is known to accept pods"
+    };
+    let mut waive = Command::new("kubectl annotate")
+        .object("tm", &name)
+        .arg(format_args!("{}=true", names::ALLOW_LAST_WORKER))
+        .words("--overwrite");
+    if let Some(namespace) = target.namespace() {
+        waive = waive.namespace(namespace);
     }
     Check::refuse(
         Rule::LastWorker,
         BlockedReason::LastWorker,
         numbers,
         format!(
-            "{name} is the last worker that runs, and spec.schedulable is \"false\": nothing would be left to run workloads (1 now, 0 after). \
-             Join another worker or bring one back, set spec.schedulable to \"auto\", or let somebody who holds the verb override set annotation {}: \"true\" on it",
-            names::ALLOW_LAST_WORKER
+            "{name} is the last worker (1 now, 0 after) and {cause}, so workloads would have nowhere to run.{} \
+             Add, repair or uncordon another worker first. A user with the RBAC verb override can proceed anyway \
+             (with --override for a reboot or shutdown), or allow a removal: {waive}",
+            unavailable(&candidates)
         ),
     )
 }
 
-/// Turning `schedulable` to `"false"` without a worker is refused.
+/// Why the cluster can do without its last worker.
+fn exemption(
+    machines: &[TalosMachine],
+    target: &TalosMachine,
+    schedulable: Schedulable,
+) -> Option<String> {
+    match schedulable {
+        Schedulable::False => None,
+        Schedulable::True => Some("the TalosCluster's spec.schedulable is \"true\"".to_owned()),
+        // Ichor sends nothing to a machine that it has never identified.
+        Schedulable::Auto if target.identity().node_id.is_none() => {
+            Some("this machine was never seen in the cluster".to_owned())
+        }
+        // A repair. `Ready=False` is not enough: pods keep running when only the Talos API is down.
+        Schedulable::Auto if is_false(target, NODE_READY) => {
+            Some("this machine's Node is already NotReady".to_owned())
+        }
+        Schedulable::Auto => remaining(machines, MachineRole::ControlPlane)
+            .find(|m| Availability::of(m) == Availability::Available)
+            .map(|m| format!("control plane {} accepts pods", m.name_any())),
+    }
+}
+
+/// A sentence that says why each machine does not count, or nothing without machines.
+fn unavailable(machines: &[&TalosMachine]) -> String {
+    if machines.is_empty() {
+        return String::new();
+    }
+    let describe =
+        |m: &&TalosMachine| format!("{} ({})", m.name_any(), Availability::of(m).as_str());
+    let described: Vec<_> = machines.iter().map(describe).collect();
+    format!(" Unavailable: {}.", list(&described))
+}
+
+/// Refuses to set `spec.schedulable` to `"false"` while no worker is available.
 pub fn turning_unschedulable(
     machines: &[TalosMachine],
     from: Schedulable,
     to: Schedulable,
 ) -> Check {
-    let workers = machines.iter().filter(|m| stays(m)).count();
-    let numbers = i64::try_from(workers).ok().map(|n| (n, n));
-    if to == Schedulable::False && from != Schedulable::False && workers == 0 {
+    let (available, others): (Vec<_>, Vec<_>) =
+        remaining(machines, MachineRole::Worker).partition(|m| {
+            matches!(
+                Availability::of(m),
+                Availability::Available | Availability::Tainted
+            )
+        });
+    let numbers = i64::try_from(available.len()).ok().map(|n| (n, n));
+    if to == Schedulable::False && from != Schedulable::False && available.is_empty() {
         return Check::refuse(
             Rule::LastWorker,
             BlockedReason::LastWorker,
             numbers,
-            "spec.schedulable cannot become \"false\": the cluster has no worker that runs, so nothing could run workloads. Join one first",
+            format!(
+                "spec.schedulable cannot be set to \"false\": no worker is available, so workloads would have nowhere to run.{} \
+                 Add, repair or uncordon a worker first. A user with the RBAC verb override on this TalosCluster can make the change anyway",
+                unavailable(&others)
+            ),
         );
     }
-    Check::proceed(Rule::LastWorker, numbers, format!("{workers} workers"))
+    let message = format!("{} available", count(available.len(), "worker"));
+    Check::proceed(Rule::LastWorker, numbers, message)
 }

@@ -1,5 +1,4 @@
-//! Random clusters: machines, etcd members, owners and what nodes report, faults
-//! included, against the oracle; and what must hold whatever the rules look like.
+//! Compares the rules with the oracle on random clusters, and checks their invariants.
 
 // Each test binary uses its own part of these.
 
@@ -437,11 +436,13 @@ fn workers() -> impl Strategy<Value = Vec<Worker>> {
         prop::bool::weighted(0.7),
         prop::bool::weighted(0.3),
         prop::bool::weighted(0.8),
+        prop::option::weighted(0.8, select(vec!["AcceptsPods", "Tainted", "Cordoned"])),
     );
     prop::collection::vec(one, 1..6).prop_map(|all| {
         (1..)
             .zip(all)
-            .map(|(i, (works, approved, deleting, runs))| Worker {
+            .map(|(i, (works, approved, deleting, runs, node))| Worker {
+                node,
                 runs,
                 name: format!("worker-{i}"),
                 works,
@@ -479,7 +480,8 @@ proptest! {
     ) {
         let machines: Vec<_> = all.iter().map(support::worker).collect();
         let check = turning_unschedulable(&machines, support::schedulable(from), support::schedulable(to));
-        let stays = all.iter().any(|w| w.works && w.approved && w.runs && !w.deleting);
+        let stays = all.iter().any(|w| w.works && w.approved && w.runs && !w.deleting
+            && matches!(w.node, Some("AcceptsPods" | "Tainted")));
         let refused = to == "false" && from != "false" && !stays;
         prop_assert_eq!(!check.passes(), refused, "{}", check);
         if refused {

@@ -1,9 +1,4 @@
-//! A second reading of the rules, in plain numbers and records.
-//!
-//! Written from the text alone and kept away from the code under test: it shares no
-//! function and no type with `ichor_rules`, so that both would have to be misread the
-//! same way for a test to pass on a mistake. Where the text leaves a choice open, the
-//! choice is stated beside the line.
+//! An independent implementation of the rules, which shares no function or type with `ichor_rules`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -300,9 +295,13 @@ pub fn healthy_voters(
     let Some(leader) = leader else {
         return BTreeSet::new();
     };
-    // A leader whose own node is silent has no index to compare with; the others are
-    // not ill because of that.
-    let leaders = answer(&leader).map(|s| s.applied);
+    // Without the leader's index, members are compared with the most advanced one.
+    let highest = list
+        .iter()
+        .filter_map(|m| answer(&m.0))
+        .map(|s| s.applied)
+        .max();
+    let leaders = answer(&leader).map(|s| s.applied).or(highest);
     list.iter()
         .filter(|(id, started, learner)| {
             *started
@@ -323,6 +322,8 @@ pub fn healthy_voters(
 pub struct Worker {
     pub name: String,
     pub runs: bool,
+    /// The reason of the `Schedulable` condition, if there is one.
+    pub node: Option<&'static str>,
     pub works: bool,
     pub approved: bool,
     pub deleting: bool,
@@ -333,12 +334,17 @@ pub fn last_worker(all: &[Worker], target: &str, schedulable: &str, waived: bool
     let Some(t) = all.iter().find(|w| w.name == target) else {
         return Answer::Proceed;
     };
-    if schedulable != "false" || waived || !t.works || !t.approved {
+    if schedulable == "true" || waived || !t.works || !t.approved {
         return Answer::Proceed;
     }
     let another = all
         .iter()
-        .any(|w| w.works && w.approved && w.runs && !w.deleting && w.name != target);
+        .filter(|w| w.approved && w.runs && !w.deleting && w.name != target)
+        .any(|w| match w.node {
+            Some("AcceptsPods") => w.works || schedulable == "auto",
+            Some("Tainted") => w.works && matches!(t.node, Some("Tainted" | "Cordoned")),
+            _ => false,
+        });
     if another {
         Answer::Proceed
     } else {

@@ -1,4 +1,4 @@
-//! etcd as the oracle and as the code under test see it, made from one description.
+//! Converts the oracle's description of etcd into the input of the rules.
 
 use ichor_rules::etcd::{Health, ListedMember, LiveEtcd, Member, Members, Target};
 use ichor_rules::owners::Contested;
@@ -64,7 +64,7 @@ fn member(m: &Mem) -> Member {
         } else if m.started && !m.learner && m.owners != 1 {
             Health::Unknown
         } else {
-            Health::Unhealthy("its node did not answer: timed out".to_owned())
+            Health::Unhealthy("the request timed out".to_owned())
         },
     }
 }

@@ -1,4 +1,4 @@
-//! Objects for the tests, and an API server in memory that can only be listed.
+//! Test objects, assertions and an in-memory API server that serves lists.
 
 pub mod etcd;
 
@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use http::{Request, Response};
 use ichor_api::cluster::Schedulable;
 use ichor_api::common::{Condition, set_condition};
-use ichor_api::conditions::{BlockedReason, JOINED, READY};
+use ichor_api::conditions::{BlockedReason, JOINED, READY, SCHEDULABLE};
 use ichor_api::machine::{ClusterReference, RemovalStatus, RemovalStepStatus};
 use ichor_api::{ConditionStatus, MachineRole, TalosMachine, TalosMachineSpec, names};
 use ichor_rules::count::{Basis, count_approved};
@@ -54,8 +54,8 @@ pub fn says_what_to_do(check: &Check) {
         ". Approve ",
         ". Assign ",
         ". Bring ",
-        ". If it really shall go, run: ",
-        ". It is the only one: ",
+        ". Add, ",
+        ". Use ",
         ". Join ",
         ". Repair ",
         ". See ",
@@ -160,7 +160,8 @@ fn is_false(conditions: &mut Vec<Condition>, type_: &str, reason: &str) {
     is(conditions, type_, ConditionStatus::False, reason);
 }
 
-fn is(conditions: &mut Vec<Condition>, type_: &str, status: ConditionStatus, reason: &str) {
+/// Sets a condition.
+pub fn is(conditions: &mut Vec<Condition>, type_: &str, status: ConditionStatus, reason: &str) {
     set_condition(
         conditions,
         type_,
@@ -186,7 +187,17 @@ pub fn worker(record: &Worker) -> TalosMachine {
         },
         CLUSTER,
     );
-    let conditions = &mut worker.status.get_or_insert_default().conditions;
+    let status = worker.status.get_or_insert_default();
+    status.identity.get_or_insert_default().node_id = Some(record.name.clone());
+    let conditions = &mut status.conditions;
+    if let Some(reason) = record.node {
+        is(
+            conditions,
+            SCHEDULABLE,
+            (reason == "AcceptsPods").into(),
+            reason,
+        );
+    }
     if record.runs {
         is(conditions, READY, ConditionStatus::True, "Healthy");
     } else {
