@@ -1,4 +1,5 @@
-//! The live-etcd rule: asked of etcd itself, through several nodes.
+//! Assesses the health of etcd's members, and implements the rules that depend on it: `live-etcd`,
+//! `member-owners` and `away`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,6 +8,8 @@ use ichor_api::conditions::BlockedReason;
 use ichor_api::names::format_etcd_id;
 
 use crate::owners::{Contested, host};
+use crate::shell::Command;
+use crate::text::{self, printable};
 use crate::verdict::{Check, Rule};
 
 /// A member as a list names it.
@@ -39,9 +42,13 @@ impl std::fmt::Display for ListedMember {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let id = format_etcd_id(self.id);
         if self.started() {
-            write!(f, "{} ({id})", self.name)?;
+            write!(f, "{} ({id})", printable(&self.name))?;
         } else {
-            write!(f, "{id} (unstarted, {})", self.peer_urls.join(" "))?;
+            write!(
+                f,
+                "{id} (unstarted, {})",
+                printable(&self.peer_urls.join(" "))
+            )?;
         }
         if self.learner {
             f.write_str(", a learner")?;
@@ -134,7 +141,14 @@ impl Members {
         let leader = leader(list, owners, reports);
         let leader_applied = leader
             .and_then(|leader| own_report(leader, owners, reports))
-            .map(|report| report.applied_index);
+            .map(|report| report.applied_index)
+            // An unreachable leader has committed at least what any member has applied.
+            .or_else(|| {
+                let reachable = list
+                    .iter()
+                    .filter_map(|m| own_report(m.id, owners, reports));
+                reachable.map(|report| report.applied_index).max()
+            });
         let reported = reports.values().flatten().flat_map(|r| &r.alarms);
         let alarms: Vec<Alarm> = reported
             .copied()
@@ -219,10 +233,7 @@ fn leader(
 /// A member that has raised an alarm, whatever else it says.
 fn alarmed(listed: &ListedMember, alarms: &[Alarm]) -> Option<Health> {
     let own = alarms.iter().find(|alarm| alarm.member_id == listed.id)?;
-    Some(Health::Unhealthy(format!(
-        "it has raised alarm {}",
-        own.kind
-    )))
+    Some(Health::Unhealthy(format!("alarm {} is active", own.kind)))
 }
 
 fn judge(
@@ -234,37 +245,41 @@ fn judge(
 ) -> Health {
     let unhealthy = |why: String| Health::Unhealthy(why);
     if !listed.started() {
-        return unhealthy("it has not started".into());
+        return unhealthy("the member has not started".into());
     }
     if listed.learner {
-        return unhealthy("it has no vote yet".into());
+        return unhealthy("the member has not been promoted to a voter yet".into());
     }
     let Some(machine) = machine else {
         return Health::Unknown;
     };
     let report = match reports.get(machine) {
-        None => return unhealthy("its node was not asked".into()),
+        None => {
+            return unhealthy(
+                "the member's status is unknown because its machine was not queried".into(),
+            );
+        }
         Some(Err(why)) => return unhealthy(why.clone()),
         Some(Ok(report)) => report,
     };
     if report.member_id != listed.id {
         return unhealthy(format!(
-            "its node reports another member ID, {}",
+            "the machine reports a different member ID, {}",
             format_etcd_id(report.member_id)
         ));
     }
     if report.learner {
-        return unhealthy("its node says that it is a learner".into());
+        return unhealthy("the member reports that it is still a learner".into());
     }
     if report.leader == 0 {
-        return unhealthy("it sees no leader".into());
+        return unhealthy("the member has no leader".into());
     }
     let Some(leader) = leader else {
-        return unhealthy("it follows a leader that is not listed".into());
+        return unhealthy("the member follows a leader that is not in the member list".into());
     };
     if report.leader != leader {
         return unhealthy(format!(
-            "it follows {}, and {} leads",
+            "the member follows {}, but the leader is {}",
             format_etcd_id(report.leader),
             format_etcd_id(leader)
         ));
@@ -272,7 +287,7 @@ fn judge(
     if let Some(applied) = leader_applied {
         let behind = applied.saturating_sub(report.applied_index);
         if behind > APPLIED_LAG_LIMIT {
-            return unhealthy(format!("{behind} entries behind the leader"));
+            return unhealthy(format!("the member is {behind} raft entries behind"));
         }
     }
     Health::Healthy
@@ -288,16 +303,20 @@ pub fn end_alarms(members: &Members) -> Option<String> {
             .iter()
             .any(|a| a.kind == kind && a.member_id == id)
     };
-    let talosctl = |member: &Member, command: &str| {
+    let talosctl = |member: &Member, command: &'static str| {
         let node = member.listed.peer_urls.first();
         let node = node.map_or("NODE", |url| host(url));
-        format!("talosctl -n {node} etcd {command}")
+        Command::new("talosctl")
+            .flag("-n", node)
+            .words("etcd")
+            .words(command)
+            .to_string()
     };
     let mut steps = Vec::new();
     for member in &members.all {
         if raised(AlarmKind::Corrupt, member) {
             steps.push(format!(
-                "remove control plane {}, whose data differs from the others', and join it anew",
+                "replace control plane {}, whose etcd data is corrupt",
                 member.listed
             ));
         } else if raised(AlarmKind::NoSpace, member) {
@@ -310,7 +329,7 @@ pub fn end_alarms(members: &Members) -> Option<String> {
         .filter(|m| !raised(AlarmKind::Corrupt, m));
     steps.extend(sound.next().map(|m| talosctl(m, "alarm disarm")));
     Some(format!(
-        "etcd takes no writes while an alarm stands. Repair it in this order: {}",
+        "etcd rejects writes while an alarm is active. Fix the alarm in this order: {}",
         steps.join("; ")
     ))
 }
@@ -383,7 +402,7 @@ pub fn live_etcd(etcd: &LiveEtcd, target: Target<'_>, declared: i32) -> Check {
             Rule::LiveEtcd,
             numbers(voters, voters),
             format!(
-                "{name} has no member among the {voters} voters: removing it takes no vote away"
+                "{name} is not an etcd member, so the number of voting members stays at {voters}"
             ),
         );
     }
@@ -391,7 +410,7 @@ pub fn live_etcd(etcd: &LiveEtcd, target: Target<'_>, declared: i32) -> Check {
         return Check::proceed(
             Rule::LiveEtcd,
             numbers(0, 0),
-            "etcd has no voters: no bootstrap was begun, so there is no quorum to lose",
+            "etcd has not been bootstrapped, so there is no quorum to lose",
         );
     }
     if voters == 0 {
@@ -399,7 +418,7 @@ pub fn live_etcd(etcd: &LiveEtcd, target: Target<'_>, declared: i32) -> Check {
             BlockedReason::EtcdUnreachable,
             numbers(0, 0),
             format!(
-                "etcd lists no member that votes (0 now, 0 without {name}), so it does not run properly. Check it on each control plane: talosctl -n NODE service etcd"
+                "etcd reports 0 voting members, so quorum without {name} cannot be checked. Check etcd on each control plane: talosctl -n NODE service etcd"
             ),
         );
     }
@@ -409,9 +428,9 @@ pub fn live_etcd(etcd: &LiveEtcd, target: Target<'_>, declared: i32) -> Check {
             reason(&all),
             numbers(healthy, healthy_others),
             format!(
-                "only {healthy} of {voters} etcd voters are healthy ({healthy_others} without {name}), and {majority} are needed ({}). {}",
+                "too few etcd voters are healthy: {healthy} of {voters} ({healthy_others} without {name}), but quorum requires {majority} ({}). {}",
                 why_unhealthy(&all),
-                remedy(members, &all, "Bring the unhealthy ones back first")
+                remedy(members, &all, "Repair the unhealthy members first")
             ),
         );
     }
@@ -421,8 +440,7 @@ pub fn live_etcd(etcd: &LiveEtcd, target: Target<'_>, declared: i32) -> Check {
             BlockedReason::LastControlPlane,
             numbers(1, 0),
             format!(
-                "{name} is the only etcd voter: removing it would leave none (1 now, 0 after). \
-                 Join and approve another two control planes first; to give up the whole cluster, delete its TalosCluster"
+                "cannot remove {name}, the only voting etcd member (1 now, 0 after). Add two more control planes first. To decommission the whole cluster, delete its TalosCluster"
             ),
         );
     }
@@ -431,12 +449,12 @@ pub fn live_etcd(etcd: &LiveEtcd, target: Target<'_>, declared: i32) -> Check {
             reason(&others),
             numbers(healthy, healthy_others),
             format!(
-                "without {name}, {healthy_others} of {after} etcd voters would be healthy ({healthy} of {voters} now), and {needed_after} are needed ({}). {}",
+                "removing {name} would leave {healthy_others} of {after} etcd voters healthy ({healthy} of {voters} now), but quorum requires {needed_after} ({}). {}",
                 why_unhealthy(&others),
                 remedy(
                     members,
                     &others,
-                    "Repair or remove the unhealthy ones first"
+                    "Repair or remove the unhealthy members first"
                 )
             ),
         );
@@ -452,18 +470,14 @@ pub fn live_etcd(etcd: &LiveEtcd, target: Target<'_>, declared: i32) -> Check {
                 reason(&bad),
                 numbers(healthy, healthy_others),
                 format!(
-                    "{} ({}), so {name} must wait: {healthy} of {voters} voters are healthy, {healthy_others} of {after} without it. {}",
+                    "cannot remove {name} while {} ({}). Healthy voters: {healthy} of {voters} now, {healthy_others} of {after} after. {}",
                     if only_unknown(&bad) {
-                        "another voter cannot be checked"
+                        "the health of another etcd member is unknown"
                     } else {
-                        "another voter is unhealthy"
+                        "another etcd member is unhealthy"
                     },
                     why_unhealthy(&bad),
-                    remedy(
-                        members,
-                        &bad,
-                        "Repair the unhealthy one, or remove it first"
-                    )
+                    remedy(members, &bad, "Repair or remove the unhealthy member first")
                 ),
             );
         }
@@ -472,8 +486,7 @@ pub fn live_etcd(etcd: &LiveEtcd, target: Target<'_>, declared: i32) -> Check {
                 BlockedReason::LearnerPresent,
                 numbers(voters, after),
                 format!(
-                    "etcd lists a member that does not vote yet: {joining}; {name} does not go before that is settled ({voters} voters now, {after} after). \
-                     Wait until it has started and is promoted, or remove it: this goes on by itself then"
+                    "cannot remove {name} ({voters} etcd voters now, {after} after) while another member is joining: {joining}. Wait for that member to become a voter, or remove it. The removal then continues automatically"
                 ),
             );
         }
@@ -482,11 +495,11 @@ pub fn live_etcd(etcd: &LiveEtcd, target: Target<'_>, declared: i32) -> Check {
                 BlockedReason::BelowDeclaredCount,
                 numbers(voters, after),
                 format!(
-                    "etcd has {voters} voters; without {name} it would have {after}, fewer than the {declared} that spec.controlPlane.count declares. {}",
+                    "removing {name} would leave {after} of {voters} etcd voters, but spec.controlPlane.count is {declared}. {}",
                     if target_healthy {
-                        "Join and approve another control plane first"
+                        "Add another control plane first"
                     } else {
-                        "Wait until it has not been healthy for 5 minutes: it goes all the same then"
+                        "Wait until this member has been unhealthy for 5 minutes; the removal then continues automatically"
                     }
                 ),
             );
@@ -496,7 +509,7 @@ pub fn live_etcd(etcd: &LiveEtcd, target: Target<'_>, declared: i32) -> Check {
         Rule::LiveEtcd,
         numbers(voters, after),
         format!(
-            "{voters} voters now, {after} after; {healthy_others} healthy without {name}, {needed_after} needed"
+            "etcd voters: {voters} now, {after} after; {healthy_others} healthy without {name}, and quorum requires {needed_after}"
         ),
     )
 }
@@ -506,9 +519,9 @@ pub fn why_unhealthy(members: &[&Member]) -> String {
     members
         .iter()
         .filter_map(|m| match &m.health {
-            Health::Unhealthy(why) => Some(format!("{}: {why}", m.listed)),
+            Health::Unhealthy(why) => Some(format!("{}: {}", m.listed, printable(why))),
             Health::Unknown => Some(format!(
-                "{}: no TalosMachine stands for it, so it cannot be asked",
+                "{}: no TalosMachine matches this member, so its health cannot be checked",
                 m.listed
             )),
             Health::Healthy => None,
@@ -537,7 +550,8 @@ fn remedy(members: &Members, wrong: &[&Member], otherwise: &str) -> String {
     if let Some(end) = end_alarms(members) {
         end
     } else if only_unknown(wrong) {
-        "Approve a TalosMachine that stands for it: this goes on by itself then".to_owned()
+        "Approve a TalosMachine for each unknown member; the operation then continues automatically"
+            .to_owned()
     } else {
         otherwise.to_owned()
     }
@@ -546,11 +560,11 @@ fn remedy(members: &Members, wrong: &[&Member], otherwise: &str) -> String {
 /// What each endpoint said, of those that were asked for a member list.
 pub fn answers(endpoints: &[(String, String)]) -> String {
     if endpoints.is_empty() {
-        return "no control plane to ask".to_owned();
+        return "no control plane is available to query".to_owned();
     }
     endpoints
         .iter()
-        .map(|(endpoint, said)| format!("{endpoint}: {said}"))
+        .map(|(endpoint, said)| format!("{}: {}", printable(endpoint), printable(said)))
         .collect::<Vec<_>>()
         .join("; ")
 }
@@ -563,8 +577,7 @@ fn no_list(endpoints: &[(String, String)], no_leader_for_long: bool) -> Check {
             BlockedReason::QuorumLost,
             None,
             format!(
-                "etcd has had no leader for 5 minutes: quorum is lost, and nothing can be removed. \
-                 Bring nodes back, or restore etcd from a snapshot ({asked})"
+                "etcd has lost quorum: no member has reported a leader for 5 minutes ({asked}). Repair the failed control planes, or restore etcd from a snapshot"
             ),
         );
     }
@@ -573,8 +586,7 @@ fn no_list(endpoints: &[(String, String)], no_leader_for_long: bool) -> Check {
         BlockedReason::EtcdUnreachable,
         None,
         format!(
-            "etcd has no leader that answers ({asked}). \
-             Check that these Talos APIs are reachable and that etcd is running; the operation then continues automatically"
+            "etcd's health is unknown because no reachable member reports a leader ({asked}). Check that the control planes are reachable and that etcd is running; the operation then continues automatically"
         ),
     )
 }
@@ -594,7 +606,13 @@ pub fn member_owners(members: &Members, target: Target<'_>, contested: &[Contest
         .all
         .iter()
         .filter(|m| m.machine.is_none() && !claimed_twice(m))
-        .map(|m| format!("{} at {}", m.listed, m.listed.peer_urls.join(" ")))
+        .map(|m| {
+            format!(
+                "{} at {}",
+                m.listed,
+                printable(&m.listed.peer_urls.join(" "))
+            )
+        })
         .chain(contested.iter().map(ToString::to_string))
         .collect();
     let count = i64::try_from(unknown.len()).unwrap_or(i64::MAX);
@@ -602,7 +620,7 @@ pub fn member_owners(members: &Members, target: Target<'_>, contested: &[Contest
         return Check::proceed(
             Rule::MemberOwners,
             None,
-            "every etcd member belongs to a machine",
+            "every etcd member has a TalosMachine",
         );
     }
     let known_ill = target
@@ -620,22 +638,23 @@ pub fn member_owners(members: &Members, target: Target<'_>, contested: &[Contest
             Rule::MemberOwners,
             Some((count, count)),
             format!(
-                "unknown etcd members ({}), but {} is no healthy voter: removing it is how the cluster heals",
+                "some etcd members have no unique TalosMachine ({}), but {} is not a healthy voter and can be removed",
                 unknown.join("; "),
                 target.machine
             ),
         );
     }
     let annotation = ichor_api::names::ETCD_MEMBER_ID;
+    let unmatched = text::count(count, "member");
     let mut remedies = Vec::new();
     if unknown.len() > contested.len() {
         remedies.push(format!(
-            "Approve its TalosMachine, or put the member's ID there as annotation {annotation}. Only if the machine is gone for good: talosctl -n NODE etcd remove-member ID."
+            "Approve the member's TalosMachine, or set the annotation {annotation} on it to the member ID. Only if the machine is permanently gone: talosctl -n NODE etcd remove-member ID."
         ));
     }
     if !contested.is_empty() {
         remedies.push(format!(
-            "Correct annotation {annotation}: take it off the machine that the member does not belong to"
+            "Remove the annotation {annotation} from the TalosMachine that does not own the member"
         ));
     }
     Check::wait(
@@ -643,7 +662,7 @@ pub fn member_owners(members: &Members, target: Target<'_>, contested: &[Contest
         BlockedReason::UnknownMember,
         Some((count, count)),
         format!(
-            "{count} etcd member(s) do not belong to exactly one TalosMachine: {}. Until they do, no healthy control plane can be removed. {}",
+            "healthy control planes cannot be removed while etcd has {unmatched} without exactly one TalosMachine: {}. {}",
             unknown.join("; "),
             remedies.join(" ").trim_end_matches('.')
         ),
@@ -679,20 +698,20 @@ pub fn away(etcd: &LiveEtcd, target: Target<'_>, overridden: bool) -> Check {
             Rule::Away,
             figures,
             format!(
-                "{} is the only control plane; a holder of the verb override lets it go",
+                "{} is the only control plane, but the rule is overridden",
                 target.machine
             ),
         );
     }
     if healthy_others < majority {
         let next = if sole {
-            "It is the only one: etcd and the Kubernetes API stop until it is back, which only override allows".to_owned()
+            "This is the only control plane, so the Kubernetes API would be down too. Use --override to accept the downtime (requires the RBAC verb override)".to_owned()
         } else if healthy_others == others.len() {
-            "Join and approve another control plane first".to_owned()
+            "Add another control plane first".to_owned()
         } else {
             format!(
                 "{} ({})",
-                remedy(members, &others, "Bring the unhealthy ones back first"),
+                remedy(members, &others, "Repair the unhealthy members first"),
                 why_unhealthy(&others)
             )
         };
@@ -701,7 +720,7 @@ pub fn away(etcd: &LiveEtcd, target: Target<'_>, overridden: bool) -> Check {
             BlockedReason::EtcdUnhealthy,
             figures,
             format!(
-                "while {} is away, {healthy_others} healthy of {voters} voters would be left, and {majority} are needed. {next}",
+                "etcd would lose quorum while {} is down (healthy voters: {healthy_others} of {voters}, {majority} required). {next}",
                 target.machine
             ),
         );
@@ -710,7 +729,7 @@ pub fn away(etcd: &LiveEtcd, target: Target<'_>, overridden: bool) -> Check {
         Rule::Away,
         figures,
         format!(
-            "while {} is away, {healthy_others} healthy of {voters} voters are left, {majority} are needed",
+            "etcd keeps quorum while {} is down (healthy voters: {healthy_others} of {voters}, {majority} required)",
             target.machine
         ),
     )
@@ -720,7 +739,7 @@ pub fn away(etcd: &LiveEtcd, target: Target<'_>, overridden: bool) -> Check {
 /// logic cordons first. `leaving`: those, each with what tells it.
 pub fn nobody_else_leaves(target: &str, leaving: &[String]) -> Check {
     if leaving.is_empty() {
-        let message = "no other control plane is cordoned, and all run";
+        let message = "no other control plane is cordoned or restarting";
         return Check::proceed(Rule::Away, None, message);
     }
     Check::wait(
@@ -728,7 +747,7 @@ pub fn nobody_else_leaves(target: &str, leaving: &[String]) -> Check {
         BlockedReason::OtherMayLeave,
         None,
         format!(
-            "{target} does not go away while another control plane may: {}. This goes on by itself when that one runs and takes pods again",
+            "{target} must stay up while another control plane may be unavailable: {}. The operation continues automatically once the other control planes are ready and uncordoned",
             leaving.join("; ")
         ),
     )

@@ -1,6 +1,8 @@
-//! Data that only one machine keeps. Its removal wipes the machine, no budget protects what
-//! lies there, and the pod that used it can run nowhere else: it waits until the loss is
-//! accepted by name. A reboot loses nothing and is not asked about here.
+//! The `local-data` rule: a removal waits while the machine may hold the only copy of some data,
+//! until a user accepts the loss by name.
+//!
+//! The cluster loses that data wherever it is stored, although the reset wipes only the STATE and
+//! EPHEMERAL partitions. The rule does not apply to reboots.
 
 mod read;
 mod stores;
@@ -12,6 +14,8 @@ use ichor_api::names;
 use k8s_openapi::api::core::v1::{NodeSelectorTerm, PersistentVolume, Pod};
 
 use crate::drain::claims_of;
+use crate::shell::Command;
+use crate::text::{count, printable};
 use crate::verdict::{Check, Rule};
 
 pub use read::read;
@@ -34,7 +38,7 @@ pub struct Kept {
 
 impl std::fmt::Display for Kept {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} ({}", self.claim, self.what)?;
+        write!(f, "{} ({}", printable(&self.claim), printable(&self.what))?;
         match self.pods.as_slice() {
             [] => {}
             [pod] => write!(f, ", used by pod {pod}")?,
@@ -80,10 +84,15 @@ pub fn local_data(machine: &str, seen: &Seen, accepted: &str) -> Check {
     if open.is_empty() {
         let message = match seen.kept.len() {
             0 if !seen.unseen.is_empty() => {
-                format!("what {machine} alone keeps could not be seen: it may wait for that")
+                format!(
+                    "local data on {machine} could not be checked for this plan; the agent checks it before draining"
+                )
             }
             0 => format!("no volume has its only copy on {machine}"),
-            n => format!("{machine} keeps the only copy of {n} volumes, whose loss is accepted"),
+            n => format!(
+                "data loss on {machine} is accepted for {}",
+                count(n, "volume")
+            ),
         };
         return Check::proceed(Rule::LocalData, numbers, message);
     }
@@ -91,20 +100,20 @@ pub fn local_data(machine: &str, seen: &Seen, accepted: &str) -> Check {
     if let more @ 1.. = open.len().saturating_sub(NAMED) {
         list.push(format!("{more} more"));
     }
-    let volumes = if open.len() == 1 { "volume" } else { "volumes" };
     let advice = if open.iter().all(|kept| kept.copying) {
-        "This goes on by itself once there are other copies. To lose it instead"
+        "The removal continues automatically once the storage system reports healthy copies elsewhere. To accept the loss instead"
     } else {
-        "Save what you need, then accept the loss"
+        "Back up or move the data, then accept the loss"
     };
     Check::wait(
         Rule::LocalData,
         BlockedReason::LocalData,
         numbers,
         format!(
-            "removing {machine} destroys the only copy of {} {volumes}: {}. {advice}: kubectl ichor remove {machine}",
-            open.len(),
-            list.join("; ")
+            "{machine} may hold the only copy of {}, which the cluster would lose: {}. {advice}: {}",
+            count(open.len(), "volume"),
+            list.join("; "),
+            Command::new("kubectl ichor remove").arg(machine)
         ),
     )
 }
@@ -116,9 +125,12 @@ pub fn cannot_tell(machine: &str, seen: &Seen) -> Check {
         BlockedReason::LocalData,
         None,
         format!(
-            "whether {machine} keeps the only copy of some data cannot be told: {}. Mend that, or accept whatever is lost: kubectl annotate tm {machine} {}='*' --overwrite",
+            "cannot determine whether {machine} holds the only copy of any data, because the agent cannot read {}. Restore the agent's access, or accept any data loss: {}",
             seen.unseen.join("; "),
-            names::ACCEPT_DATA_LOSS
+            Command::new("kubectl annotate")
+                .object("tm", machine)
+                .arg(format_args!("{}=*", names::ACCEPT_DATA_LOSS))
+                .words("--overwrite")
         ),
     )
 }
@@ -132,16 +144,20 @@ struct Here {
 
 const HOSTNAME: &str = "kubernetes.io/hostname";
 
+fn phase_of(volume: &PersistentVolume) -> Option<&str> {
+    volume.status.as_ref()?.phase.as_deref()
+}
+
 /// The claim that a volume is or was bound to, while its data is kept: an unbound volume holds
 /// none, and one that is released without `Retain` is being deleted.
 fn claim_of(volume: &PersistentVolume) -> Option<(&str, &str)> {
     let spec = volume.spec.as_ref()?;
-    let phase = volume.status.as_ref()?.phase.as_deref();
     let retained = spec.persistent_volume_reclaim_policy.as_deref() == Some("Retain");
-    let held = match phase {
-        Some("Bound") => true,
+    let held = match phase_of(volume) {
+        Some("Available") => false,
         Some("Released" | "Failed") => retained,
-        _ => false,
+        // Bound, or claimed with a status that is not written yet.
+        _ => true,
     };
     let claim = spec.claim_ref.as_ref().filter(|_| held)?;
     Some((claim.namespace.as_deref()?, claim.name.as_deref()?))

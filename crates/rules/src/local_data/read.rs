@@ -1,5 +1,5 @@
-//! The direct reads behind the rule: one list of volumes, and more only where one of them
-//! may have its data on the machine.
+//! Reads the inputs of the `local-data` rule: all PersistentVolumes, and then only the objects
+//! needed to locate their data.
 
 use std::collections::BTreeMap;
 
@@ -9,8 +9,8 @@ use super::stores::{Placement, STORES, Store};
 use super::{Here, Kept, Seen, claim_of, is_anywhere, only_on, use_of};
 use crate::reader::{DirectReader, ReadError};
 
-/// What the Node of that name alone keeps. What the reader may not see, and what a store does
-/// not tell, stands in `unseen`. Errors: the API server does not answer as it should.
+/// What the Node of that name alone keeps. Resources that the reader has no permission
+/// for are listed in `unseen`. Errors: the API server does not answer as it should.
 pub async fn read(reader: &DirectReader, node: &str) -> Result<Seen, ReadError> {
     let mut reads = Reads {
         reader,
@@ -86,12 +86,15 @@ impl Reads<'_> {
             // A store that is broken must not look like one that has other copies.
             Err(error) => {
                 let what = format!("{}.{}", kind.plural, kind.group);
-                self.unseen.push(if error.is_forbidden() {
-                    not_allowed(&what)
-                } else {
-                    format!("{what}: {}", error.cause())
-                });
-                return Ok(Vec::new());
+                if error.is_forbidden() {
+                    self.unseen.push(not_allowed(&what));
+                    return Ok(Vec::new());
+                }
+                let cause = format!("failed to list {what}: {}", error.cause());
+                return Ok(volumes
+                    .iter()
+                    .filter_map(|v| store.unlocated(v, &cause))
+                    .collect());
             }
         };
         let mut placement = Placement::default();
@@ -125,7 +128,7 @@ impl Reads<'_> {
     async fn pods_in(&mut self, namespace: &str) -> Result<&[Pod], ReadError> {
         if !self.pods.contains_key(namespace) {
             let found = self.reader.list::<Pod>(namespace, None).await;
-            let found = self.allowed(found, &format!("pods -n {namespace}"))?;
+            let found = self.allowed(found, &format!("pods in namespace {namespace}"))?;
             self.pods.insert(namespace.to_owned(), found);
         }
         Ok(self.pods.get(namespace).map_or(&[], Vec::as_slice))
@@ -156,5 +159,5 @@ fn is_ready(node: &Node) -> bool {
 }
 
 fn not_allowed(what: &str) -> String {
-    format!("{what}: the right to read them is missing")
+    format!("{what} (permission denied)")
 }

@@ -1,5 +1,5 @@
-//! What replicated stores tell of their copies in their own resources. Only the fields that
-//! are needed are looked at, and a missing or stale status never counts as safe.
+//! Finds data at risk in Longhorn, Rook-Ceph and Mayastor from their custom resources. A missing or
+//! stale status never counts as safe.
 
 mod ceph;
 
@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use serde_json::Value;
 
-use super::{Here, Kept, claim_of};
+use super::{Here, Kept, claim_of, phase_of};
 use crate::reader::ForeignKind;
 
 /// A store that keeps copies of a volume on several machines.
@@ -60,6 +60,26 @@ impl Store {
         }
     }
 
+    /// A volume whose replicas could be on any machine, because the store does not report them.
+    pub(super) fn unlocated(self, volume: &PersistentVolume, cause: &str) -> Option<Kept> {
+        let (namespace, claim) = claim_of(volume)?;
+        Some(Kept {
+            claim: format!("{namespace}/{claim}"),
+            what: format!("{self:?} volume whose replicas cannot be located: {cause}"),
+            pods: Vec::new(),
+            copying: true,
+        })
+    }
+
+    /// A volume that the store has no resources for. A released volume is exempt, because it
+    /// outlives an uninstalled store and would block every removal.
+    fn unreported(self, volume: &PersistentVolume) -> Option<Kept> {
+        if phase_of(volume) == Some("Released") {
+            return None;
+        }
+        self.unlocated(volume, &format!("no {} object was found", self.kind().kind))
+    }
+
     /// What this Node alone keeps of `volumes`, which the store made. `found`: its objects.
     pub(super) fn kept(
         self,
@@ -73,12 +93,16 @@ impl Store {
                 .iter()
                 .filter_map(|volume| longhorn(volume, found, &placement.ready_nodes, here))
                 .collect(),
+            // Without a CephCluster, the volumes belong to an external Ceph.
             Self::Ceph => found
                 .iter()
                 .filter_map(|cluster| {
                     ceph::at_risk(cluster, &placement.pods, here, Timestamp::now())
                 })
                 .collect(),
+            Self::Mayastor if found.is_empty() => {
+                volumes.iter().filter_map(|v| self.unreported(v)).collect()
+            }
             Self::Mayastor => mayastor(volumes, found, here),
         }
     }
@@ -110,6 +134,9 @@ fn longhorn(
         .iter()
         .filter(|r| text(r, "/spec/volumeName") == handle)
         .partition(|r| text(r, "/spec/nodeID") == here.name);
+    if ours.is_empty() && others.is_empty() {
+        return Store::Longhorn.unreported(volume);
+    }
     // Longhorn marks a detached volume's replica as failed only at the next attach.
     others.retain(|r| ready_nodes.contains(text(r, "/spec/nodeID")));
     // `healthyAt` is cleared while a replica is built anew, `failedAt` set while it is stale.
@@ -128,10 +155,12 @@ fn longhorn(
         claim: format!("{namespace}/{claim}"),
         what: match copying {
             Some(r) => format!(
-                "Longhorn volume {handle}, which is being copied to {}",
+                "Longhorn volume {handle}, with a replica still rebuilding on {}",
                 text(r, "/spec/nodeID")
             ),
-            None => format!("Longhorn volume {handle}, of which no other copy is being made"),
+            None => {
+                format!("Longhorn volume {handle}, with no healthy replica on another Ready Node")
+            }
         },
         pods: Vec::new(),
         copying: copying.is_some(),
@@ -164,7 +193,9 @@ fn mayastor(volumes: &[&PersistentVolume], pools: &[Value], here: &Here) -> Vec<
         .filter_map(|volume| claim_of(volume))
         .map(|(namespace, claim)| Kept {
             claim: format!("{namespace}/{claim}"),
-            what: format!("Mayastor keeps one replica of it, perhaps in DiskPool {name} here"),
+            what: format!(
+                "Mayastor volume whose only replica may be in this machine's DiskPool {name}"
+            ),
             pods: Vec::new(),
             copying: false,
         })
@@ -172,7 +203,7 @@ fn mayastor(volumes: &[&PersistentVolume], pools: &[Value], here: &Here) -> Vec<
     if let Some(offline) = offline {
         kept.push(Kept {
             what: format!(
-                "a DiskPool of Mayastor whose replicas may be the last: DiskPool {} is {}",
+                "Mayastor DiskPool that may hold the last replicas, because the status of DiskPool {} is {}",
                 full_name(offline),
                 pool_status(offline)
             ),

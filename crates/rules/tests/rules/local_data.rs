@@ -1,4 +1,4 @@
-//! The rule `local-data`: what a machine alone keeps, read through an API server in memory.
+//! Tests the `local-data` rule against an in-memory API server.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -235,14 +235,7 @@ fn it_names_claim_volume_and_pods_and_waits_until_the_loss_is_accepted_by_name()
     assert_eq!(check.verdict, Verdict::Wait);
     assert_eq!(check.reason, Some(BlockedReason::LocalData));
     assert_eq!((check.before, check.after), (Some(2), Some(0)));
-    for part in [
-        "2 volumes",
-        "work/db (PersistentVolume pv-db, used by pod db-0)",
-        "work/cache (PersistentVolume pv-cache)",
-        "kubectl ichor remove worker-1",
-    ] {
-        assert!(check.message.contains(part), "{part}: {}", check.message);
-    }
+    insta::assert_snapshot!(check);
 
     let verdict = |seen: &Seen, accepted| local_data("worker-1", seen, accepted).verdict;
     for enough in ["work/db,work/cache", " cache , db ", "*"] {
@@ -288,20 +281,13 @@ fn a_longhorn_volume_counts_while_no_other_machine_has_a_healthy_replica() {
     // Never written to.
     assert!(check(&[&replica("worker-1", no, no)]).passes());
     let alone = check(&[&here]);
-    assert!(
-        alone.message.contains("no other copy is being made"),
-        "{alone}"
-    );
-    let stale = check(&[&here, &replica("worker-2", at, at)]);
-    assert!(
-        stale.message.contains("no other copy is being made"),
-        "{stale}"
-    );
+    assert!(!alone.passes());
+    assert_eq!(check(&[&here, &replica("worker-2", at, at)]), alone);
     // All have failed: the volume may be salvaged from this one.
     assert!(!check(&[&replica("worker-1", at, at), &replica("worker-2", at, at)]).passes());
     let copying = check(&[&here, &replica("worker-2", no, no)]);
-    assert!(copying.message.contains("copied to worker-2"), "{copying}");
-    assert!(copying.message.contains("goes on by itself"), "{copying}");
+    assert!(!copying.passes());
+    insta::assert_snapshot!(format!("{alone}\n{copying}"));
 }
 
 #[test]
@@ -335,7 +321,8 @@ fn ceph_is_asked_whether_copies_are_missing_where_the_machine_has_disks_of_it() 
     assert!(check(evicted(), "PG_DEGRADED").passes());
     assert!(!check(evicted(), "PG_AVAILABILITY").passes());
     let single = check(runs(), "POOL_NO_REDUNDANCY");
-    assert!(!single.message.contains("goes on by itself"), "{single}");
+    assert!(!single.passes());
+    insta::assert_snapshot!(format!("{degraded}\n{single}"));
     // Its operator is down.
     let silent = World::new(&[csi("db", "rook-ceph.rbd.csi.ceph.com", &[])])
         .with(
@@ -377,18 +364,23 @@ fn mayastors_volumes_of_one_replica_may_lie_in_the_pool_here() {
 #[test]
 fn a_store_that_is_gone_is_no_error_and_one_that_does_not_answer_is_said() {
     let world = || World::new(&[csi("db", "driver.longhorn.io", &[])]);
-    assert_eq!(world().seen(), Seen::default());
+    assert_eq!(world().kept(), ["work/db"]);
     // Served in another version only.
     let group = json!({"versions": [{"version": "v1"}], "preferredVersion": {"version": "v1"}});
     let replica = json!({"spec": {"volumeName": "db", "nodeID": "worker-1", "healthyAt": "x"}});
     let newer = world()
         .with("/apis/longhorn.io", group)
         .with("/apis/longhorn.io/v1/replicas", json!([replica]));
-    assert_eq!(newer.kept(), ["work/db"]);
-    for code in [403, 503] {
-        let seen = world().with(REPLICAS, code.into()).seen();
-        assert!(seen.kept.is_empty(), "{seen:?}");
-        let check = cannot_tell("worker-1", &seen);
+    let seen = newer.seen();
+    assert_eq!(seen, world().with(REPLICAS, json!([replica])).seen());
+    assert_ne!(seen, world().seen());
+    let forbidden = world().with(REPLICAS, 403.into()).seen();
+    assert!(forbidden.kept.is_empty(), "{forbidden:?}");
+    let failing = world().with(REPLICAS, 503.into()).seen();
+    for check in [
+        cannot_tell("worker-1", &forbidden),
+        local_data("worker-1", &failing, ""),
+    ] {
         assert_eq!(check.verdict, Verdict::Wait);
         assert!(check.message.contains("replicas.longhorn.io"), "{check}");
     }
@@ -397,12 +389,9 @@ fn a_store_that_is_gone_is_no_error_and_one_that_does_not_answer_is_said() {
 #[test]
 fn a_missing_right_is_named_and_a_failing_api_server_is_an_error() {
     let seen = World::new(&[]).with(VOLUMES, 403.into()).seen();
-    assert!(
-        seen.unseen[0].contains("persistentvolumes: the right"),
-        "{seen:?}"
-    );
+    assert!(seen.unseen[0].contains("persistentvolumes"), "{seen:?}");
     let blind = local_data("worker-1", &seen, "");
-    assert!(blind.message.contains("could not be seen"), "{blind}");
+    insta::assert_snapshot!(format!("{blind}\n{}", cannot_tell("worker-1", &seen)));
     let (failed, _) = World::new(&[]).with(VOLUMES, 500.into()).read();
     assert!(failed.is_err());
 }
@@ -523,4 +512,35 @@ fn a_longhorn_replica_counts_only_on_a_ready_node() {
     let unready = json!([{"metadata": {"name": "worker-2"}, "status": ready("Unknown")}]);
     assert_eq!(world(unready).kept(), ["work/db"]);
     assert_eq!(world(403.into()).seen().unseen.len(), 1);
+}
+
+#[test]
+fn a_bound_volume_that_its_store_does_not_report_blocks() {
+    for (driver, path, store) in [
+        ("driver.longhorn.io", REPLICAS, "Longhorn"),
+        ("io.openebs.csi-mayastor", POOLS, "Mayastor"),
+    ] {
+        let mut released = csi("old", driver, &[]);
+        released["status"]["phase"] = "Released".into();
+        released["spec"]["persistentVolumeReclaimPolicy"] = "Retain".into();
+        let volumes = [csi("db", driver, &[]), released];
+        for response in [json!([]), json!(404)] {
+            let seen = World::new(&volumes).with(path, response).seen();
+            let check = local_data("worker-1", &seen, "");
+            assert_eq!(check.reason, Some(BlockedReason::LocalData));
+            assert!(check.message.contains(store), "{check}");
+            assert!(local_data("worker-1", &seen, "work/db").passes());
+        }
+    }
+    let external_ceph = World::new(&[csi("db", "rbd.csi.ceph.com", &[])]);
+    assert_eq!(external_ceph.kept(), [""; 0]);
+}
+
+#[test]
+fn a_claimed_volume_without_a_status_may_hold_data() {
+    for status in [Value::Null, json!({"phase": "Pending"})] {
+        let mut volume = local("db", &[("kubernetes.io/hostname", &["worker-1"])]);
+        volume["status"] = status;
+        assert_eq!(World::new(&[volume]).kept(), ["work/db"]);
+    }
 }

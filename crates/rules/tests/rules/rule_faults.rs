@@ -1,5 +1,5 @@
-//! The faults that the rules alone decide, one test each, named by what they prove.
-//! Field reports (`tests/field-reports.md`) point here by these names.
+//! One test for each failure scenario that the rules decide alone. `tests/field-reports.md` cites
+//! these tests by name.
 
 // Each test binary uses its own part of these.
 
@@ -55,7 +55,7 @@ fn four_approved_with_three_voters_is_three_to_two_and_waits() {
 
     let check = removal(&voters(1, 3, 0), false);
     assert_eq!(answer(&check), Answer::Wait("BelowDeclaredCount"));
-    says(&check, &["3 voters", "would have 2", "Join and approve"]);
+    insta::assert_snapshot!(check);
 
     // And the count under the lock sees it too.
     let listed: BTreeSet<String> = (1..=3).map(|i| format!("cp-{i}")).collect();
@@ -85,10 +85,8 @@ fn of_two_deletes_in_a_cluster_of_three_the_second_is_refused_at_admission() {
     all[0].deleting = true;
     let check = quorum(&count(&all, "cp-2", Place::Admission), "cp-2");
     assert_eq!(answer(&check), Answer::Refuse("QuorumWouldBreak"));
-    says(
-        &check,
-        &["1 of 2 control planes", "cp-2, cp-3", "being deleted"],
-    );
+    says(&check, &["cp-2, cp-3"]);
+    insta::assert_snapshot!(check);
 }
 
 #[test]
@@ -96,14 +94,7 @@ fn the_last_control_plane_is_refused_by_that_name() {
     // Q1.
     let check = quorum(&count(&control_planes(1), "cp-1", Place::Admission), "cp-1");
     assert_eq!(answer(&check), Answer::Refuse("LastControlPlane"));
-    says(
-        &check,
-        &[
-            "last control plane",
-            "1 now, 0 after",
-            "delete its TalosCluster",
-        ],
-    );
+    insta::assert_snapshot!(check);
 }
 
 #[test]
@@ -285,7 +276,10 @@ fn an_api_server_that_does_not_answer_is_no_count() {
         count_approved(&reader, "default", "demo", "cp-1", Basis::Admission).await
     })
     .unwrap_err();
-    assert!(error.to_string().contains("did not answer"), "{error}");
+    assert!(
+        matches!(error, ichor_rules::reader::ReadError::Timeout { .. }),
+        "{error}"
+    );
 }
 
 // ---- etcd ----
@@ -305,7 +299,7 @@ fn without_a_member_list_each_answer_is_told_and_that_nobody_could_be_asked() {
     let check = said(&[("a:50000", "refused"), ("b:50000", "late")]);
     assert_eq!(answer(&check), Answer::Wait("EtcdUnreachable"));
     says(&check, &["a:50000: refused; b:50000: late"]);
-    says(&said(&[]), &["no control plane to ask"]);
+    insta::assert_snapshot!(said(&[]));
 }
 
 #[test]
@@ -313,13 +307,7 @@ fn a_dead_voter_goes_before_a_healthy_one_and_is_named() {
     // Four voters, one dead: etcd itself would let the healthy one go.
     let check = removal(&with_target(etcd::voter(1, true), voters(2, 2, 1)), false);
     assert_eq!(answer(&check), Answer::Wait("EtcdUnhealthy"));
-    says(
-        &check,
-        &[
-            "cp-4 (0000000000000004): its node did not answer",
-            "remove it first",
-        ],
-    );
+    insta::assert_snapshot!(check);
     // The dead one itself.
     let check = removal(&with_target(etcd::voter(1, false), voters(2, 3, 0)), true);
     assert!(check.passes(), "{check}");
@@ -358,14 +346,8 @@ fn with_four_voters_and_two_dead_none_is_removed() {
         for long in [false, true] {
             let check = removal(&list, long);
             assert_eq!(answer(&check), Answer::Wait("EtcdUnhealthy"));
-            says(
-                &check,
-                &[
-                    "2 of 4",
-                    "3 are needed",
-                    "Bring the unhealthy ones back first",
-                ],
-            );
+            says(&check, &["2 of 4"]);
+            insta::assert_snapshot!(check);
         }
     }
 }
@@ -376,14 +358,8 @@ fn with_two_voters_and_one_dead_neither_goes_and_neither_is_rebooted() {
         let list = [etcd::voter(1, target), etcd::voter(2, other)];
         let check = removal(&list, true);
         assert_eq!(answer(&check), Answer::Wait("EtcdUnhealthy"));
-        says(
-            &check,
-            &[
-                "1 of 2",
-                "2 are needed",
-                "Bring the unhealthy ones back first",
-            ],
-        );
+        says(&check, &["1 of 2"]);
+        insta::assert_snapshot!(check);
         let reboot = away(
             &etcd::live(&Etcd::Listed(list.to_vec())),
             etcd::target(Some(1), true),
@@ -398,20 +374,11 @@ fn of_five_voters_with_two_dead_a_dead_one_goes_and_a_live_one_does_not() {
     // Q2. With the numbers, in both answers.
     let dead = removal(&with_target(etcd::voter(1, false), voters(2, 3, 1)), true);
     assert!(dead.passes(), "{dead}");
-    says(
-        &dead,
-        &["5 voters now, 4 after", "3 healthy without cp-1, 3 needed"],
-    );
+    insta::assert_snapshot!(dead);
     let live = removal(&with_target(etcd::voter(1, true), voters(2, 2, 2)), false);
     assert_eq!(answer(&live), Answer::Wait("EtcdUnhealthy"));
-    says(
-        &live,
-        &[
-            "3 of 5",
-            "2 of 4 etcd voters would be healthy",
-            "3 are needed",
-        ],
-    );
+    says(&live, &["3 of 5"]);
+    insta::assert_snapshot!(live);
 }
 
 #[test]
@@ -422,12 +389,12 @@ fn while_a_learner_is_listed_no_voter_goes_and_the_cluster_is_transitioning() {
         let live = etcd::live(&Etcd::Listed(list.clone()));
         let check = live_etcd(&live, etcd::target(Some(1), false), declared);
         assert_eq!(answer(&check), Answer::Wait("LearnerPresent"));
-        says(&check, &["cp-3 (0000000000000003), a learner", "promoted"]);
+        insta::assert_snapshot!(check);
     }
     let odd = [voters(1, 3, 0), vec![etcd::learner(4)]].concat();
     let (reason, message) = transitioning(3, Some(&etcd::members(&odd))).unwrap();
     assert_eq!(reason.as_str(), "LearnerPresent");
-    assert!(message.contains("a learner"), "{message}");
+    assert!(message.contains("cp-4"), "{message}");
     // A learner is no voter: it is itself free to go.
     let list = [vec![etcd::learner(1)], voters(2, 3, 0)].concat();
     assert!(removal(&list, false).passes());
@@ -464,13 +431,10 @@ fn with_two_control_planes_neither_is_rebooted() {
     let live = etcd::live(&Etcd::Listed(voters(1, 2, 0)));
     let check = away(&live, etcd::target(Some(1), false), false);
     assert_eq!(answer(&check), Answer::Wait("EtcdUnhealthy"));
-    says(
-        &check,
-        &["1 healthy of 2", "2 are needed", "Join and approve"],
-    );
+    insta::assert_snapshot!(check);
     let check = may_disrupt(2, Some(&etcd::members(&voters(1, 2, 0))), false);
     assert_eq!(answer(&check), Answer::Wait("ClusterTransitioning"));
-    says(&check, &["2 control planes are approved", "2 voters"]);
+    insta::assert_snapshot!(check);
 }
 
 #[test]
@@ -479,7 +443,7 @@ fn a_sole_control_plane_is_told_that_only_override_reboots_it() {
     let live = etcd::live(&Etcd::Listed(voters(1, 1, 0)));
     let check = away(&live, etcd::target(Some(1), false), false);
     assert_eq!(answer(&check), Answer::Wait("EtcdUnhealthy"));
-    says(&check, &["0 healthy of 1", "override"]);
+    insta::assert_snapshot!(check);
     assert!(away(&live, etcd::target(Some(1), false), true).passes());
 }
 
@@ -497,10 +461,8 @@ fn without_a_leader_for_five_minutes_it_says_restore() {
     });
     let check = live_etcd(&lost, etcd::target(Some(1), true), 3);
     assert_eq!(answer(&check), Answer::Refuse("QuorumLost"));
-    says(
-        &check,
-        &["no leader for 5 minutes", "restore etcd", "192.0.2.1:50000"],
-    );
+    says(&check, &["192.0.2.1:50000"]);
+    insta::assert_snapshot!(check);
 }
 
 fn raised(by: &[u64], kind: AlarmKind) -> BTreeMap<u64, Vec<Alarm>> {
@@ -541,14 +503,8 @@ fn a_corrupt_member_is_named_and_may_go_and_the_others_are_healthy() {
     let corrupt = with_alarms(&[2], AlarmKind::Corrupt);
     let check = live_etcd(&corrupt, target("cp-1", 1), 1);
     assert_eq!(answer(&check), Answer::Wait("EtcdUnhealthy"));
-    says(
-        &check,
-        &[
-            "2 of 3 now",
-            "remove control plane cp-2 (0000000000000002)",
-            "talosctl -n 192.0.2.1 etcd alarm disarm",
-        ],
-    );
+    says(&check, &["talosctl -n 192.0.2.1 etcd alarm disarm"]);
+    insta::assert_snapshot!(check);
     assert!(live_etcd(&corrupt, target("cp-2", 2), 1).passes());
 }
 
@@ -568,20 +524,15 @@ fn a_voter_that_nobody_can_be_asked_about_is_not_called_unhealthy() {
         ..target("cp-2", 2)
     };
     let check = live_etcd(&live, dead, 3);
-    says(
-        &check,
-        &[
-            "1 of 3",
-            "cp-3 (0000000000000003): no TalosMachine stands for it",
-        ],
-    );
+    says(&check, &["1 of 3"]);
+    insta::assert_snapshot!(check);
     assert!(!check.message.contains("restore"), "{check}");
     // Alone it is no ill member, and the way out is another one.
     reports.insert("cp-2".to_owned(), Ok(report_of(2)));
     let members = Members::assess(&list, &owners(&[1, 2]), &reports);
     let check = live_etcd(&LiveEtcd::Listed(members), target("cp-1", 1), 1);
     assert_eq!(answer(&check), Answer::Wait("UnknownMember"));
-    says(&check, &["Approve a TalosMachine that stands for it"]);
+    insta::assert_snapshot!(check);
 }
 
 // ---- who is who ----
@@ -670,7 +621,8 @@ fn a_member_that_two_machines_claim_is_removed_for_neither_however_ill_it_looks(
         };
         let check = member_owners(&members, target, &twice);
         assert_eq!(answer(&check), Answer::Wait("UnknownMember"), "{machine}");
-        says(&check, &["cp-2 and cp-9", "off the machine"]);
+        says(&check, &["cp-2 and cp-9"]);
+        insta::assert_snapshot!(check);
         // It is a healthy machine's: nobody is told to remove it.
         assert!(!check.to_string().contains("remove-member"), "{check}");
     }
@@ -705,7 +657,7 @@ fn an_address_that_answers_as_another_member_makes_its_own_member_unhealthy() {
     let Health::Unhealthy(why) = &members.by_id(1).unwrap().health else {
         panic!("member 1 is taken for healthy by member 2's word");
     };
-    assert!(why.contains("another member ID, 0000000000000002"), "{why}");
+    assert!(why.contains("0000000000000002"), "{why}");
     assert!(members.by_id(2).unwrap().healthy_voter());
 }
 
@@ -729,6 +681,7 @@ fn an_etcd_that_lags_or_follows_another_leader_is_no_healthy_voter() {
         ("sees no leader", |r| r.leader = 0),
         ("is a learner", |r| r.learner = true),
     ];
+    let mut messages = Vec::new();
     for (why, spoil) in spoil {
         let mut reports = reports(&[1, 2, 3]);
         for report in reports.values_mut().flatten() {
@@ -740,6 +693,27 @@ fn an_etcd_that_lags_or_follows_another_leader_is_no_healthy_voter() {
         assert_eq!(healthy, 2, "{why}");
         let check = live_etcd(&LiveEtcd::Listed(members), target("cp-2", 2), 1);
         assert_ne!(check.verdict, Verdict::Proceed);
-        says(&check, &[why, "cp-1 (0000000000000001)"]);
+        says(&check, &["cp-1 (0000000000000001)"]);
+        messages.push(check.message);
     }
+    insta::assert_snapshot!(messages.join("\n"));
+}
+
+#[test]
+fn a_lagging_member_is_unhealthy_even_when_the_leader_is_unreachable() {
+    let mut reports = reports(&[1]);
+    let ahead = NodeReport {
+        applied_index: 50_000,
+        ..report_of(2)
+    };
+    reports.insert("cp-2".to_owned(), Ok(ahead));
+    let members = Members::assess(&[1, 2, 3].map(listed), &owners(&[1, 2, 3]), &reports);
+    assert!(members.by_id(2).unwrap().healthy_voter());
+    assert!(!members.by_id(1).unwrap().healthy_voter());
+    let reboot = away(
+        &LiveEtcd::Listed(members),
+        etcd::target(Some(3), false),
+        false,
+    );
+    assert_eq!(answer(&reboot), Answer::Wait("EtcdUnhealthy"));
 }

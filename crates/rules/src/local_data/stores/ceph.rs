@@ -1,5 +1,5 @@
-//! Whether wiping a machine endangers a Rook-Ceph cluster. Volumes are spread over all of its
-//! disks, so the cluster is reported as a whole.
+//! Checks whether removing a machine endangers a Rook-Ceph cluster. Volumes are spread over all of
+//! its disks, so the cluster is reported as a whole.
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
@@ -36,9 +36,8 @@ pub(super) fn at_risk(cluster: &Value, pods: &[Pod], here: &Here, now: Timestamp
             .filter(|pod| !belongs_to(pod, here) && is_ready(pod))
             .count();
         if left <= total / 2 {
-            let what = format!(
-                "Ceph would lose quorum: {left} of {total} monitors are Ready on other Nodes"
-            );
+            let what =
+                format!("Ceph would lose quorum; monitors Ready on other Nodes: {left} of {total}");
             return Some(risk(what, total > 2));
         }
     }
@@ -50,7 +49,7 @@ pub(super) fn at_risk(cluster: &Value, pods: &[Pod], here: &Here, now: Timestamp
     }
     if let Some(cause) = why_unknown(cluster, now) {
         return Some(risk(
-            format!("Ceph has disks here, and its health is unknown: {cause}"),
+            format!("Ceph has OSDs on this machine, and its health is unknown: {cause}"),
             true,
         ));
     }
@@ -63,7 +62,7 @@ pub(super) fn at_risk(cluster: &Value, pods: &[Pod], here: &Here, now: Timestamp
     causes.retain(|cause| details.get(cause).is_some());
     let message = text(&details[causes.first()?], "/message");
     let what = format!(
-        "Ceph has disks here and reports {}: {message}",
+        "Ceph has OSDs on this machine and reports {}: {message}",
         causes.join(", ")
     );
     Some(risk(what, !causes.contains(&NO_REDUNDANCY)))
