@@ -1,6 +1,5 @@
-//! Talos credentials and the kubeconfig of a remote cluster, from Secrets of the
-//! cluster's own namespace. Kept for a minute, so that a pass costs no read; dropped
-//! at once when a node does not accept them.
+//! Loads talosconfigs, kubeconfigs and machine configurations from Secrets in the TalosCluster's
+//! namespace. Credentials are cached for a minute, or until a machine rejects them.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,6 +9,7 @@ use ichor_api::TalosCluster;
 use ichor_lock::clock::Clock;
 use ichor_rules::DirectReader;
 use ichor_rules::credentials::{Purpose, is_for};
+use ichor_rules::shell::Command;
 use ichor_talos::config::{ConfigError, TalosConfig};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
@@ -19,12 +19,18 @@ use tokio::sync::Mutex;
 /// How long credentials are used before their Secret is read again.
 const KEPT: Duration = Duration::from_mins(1);
 
+/// The command that lets the agent read `secret`, given as `namespace/name`.
+fn grant(secret: &str) -> Command {
+    let namespace = secret.split('/').next().unwrap_or_default();
+    Command::new("kubectl ichor init --only-namespace --apply").namespace(namespace)
+}
+
 /// Credentials that cannot be used. Each text says what is wrong and where.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum CredentialsError {
     /// The Secret could not be read.
     #[error(
-        "Secret {secret} cannot be read: {why}. If the agent lacks the right: kubectl ichor init --only-namespace --apply -n NAMESPACE"
+        "failed to read Secret {secret}: {why}. If the agent lacks permission, grant it: {}", grant(.secret)
     )]
     Unreadable {
         /// `namespace/name`.
@@ -36,7 +42,7 @@ pub enum CredentialsError {
     #[error("{0}")]
     Missing(String),
     /// What it holds is not usable.
-    #[error("the talosconfig in Secret {secret} cannot be used: {why}")]
+    #[error("cannot use Secret {secret}: {why}")]
     Talos {
         /// `namespace/name`.
         secret: String,
@@ -44,7 +50,7 @@ pub enum CredentialsError {
         why: ConfigError,
     },
     /// What it holds is no kubeconfig.
-    #[error("the kubeconfig in Secret {secret} cannot be used: {why}")]
+    #[error("the kubeconfig in Secret {secret} is invalid: {why}")]
     Kubeconfig {
         /// `namespace/name`.
         secret: String,
@@ -161,7 +167,7 @@ impl Credentials {
         let config = crate::kubeconfig::parse(&text).map_err(bad)?;
         // Why it cannot be used may be told with a piece of it.
         let client = ichor_rules::connect::client(config)
-            .map_err(|_| bad("its certificates, key or token are malformed".to_owned()))?;
+            .map_err(|_| bad("a certificate, key or token is malformed".to_owned()))?;
         kubernetes.insert(
             key,
             Kept {
@@ -182,7 +188,7 @@ impl Credentials {
         let Some(secret) = &cluster.spec.talos.config_secret_ref else {
             let name = cluster.metadata.name.as_deref().unwrap_or_default();
             return Err(CredentialsError::Missing(format!(
-                "spec.talos.configSecretRef of TalosCluster {name} names no Secret with machine configurations"
+                "TalosCluster {name} has no spec.talos.configSecretRef. Set it to a Secret that contains the machine configurations"
             )));
         };
         let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
@@ -220,12 +226,12 @@ impl Credentials {
                 if purpose == Purpose::Talos {
                     // A Secret created by hand would block a Talos ServiceAccount of that name.
                     return CredentialsError::Missing(format!(
-                        "there is no Secret {namespace}/{name} with a talosconfig"
+                        "the talosconfig Secret {namespace}/{name} does not exist"
                     ));
                 }
                 CredentialsError::Missing(format!(
-                    "there is no Secret {namespace}/{name}; create it with key {} and label {}={}",
-                    keys[0],
+                    "Secret {namespace}/{name} does not exist. Create it with the key {} and the label {}={}",
+                    ichor_rules::text::printable(keys[0]),
                     ichor_api::names::CREDENTIALS,
                     purpose.as_str()
                 ))
@@ -235,11 +241,13 @@ impl Credentials {
         let bytes = keys.iter().find_map(|key| data.get(*key)).ok_or_else(|| {
             CredentialsError::Missing(format!(
                 "Secret {namespace}/{name} has no key {}",
-                keys.join(" and no key ")
+                ichor_rules::text::printable(&keys.join(" or "))
             ))
         })?;
         String::from_utf8(bytes.0.clone()).map_err(|_| {
-            CredentialsError::Missing(format!("Secret {namespace}/{name}: the value is no text"))
+            CredentialsError::Missing(format!(
+                "the value in Secret {namespace}/{name} is not valid UTF-8"
+            ))
         })
     }
 }

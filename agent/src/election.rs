@@ -1,7 +1,6 @@
-//! Which replica leads: the lock's own protocol over a Lease of the agent's, so that a
-//! lease is judged by this process's clock alone here too.
+//! Elects the leading agent replica, using the cluster lock's protocol on a separate Lease.
 //!
-//! Leading is an economy, not a safety: two leaders exclude each other by the cluster lock.
+//! Leader election only avoids duplicate work. The cluster lock keeps two leaders safe.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -79,7 +78,7 @@ impl Election {
         match tokio::time::timeout(self.renew, call).await {
             Ok(answer) => answer,
             Err(_) => Err(LeaseError::Unknown(format!(
-                "no answer within {:?}",
+                "timed out after {:?}",
                 self.renew
             ))),
         }
@@ -108,7 +107,9 @@ impl Election {
             match self.try_lead().await {
                 Ok(true) => return true,
                 Ok(false) | Err(LeaseError::Conflict) => {}
-                Err(error) => tracing::warn!(error = %error, "could not campaign for leadership"),
+                Err(error) => {
+                    tracing::warn!(error = %error, "failed to acquire the leader election Lease");
+                }
             }
             tokio::select! {
                 () = stop.cancelled() => return false,
@@ -129,13 +130,13 @@ impl Election {
             match self.answered(self.renew_once()).await {
                 Ok(true) => renewed = sent,
                 Ok(false) => {
-                    tracing::warn!("another replica leads now");
+                    tracing::warn!("lost leadership to another replica");
                     return;
                 }
                 Err(error) => tracing::warn!(error = %error, "failed to renew leadership"),
             }
             if self.clock.now().saturating_sub(renewed) >= self.duration.mul_f64(0.8) {
-                tracing::warn!("leadership could not be renewed in time");
+                tracing::warn!("giving up leadership because the Lease was not renewed in time");
                 return;
             }
         }

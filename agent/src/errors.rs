@@ -1,19 +1,24 @@
-//! Errors in words.
+//! Formats error chains and classifies API server errors.
 
 use std::error::Error;
 
-/// `error` with everything behind it; a cause that its outer error already tells is not
-/// told twice.
+/// Formats `error` and its causes, without repeating a cause that is already included.
 pub fn chain(error: &dyn Error) -> String {
     let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
+    for cause in std::iter::successors(error.source(), |&cause| cause.source()) {
+        let client = cause.downcast_ref::<Box<kube::Error>>().map(AsRef::as_ref);
+        let response = client
+            .or(cause.downcast_ref())
+            .filter(|e| matches!(e, kube::Error::Api(_)));
         let cause_text = cause.to_string();
-        if !text.contains(&cause_text) {
+        let short = response.map_or_else(|| cause_text.clone(), ichor_rules::reader::api_cause);
+        if !text.contains(&cause_text) && !text.contains(&short) {
             text.push_str(": ");
-            text.push_str(&cause_text);
+            text.push_str(&short);
         }
-        source = cause.source();
+        if response.is_some() {
+            break;
+        }
     }
     text
 }
@@ -26,4 +31,20 @@ pub fn is_conflict(error: &kube::Error) -> bool {
 /// Whether the API server knows no such object.
 pub fn is_not_found(error: &kube::Error) -> bool {
     matches!(error, kube::Error::Api(status) if status.is_not_found())
+}
+
+#[cfg(test)]
+mod tests {
+    use ichor_rules::reader::ReadError;
+    use kube::core::Status;
+
+    #[test]
+    fn the_api_servers_message_appears_once() {
+        let status = Status::failure("staged cause", "Forbidden").with_code(403);
+        let message = super::chain(&ReadError::Api {
+            what: "Node worker-1".into(),
+            source: Box::new(kube::Error::Api(status.into())),
+        });
+        assert_eq!(message.matches("staged cause").count(), 1, "{message}");
+    }
 }

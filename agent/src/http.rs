@@ -1,4 +1,4 @@
-//! The plain HTTP port: `/livez`, `/readyz`, `/metrics`.
+//! Serves `/livez`, `/readyz` and `/metrics` over plain HTTP.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
-//! The kubeconfig of another cluster, out of a Secret.
+//! Parses the kubeconfig of a remote cluster from a Secret.
 //!
-//! Whoever writes the Secret must not gain by it what this process has: a kubeconfig may name
-//! programs to run and files to read, and the agent's own token is such a file. So only a
-//! server and credentials that stand in the text itself are taken, and no message quotes it.
+//! A kubeconfig can run programs and read files, including the agent's own token. To prevent
+//! privilege escalation, only a server and inline credentials are accepted. Errors never quote
+//! values from the Secret.
 
 #![expect(
     clippy::zero_sized_map_values,
@@ -88,10 +88,9 @@ fn none_of(others: &Others) -> Result<(), String> {
     };
     let named = REFUSED.iter().find(|known| *known == other);
     Err(format!(
-        "it has {}, which is not taken. Only server, certificate-authority-data, and token or client-certificate-data \
-         with client-key-data are: kubectl config view --raw --minify --flatten puts files into the text",
+        "{} is not supported. Use only server, certificate-authority-data, and either token or client-certificate-data with client-key-data. To embed referenced files: kubectl config view --raw --minify --flatten",
         named.map_or_else(
-            || "a field of no known name".to_owned(),
+            || "an unrecognized field".to_owned(),
             |name| format!("`{name}`")
         )
     ))
@@ -101,7 +100,7 @@ fn find<T>(all: Vec<Named<T>>, name: &str, what: &str) -> Result<T, String> {
     let found = all.into_iter().find(|one| one.name == name);
     found
         .map(|one| one.value)
-        .ok_or_else(|| format!("the {what} that it names is not in it"))
+        .ok_or_else(|| format!("the {what} is referenced but not defined"))
 }
 
 /// The way to the cluster that the current context of `text` names. Proxies of this process's
@@ -110,7 +109,7 @@ fn find<T>(all: Vec<Named<T>>, name: &str, what: &str) -> Result<T, String> {
 /// Errors: what is wrong, without a word of `text`.
 pub fn parse(text: &str) -> Result<Config, String> {
     let file: Kubeconfig = serde_saphyr::from_str(text)
-        .map_err(|_| "it is no kubeconfig with a current-context".to_owned())?;
+        .map_err(|_| "expected kubeconfig YAML with a current-context".to_owned())?;
     let context = find(file.contexts, &file.current_context, "current context")?;
     let cluster = find(file.clusters, &context.cluster, "cluster")?;
     let user = find(file.users, &context.user, "user")?;
@@ -120,13 +119,13 @@ pub fn parse(text: &str) -> Result<Config, String> {
     let server: http::Uri = cluster
         .server
         .parse()
-        .map_err(|_| "its server is no URL".to_owned())?;
+        .map_err(|_| "server is not a valid URL".to_owned())?;
     if server.scheme_str() != Some("https") {
-        return Err("its server is not reached by https".to_owned());
+        return Err("server must be an https:// URL".to_owned());
     }
     let authority = cluster
         .certificate_authority_data
-        .ok_or("it has no certificate-authority-data")?;
+        .ok_or("certificate-authority-data is missing")?;
     let roots = decode(&authority)
         .and_then(|pem| {
             CertificateDer::pem_slice_iter(&pem)
@@ -134,7 +133,7 @@ pub fn parse(text: &str) -> Result<Config, String> {
                 .ok()
         })
         .filter(|roots| !roots.is_empty())
-        .ok_or("its certificate-authority-data is no certificate in PEM and base64")?;
+        .ok_or("certificate-authority-data is not a base64-encoded PEM certificate")?;
 
     let mut config = Config::new(server);
     config.root_cert = Some(roots.iter().map(|root| root.to_vec()).collect());
@@ -150,7 +149,7 @@ pub fn parse(text: &str) -> Result<Config, String> {
         }
         _ => {
             return Err(
-                "its user has not either a token, or client-certificate-data and client-key-data"
+                "the user must have either token, or both client-certificate-data and client-key-data"
                     .to_owned(),
             );
         }
@@ -217,10 +216,7 @@ mod tests {
                 kubeconfig(&cluster(), &with(user.clone(), name, value.clone())),
             ] {
                 let why = parse(&text).unwrap_err();
-                assert!(
-                    why.starts_with(&format!("it has `{name}`, which is not taken")),
-                    "{why}"
-                );
+                assert!(why.starts_with(&format!("`{name}`")), "{why}");
                 assert!(!why.contains(SECRET), "{why}");
             }
         }

@@ -1,4 +1,5 @@
-//! Leads, term after term: what a term begins with, and how it ends.
+//! Starts the controllers when this replica becomes the leader, and stops them safely when it no
+//! longer is.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -103,7 +104,7 @@ async fn term(
         () = hold() => false,
         () = ctx.step_down.notified() => true,
         _ = &mut work => {
-            tracing::error!("the controllers ended by themselves; another replica may lead");
+            tracing::error!("the controllers stopped unexpectedly; giving up leadership");
             true
         }
     };
@@ -124,7 +125,7 @@ async fn end(
     if !ctx.calls.is_empty() {
         tracing::info!(
             calls = ctx.calls.len(),
-            "the term is over; leadership is kept until what was sent to Talos is answered"
+            "waiting for Talos requests in progress before giving up leadership"
         );
         let wait = ctx.settings.shutdown_wait;
         let answered = timeout(wait, ctx.calls.wait());
@@ -135,19 +136,23 @@ async fn end(
         };
         if answered.is_err() {
             return Err(RunError::Stuck(format!(
-                "a call to Talos has had no end for {wait:?}"
+                "a Talos request did not finish within {wait:?}"
             )));
         }
     }
     if !work.is_finished() && timeout(PASSES_END_WITHIN, &mut *work).await.is_err() {
         tracing::warn!(
-            "passes still run {PASSES_END_WITHIN:?} after the end of their term; they are cut off"
+            "canceling reconciles that are still running {PASSES_END_WITHIN:?} after leadership ended"
         );
         work.abort();
     }
     timeout(PASSES_END_WITHIN, controllers::hand_over(ctx))
         .await
-        .map_err(|_| RunError::Stuck("passes of a term that is over cannot be cut off".to_owned()))
+        .map_err(|_| {
+            RunError::Stuck(
+                "failed to cancel the running reconciles after leadership ended".to_owned(),
+            )
+        })
 }
 
 #[cfg(test)]

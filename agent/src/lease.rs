@@ -1,5 +1,5 @@
-//! One Lease on the API server, for the lock: every write a merge patch that carries the
-//! resourceVersion of the read it stands on (409 otherwise, tried on a real server).
+//! Stores the cluster lock in a Kubernetes Lease. Every write is a merge patch that carries the
+//! resourceVersion that was read, so a concurrent update fails with a conflict.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,11 +1,12 @@
-//! Whose a machine is: one TalosMachine has it in the whole installation, and nothing is sent
-//! to it for any other one.
+//! Decides which TalosMachine owns a machine that several objects refer to. Only the owner's
+//! operations may send requests to the machine.
 
 use futures::future::join_all;
 use ichor_api::machine::MachineIdentity;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_rules::TrackingDecision;
 use ichor_rules::reader::ReadError;
+use ichor_rules::shell::Command;
 use ichor_rules::taken_back::with_taken_back;
 use ichor_rules::tracking::{ArgoCdMark, Subject, Tracking, track};
 use ichor_rules::unique::{Same, is_of_one_cluster, older, recorded_by};
@@ -168,5 +169,8 @@ async fn answer(
 
 /// How a machine gets a hardware UUID of its own, where its board has none or shares one.
 pub fn uuid_override(address: &str) -> String {
-    format!("talosctl -n {address} meta write 0x0f \"$(uuidgen)\"")
+    Command::new("talosctl")
+        .flag("-n", address)
+        .words("meta write 0x0f \"$(uuidgen)\"")
+        .into()
 }

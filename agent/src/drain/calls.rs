@@ -1,4 +1,4 @@
-//! Calls to the API server, each with a deadline.
+//! The drain's API server requests, each with a timeout.
 
 use std::time::Duration;
 

@@ -1,8 +1,9 @@
-//! The drain in Kubernetes' own words: Node conditions that it names since 1.37 and that every
-//! API server keeps. `kubectl describe node` and other tools tell by them.
+//! Publishes the standard Node conditions `DrainInProgress` and `Drained`, which Kubernetes defines
+//! since 1.37 and older API servers also store.
 
 use std::time::Duration;
 
+use ichor_rules::shell::Command;
 use k8s_openapi::api::core::v1::{Node, NodeCondition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
@@ -49,7 +50,8 @@ pub(super) async fn publish(
                 status: "True".to_owned(),
                 reason: Some(REASON.to_owned()),
                 message: Some(format!(
-                    "Ichor drains this machine: kubectl ichor status {name}"
+                    "Ichor started a drain of this Node. For details: {}",
+                    Command::new("kubectl ichor status").arg(&name)
                 )),
                 last_heartbeat_time: Some(now.clone()),
                 last_transition_time: Some(now.clone()),
@@ -65,11 +67,11 @@ pub(super) async fn publish(
         ..PatchParams::default()
     };
     let patch = Patch::Strategic(json!({ "status": { "conditions": changes } }));
-    let what = || format!("write the conditions of Node {name}");
+    let what = || format!("update the conditions of Node {name}");
     match bounded(what, limit, nodes.patch_status(&name, &params, &patch)).await {
         Ok(node) => node,
         Err(error) => {
-            tracing::warn!(error = %error, "the Node does not say that it is being drained");
+            tracing::warn!(error = %error, "failed to publish the Node's drain conditions");
             node
         }
     }

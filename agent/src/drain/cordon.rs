@@ -1,5 +1,5 @@
-//! Our own cordon: marked with the operation that made it, so that nobody else's is
-//! ever undone. kube's `cordon` leaves no mark and has no precondition.
+//! Cordons and uncordons a Node. An annotation records the operation that cordoned it, so Ichor
+//! never removes another tool's cordon. kube's `cordon` has neither a marker nor a precondition.
 
 use std::time::Duration;
 
@@ -91,7 +91,7 @@ pub async fn uncordon(
     operation_uid: &str,
     limit: Duration,
 ) -> Result<Uncordon, DrainError> {
-    let what = || format!("undo the cordon of Node {node_name}");
+    let what = || format!("uncordon Node {node_name}");
     for _ in 0..TRIES {
         let Some(found) = node(client, node_name, limit).await? else {
             return Ok(Uncordon::NodeMissing);

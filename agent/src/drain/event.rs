@@ -1,13 +1,13 @@
-//! One Warning Event when a drain starts to be blocked.
+//! Records one Warning Event each time a drain becomes blocked.
 //!
-//! Written to events.k8s.io/v1 directly: kube's recorder forgets over a restart, and then
-//! tells the same episode twice. Here the name is the episode's, so that whoever tells it
-//! again finds it told.
+//! kube's recorder would repeat the Event after a restart. Here the Event's name is derived from
+//! the occurrence, so the API server rejects a duplicate.
 
 use std::fmt::Write as _;
 
 use ichor_api::TalosMachine;
 use ichor_api::machine::DrainStatus;
+use ichor_rules::text::{count, printable};
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::api::events::v1::Event;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
@@ -29,24 +29,30 @@ const REASON: &str = "DrainBlocked";
 /// are left as far as they fit, then how many more.
 pub fn blocked_note(node: &str, status: &DrainStatus) -> String {
     let mut note = format!(
-        "draining Node {node} is blocked: {} of {} pods are left",
-        status.remaining, status.total
+        "the drain of Node {node} is blocked with {} of {} remaining",
+        status.remaining,
+        count(status.total, "pod")
     );
     let remaining = usize::try_from(status.remaining).unwrap_or(0);
     let mut shown = 0;
     for pod in &status.pods {
-        let budget = pod.budget.as_ref().map_or(String::new(), |b| {
-            format!(
-                " {} ({} allowed, {} healthy, {} needed)",
-                b.name, b.allowed, b.current, b.desired
-            )
-        });
+        let cause = pod.budget.as_ref().map_or_else(
+            || pod.reason.clone(),
+            |b| {
+                format!(
+                    "blocked by PodDisruptionBudget {} ({} allowed; {} healthy, {} required)",
+                    printable(&b.name),
+                    count(b.allowed, "disruption"),
+                    b.current,
+                    b.desired
+                )
+            },
+        );
         let item = format!(
-            "{} {}/{}: {}{budget}",
+            "{} {}/{}: {cause}",
             if shown == 0 { ":" } else { ";" },
             pod.namespace,
-            pod.name,
-            pod.reason
+            pod.name
         );
         // What is left out must always have room to be counted.
         if note.len() + item.len() + "; +2147483647 more".len() > NOTE {

@@ -1,4 +1,4 @@
-//! One eviction, and what the API server's answer means.
+//! Sends one eviction and classifies the API server's response.
 
 use std::time::Duration;
 
@@ -55,10 +55,7 @@ pub(super) async fn evict(
     let pods: Api<Pod> = Api::namespaced(client.clone(), namespace);
     let call = pods.evict(name, &params);
     match tokio::time::timeout(limit, call).await {
-        Err(_) => Answer::Failed(format!(
-            "the API server did not answer the eviction within {} s",
-            limit.as_secs()
-        )),
+        Err(_) => Answer::Failed(format!("the request timed out after {} s", limit.as_secs())),
         // A failure may come with HTTP status 201 and only the body telling it.
         Ok(Ok(status)) if status.is_failure() => read(&status),
         Ok(Ok(_)) => Answer::Admitted,

@@ -1,23 +1,8 @@
-//! Emptying a Node before its machine goes: the semantics of
-//! `kubectl drain`, as passes that never wait long.
+//! Drains a Node with the semantics of `kubectl drain`, in short passes.
 //!
-//! [`pass()`] looks once, cordons, evicts what may go and says what is left and why. The
-//! caller writes the status, waits with [`settle`] and calls again. Nothing here is ever
-//! forced: the eviction API decides about every pod but the agent's own
-//! ([`delete_agent_pod`]).
-//!
-//! | module | holds |
-//! |---|---|
-//! | `cordon` | our mark on the Node, and undoing only what is so marked |
-//! | `calls` | bounded calls: Node, pods, budgets |
-//! | `conditions` | what the Node itself says of its drain |
-//! | `evict` | one eviction, and what the API's answers mean |
-//! | `wave` | many evictions at once, no budget fought over by more than it bears |
-//! | `pass` | one pass |
-//! | `report` | `status.drain` and the sentences for people |
-//! | `settle` | the wait between two passes |
-//! | `volumes` | attachments that are still there after a drain |
-//! | `event` | one Warning Event per episode of blocking |
+//! [`pass()`] cordons the Node, evicts pods and reports those that remain. The caller writes the
+//! status, waits with [`settle`] and calls it again. Every pod goes through the Eviction API,
+//! except the agent's own ([`delete_agent_pod`]).
 
 mod calls;
 mod conditions;
@@ -52,16 +37,16 @@ pub use volumes::volume_attachments;
 pub enum DrainError {
     /// The options cannot be used.
     #[error(
-        "spec.drain.skipSelector cannot be used, so nothing was cordoned or evicted: {0}. Correct it on the TalosCluster or the TalosMachine"
+        "cannot start the drain: {0}. Fix spec.drain.skipSelector on the TalosCluster or TalosMachine"
     )]
     Selector(#[from] SelectorError),
     /// The cluster lock is lost: somebody else may be at work.
     #[error(
-        "the cluster lock was lost while the Node was being drained: no further pod was evicted, and the drain goes on once the lock is held again"
+        "the drain stopped because the cluster lock was lost; it resumes when the agent reacquires the lock"
     )]
     LockLost,
     /// The API server refused a call.
-    #[error("failed to {what}: {source}")]
+    #[error("failed to {what}: {}", ichor_rules::reader::api_cause(.source))]
     Api {
         /// What was tried.
         what: String,
@@ -70,7 +55,7 @@ pub enum DrainError {
         source: Box<kube::Error>,
     },
     /// The API server did not answer in time.
-    #[error("the API server did not answer within {} s when asked to {what}", .after.as_secs())]
+    #[error("failed to {what}: the API server did not respond within {} s", .after.as_secs())]
     Timeout {
         /// What was tried.
         what: String,
@@ -78,7 +63,7 @@ pub enum DrainError {
         after: Duration,
     },
     /// Somebody else wrote the Node each time that we were about to.
-    #[error("failed to {what}: the Node changed under each of {tries} tries")]
+    #[error("failed to {what}: {tries} attempts conflicted with other updates to the Node")]
     Contended {
         /// What was tried.
         what: String,

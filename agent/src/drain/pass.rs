@@ -1,4 +1,4 @@
-//! One pass of a drain.
+//! Runs one pass of a drain: cordons the Node, evicts pods and reports those that remain.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::time::Duration;
@@ -214,7 +214,7 @@ pub(super) async fn run(
     // them.
     let no_node = cordoned.is_none().then(|| {
         format!(
-            "There is no Node {} any more; Kubernetes deletes pods that are bound to it by itself, budgets or not",
+            "Node {} no longer exists, so Kubernetes will delete its pods regardless of PodDisruptionBudgets",
             request.node
         )
     });
@@ -248,7 +248,7 @@ pub(super) async fn run(
     {
         outcome = DrainOutcome::TimedOut {
             message: format!(
-                "the drain stands still, because spec.drain.timeout ({} s) is over; nothing was forced. {}",
+                "the drain stopped after spec.drain.timeout ({} s), without force-deleting any pod. {}",
                 timeout.as_secs(),
                 message()
             ),

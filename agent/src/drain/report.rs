@@ -1,11 +1,11 @@
-//! `status.drain`, and the sentences for people: which pods are left, why, with what
-//! numbers, and what to do.
+//! Builds `status.drain` and the messages that explain why pods remain on the Node.
 
 use std::collections::HashMap;
 
 use ichor_api::common::{MESSAGE, one_line};
 use ichor_api::machine::{BudgetStatus, DrainPodStatus, DrainStatus};
 use ichor_rules::drain::{RefuseReason, blocked_by, budgets_of, controller, explain, pod_name};
+use ichor_rules::text::printable;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -49,7 +49,7 @@ impl<'p> Left<'p> {
             reason,
             moves: false,
             budget: None,
-            why: one_line(&why.into(), MESSAGE),
+            why: one_line(&printable(&why.into()), MESSAGE),
         }
     }
 
@@ -68,7 +68,7 @@ impl<'p> Left<'p> {
         Self::new(
             pod,
             "Waiting",
-            "waits: nothing is evicted while another pod stops the drain",
+            "not evicted yet, because another pod blocks the drain",
         )
     }
 
@@ -77,7 +77,7 @@ impl<'p> Left<'p> {
         Self::new(
             pod,
             "Agent",
-            "one of the agent's own pods, which go last: its replica on another Node takes over and deletes it",
+            "Ichor agent pod, deleted last after a replica on another Node takes over",
         )
         .moving()
     }
@@ -97,7 +97,7 @@ impl<'p> Left<'p> {
                 pod,
                 "Finalizer",
                 format!(
-                    "deleted, and kept by finalizer {}: whoever set it must take it off",
+                    "terminating, but waiting for its finalizers ({}). Check the controllers that own them",
                     finalizers.join(", ")
                 ),
             )
@@ -105,19 +105,20 @@ impl<'p> Left<'p> {
             Self::new(
                 pod,
                 "Terminating",
-                format!("should have ended at {ends}, and the kubelet has not confirmed that"),
-            )
-        } else if grace > LONG_GRACE {
-            Self::new(
-                pod,
-                "GracePeriod",
-                format!("ends by {ends}: its grace period is {grace} s"),
+                format!(
+                    "still terminating after its grace period ended at {ends}. Check the kubelet on this Node"
+                ),
             )
         } else {
+            let reason = if grace > LONG_GRACE {
+                "GracePeriod"
+            } else {
+                "Terminating"
+            };
             Self::new(
                 pod,
-                "Terminating",
-                format!("ends by {ends} (grace period {grace} s)"),
+                reason,
+                format!("terminating; its {grace} s grace period ends at {ends}"),
             )
         };
         if overdue { left } else { left.moving() }
@@ -132,7 +133,7 @@ impl<'p> Left<'p> {
     ) -> Self {
         let answer = match sent {
             None | Some(Sent::NotYet | Sent::Answered(Answer::Admitted | Answer::Gone)) => {
-                return Self::new(pod, "Waiting", "its turn comes in the next pass").moving();
+                return Self::new(pod, "Waiting", "queued for eviction").moving();
             }
             Some(Sent::SeveralBudgets(names)) => return Self::several_budgets(pod, names),
             Some(Sent::SameBudget(text)) => return Self::budget(pod, text, budgets, node_dead),
@@ -140,7 +141,7 @@ impl<'p> Left<'p> {
         };
         match answer {
             Answer::Admitted | Answer::Gone => {
-                Self::new(pod, "Waiting", "its turn comes in the next pass").moving()
+                Self::new(pod, "Waiting", "queued for eviction").moving()
             }
             Answer::Budget { text, .. } => Self::budget(pod, text, budgets, node_dead),
             Answer::SeveralBudgets => {
@@ -153,14 +154,14 @@ impl<'p> Left<'p> {
             Answer::Throttled(text) => Self::new(
                 pod,
                 "Throttled",
-                format!("the API server put the eviction off, and no budget did: {text}"),
+                format!("the API server throttled the eviction, which will be retried: {text}"),
             ),
             Answer::NamespaceTerminating => Self::new(
                 pod,
                 "NamespaceTerminating",
-                "its namespace is being deleted, and kube-controller-manager must delete the pod with it",
+                "waiting for Kubernetes to delete the pod, because its namespace is terminating",
             ),
-            Answer::Failed(text) => Self::new(pod, "Error", format!("not evicted: {text}")),
+            Answer::Failed(text) => Self::new(pod, "Error", format!("eviction failed: {text}")),
         }
     }
 
@@ -171,7 +172,7 @@ impl<'p> Left<'p> {
             pod,
             "SeveralBudgets",
             format!(
-                "covered by more than one PodDisruptionBudget ({}), which the eviction API does not support: leave it one",
+                "cannot be evicted while more than one PodDisruptionBudget ({}) selects the pod. Delete or narrow all but one",
                 names.join(", ")
             ),
         )
@@ -180,13 +181,17 @@ impl<'p> Left<'p> {
     fn budget(pod: &'p Pod, text: &str, budgets: &[PodDisruptionBudget], node_dead: bool) -> Self {
         let covering = budgets_of(pod, budgets);
         let Some(budget) = covering.first() else {
-            return Self::new(pod, "Budget", format!("blocked by its budget: {text}"));
+            return Self::new(
+                pod,
+                "Budget",
+                format!("blocked by a PodDisruptionBudget: {text}"),
+            );
         };
         let numbers = blocked_by(budget);
         let mut why = format!("blocked by {}", explain(budget));
         if node_dead && numbers.current == 0 {
             why.push_str(
-                ". The node is unreachable, so this will not end by itself. Start replicas elsewhere, set the budget's unhealthyPodEvictionPolicy to AlwaysAllow, or: kubectl delete pod POD -n NAMESPACE --force",
+                ". The Node is unreachable, so the pod cannot recover. Start replicas on other Nodes, set the PodDisruptionBudget's unhealthyPodEvictionPolicy to AlwaysAllow, or run: kubectl delete pod POD -n NAMESPACE --force",
             );
         }
         Self {
@@ -260,13 +265,18 @@ pub(super) fn came_back(status: &DrainStatus, left: &[Left<'_>]) -> Option<Strin
         .iter()
         .filter(|l| late(l.pod))
         .map(|l| match controller(l.pod) {
-            Some(owner) => format!("{} (of {} {})", pod_name(l.pod), owner.kind, owner.name),
+            Some(owner) => format!(
+                "{} (owned by {} {})",
+                pod_name(l.pod),
+                printable(&owner.kind),
+                printable(&owner.name)
+            ),
             None => pod_name(l.pod),
         })
         .collect();
     (!names.is_empty()).then(|| {
         format!(
-            "These pods ignore the cordon and keep coming back: {}. Scale down what makes them, or take away their spec.nodeName or their toleration of node.kubernetes.io/unschedulable",
+            "Pods were created on the Node after it was cordoned: {}. Scale down their controllers, or remove spec.nodeName or the toleration of node.kubernetes.io/unschedulable from the pod template",
             some_of(&names)
         )
     })
@@ -303,7 +313,7 @@ pub(super) fn sentence(node: &str, total: i32, left: &[Left<'_>]) -> String {
         parts.push(format!("{beyond} more for other reasons"));
     }
     format!(
-        "{}. {} of {total} pods are left on Node {node}",
+        "{}. Pods remaining on Node {node}: {} of {total}",
         parts.join("; "),
         left.len()
     )

@@ -1,8 +1,7 @@
-//! The wait between two passes.
+//! Waits between two drain passes.
 //!
-//! Polling each second through a grace period would cost dozens of calls, polling slowly
-//! would add seconds to every removal. A watch of this one Node's pods (its metadata only,
-//! filtered by the API server) costs one and ends at once.
+//! One metadata-only watch of the Node's pods reports deletions immediately. Polling would either
+//! cost many requests or delay every drain.
 
 use std::collections::HashSet;
 use std::time::Duration;

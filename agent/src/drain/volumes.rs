@@ -1,4 +1,4 @@
-//! Volumes that are still attached after a drain.
+//! Finds the volumes that are still attached to a drained Node.
 
 use std::collections::HashSet;
 

@@ -1,10 +1,8 @@
-//! Many evictions at once.
+//! Evicts pods concurrently.
 //!
-//! Evictions under one budget are conflicting writes to one object, so each budget has its
-//! own small number in flight; evictions that charge no budget do not wait for those.
-//! Every pod has its turn in every pass, whatever became of the one before it. The one
-//! exception: once a budget has refused by its numbers, its other pods would get the very
-//! same answer, and are not sent; whatever the budget does not decide about goes on.
+//! Evictions under one PodDisruptionBudget conflict on its status, so each has its own concurrency
+//! limit. Every pod is tried in every pass, unless its PodDisruptionBudget has just refused another
+//! pod because it allows no disruptions.
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;

@@ -1,5 +1,4 @@
-//! Against an API server of a few lines, with the durations of production; the clock jumps
-//! ahead whenever nothing is left to do.
+//! Tests leadership changes against a fake API server, with production timeouts on a paused clock.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};

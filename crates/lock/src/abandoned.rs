@@ -1,4 +1,4 @@
-//! A lock whose operation is gone.
+//! Releases a lock whose operation no longer exists.
 
 use tracing::info;
 
@@ -70,7 +70,7 @@ pub async fn clear_abandoned(
     let write = protocol::clearing(seen, gone, &process.nonce(), &process.durations);
     match store_call::write(store, Some(seen), &write, process.durations.answer).await? {
         Written::Stored(_) => {
-            info!(lease = %key, holder = identity, "cluster lock of an operation that is gone cleared");
+            info!(lease = %key, holder = identity, "released the cluster lock of a deleted operation");
             Ok(())
         }
         Written::Not(None, _) => Ok(()),

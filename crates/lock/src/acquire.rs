@@ -1,4 +1,4 @@
-//! Taking the lock.
+//! Acquires the cluster lock, checking the cluster's state before and after the Lease write.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ const TRIES: usize = 4;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AcquireError {
     /// Another operation, or this one in another agent, holds it (`ClusterLockHeld`).
-    #[error("{} has held the cluster lock{}; this goes on by itself when it is free", who(.operation.as_ref(), .lease, .holder), since_text(.since.as_deref()))]
+    #[error("waiting for the cluster lock, held by {}{}", who(.operation.as_ref(), .lease, .holder), since_text(.since.as_deref()))]
     Held {
         /// The lock's Lease.
         lease: LeaseKey,
@@ -34,16 +34,16 @@ pub enum AcquireError {
         until_hint: Option<Duration>,
     },
     /// The cluster is transitioning, and this operation is not one that may end that.
-    #[error("the cluster is transitioning: {0}")]
+    #[error("waiting for a control plane membership change to finish: {0}")]
     Transitioning(String),
     /// Another operation's irreversible call has an unknown outcome that cannot be settled yet.
-    #[error("the outcome of another operation's call is not known yet: {}", unsettled_text(.0))]
+    #[error("waiting for the result of another operation's Talos request: {}", unsettled_text(.0))]
     Unsettled(Vec<UnsettledIntent>),
     /// The cluster could not be looked at.
-    #[error("the cluster could not be read, so nothing disruptive is begun: {0}")]
+    #[error("cannot acquire the cluster lock while the cluster's state is unknown: {0}")]
     View(#[from] ViewError),
     /// The Lease could not be read or written.
-    #[error("the cluster lock could not be taken: {0}")]
+    #[error("failed to acquire the cluster lock: {0}")]
     Store(#[from] LeaseError),
 }
 
@@ -55,7 +55,7 @@ fn who(operation: Option<&Operation>, lease: &LeaseKey, holder: &str) -> String 
             purpose,
             ..
         }) => format!("the {purpose} of {kind} {name}"),
-        None => format!("{holder:?} (Lease {lease}), which is no operation of Ichor,"),
+        None => format!("{holder:?} (not an Ichor operation; see Lease {lease})"),
     }
 }
 
@@ -110,7 +110,7 @@ pub async fn acquire_disruptive(
     };
     let key = lock.key();
     if let Err(release) = lock.release().await {
-        warn!(lease = %key, %operation, error = %release, "giving the cluster lock back failed; it expires");
+        warn!(lease = %key, %operation, error = %release, "failed to release the cluster lock; the Lease will expire");
     }
     Err(error)
 }
@@ -194,7 +194,7 @@ async fn take(
                 let Some(tenure) = Tenure::begun(&stored, &me) else {
                     return Err(LeaseError::Conflict.into());
                 };
-                info!(lease = %key, holder = %me, ?basis, transitions = tenure.transitions, "cluster lock taken");
+                info!(lease = %key, holder = %me, ?basis, transitions = tenure.transitions, "acquired the cluster lock");
                 let predecessor = seen.filter(|_| basis == Some(Basis::Expired));
                 let claim = slot.claim(operation, stored.acquire_time.clone());
                 return Ok(DisruptiveLock::begin(

@@ -1,4 +1,4 @@
-//! The one clock that decides anything.
+//! The monotonic clock used for lock expiry. It includes time spent suspended.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! How long everything may take.
+//! The lock's timeouts and intervals, and their validation.
 
 use std::time::Duration;
 
@@ -68,21 +68,23 @@ impl Durations {
         let believed = self.believed();
         let checks = [
             ("renewal interval", self.renew),
-            ("time from a renewal to the call", self.send_within),
-            ("time that the API server may take to answer", self.answer),
+            (
+                "time limit for sending a request after a renewal",
+                self.send_within,
+            ),
+            ("API server timeout", self.answer),
         ];
         for (name, value) in checks {
             if value.is_zero() || value >= believed {
                 return Err(DurationsError(format!(
-                    "the {name} is {value:?}; it must be more than nothing and less than {believed:?}, \
-                     which is the lease duration ({:?}, at most {:?}) less the margin ({:?})",
+                    "the {name} is {value:?}, but must be greater than zero and less than {believed:?}: the lease duration ({:?}, at most {:?}) minus the safety margin ({:?})",
                     self.lease, self.longest, self.margin
                 )));
             }
         }
         if self.intent_to_renew.is_zero() {
             return Err(DurationsError(
-                "the time from an intent to the renewal is nothing, so that no call could ever be sent"
+                "the time limit between recording a request and renewing the lock must be greater than zero"
                     .to_owned(),
             ));
         }

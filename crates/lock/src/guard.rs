@@ -1,4 +1,4 @@
-//! The witness that the lock is held, and the task that keeps it so.
+//! The guard that proves the lock is held, and the background task that renews the Lease.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -38,10 +38,10 @@ pub struct DisruptiveLock {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RenewError {
     /// The lock is lost: begin nothing, count what is under way as unknown, acquire again.
-    #[error("the cluster lock is lost: {0}; nothing more is begun under it")]
+    #[error("the cluster lock was lost: {0}")]
     Lost(#[from] Lost),
     /// This renewal failed; the lock is still held until its margin is used up.
-    #[error("the cluster lock could not be renewed: {0}")]
+    #[error("failed to renew the cluster lock: {0}")]
     Store(#[from] LeaseError),
 }
 
@@ -170,13 +170,13 @@ impl Hold {
         let mut last = LeaseError::Conflict;
         for _ in 0..TRIES {
             if let Err(lost) = protocol::still_held(Some(record), &self.tenure) {
-                info!(lease = %store.key(), holder = %self.tenure.holder, reason = %lost, "cluster lock was gone already");
+                info!(lease = %store.key(), holder = %self.tenure.holder, reason = %lost, "the cluster lock was already lost before its release");
                 return Ok(());
             }
             let write = ending(record, &self.tenure, &self.nonce(), &self.process.durations);
             match store_call::write(store, Some(record), &write, limit).await? {
                 Written::Stored(stored) => {
-                    info!(lease = %store.key(), holder = %self.tenure.holder, now = stored.held_by(), "cluster lock given back");
+                    info!(lease = %store.key(), holder = %self.tenure.holder, now = stored.held_by(), "released the cluster lock");
                     return Ok(());
                 }
                 Written::Not(None, _) => return Ok(()),
@@ -212,7 +212,7 @@ impl Hold {
                 Err(RenewError::Lost(_)) => return,
                 Err(RenewError::Store(error)) => {
                     failing = true;
-                    warn!(lease = %self.store.key(), holder = %self.tenure.holder, %error, "renewing the cluster lock failed, trying again");
+                    warn!(lease = %self.store.key(), holder = %self.tenure.holder, %error, "failed to renew the cluster lock; retrying");
                 }
             }
         }

@@ -1,4 +1,4 @@
-//! The Lease object as the lock sees it, and the few calls the lock makes on it.
+//! The Lease fields that the lock uses, and the storage interface for them.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -118,16 +118,14 @@ pub struct LeaseWrite {
 pub enum LeaseError {
     /// The write was refused because the Lease is not the one that was read: 409, also
     /// `AlreadyExists` on a create, and 404 on a replace.
-    #[error("the Lease was changed by somebody else since it was read")]
+    #[error("another client modified the Lease at the same time")]
     Conflict,
     /// The write may or may not have been applied, or may yet be: a timeout, a lost connection,
     /// 500 or 504 from the API server.
-    #[error(
-        "the API server's answer was lost, so that the Lease may or may not have been written: {0}"
-    )]
+    #[error("the result of the Lease update is unknown: {0}")]
     Unknown(String),
     /// The call was certainly not applied: refused (403, 422, 429), or never sent.
-    #[error("the Lease could not be read or written: {0}")]
+    #[error("the Lease request failed: {0}")]
     Other(String),
 }
 

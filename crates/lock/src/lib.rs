@@ -1,20 +1,15 @@
-//! The lock of one cluster: who may disrupt it, one operation at a time.
+//! The cluster lock, which allows one disruptive operation at a time.
 //!
-//! The lock is a Lease object, held by an *operation* (a removal, a reset, …) that one agent
-//! instance carries out. This crate is its protocol over the small [`LeaseStore`] trait and
-//! knows neither Kubernetes clients nor Talos:
+//! The lock is a Lease, held by an operation (such as a removal) that one agent instance runs. This
+//! crate implements the protocol over [`LeaseStore`], without a Kubernetes or Talos client. Its
+//! decisions are pure functions in [`protocol`], shared with the model checker.
 //!
-//! - [`protocol`] decides, as pure functions: who may take, renew, release. The shipping code
-//!   and the model checker (`tests/model.rs`) call the same ones.
-//! - [`acquire_disruptive`] is the only maker of a [`DisruptiveLock`], the witness that every
-//!   disruptive call demands. It asks the [`View`] before and after the Lease write.
-//! - [`DisruptiveLock::permit`] is the only maker of a [`Permit`], which one irreversible call
-//!   consumes; it renews the Lease and is good for seconds.
-//! - [`LockManager`] is what a process knows: what it has watched, by its own clock, and which
-//!   locks its own tasks hold.
+//! Only [`acquire_disruptive`] creates a [`DisruptiveLock`]; it checks the [`View`] before and
+//! after the Lease write. Only [`DisruptiveLock::permit`] creates a [`Permit`], which is valid for
+//! seconds and is consumed by one irreversible call. [`LockManager`] holds the process's state.
 //!
-//! No decision asks the wall clock or a time written in a Lease: expiry is what this process
-//! watched stand still, by a monotonic clock that counts suspended time ([`clock`]).
+//! Expiry never depends on the wall clock or on a timestamp in the Lease. A Lease has expired once
+//! this process has observed it unchanged for its duration on a monotonic [`clock`].
 
 mod abandoned;
 mod acquire;

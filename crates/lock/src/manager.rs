@@ -1,4 +1,4 @@
-//! What one process knows of the locks: what it has watched, and what its own tasks hold.
+//! Tracks the Leases that this process has observed and the locks that its tasks hold.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, Hasher, RandomState};

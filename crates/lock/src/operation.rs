@@ -1,4 +1,4 @@
-//! Who holds a lock: an operation, carried out by an agent instance.
+//! The identity of a lock holder: an operation and the agent instance that runs it.
 
 use std::fmt;
 

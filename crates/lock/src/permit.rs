@@ -1,8 +1,8 @@
-//! The right to send one irreversible call.
+//! Permits, each of which authorizes one irreversible Talos call.
 //!
-//! The order that the types leave: take an [`IntentWritten`] mark and write the intent to the
-//! machine's status; [`DisruptiveLock::permit`] renews the Lease; read once more all that the
-//! step relies on; [`Permit::begin`]; send; [`Sending::finish`].
+//! The types enforce this order: create an [`IntentWritten`] and record the intent in the machine's
+//! status; renew the Lease with [`DisruptiveLock::permit`]; read the step's inputs again; call
+//! [`Permit::begin`]; send the request; call [`Sending::finish`].
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,7 +25,7 @@ pub struct IntentWritten {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PermitError {
     /// The lock is lost.
-    #[error("no call of {step} is sent: the cluster lock is lost: {lost}")]
+    #[error("the {step} request was not sent because the cluster lock was lost: {lost}")]
     Lost {
         /// The step asked for.
         step: String,
@@ -34,7 +34,7 @@ pub enum PermitError {
     },
     /// The renewal came too late after the intent.
     #[error(
-        "no call of {step} is sent: its intent was written {age:?} before the renewal of the cluster lock, more than {limit:?}; it is withdrawn and the step begins anew"
+        "the {step} request was not sent and will be retried: renewing the cluster lock took until {age:?} after the request was recorded (limit {limit:?})"
     )]
     IntentTooOld {
         /// The step asked for.
@@ -47,14 +47,16 @@ pub enum PermitError {
     /// The intent was written under another hold of the lock, so that whoever held it in between
     /// may have settled it.
     #[error(
-        "no call of {step} is sent: its intent was written under an earlier hold of the cluster lock"
+        "the {step} request was not sent because the cluster lock was reacquired after the request was recorded"
     )]
     IntentOfAnotherHold {
         /// The step asked for.
         step: String,
     },
     /// The renewal failed, or nobody knows whether it did.
-    #[error("{step} was not sent: the cluster lock could not be renewed: {source}")]
+    #[error(
+        "the {step} request was not sent because the cluster lock could not be renewed: {source}"
+    )]
     Store {
         /// The step asked for.
         step: String,
@@ -68,7 +70,7 @@ pub enum PermitError {
 pub enum PermitStale {
     /// The call was not sent in time.
     #[error(
-        "{step} was not sent: {age:?} passed since the cluster lock was renewed for it, more than {limit:?}"
+        "the {step} request was not sent because the final safety checks took {age:?} (limit {limit:?})"
     )]
     TooLate {
         /// The step.
@@ -79,7 +81,7 @@ pub enum PermitStale {
         limit: Duration,
     },
     /// The lock is lost.
-    #[error("{step} was not sent: the cluster lock is lost: {lost}")]
+    #[error("the {step} request was not sent because the cluster lock was lost: {lost}")]
     Lost {
         /// The step.
         step: String,

@@ -1,14 +1,15 @@
-//! The lock's decisions as pure functions of what was read and of this process' own clock.
+//! The lock protocol, as pure functions of the Lease and this process's clock.
 //!
-//! Shipping code and the model checker (`tests/model.rs`) both go through these. The rules, each with a model run that fails without it:
+//! The agent and the model checker both use these functions. The model fails without any one of
+//! these rules:
 //!
-//! 1. Every write carries the resourceVersion of the very record that was judged.
-//! 2. Taken only when free, one's own, handed over, or expired; renewed and released only when
-//!    the record judged is one's own.
-//! 3. Expired means: watched standing unchanged for its full duration by one's own clock.
+//! 1. Every write carries the resourceVersion of the record that was evaluated.
+//! 2. A Lease is acquired only when it is free, already ours, handed over or expired. Only its
+//!    holder renews or releases it.
+//! 3. A Lease has expired once it was observed unchanged for its full duration on the local clock.
 //! 4. A call is sent within seconds of a renewal that followed its intent.
-//! 5. After a lost answer the Lease is read again, and only what one wrote oneself is believed.
-//! 6. Every acquisition counts `leaseTransitions` up: with the UID that is the fencing token.
+//! 5. After a lost response, the write counts only if reading the Lease back confirms it.
+//! 6. Every acquisition increments `leaseTransitions`, which together with the UID is the fencing token.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -188,13 +189,13 @@ pub enum Lost {
     #[error("the Lease was deleted")]
     Deleted,
     /// The Lease has another UID.
-    #[error("the Lease was deleted and made anew")]
+    #[error("the Lease was deleted and recreated")]
     Replaced,
     /// The Lease names nobody.
-    #[error("somebody took the holder out of the Lease")]
+    #[error("another client cleared the Lease's holderIdentity")]
     Cleared,
     /// The Lease names another.
-    #[error("the Lease is now held by {holder}")]
+    #[error("the Lease is now held by {holder:?}")]
     Taken {
         /// Who, as the Lease says.
         holder: String,
@@ -209,9 +210,7 @@ pub enum Lost {
     },
     /// No renewal succeeded in time (an API server that did not answer, or this process was
     /// frozen): others may have taken the Lease without our seeing it.
-    #[error(
-        "no renewal succeeded for {silent:?}; others may take the Lease soon, so it is given up after {limit:?}"
-    )]
+    #[error("the Lease could not be renewed for {silent:?} (limit {limit:?})")]
     NotRenewed {
         /// Since the last renewal was sent, by our clock.
         silent: Duration,

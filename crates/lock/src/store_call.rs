@@ -1,4 +1,4 @@
-//! Calls to the store, each with an end.
+//! Reads and writes the Lease with timeouts, and resolves writes whose response was lost.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ pub(crate) async fn get(
         .await
         .unwrap_or_else(|_| {
             Err(LeaseError::Other(format!(
-                "no answer to a read within {limit:?}"
+                "the read timed out after {limit:?}"
             )))
         })
 }
@@ -39,7 +39,7 @@ async fn put(
     };
     tokio::time::timeout(limit, call).await.unwrap_or_else(|_| {
         Err(LeaseError::Unknown(format!(
-            "no answer to a write within {limit:?}"
+            "the write timed out after {limit:?}"
         )))
     })
 }
@@ -65,7 +65,7 @@ pub(crate) async fn write(
             }
             Ok(seen) => Ok(Written::Not(seen, error)),
             Err(read) => Err(LeaseError::Unknown(format!(
-                "{error}; reading it again failed too: {read}"
+                "{error}; reading the Lease back also failed: {read}"
             ))),
         },
     }

@@ -1,4 +1,4 @@
-//! What the lock asks about the cluster behind it; the agent answers by direct reads.
+//! The cluster state that acquisition checks. The agent implements it with uncached reads.
 
 use async_trait::async_trait;
 

@@ -1,4 +1,4 @@
-//! Which TalosCluster governs a machine.
+//! Determines which TalosCluster manages a machine, and detects duplicate TalosClusters.
 
 use ichor_api::machine::MachineIdentity;
 use ichor_api::{TalosCluster, TalosMachine, names};
@@ -80,8 +80,7 @@ pub fn duplicate_of(
     let mut older = clusters.iter().filter(|other| age(other) < age(cluster));
     older.find(same_etcd).map(|other| {
         format!(
-            "TalosCluster {}/{} reports the same etcd members and is older: nothing disruptive runs under this object. \
-             Delete one of the two (deletionPolicy Orphan leaves the machines as they are)",
+            "operations are blocked because the older TalosCluster {}/{} manages the same etcd members. Delete one of the two TalosClusters with deletionPolicy Orphan, which leaves the machines running",
             other.metadata.namespace.as_deref().unwrap_or_default(),
             other.metadata.name.as_deref().unwrap_or_default()
         )

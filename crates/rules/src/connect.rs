@@ -1,4 +1,4 @@
-//! The one way that every part connects to the API server.
+//! Builds the Kubernetes client that the agent, the webhook and the plugin use.
 //!
 //! kube's own constructors leave Nagle's algorithm on (some 40 ms on every fresh
 //! connection) and retry 429, 503 and 504 for every request. Here only reads are retried: the
@@ -49,7 +49,7 @@ pub enum ConnectError {
     #[error("failed to set up the connection to the API server: {0}")]
     Config(#[source] Box<kube::Error>),
     /// A proxy of a kind that is not spoken.
-    #[error("the proxy {0} cannot be used: http:// and socks5:// proxies can")]
+    #[error("unsupported proxy {0}: use an http:// or socks5:// URL")]
     Proxy(String),
 }
 

@@ -1,7 +1,7 @@
-//! Who counts.
+//! Counts the control planes for the quorum rules.
 //!
-//! A stale count errs high, and high is the side that loses quorum. So the count that
-//! the rules take is a type of its own, made here alone, from a direct read.
+//! A stale count can be too high, which risks quorum. The count therefore has its own type, which
+//! can be built only from an uncached read.
 
 use std::collections::BTreeSet;
 

@@ -1,8 +1,12 @@
-//! What a Secret may be used for: what it says itself. Whoever writes a TalosCluster may name
-//! any Secret in it, also those that they may not read.
+//! Checks that a Secret is labeled for the purpose that it is used for.
+//!
+//! Without the label, the author of a TalosCluster could make the agent use a Secret that they have
+//! no permission to read.
 
 use ichor_api::names::CREDENTIALS;
 use k8s_openapi::api::core::v1::Secret;
+
+use crate::shell::Command;
 
 /// What credentials are for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,9 +48,13 @@ pub fn is_for(secret: &Secret, purpose: Purpose) -> Result<(), String> {
     let namespace = secret.metadata.namespace.as_deref().unwrap_or_default();
     let name = secret.metadata.name.as_deref().unwrap_or_default();
     let purpose = purpose.as_str();
+    let label = Command::new("kubectl label secret")
+        .namespace(namespace)
+        .arg(name)
+        .arg(format_args!("{CREDENTIALS}={purpose}"))
+        .words("--overwrite");
     Err(format!(
-        "Secret {namespace}/{name} does not say that it is for {purpose}, so it is not used; if it is: \
-         kubectl label secret -n {namespace} {name} {CREDENTIALS}={purpose} --overwrite"
+        "Secret {namespace}/{name} is not labeled as {purpose} credentials. To allow Ichor to use it: {label}"
     ))
 }
 
@@ -80,11 +88,10 @@ mod tests {
                 assert_eq!(is_for(&secret, wanted).is_ok(), said == wanted);
             }
         }
-        assert_eq!(
-            is_for(&secret(json!({})), Purpose::Talos).unwrap_err(),
-            "Secret default/s does not say that it is for talos, so it is not used; if it is: \
-             kubectl label secret -n default s ichor.maesh.dev/credentials=talos --overwrite"
-        );
+        let refusal = is_for(&secret(json!({})), Purpose::Talos).unwrap_err();
+        let label =
+            "kubectl label secret -n default s ichor.maesh.dev/credentials=talos --overwrite";
+        assert!(refusal.ends_with(label), "{refusal}");
     }
 
     #[test]

@@ -1,9 +1,11 @@
-//! The rules that a deletion meets before etcd is asked: quorum, declared count, adopted.
+//! The `quorum`, `declared-count` and `adopted` rules, which check a deletion without contacting
+//! etcd.
 
 use ichor_api::conditions::BlockedReason;
 use ichor_api::names;
 
 use crate::count::ApprovedControlPlanes;
+use crate::shell::Command;
 use crate::verdict::{Check, Rule};
 
 fn number(n: usize) -> i64 {
@@ -21,7 +23,7 @@ pub fn quorum(counted: &ApprovedControlPlanes, target: &str) -> Check {
             Rule::Quorum,
             Some((number(n), number(n))),
             format!(
-                "{target} is no voting control plane: removing it takes nothing from the {n} that are"
+                "{target} is not a voting etcd member, so the number of voting control planes stays at {n}"
             ),
         );
     }
@@ -33,8 +35,7 @@ pub fn quorum(counted: &ApprovedControlPlanes, target: &str) -> Check {
             BlockedReason::LastControlPlane,
             numbers,
             format!(
-                "{target} is the last control plane: removing it would leave none (1 now, 0 after). \
-                 Join and approve another two control planes first; to give up the whole cluster, delete its TalosCluster"
+                "cannot remove {target}, the last control plane (1 now, 0 after). Add two more control planes first. To decommission the whole cluster, delete its TalosCluster"
             ),
         );
     }
@@ -45,8 +46,7 @@ pub fn quorum(counted: &ApprovedControlPlanes, target: &str) -> Check {
             BlockedReason::QuorumWouldBreak,
             numbers,
             format!(
-                "removing {target} would leave {left} of {n} control planes, and {needed} are needed. Join and approve another control plane first. \
-                 Counted: {}. Not counted: those being deleted, not approved, or without a vote",
+                "removing {target} would leave {left} of {n} control planes, but quorum requires {needed}. Add another control plane first. Only approved, voting control planes that are not being removed count: {}",
                 list(counted.names())
             ),
         );
@@ -54,7 +54,7 @@ pub fn quorum(counted: &ApprovedControlPlanes, target: &str) -> Check {
     Check::proceed(
         Rule::Quorum,
         numbers,
-        format!("{n} control planes now, {left} after; {needed} are a majority of {n}"),
+        format!("{n} control planes now, {left} after; quorum requires {needed}"),
     )
 }
 
@@ -82,7 +82,9 @@ pub fn declared_count(
         return Check::proceed(
             Rule::DeclaredCount,
             Some((number(n), number(n))),
-            format!("{target} is no voting control plane"),
+            format!(
+                "{target} is not a voting etcd member, so spec.controlPlane.count does not apply"
+            ),
         );
     }
     let left = n.saturating_sub(1);
@@ -91,7 +93,9 @@ pub fn declared_count(
         return Check::proceed(
             Rule::DeclaredCount,
             numbers,
-            format!("{left} control planes after, {declared} declared"),
+            format!(
+                "{left} of {n} control planes would remain; spec.controlPlane.count is {declared}"
+            ),
         );
     }
     if health == TargetHealth::UnhealthyLong {
@@ -99,7 +103,7 @@ pub fn declared_count(
             Rule::DeclaredCount,
             numbers,
             format!(
-                "{left} after are fewer than the {declared} declared, but {target} has not been a healthy voter for 5 minutes: removing it is how the cluster heals"
+                "{target} has been unhealthy for 5 minutes, so it can be removed although only {left} of the {declared} control planes in spec.controlPlane.count would remain"
             ),
         );
     }
@@ -108,8 +112,7 @@ pub fn declared_count(
         BlockedReason::BelowDeclaredCount,
         numbers,
         format!(
-            "without {target} {left} of {n} control planes would be left, and this cluster declares {declared} (spec.controlPlane.count). \
-             Join another one first{}",
+            "removing {target} would leave {left} of {n} control planes, but spec.controlPlane.count is {declared}. Add another control plane first{}",
             // Lowering it helps only where what is left meets the next size down.
             if declared > 3 && left >= 3 {
                 ", or lower spec.controlPlane.count"
@@ -129,9 +132,10 @@ pub fn adopted(name: &str, approved: bool, has_finalizer: bool) -> Check {
             BlockedReason::Held,
             None,
             format!(
-                "control plane {name} is not adopted yet: it has no finalizer, so it would go without leaving etcd. \
-                 Try again in a few seconds; if that lasts, see whether the agent runs (kubectl -n {} get pods)",
-                names::AGENT_NAMESPACE
+                "control plane {name} has no finalizer yet, so deleting it would leave its etcd member behind. Try again in a few seconds. If the error persists, check that the agent is running: {}",
+                Command::new("kubectl")
+                    .namespace(names::AGENT_NAMESPACE)
+                    .words("get pods")
             ),
         );
     }

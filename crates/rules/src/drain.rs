@@ -1,8 +1,7 @@
-//! Which pods a drain moves, which it leaves, and which stop it.
+//! Decides whether a drain evicts a pod, skips it or is blocked by it.
 //!
-//! The filters and their order are `kubectl drain`'s, with the
-//! options of `spec.drain` in the place of its flags. Pure: the agent's drain and the
-//! plugin's plan ask the same functions.
+//! The filters and their order match `kubectl drain`, with `spec.drain` in place of its flags. The
+//! agent's drain and the plugin's plan share these functions.
 
 mod budget;
 mod selector;
@@ -109,10 +108,10 @@ impl RefuseReason {
     pub fn explain(self) -> &'static str {
         match self {
             Self::EmptyDir => {
-                "keeps data in an emptyDir volume, which an eviction would lose, and spec.drain.emptyDir is Refuse: save the data and delete the pod, or set it to Evict"
+                "has an emptyDir volume whose data would be lost. Save the data and delete the pod, or set spec.drain.emptyDir to Evict"
             }
             Self::Unmanaged => {
-                "has no controller that would make it again elsewhere, and spec.drain.unmanaged is Refuse: delete the pod, or set it to Evict"
+                "has no controller to recreate it on another Node. Delete the pod, or set spec.drain.unmanaged to Evict"
             }
         }
     }

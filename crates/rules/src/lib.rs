@@ -1,8 +1,8 @@
-//! Ichor's decisions: pure functions, one implementation each, used by webhook, agent
-//! and plugin alike.
+//! The safety rules and other decisions that the webhook, the agent and the plugin share.
 //!
-//! Only [`reader`], [`connect`] and what is built on them by name do I/O; [`count::count_approved`] is the only maker of
-//! the count that the quorum rule takes, so that no cached number can reach it.
+//! Rules are pure functions. Only [`reader`], [`connect`] and the functions that take a
+//! [`DirectReader`] perform I/O. The quorum rule accepts only a count from [`mod@count`], so a cached
+//! number cannot reach it.
 
 pub mod belonging;
 pub mod configuration;
@@ -17,9 +17,11 @@ pub mod local_data;
 pub mod owners;
 pub mod patch_text;
 pub mod reader;
+pub mod shell;
 pub mod taken_back;
 #[cfg(test)]
 pub(crate) mod testing;
+pub mod text;
 pub mod tracking;
 pub mod transition;
 pub mod unique;

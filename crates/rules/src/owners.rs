@@ -1,4 +1,4 @@
-//! Which TalosMachine an etcd member belongs to.
+//! Maps etcd members to their TalosMachines.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Direct reads: what a decision stands on comes from the API server, never from a cache.
+//! Uncached reads from the API server, which every safety decision is based on.
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -10,6 +10,8 @@ use serde_json::Value;
 use std::fmt::Debug;
 use std::time::Duration;
 
+use crate::text::printable;
+
 /// How many objects a page of a list holds at most: a large cluster's machines come in one.
 const PAGE: u32 = 1000;
 
@@ -17,7 +19,7 @@ const PAGE: u32 = 1000;
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// The API server did not answer as it should.
-    #[error("failed to read {what} from the API server: {source}")]
+    #[error("failed to read {what} from the API server: {}", api_cause(.source))]
     Api {
         /// What was read.
         what: String,
@@ -26,7 +28,7 @@ pub enum ReadError {
         source: Box<kube::Error>,
     },
     /// It did not answer in time.
-    #[error("the API server did not answer within {deadline:?} when asked for {what}")]
+    #[error("timed out after {deadline:?} reading {what} from the API server")]
     Timeout {
         /// What was read.
         what: String,
@@ -53,18 +55,27 @@ impl ReadError {
     /// prints them in.
     pub fn cause(&self) -> String {
         match self {
-            Self::Timeout { deadline, .. } => format!("no answer within {deadline:?}"),
-            Self::Api { source, .. } => match source.as_ref() {
-                kube::Error::Api(status) if status.reason.is_empty() => {
-                    format!("{} ({})", status.message, status.code)
-                }
-                kube::Error::Api(status) => {
-                    format!("{} ({} {})", status.message, status.code, status.reason)
-                }
-                other => other.to_string(),
-            },
+            Self::Timeout { deadline, .. } => format!("timed out after {deadline:?}"),
+            Self::Api { source, .. } => api_cause(source),
         }
     }
+}
+
+/// The API server's message and status code, without the debug output that kube appends.
+pub fn api_cause(error: &kube::Error) -> String {
+    let cause = match error {
+        kube::Error::Api(status) if status.reason.is_empty() => {
+            format!("{} ({})", status.message.trim_end(), status.code)
+        }
+        kube::Error::Api(status) => format!(
+            "{} ({} {})",
+            status.message.trim_end(),
+            status.code,
+            status.reason
+        ),
+        other => other.to_string(),
+    };
+    printable(&cause).into_owned()
 }
 
 /// A kind of somebody else's, known by its names alone.

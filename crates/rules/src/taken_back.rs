@@ -1,4 +1,4 @@
-//! Machines that have no object for a moment, since their removal was taken back.
+//! Reconstructs the TalosMachines that are being recreated after a canceled removal.
 
 use ichor_api::cluster::TakenBack;
 use ichor_api::{TalosCluster, TalosMachine, names};

@@ -1,4 +1,4 @@
-//! Whether a cluster is between two stable sizes.
+//! The `transitioning` rule: other operations wait while control plane membership is changing.
 
 use ichor_api::conditions::{BlockedReason, TransitioningReason};
 
@@ -20,7 +20,7 @@ pub fn transitioning(
     if even(approved) {
         causes.push((
             TransitioningReason::EvenControlPlaneCount,
-            format!("{approved} control planes are approved, an even number"),
+            format!("the cluster has an even number of approved control planes ({approved})"),
         ));
     }
     if let Some(members) = members {
@@ -29,7 +29,7 @@ pub fn transitioning(
             causes.push((
                 TransitioningReason::EvenVoterCount,
                 format!(
-                    "etcd has {voters} voters, an even number: it survives no more failures than {} would",
+                    "etcd has {voters} voting members, which tolerate no more failures than {}",
                     voters - 1
                 ),
             ));
@@ -37,7 +37,7 @@ pub fn transitioning(
         if let Some(joining) = members.joining().next() {
             causes.push((
                 TransitioningReason::LearnerPresent,
-                format!("etcd lists a member that does not vote yet: {joining}"),
+                format!("an etcd member is still joining: {joining}"),
             ));
         }
     }
@@ -62,14 +62,25 @@ pub fn may_disrupt(
             BlockedReason::ClusterTransitioning,
             None,
             format!(
-                "{message}. Wait until all control planes vote. Where their number is even, add one or remove one: this goes on by itself then"
+                "{message}. Wait for joining members to become voters, and add or remove a control plane if their number is even. The operation then continues automatically"
             ),
         ),
         Some((reason, _)) => Check::proceed(
             Rule::Transitioning,
             None,
-            format!("the cluster is transitioning ({reason}); this may end it"),
+            format!(
+                "control plane membership is changing ({reason}), and this operation may complete the change"
+            ),
         ),
-        None => Check::proceed(Rule::Transitioning, None, "the cluster is stable"),
+        None if members.is_none() => Check::proceed(
+            Rule::Transitioning,
+            None,
+            "the TalosMachines show no control plane membership change; etcd's member list was not checked",
+        ),
+        None => Check::proceed(
+            Rule::Transitioning,
+            None,
+            "no control plane membership change is in progress",
+        ),
     }
 }

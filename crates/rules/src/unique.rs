@@ -1,5 +1,5 @@
-//! What no two TalosMachines share: within a cluster the address and the Node's name, and in
-//! the whole installation the machine itself.
+//! Detects duplicate TalosMachines: the same address or Node name within a cluster, or the same
+//! machine anywhere in the installation.
 
 use std::net::IpAddr;
 
@@ -21,8 +21,7 @@ impl std::fmt::Display for Clash {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(
             f,
-            "{} {:?} belongs to TalosMachine {} already: no two machines of a cluster share one. \
-             Correct the one that is wrong; if {} is gone, delete it first",
+            "{} {:?} is already used by TalosMachine {} and must be unique in the cluster. Correct the value, or remove {} first if that machine no longer exists",
             self.field, self.value, self.with, self.with
         )
     }
@@ -259,10 +258,10 @@ mod tests {
         one.metadata.deletion_timestamp = Some(time());
         let clash = clash(&[one, two.clone()], &two).expect("they share an address");
         assert_eq!((clash.with.as_str(), clash.field), ("cp-1", "spec.address"));
+        let message = clash.to_string();
         assert!(
-            clash
-                .to_string()
-                .contains("\"192.0.2.1\" belongs to TalosMachine cp-1")
+            message.contains("192.0.2.1") && message.contains("cp-1"),
+            "{message}"
         );
     }
 

@@ -1,4 +1,4 @@
-//! What a rule answers.
+//! The result of evaluating a safety rule.
 
 use ichor_api::conditions::BlockedReason;
 use serde::Serialize;
@@ -29,6 +29,8 @@ pub enum Rule {
     Adopted,
     /// The cluster lock.
     Lock,
+    /// A machine that is reinstalled needs a usable join configuration.
+    Rejoin,
 }
 
 impl Rule {
@@ -46,6 +48,7 @@ impl Rule {
             Self::LocalData => "local-data",
             Self::Adopted => "adopted",
             Self::Lock => "lock",
+            Self::Rejoin => "rejoin",
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Where a node's API listens.
+//! Parses the address of a machine's Talos API.
 
 use std::fmt;
 
@@ -19,7 +19,7 @@ pub struct NodeAddress {
 /// An address that cannot be dialled.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{address:?} is no node address: {why}; write a host name or an IP address, with a port if it is not {DEFAULT_PORT}"
+    "invalid machine address {address:?}: {why}. Use HOST or HOST:PORT (the default port is {DEFAULT_PORT})"
 )]
 pub struct BadAddress {
     /// What was given.
@@ -38,11 +38,11 @@ impl NodeAddress {
         let (host, port) = if let Some(rest) = address.strip_prefix('[') {
             let (host, after) = rest
                 .split_once(']')
-                .ok_or_else(|| bad("the bracket is not closed"))?;
+                .ok_or_else(|| bad("the closing bracket is missing"))?;
             match after.strip_prefix(':') {
                 Some(port) => (host, Some(port)),
                 None if after.is_empty() => (host, None),
-                None => return Err(bad("something other than a port follows the bracket")),
+                None => return Err(bad("only a port may follow the closing bracket")),
             }
         } else {
             match address.split_once(':') {
@@ -55,7 +55,7 @@ impl NodeAddress {
                 .parse()
                 .ok()
                 .filter(|port| *port != 0)
-                .ok_or_else(|| bad("the port is no number from 1 to 65535"))?,
+                .ok_or_else(|| bad("the port must be a number from 1 to 65535"))?,
             None => DEFAULT_PORT,
         };
         let parsed = Self {

@@ -1,4 +1,4 @@
-//! One node's API over mTLS: the reads.
+//! The mTLS client for one machine's Talos API, and its read-only calls.
 
 use std::future::Future;
 use std::time::Duration;
@@ -188,7 +188,7 @@ impl TalosClient {
             .and_then(|resource| resource.spec)
             .unwrap_or_default();
         M::decode(spec.proto_spec.as_slice())
-            .map_err(|error| self.odd(kind, &format!("its spec cannot be decoded: {error}")))
+            .map_err(|error| self.odd(kind, &format!("failed to decode the resource: {error}")))
     }
 
     /// An answer that makes no sense: it answered, and we may not act on it.
@@ -203,8 +203,11 @@ impl TalosClient {
     fn one<T>(&self, method: &str, mut messages: Vec<T>) -> Result<T, CallError> {
         match (messages.pop(), messages.is_empty()) {
             (Some(message), true) => Ok(message),
-            (Some(_), false) => Err(self.odd(method, "several nodes answered where one was asked")),
-            (None, _) => Err(self.odd(method, "the answer is empty")),
+            (Some(_), false) => Err(self.odd(
+                method,
+                "expected a response from one machine, but received several",
+            )),
+            (None, _) => Err(self.odd(method, "the response is empty")),
         }
     }
 
@@ -238,6 +241,7 @@ impl TalosClient {
                 path: disk.device_name,
                 size: disk.size,
                 model: disk.model,
+                system: disk.system_disk,
             })
             .collect())
     }
@@ -245,7 +249,8 @@ impl TalosClient {
     /// The configuration that the machine runs with, whole. It holds the cluster's keys.
     pub async fn configuration(&self) -> Result<String, CallError> {
         let coordinates = at("config", MACHINE_CONFIGS, "v1alpha1");
-        self.text(self.get(&coordinates).await?.unwrap_or_default())
+        let missing = || self.odd(MACHINE_CONFIGS, "the machine reports no configuration");
+        self.text(self.get(&coordinates).await?.ok_or_else(missing)?)
     }
 
     /// The configuration that the machine runs with, and the one that it boots with; none: it was given none since
@@ -305,7 +310,7 @@ impl TalosClient {
                     return Ok(Response::new(resource));
                 }
             }
-            Err(Status::unavailable("the watch has ended"))
+            Err(Status::unavailable("the watch closed unexpectedly"))
         };
         let resource = self.read("Watch", next).await?;
         self.text(self.decode(MACHINE_CONFIGS, resource)?)
@@ -313,7 +318,12 @@ impl TalosClient {
 
     fn text(&self, config: specs::MachineConfig) -> Result<String, CallError> {
         let text = String::from_utf8(config.yaml_marshalled);
-        text.map_err(|_| self.odd(MACHINE_CONFIGS, "it is no text"))
+        text.map_err(|_| {
+            self.odd(
+                MACHINE_CONFIGS,
+                "the machine configuration is not valid UTF-8",
+            )
+        })
     }
 
     /// Talos' own ID of this installation. It lies on STATE: wiped and configured again, a machine has another.
@@ -321,7 +331,7 @@ impl TalosClient {
         let coordinates = at("cluster", "Identities.cluster.talos.dev", "local");
         let identity: specs::Identity = self.get(&coordinates).await?.unwrap_or_default();
         if identity.node_id.is_empty() {
-            Err(self.odd("Identity", "the node has no identity yet"))
+            Err(self.odd("Identity", "the machine has no Talos node ID yet"))
         } else {
             Ok(identity.node_id)
         }
@@ -466,7 +476,7 @@ impl TalosClient {
         status
             .member_status
             .map(EtcdStatus::from)
-            .ok_or_else(|| self.odd("EtcdStatus", "the answer is empty"))
+            .ok_or_else(|| self.odd("EtcdStatus", "the response is empty"))
     }
 
     /// The alarms that this node's own etcd knows of.
@@ -622,7 +632,7 @@ impl TalosClient {
             match stream.message().await? {
                 Some(_) => Ok(stream),
                 None => Err(Status::unavailable(
-                    "the event stream ended before it began",
+                    "the event stream closed before its first event",
                 )),
             }
         };
@@ -680,7 +690,7 @@ impl TalosClient {
             Err(_) => {
                 return Err(late(
                     Kind::Read,
-                    &self.label("its identity"),
+                    &self.label("identity check"),
                     self.options.read_deadline,
                 ));
             }

@@ -1,4 +1,4 @@
-//! A talosconfig: where a cluster's nodes are and the credentials for them.
+//! Parses a talosconfig into endpoints and TLS credentials.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,7 +21,7 @@ const STANDARD_KEY_LABEL: &str = "PRIVATE KEY";
 pub enum ConfigError {
     /// There is none, or it names no context.
     #[error(
-        "the talosconfig is missing or empty: put one into the Secret under the key `talosconfig`"
+        "the talosconfig is missing or empty. Store it in the Secret under the key `talosconfig`"
     )]
     Missing,
     /// It cannot be read.
@@ -29,7 +29,7 @@ pub enum ConfigError {
     Malformed(String),
     /// The client certificate is past its end.
     #[error(
-        "the talosconfig's client certificate expired at {0}: make a new one (`talosctl config new`) and put it into the Secret"
+        "the talosconfig's client certificate expired at {0}. Create a new talosconfig with `talosctl config new` and update the Secret"
     )]
     Expired(Timestamp),
 }
@@ -89,13 +89,13 @@ impl TalosConfig {
         }
         // The library's own message would quote the file, and the file holds a key.
         let file: File = serde_saphyr::from_str(text)
-            .map_err(|_| malformed("it is no YAML of the form `context: NAME, contexts: {NAME: {endpoints, ca, crt, key}}`".to_owned()))?;
+            .map_err(|_| malformed("expected YAML of the form `context: NAME, contexts: {NAME: {endpoints, ca, crt, key}}`".to_owned()))?;
         let mut contexts = file.contexts.unwrap_or_default();
         let name = match file.context.filter(|name| !name.is_empty()) {
             Some(name) => name,
             None if contexts.len() > 1 => {
                 return Err(malformed(
-                    "it has several contexts and names none as the current one".to_owned(),
+                    "`context` must select one of the entries in `contexts`".to_owned(),
                 ));
             }
             None => contexts
@@ -106,8 +106,8 @@ impl TalosConfig {
         };
         let context = contexts
             .remove(&name)
-            .ok_or_else(|| malformed("its current context is not among its contexts".to_owned()))?
-            .ok_or_else(|| malformed("its current context is empty".to_owned()))?;
+            .ok_or_else(|| malformed("`context` does not match an entry in `contexts`".to_owned()))?
+            .ok_or_else(|| malformed("the current context is empty".to_owned()))?;
 
         let ca_pem = pem(context.ca.as_deref(), "ca")?;
         let cert_pem = pem(context.crt.as_deref(), "crt")?;
@@ -145,47 +145,46 @@ fn pem(field: Option<&str>, name: &str) -> Result<String, ConfigError> {
     let field = field
         .map(str::trim)
         .filter(|field| !field.is_empty())
-        .ok_or_else(|| ConfigError::Malformed(format!("its context has no `{name}`")))?;
+        .ok_or_else(|| ConfigError::Malformed(format!("the current context has no `{name}`")))?;
     let bytes = base64::engine::general_purpose::STANDARD
         .decode(field.split_whitespace().collect::<String>())
         .map_err(|_| ConfigError::Malformed(format!("`{name}` is not base64")))?;
     String::from_utf8(bytes)
-        .map_err(|_| ConfigError::Malformed(format!("`{name}` is not base64 of PEM")))
+        .map_err(|_| ConfigError::Malformed(format!("`{name}` is not base64-encoded PEM")))
 }
 
 fn expiry(cert_pem: &str) -> Result<Timestamp, ConfigError> {
     let malformed = |why: &str| ConfigError::Malformed(format!("`crt` {why}"));
     let der = CertificateDer::from_pem_slice(cert_pem.as_bytes())
-        .map_err(|_| malformed("holds no PEM certificate"))?;
+        .map_err(|_| malformed("contains no PEM certificate"))?;
     let (_, certificate) = x509_parser::parse_x509_certificate(&der)
-        .map_err(|_| malformed("holds no X.509 certificate"))?;
+        .map_err(|_| malformed("is not a valid X.509 certificate"))?;
     Timestamp::from_second(certificate.validity().not_after.timestamp())
-        .map_err(|_| malformed("ends at a time that does not exist"))
+        .map_err(|_| malformed("has an invalid expiration time"))
 }
 
 fn client_tls(ca_pem: &str, cert_pem: &str, key_pem: &str) -> Result<ClientConfig, ConfigError> {
     let malformed = |why: String| ConfigError::Malformed(why);
     let mut roots = RootCertStore::empty();
     for certificate in CertificateDer::pem_slice_iter(ca_pem.as_bytes()) {
-        let certificate = certificate.map_err(|_| {
-            malformed("`ca` holds something other than PEM certificates".to_owned())
-        })?;
+        let certificate =
+            certificate.map_err(|_| malformed("`ca` contains invalid PEM data".to_owned()))?;
         roots
             .add(certificate)
-            .map_err(|error| malformed(format!("`ca` holds no usable certificate: {error}")))?;
+            .map_err(|error| malformed(format!("`ca` contains an invalid certificate: {error}")))?;
     }
     if roots.is_empty() {
-        return Err(malformed("`ca` holds no PEM certificate".to_owned()));
+        return Err(malformed("`ca` contains no PEM certificate".to_owned()));
     }
     let chain = CertificateDer::pem_slice_iter(cert_pem.as_bytes())
         .collect::<Result<Vec<_>, _>>()
-        .map_err(|_| malformed("`crt` holds something other than PEM certificates".to_owned()))?;
+        .map_err(|_| malformed("`crt` contains invalid PEM data".to_owned()))?;
     let key = PrivateKeyDer::from_pem_slice(key_pem.as_bytes())
-        .map_err(|_| malformed("`key` holds no PEM private key".to_owned()))?;
+        .map_err(|_| malformed("`key` contains no PEM private key".to_owned()))?;
     let mut tls = tls_builder()
         .with_root_certificates(roots)
         .with_client_auth_cert(chain, key)
-        .map_err(|error| malformed(format!("`crt` and `key` cannot be used together: {error}")))?;
+        .map_err(|error| malformed(format!("`crt` and `key` are not a valid key pair: {error}")))?;
     tls.alpn_protocols = vec![b"h2".to_vec()];
     Ok(tls)
 }

@@ -1,4 +1,4 @@
-//! What can become of a call.
+//! Classifies failed Talos calls, in particular by whether the node may have acted on them.
 
 use std::error::Error;
 use std::fmt::Write as _;
@@ -12,10 +12,10 @@ use crate::transport::DialError;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
     /// No answer, and the call changed nothing: it was a read, or it never left this process.
-    #[error("the Talos API did not answer: {0}")]
+    #[error("the Talos API is unreachable: {0}")]
     Unreachable(String),
     /// The node answered, and refused. Of an irreversible call it is certain that nothing was done.
-    #[error("Talos refused the call ({code:?}): {message}")]
+    #[error("Talos returned an error ({code:?}): {message}")]
     Refused {
         /// The gRPC code; Talos uses `Unknown` for most of its own errors and all of etcd's.
         code: Code,
@@ -24,18 +24,18 @@ pub enum CallError {
     },
     /// The node does not accept our credentials, or its certificate is not of the authority that
     /// the talosconfig names. Nothing was done.
-    #[error("the Talos credentials do not fit this node: {0}")]
+    #[error("the talosconfig is not valid for this machine: {0}")]
     Credentials(String),
     /// An irreversible call was sent, and no answer came back, or one that does not say whether it
     /// was carried out. It may have been, or may still be: look at the node before anything else is
     /// done. It is never sent again here.
-    #[error("the call was sent, and what became of it is not known: {0}")]
+    #[error("the request was sent, but its result is unknown: {0}")]
     UnknownOutcome(String),
     /// This release of Talos, or this kind of machine, does not have the call. Nothing was done.
-    #[error("the node does not have this call: {0}")]
+    #[error("this machine's Talos API does not support the request: {0}")]
     NotSupported(String),
     /// The permit for this call was no longer fresh when it was to be sent. Nothing was sent.
-    #[error("not sent: {0}")]
+    #[error("canceled before sending: {0}")]
     PermitStale(String),
 }
 
@@ -60,7 +60,9 @@ pub(crate) fn chain(error: &(dyn Error + 'static)) -> String {
         let io = cause.downcast_ref::<std::io::Error>();
         let cause_text = match io.map(std::io::Error::kind) {
             // rustls adds a page on what that means to a developer.
-            Some(std::io::ErrorKind::UnexpectedEof) => "the connection broke off".to_owned(),
+            Some(std::io::ErrorKind::UnexpectedEof) => {
+                "the connection closed unexpectedly".to_owned()
+            }
             _ => cause.to_string(),
         };
         // Its number says nothing more.
@@ -140,7 +142,7 @@ fn no_member_was_removed(message: &str) -> bool {
 
 /// No answer within the deadline.
 pub(crate) fn late(kind: Kind, what: &str, deadline: Duration) -> CallError {
-    kind.unanswered(format!("{what}: no answer within {deadline:?}"))
+    kind.unanswered(format!("{what}: timed out after {deadline:?}"))
 }
 
 /// Reads a failed call's status: did the node answer, and if not, did the call leave us?
@@ -171,7 +173,7 @@ pub(crate) fn classify(kind: Kind, what: &str, status: &Status) -> CallError {
         Code::Unimplemented => CallError::NotSupported(format!("{what}: {message}")),
         Code::Unauthenticated => CallError::Credentials(format!("{what}: {message}")),
         Code::PermissionDenied if message.contains("not authorized") => CallError::Credentials(
-            format!("{what}: {message} (the client certificate's roles do not allow it)"),
+            format!("{what}: {message} (the client certificate lacks the required Talos role)"),
         ),
         code if !broken_off && kind.is_refusal(code, &message) => {
             CallError::Refused { code, message }

@@ -1,8 +1,8 @@
-//! A node's events, and by them what became of a reset.
+//! Follows a machine's event stream to learn the result of a reset.
 //!
-//! A reset's answer only says that the request was accepted: the work runs afterwards, and where
-//! another sequence holds the node it never starts. So the stream is
-//! opened, and confirmed by the node, before the reset is sent.
+//! The response to a reset only means that the request was accepted. The reset runs afterwards, and
+//! never starts if another sequence is running. The stream is therefore opened and confirmed before
+//! the reset is sent.
 
 use std::time::Duration;
 

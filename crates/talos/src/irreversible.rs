@@ -1,8 +1,8 @@
-//! The calls that cannot be taken back.
+//! The Talos calls that cannot be undone.
 //!
-//! Each takes a [`Permit`] by value: one renewal of the cluster lock allows one call, sent within
-//! that permit's time. None is ever sent twice: where no answer comes the
-//! result is [`CallError::UnknownOutcome`], and whoever called looks at the node.
+//! Each consumes a [`Permit`], so one renewal of the cluster lock authorizes one call. No call is
+//! retried: a lost response returns [`CallError::UnknownOutcome`], and the caller must then inspect
+//! the machine.
 
 use std::future::Future;
 use std::time::Duration;
@@ -37,13 +37,15 @@ pub enum ApplyMode {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PartitionsError {
     /// None was named, and Talos would wipe the whole disk.
-    #[error("no partition is named, and Talos reads that as the whole disk")]
+    #[error("a reset must name at least one partition, or Talos would wipe the whole disk")]
     Empty,
     /// A name that is none.
-    #[error("{0:?} is no partition's name")]
+    #[error("invalid partition name {0:?}")]
     BadName(String),
     /// The machine's volumes do not show what has to be wiped.
-    #[error("the machine does not show its partition {0}: look at `talosctl get volumestatus`")]
+    #[error(
+        "the machine reports no {0} partition. Check its volumes: talosctl -n NODE get volumestatus"
+    )]
     NotShown(&'static str),
 }
 
@@ -167,7 +169,7 @@ impl TalosClient {
                 .lost
                 .map_or_else(String::new, |lost| format!(": {lost}"));
             return Err(CallError::UnknownOutcome(format!(
-                "{label}: the cluster lock was lost while the call ran{lost}"
+                "{label}: the cluster lock was lost during the request{lost}"
             )));
         }
         match answer {
@@ -361,7 +363,7 @@ impl TalosClient {
             first
         };
         if now != base {
-            let why = "somebody has changed the configuration meanwhile";
+            let why = "the machine configuration changed after Ichor read it";
             return Err(CallError::PermitStale(why.to_owned()));
         }
         let (mode, within) = match mode {

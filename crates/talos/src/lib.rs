@@ -1,16 +1,11 @@
-//! The Talos API as Ichor uses it: messages, one client per node, and what the answers mean.
+//! A client for the parts of the Talos API that Ichor uses.
 //!
-//! - [`config`]: a talosconfig and the credentials in it.
-//! - [`client`]: one node's API over mTLS. Reads, each with a deadline of its own.
-//! - [`irreversible`]: the calls that cannot be taken back. Each takes an
-//!   [`ichor_lock::Permit`] by value, is sent at most once, and says so when its outcome is unknown.
-//! - [`events`]: a node's event stream, and what became of a reset.
-//! - [`maintenance`]: is a machine without configuration there, and which one is it.
-//! - [`proto`]: the messages, with server stubs for the tests.
+//! [`config`] parses a talosconfig, [`client`] reads from a machine, and [`irreversible`] sends the
+//! calls that need an [`ichor_lock::Permit`]. [`events`] follows resets, [`maintenance`] probes
+//! unconfigured machines, and [`proto`] holds the generated messages.
 //!
-//! Ichor talks to each node directly and to one node per client: it never sends the `node` or
-//! `nodes` metadata by which Talos forwards calls, so no call can reach another node than the
-//! one that was dialled.
+//! Each client connects directly to one machine. It never sends the `node` or `nodes` metadata that
+//! makes Talos forward a call, so no call can reach another machine.
 
 pub mod address;
 pub mod client;

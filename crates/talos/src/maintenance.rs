@@ -1,9 +1,8 @@
-//! Is a machine without configuration at an address, and which one is it?
+//! Detects and identifies a machine in maintenance mode.
 //!
-//! Such a machine serves its API under a certificate that it made up at boot, to anybody. So the
-//! probe verifies nothing, presents nothing and sends nothing but the names of three resources; and
-//! its answer only says what *some* machine at that address claims. Addresses move after a wipe:
-//! compare the hardware UUID.
+//! Such a machine serves its API to any client with a self-signed certificate. The probe therefore
+//! verifies no certificate and sends no credentials, and the response is unauthenticated. Addresses
+//! can change after a wipe, so callers must compare the hardware UUID.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -42,10 +41,10 @@ pub struct Maintenance {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProbeError {
     /// Something answers there, and it is no machine in maintenance: a configured one wants a certificate.
-    #[error("no machine in maintenance mode there: {0}")]
+    #[error("the machine is not in maintenance mode: {0}")]
     NotMaintenance(String),
     /// Nothing answers there.
-    #[error("nothing answers there: {0}")]
+    #[error("the machine is unreachable: {0}")]
     Unreachable(String),
 }
 
@@ -81,7 +80,7 @@ pub async fn meet(
         let stage = client.machine_status().await?.stage;
         if stage != Stage::Maintenance {
             return Err(ProbeError::NotMaintenance(format!(
-                "{address} answers and is at stage {stage}"
+                "{address} reports the stage {stage}"
             )));
         }
         Ok(Maintenance {
@@ -94,7 +93,7 @@ pub async fn meet(
     match timeout(deadline, found).await {
         Ok(found) => Ok((found?, client)),
         Err(_) => Err(ProbeError::Unreachable(format!(
-            "{address}: no answer within {deadline:?}"
+            "{address}: timed out after {deadline:?}"
         ))),
     }
 }
@@ -103,7 +102,7 @@ impl From<CallError> for ProbeError {
     fn from(error: CallError) -> Self {
         match error {
             CallError::Credentials(why) => Self::NotMaintenance(format!(
-                "{why} (it is configured, and wants a client certificate)"
+                "{why} (the machine is already configured and requires a client certificate)"
             )),
             CallError::Unreachable(why) => Self::Unreachable(why),
             other => Self::NotMaintenance(other.to_string()),

@@ -1,4 +1,4 @@
-//! What nodes say of themselves, in types of our own.
+//! Typed forms of the Talos API's responses.
 
 use std::fmt;
 use std::str::FromStr;
@@ -17,7 +17,7 @@ impl fmt::Display for MemberId {
 
 /// A text that is no member ID.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no etcd member ID (up to 16 hex digits)")]
+#[error("invalid etcd member ID {0:?}: expected up to 16 hexadecimal digits")]
 pub struct BadMemberId(pub String);
 
 impl FromStr for MemberId {
@@ -133,6 +133,8 @@ pub struct Disk {
     pub size: u64,
     /// As its maker names it.
     pub model: String,
+    /// Whether Talos is installed on this disk.
+    pub system: bool,
 }
 
 /// A release of Talos and the platform it runs on.

@@ -1,4 +1,4 @@
-//! The connection to one node.
+//! Opens the TCP and TLS connection to one machine.
 
 use std::io;
 use std::sync::Arc;
@@ -41,9 +41,9 @@ pub(crate) enum DialError {
     Tcp(#[source] io::Error),
     #[error("the TLS handshake failed")]
     Tls(#[source] io::Error),
-    #[error("who answers there speaks no gRPC, so it is no Talos machine")]
+    #[error("the server does not support gRPC, so it is not a Talos API")]
     NotTalos,
-    #[error("no connection within {0:?}")]
+    #[error("the connection timed out after {0:?}")]
     Late(Duration),
     #[error("the connection was lost")]
     Lost,
@@ -85,7 +85,7 @@ pub(crate) fn channel(
     let bad = |why: String| CallError::Unreachable(format!("{address}: {why}"));
     let name = address
         .server_name()
-        .ok_or_else(|| bad("neither a DNS name nor an IP address".to_owned()))?;
+        .ok_or_else(|| bad("the host is neither a DNS name nor an IP address".to_owned()))?;
     // The connector below does TLS itself, so that a failed handshake stays a typed error and so
     // that the same code serves the unverified maintenance probe: tonic is told "http" and sends "https".
     let endpoint = Endpoint::from_shared(format!("http://{address}"))

@@ -1,12 +1,12 @@
-//! What removals left behind: machines that were let go un-wiped, and removals that were broken
-//! off by force. They stand in the cluster's status
-//! until they are dealt with or forgotten.
+//! Tracks machines that were released without a wipe, and removals that were interrupted by a
+//! forced deletion. They stay in the TalosCluster's status until they are resolved or dismissed.
 
 use std::collections::BTreeSet;
 
 use ichor_api::cluster::{AbandonedRemoval, NotWiped, TalosClusterStatus};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_lock::{Holder, LeaseRecord, Operation};
+use ichor_rules::shell::Command;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -207,17 +207,17 @@ pub async fn sweep(
         return Vec::new();
     }
     let message = format!(
-        "{name} was deleted by force in the middle of its removal (step {at}). {}. \
-         See that it is out of etcd and wiped, and then: kubectl annotate tcl {} {}={} --overwrite -n {}",
+        "TalosMachine {name} was force-deleted during step {at} of its removal. {}. Make sure that the machine has left etcd and is wiped, then dismiss this warning: {}",
         match &cordoned {
-            Some(node) => format!("Its Node {node} is still cordoned"),
-            None => "Its Node is not cordoned by it".to_owned(),
+            Some(node) => format!("Node {node} is still cordoned"),
+            None => "No cordon from the removal was found".to_owned(),
         },
-        cluster_name,
-        names::FORGET,
         // A machine that never said which it is goes by its object's UID.
-        hardware_uuid.as_ref().unwrap_or(&uid),
-        holder.operation.namespace
+        dismiss(
+            &holder.operation.namespace,
+            cluster_name,
+            hardware_uuid.as_ref().unwrap_or(&uid)
+        )
     );
     vec![AbandonedRemoval {
         machine: name,
@@ -352,7 +352,7 @@ pub async fn clear_vanished(
             ctx.wake_removals(namespace, name);
         }
         Err(error) => {
-            tracing::warn!(cluster = name, error = %error, "failed to clear the lock of a removal whose machine is gone");
+            tracing::warn!(cluster = name, error = %error, "failed to release the cluster lock of a deleted TalosMachine");
         }
     }
 }
@@ -426,14 +426,10 @@ pub async fn record_unseen(
         step: "Join".to_owned(),
         since: Some(Time(Timestamp::now())),
         message: format!(
-            "{} was given its configuration, and did not answer at {} before it was removed: it may run in the cluster. \
-             See its console, reset it, and then: kubectl annotate tcl {} {}={} --overwrite -n {}",
+            "{} was removed after its configuration was applied but before it responded at {}, so the machine may still be running in the cluster. Check its console and reset it, then dismiss this warning: {}",
             key.name,
             machine.spec.address,
-            key.cluster,
-            names::FORGET,
-            key.uid,
-            key.namespace
+            dismiss(&key.namespace, &key.cluster, &key.uid)
         ),
     };
     write(&ctx.client, &cluster, |status| {
@@ -443,6 +439,15 @@ pub async fn record_unseen(
     })
     .await?;
     Ok(())
+}
+
+/// The command that removes the entry `id` from the TalosCluster's status.
+fn dismiss(namespace: &str, cluster: &str, id: &str) -> Command {
+    Command::new("kubectl annotate")
+        .object("tcl", cluster)
+        .arg(format_args!("{}={id}", names::FORGET))
+        .words("--overwrite")
+        .namespace(namespace)
 }
 
 #[cfg(test)]

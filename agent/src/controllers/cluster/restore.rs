@@ -1,8 +1,7 @@
-//! Machines whose removal was taken back.
+//! Recreates a TalosMachine after its removal is canceled.
 //!
-//! Kubernetes never undoes a deletion: the object goes, and one like it is created. What is
-//! created stands in the cluster's status before the object may go, so whichever agent leads
-//! goes on from there.
+//! Kubernetes cannot undo a deletion, so the object is deleted and a copy is created. The copy is
+//! first saved in the TalosCluster's status, so that any leader can finish the work.
 
 use ichor_api::cluster::{RemovalOutcome, TakenBack, TalosClusterStatus};
 use ichor_api::machine::MachineIdentity;
@@ -138,7 +137,7 @@ async fn restore_one(
                 tracing::info!(
                     machine = entry.name,
                     other = record.of.metadata.name,
-                    "not created again: another TalosMachine stands for it"
+                    "not recreating the TalosMachine because another one manages the same machine"
                 );
                 return Ok(true);
             }
@@ -151,7 +150,7 @@ async fn restore_one(
                 Ok(created) => {
                     tracing::info!(
                         machine = entry.name,
-                        "created again: its removal was taken back"
+                        "recreated the TalosMachine after its removal was canceled"
                     );
                     failpoint::hit("taken-back-created");
                     created

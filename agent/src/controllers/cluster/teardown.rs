@@ -1,4 +1,5 @@
-//! The cluster's own end.
+//! Handles the deletion of a TalosCluster, orphaning or resetting its machines according to
+//! `spec.deletionPolicy`.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -7,6 +8,7 @@ use ichor_api::cluster::{DeletionPolicy, TeardownStatus};
 use ichor_api::common::set_condition;
 use ichor_api::conditions::{ClusterReason, READY};
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, TalosOperation, names};
+use ichor_rules::shell::Command;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Namespace, Node};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
@@ -114,11 +116,16 @@ pub async fn reconcile(
     write(&ctx.client, &cluster, |status| {
         let count = i32::try_from(remaining).unwrap_or(i32::MAX);
         let mut message = format!(
-            "tearing down ({}): {count} machines are left",
-            teardown.policy.as_str()
+            "deleting the cluster (deletionPolicy {}): {} remaining",
+            teardown.policy.as_str(),
+            ichor_rules::text::count(count, "machine")
         );
         if let Some((machine, error)) = &refused {
-            let _ = write!(message, "; {machine} cannot be deleted: {error}");
+            let _ = write!(
+                message,
+                "; failed to delete TalosMachine {machine}: {}",
+                ichor_rules::reader::api_cause(error)
+            );
         }
         if let Some(teardown) = &mut status.teardown {
             teardown.remaining = count;
@@ -184,12 +191,13 @@ async fn must_not(
         return Some((
             ClusterReason::Held,
             format!(
-                "it is being deleted without annotation {key}: \"true\", so nothing is done to it or its machines. \
-                 To let it go (deletionPolicy {policy}): kubectl annotate tcl {name} {key}=true --overwrite -n {namespace}",
-                key = names::ALLOW_DELETE,
-                policy = cluster.spec.deletion_policy.as_str(),
-                name = cluster.metadata.name.as_deref().unwrap_or_default(),
-                namespace = cluster.metadata.namespace.as_deref().unwrap_or_default(),
+                "the deletion of this TalosCluster is blocked until it is confirmed. To proceed with deletionPolicy {}: {}",
+                cluster.spec.deletion_policy.as_str(),
+                Command::new("kubectl annotate")
+                    .object("tcl", cluster.metadata.name.as_deref().unwrap_or_default())
+                    .arg(format_args!("{}=true", names::ALLOW_DELETE))
+                    .words("--overwrite")
+                    .namespace(cluster.metadata.namespace.as_deref().unwrap_or_default())
             ),
         ));
     }
@@ -201,7 +209,7 @@ async fn must_not(
     }
     let own_cluster = |why: &str| {
         let message = format!(
-            "deletionPolicy Reset would wipe machines of the cluster that the agent itself runs in{why}: nothing is done. Set spec.deletionPolicy to Orphan, or delete it from another cluster"
+            "the deletion is blocked because deletionPolicy Reset would wipe the cluster that the agent runs in{why}. Set spec.deletionPolicy to Orphan, or reset the machines from an agent in another cluster"
         );
         Some((ClusterReason::OwnCluster, message))
     };
@@ -228,12 +236,12 @@ async fn must_not(
             }
             // The Secret says which cluster is asked, and may name any.
             let (machine, node) = among(machines, &nodes)?;
-            own_cluster(&format!(" ({machine} is its Node {node})"))
+            own_cluster(&format!(" ({machine} is Node {node} of that cluster)"))
         }
         (Err(error), _, _) | (_, Err(error), _) | (_, _, Err(error)) => Some((
             ClusterReason::KubernetesUnreachable,
             format!(
-                "whether this is the agent's own cluster cannot be told, so nothing is reset: {error}"
+                "the deletion is blocked because the agent cannot verify that it runs outside the cluster to be reset: {error}. Restore access, or set spec.deletionPolicy to Orphan"
             ),
         )),
     }

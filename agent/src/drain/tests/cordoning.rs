@@ -1,4 +1,4 @@
-//! Whose cordon it is.
+//! Tests that an operation removes only its own cordon.
 
 use std::time::Duration;
 

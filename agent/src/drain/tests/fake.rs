@@ -1,5 +1,5 @@
-//! An API server in memory: Nodes, pods, budgets, evictions. It answers evictions as a
-//! real one does, unless told otherwise, and keeps a log of every request.
+//! An in-memory API server for Nodes, pods, PodDisruptionBudgets and evictions, with scripted
+//! failures and a request log.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex};

@@ -1,4 +1,4 @@
-//! The drain against an API server that answers as told, and counts.
+//! Tests the drain against a fake API server.
 
 mod cordoning;
 mod fake;

@@ -1,4 +1,4 @@
-//! What a pass does, in which order, and at what cost.
+//! Tests the actions, order and request count of a drain pass.
 
 use std::time::Duration;
 
@@ -160,9 +160,7 @@ async fn a_pod_held_by_a_finalizer_is_named_with_it_and_blocks_once_it_is_overdu
     );
     let fake = Fake::with([overdue]);
     let pass = run(&fake).await;
-    assert!(
-        blocked(&pass).contains("default/web: deleted, and kept by finalizer example.com/hold")
-    );
+    assert!(blocked(&pass).contains("example.com/hold"));
 }
 
 #[tokio::test]
@@ -174,7 +172,8 @@ async fn a_pod_whose_kubelet_is_silent_blocks_a_live_node_and_is_gone_on_a_dead_
     );
     let fake = Fake::with([stuck]);
     let pass = run(&fake).await;
-    assert!(blocked(&pass).contains("the kubelet has not confirmed"));
+    assert!(blocked(&pass).contains("default/web"));
+    assert_eq!(reasons(&pass), [("web", "Terminating")]);
     let ask = Ask {
         dead: true,
         ..Ask::default()
@@ -231,10 +230,7 @@ async fn a_bare_pod_stops_the_whole_drain_and_every_one_of_them_is_named() {
     let DrainOutcome::Refused { message } = &pass.outcome else {
         panic!("{:?}", pass.outcome);
     };
-    assert!(
-        message.contains("default/one, default/two: has no controller"),
-        "{message}"
-    );
+    assert!(message.contains("default/one, default/two:"), "{message}");
     assert!(message.contains("spec.drain.unmanaged"), "{message}");
     assert_eq!(
         reasons(&pass),
@@ -294,7 +290,7 @@ async fn the_agents_own_pods_go_last_and_are_never_evicted() {
     let fake = Fake::with([own("ichor-agent-1"), pod("web", "web")])
         .budgets([budget("web", "web", 0, 1, 1)]);
     let pass = run(&fake).await;
-    assert!(blocked(&pass).contains("default/web: blocked by budget default/web"));
+    assert!(blocked(&pass).contains("PodDisruptionBudget default/web"));
     assert_eq!(
         reasons(&pass),
         [("web", "Budget"), ("ichor-agent-1", "Agent")]
@@ -359,10 +355,11 @@ async fn pods_of_a_live_machine_whose_node_object_is_gone_are_evicted_as_ever() 
     let pass = run(&fake).await;
     let message = blocked(&pass);
     assert!(
-        message.contains("default/web: blocked by budget"),
+        message.contains("PodDisruptionBudget default/web"),
         "{message}"
     );
-    assert!(message.contains("There is no Node worker-1"), "{message}");
+    // Once in the count of pods, and once in the notice that the Node is missing.
+    assert_eq!(message.matches("worker-1").count(), 2, "{message}");
     assert_eq!(pass.node_uid, None);
     assert_eq!(pass.status.remaining, 1);
 
@@ -386,7 +383,7 @@ async fn at_the_time_limit_it_stands_still_and_forces_nothing() {
     };
     assert!(message.contains("spec.drain.timeout (60 s)"), "{message}");
     assert!(
-        message.contains("default/web: blocked by budget"),
+        message.contains("PodDisruptionBudget default/web"),
         "{message}"
     );
     assert_eq!(fake.world().pods.len(), 1);
@@ -418,7 +415,11 @@ async fn a_pod_that_hangs_does_not_keep_the_others_from_their_turn() {
     };
     let pass = ask.run(&fake).await;
     assert_eq!(reasons(&pass), [("a", "Error")]);
-    assert!(pass.status.pods[0].message.contains("did not answer"));
+    assert!(
+        pass.status.pods[0]
+            .message
+            .ends_with(&format!(" {} s", limits.evict.as_secs()))
+    );
     assert_eq!(fake.evicted(), ["a", "b"]);
 
     // In the next pass it comes after the others.

@@ -1,4 +1,4 @@
-//! The wait between two passes.
+//! Tests the wait between two drain passes.
 
 use std::time::Duration;
 

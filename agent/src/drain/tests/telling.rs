@@ -1,4 +1,4 @@
-//! What is told: the status, the Event, the volumes that are left.
+//! Tests the drain's status, its Event and the report of attached volumes.
 
 use ichor_api::TalosMachine;
 use ichor_api::machine::{BudgetStatus, DrainPodStatus, DrainStatus};
@@ -17,8 +17,7 @@ async fn the_status_lists_twenty_pods_and_counts_them_all() {
     assert_eq!(pass.status.pods[19].name, "web-19");
     assert_eq!((pass.status.total, pass.status.remaining), (30, 30));
     assert!(
-        blocked(&pass)
-            .contains("default/web-00, default/web-01, default/web-02 and 27 more: blocked by"),
+        blocked(&pass).contains("default/web-00, default/web-01, default/web-02 and 27"),
         "{}",
         blocked(&pass)
     );
@@ -99,11 +98,7 @@ async fn pods_that_come_back_to_the_cordoned_node_are_named_with_what_makes_them
     fake.world().pods = vec![made("pinned-2", "2026-06-01T12:00:11Z")];
     let pass = Ask::after(&first).run(&fake).await;
     let told = pass.came_back.as_deref().unwrap();
-    for part in [
-        "default/pinned-2 (of ReplicaSet pinned)",
-        "spec.nodeName",
-        "Scale down",
-    ] {
+    for part in ["default/pinned-2", "spec.nodeName", "ReplicaSet pinned"] {
         assert!(told.contains(part), "{part}: {told}");
     }
     // A drain that stands says it too.
@@ -111,7 +106,8 @@ async fn pods_that_come_back_to_the_cordoned_node_are_named_with_what_makes_them
         .budgets([budget("pinned", "pinned", 0, 1, 1)]);
     let pass = Ask::after(&first).run(&fake).await;
     assert!(
-        blocked(&pass).contains("blocked by") && blocked(&pass).contains("pinned-3 (of ReplicaSet"),
+        blocked(&pass).contains("PodDisruptionBudget")
+            && blocked(&pass).contains("default/pinned-3"),
         "{}",
         blocked(&pass)
     );
@@ -153,13 +149,15 @@ fn long_status(pods: usize) -> DrainStatus {
 fn a_note_of_200_pods_fits_and_says_how_many_it_leaves_out() {
     let note = blocked_note("worker-1", &long_status(200));
     assert!(note.len() <= 1024, "{}", note.len());
-    let shown = note.matches("Budget a-rather").count();
+    let shown = note.matches("PodDisruptionBudget a-rather").count();
     assert!(shown > 3, "{note}");
     assert!(
         note.ends_with(&format!("; +{} more", 200 - shown)),
         "{note}"
     );
-    assert!(note.contains("(0 allowed, 200 healthy, 200 needed)"));
+    let figures = note.split(['(', ')']).nth(1).unwrap().split(' ');
+    let figures: Vec<u32> = figures.filter_map(|word| word.parse().ok()).collect();
+    assert_eq!(figures, [0, 200, 200], "{note}");
     let note = blocked_note("worker-1", &long_status(1));
     assert!(!note.contains("more"), "{note}");
 }

@@ -1,4 +1,4 @@
-//! A clock that is moved by hand.
+//! A clock that tests advance manually.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -1,5 +1,4 @@
-//! Stand-ins for the tests of this crate and of those that stand on it: a clock that is moved by
-//! hand, a Lease store in memory that fails on demand, and a view that answers as it is told.
+//! Test doubles for the clock, the Lease store and the cluster view.
 
 mod clock;
 mod store;

@@ -1,4 +1,4 @@
-//! A Lease in memory that fails on demand.
+//! An in-memory Lease store with fault injection.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};

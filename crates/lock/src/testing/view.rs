@@ -1,4 +1,4 @@
-//! A view that answers as it is told and remembers what it was asked.
+//! A fake cluster view that returns configured responses and records its calls.
 
 use std::collections::VecDeque;
 use std::sync::Mutex;

@@ -1,4 +1,4 @@
-//! Locks whose operation is gone.
+//! Tests the release of locks whose operation no longer exists.
 
 use ichor_lock::testing::{MemoryStore, ScriptedView};
 use ichor_lock::{AcquireError, LeaseError, Operation, UnsettledIntent, clear_abandoned};

@@ -1,4 +1,4 @@
-//! Who gets the lock, and who does not.
+//! Tests when an operation can acquire the lock.
 
 use std::sync::Arc;
 use std::time::Duration;

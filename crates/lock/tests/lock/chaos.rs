@@ -1,4 +1,4 @@
-//! Agents, faults and time in any order: whoever believes to hold the lock holds it, and alone.
+//! Checks mutual exclusion under random sequences of actions, faults and delays.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,4 @@
-//! The decision itself, as a table and against every record there can be.
+//! Table and property tests of the decision to acquire a Lease.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What a holder may do, and when it no longer holds.
+//! Tests renewal, permits, release and loss of a held lock.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

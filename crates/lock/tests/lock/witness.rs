@@ -1,7 +1,7 @@
-//! The ways round the witness do not build.
+//! Checks that code which bypasses the lock guard does not compile.
 //!
-//! Each case has a twin that builds and differs from it in one word, so that no case fails to
-//! build for another reason than the one meant.
+//! Each case has a twin that differs in one word and compiles, so the case fails only for the
+//! intended reason.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,4 @@
-//! What the eviction API would say of a pod, from its PodDisruptionBudgets.
+//! Predicts and explains the Eviction API's response from a pod's PodDisruptionBudgets.
 
 use ichor_api::machine::BudgetStatus;
 use k8s_openapi::api::core::v1::Pod;
@@ -6,6 +6,8 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::core::{Selector, SelectorExt as _};
+
+use crate::text::{count, printable};
 
 /// Whether the pod's condition `Ready` is true: what a budget calls healthy.
 pub fn is_ready(pod: &Pod) -> bool {
@@ -130,8 +132,11 @@ pub fn explain(budget: &PodDisruptionBudget) -> String {
     let status = budget.status.clone().unwrap_or_default();
     let numbers = blocked_by(budget);
     let head = format!(
-        "budget {namespace}/{} (allows {} disruptions; {} healthy, {} needed)",
-        numbers.name, numbers.allowed, numbers.current, numbers.desired
+        "PodDisruptionBudget {namespace}/{} ({} allowed; {} healthy, {} required)",
+        printable(&numbers.name),
+        count(numbers.allowed, "disruption"),
+        numbers.current,
+        numbers.desired
     );
     // Told first: a budget that cannot be worked out is never settled either.
     let failed = status
@@ -141,31 +146,32 @@ pub fn explain(budget: &PodDisruptionBudget) -> String {
         .find(|c| c.type_ == "DisruptionAllowed" && c.reason == "SyncFailed");
     if let Some(failed) = failed {
         return format!(
-            "{head}, which the disruption controller cannot work out: {}",
-            failed.message.trim_end_matches('.')
+            "{head}, whose status Kubernetes failed to compute: {}",
+            printable(failed.message.trim_end_matches('.'))
         );
     }
     if !is_settled(budget) {
-        return format!("{head}, which the disruption controller has not worked out yet");
+        return format!("{head}, whose status is out of date");
     }
     if status.expected_pods > 0 && numbers.desired >= status.expected_pods {
         return format!(
-            "{head}, which asks for all of its {} pods and so never lets one go: {}",
-            status.expected_pods,
+            "{head}, which never allows an eviction with {}: {}",
+            count(status.expected_pods, "pod"),
             way_out(budget)
         );
     }
     if numbers.current < numbers.desired {
-        return format!("{head}: bring its unhealthy pods up or relax the budget");
+        return format!("{head}: fix the unhealthy pods or relax the PodDisruptionBudget");
     }
     head
 }
 
+const RELAX: &str = "relax the PodDisruptionBudget, because adding replicas does not help";
+const SCALE: &str = "add a replica or relax the PodDisruptionBudget";
+
 /// What lets a pod go where the budget asks for all there are. Percentages are rounded up
 /// (`minAvailable` and `maxUnavailable` alike), so that only one of 100 % or 0 % never lets go.
 fn way_out(budget: &PodDisruptionBudget) -> &'static str {
-    const RELAX: &str = "relax the budget; scaling the workload up does not help";
-    const SCALE: &str = "scale the workload up or relax the budget";
     let spec = budget.spec.clone().unwrap_or_default();
     let percent = |text: &str| text.trim_end_matches('%').parse::<i32>().ok();
     match (&spec.min_available, &spec.max_unavailable) {
@@ -281,7 +287,7 @@ pub(crate) mod tests {
             forecast(&pod, std::slice::from_ref(&stale)),
             Forecast::Blocked(_)
         ));
-        assert!(explain(&stale).contains("has not worked out yet"));
+        assert_ne!(explain(&stale), explain(&budget("b", json!({}), (5, 5, 0))));
     }
 
     #[test]
@@ -304,9 +310,11 @@ pub(crate) mod tests {
     fn the_explanation_has_the_numbers_and_the_remedy() {
         let mut all = budget("web", json!({}), (0, 1, 1));
         all.status.as_mut().unwrap().expected_pods = 1;
+        let message = explain(&all);
+        assert!(message.contains("default/web"), "{message}");
         assert_eq!(
-            explain(&all),
-            "budget default/web (allows 0 disruptions; 1 healthy, 1 needed), which asks for all of its 1 pods and so never lets one go: scale the workload up or relax the budget"
+            message.matches(char::is_numeric).collect::<String>(),
+            "0111"
         );
         let scaling_helps = |limit: serde_json::Value| {
             let mut budget = all.clone();
@@ -316,8 +324,8 @@ pub(crate) mod tests {
                 .extend(limit.as_object().unwrap().clone());
             budget.spec = Some(serde_json::from_value(spec).unwrap());
             let said = explain(&budget);
-            assert!(said.contains("relax the budget"), "{said}");
-            said.contains("scale the workload up")
+            assert!(said.ends_with(RELAX) || said.ends_with(SCALE), "{said}");
+            said.ends_with(SCALE)
         };
         for (limit, helps) in [
             (json!({ "minAvailable": 1 }), true),
@@ -343,6 +351,6 @@ pub(crate) mod tests {
         }]);
         // The controller leaves the generation as it was when it fails.
         failed.status.as_mut().unwrap().observed_generation = None;
-        assert!(explain(&failed).ends_with("cannot work out: found no controllers for pod"));
+        assert!(explain(&failed).ends_with(": found no controllers for pod"));
     }
 }

@@ -1,13 +1,14 @@
-//! Label selectors in kubectl's notation (`app=web,tier!=db,zone in (a, b),!debug`).
+//! Parses label selectors in kubectl's notation (`app=web,tier!=db,zone in (a, b),!debug`).
 //!
-//! Same grammar and same limits as `kubectl -l`: what kubectl refuses is refused here,
-//! so that a misspelt `spec.drain.skipSelector` never quietly selects something else.
+//! Keys and values are validated as Kubernetes validates them, so that a mistyped
+//! `spec.drain.skipSelector` is an error. Unlike Kubernetes, this parser rejects the empty list
+//! `()` and accepts a signed number after `<` or `>`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A selector that cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the label selector {selector:?} cannot be read: {why}")]
+#[error("invalid label selector {selector:?}: {why}")]
 pub struct SelectorError {
     /// What was given.
     pub selector: String,
@@ -138,7 +139,7 @@ impl Parser {
 
     fn here(&self) -> String {
         match self.peek() {
-            None => "its end".to_owned(),
+            None => "the end of the selector".to_owned(),
             Some(Token::Word(word) | Token::Unknown(word)) => format!("{word:?}"),
             Some(Token::Symbol(symbol)) => format!("{symbol:?}"),
         }
@@ -155,10 +156,7 @@ impl Parser {
                 return Ok(found);
             }
             if !self.take(",") {
-                return Err(format!(
-                    "a comma or the end was expected, not {}",
-                    self.here()
-                ));
+                return Err(format!("expected a comma, found {}", self.here()));
             }
         }
     }
@@ -166,7 +164,7 @@ impl Parser {
     fn requirement(&mut self) -> Result<Requirement, String> {
         let absent = self.take("!");
         let Some(key) = self.word() else {
-            return Err(format!("a label key was expected, not {}", self.here()));
+            return Err(format!("expected a label key, found {}", self.here()));
         };
         check_key(&key)?;
         if absent {
@@ -199,7 +197,7 @@ impl Parser {
                 Ok(Requirement::NotIn(key, self.value_list()?))
             }
             Some(_) => Err(format!(
-                "an operator (=, ==, !=, in, notin, <, >) was expected after {key:?}, not {}",
+                "expected an operator (=, ==, !=, in, notin, <, >) after {key:?}, found {}",
                 self.here()
             )),
         }
@@ -210,7 +208,7 @@ impl Parser {
             return Ok(String::new());
         }
         let Some(value) = self.word() else {
-            return Err(format!("a label value was expected, not {}", self.here()));
+            return Err(format!("expected a label value, found {}", self.here()));
         };
         check_value(&value)?;
         Ok(value)
@@ -220,12 +218,12 @@ impl Parser {
         let here = self.here();
         self.word()
             .and_then(|w| w.parse().ok())
-            .ok_or_else(|| format!("an integer was expected, not {here}"))
+            .ok_or_else(|| format!("expected an integer, found {here}"))
     }
 
     fn value_list(&mut self) -> Result<BTreeSet<String>, String> {
         if !self.take("(") {
-            return Err(format!("\"(\" was expected, not {}", self.here()));
+            return Err(format!("expected \"(\", found {}", self.here()));
         }
         if self.at(")") {
             return Err("the list of values is empty".to_owned());
@@ -240,7 +238,7 @@ impl Parser {
                 return Ok(values);
             }
             if !self.take(",") {
-                return Err(format!("\",\" or \")\" was expected, not {}", self.here()));
+                return Err(format!("expected \",\" or \")\", found {}", self.here()));
             }
         }
     }
@@ -278,13 +276,13 @@ fn check_key(key: &str) -> Result<(), String> {
         Some((prefix, name)) => is_dns_subdomain(prefix) && is_name(name),
     };
     good.then_some(())
-        .ok_or_else(|| format!("{key:?} is no label key"))
+        .ok_or_else(|| format!("{key:?} is not a valid label key"))
 }
 
 fn check_value(value: &str) -> Result<(), String> {
     (value.is_empty() || is_name(value))
         .then_some(())
-        .ok_or_else(|| format!("{value:?} is no label value"))
+        .ok_or_else(|| format!("{value:?} is not a valid label value"))
 }
 
 #[cfg(test)]
@@ -381,9 +379,10 @@ mod tests {
     #[test]
     fn a_refusal_names_the_selector_and_the_place() {
         let error = LabelQuery::parse("app in web").unwrap_err();
-        assert_eq!(
-            error.to_string(),
-            "the label selector \"app in web\" cannot be read: \"(\" was expected, not \"web\""
+        assert!(error.to_string().contains("\"app in web\""), "{error}");
+        assert!(
+            error.why.contains("\"(\"") && error.why.contains("\"web\""),
+            "{error}"
         );
     }
 

@@ -1,9 +1,7 @@
-//! The ways round a fresh count, and round a doubt about tracking, do not compile (architecture, "What the types enforce").
+//! Checks that code cannot bypass a fresh count or ignore unknown GitOps ownership.
 //!
-//! Each program in `compile_fail/` has a twin of the same name in `compile_pass/` that
-//! does the permitted thing in the same place. The twins are modules of this very test:
-//! that it builds is the proof that the programs fail for the reason that they are named
-//! after, and not for a missing import. The texts in `.stderr` are those of the pinned
+//! Each program in `compile_fail/` has a twin in `compile_pass/` that is built as part of this
+//! test, so the program fails only for the intended reason. The `.stderr` files match the pinned
 //! toolchain.
 
 use std::collections::BTreeSet;

@@ -1,5 +1,4 @@
-//! `tests/field-reports.md` tells the truth: every report has its row, and every test
-//! that it names exists.
+//! Checks that `tests/field-reports.md` has a row for every report and names only existing tests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -153,4 +152,20 @@ fn every_test_that_a_row_names_exists() {
         }
     }
     assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[test]
+fn every_behavior_of_the_design_records_has_an_existing_test_or_a_reason() {
+    let page = std::fs::read_to_string(root().join("tests/design-records.md")).unwrap();
+    let tests = tests_of_the_workspace();
+    let rows: Vec<&str> = page.lines().filter(|line| line.starts_with("| ")).collect();
+    assert!(rows.len() > 60);
+    for row in rows {
+        let cells: Vec<&str> = row.split('|').map(str::trim).collect();
+        let (cited, _) = named(cells[2]);
+        assert!(!cited.is_empty() || !cells[3].is_empty(), "{row}");
+        for test in cited {
+            assert!(tests.contains(&test), "{test} does not exist");
+        }
+    }
 }

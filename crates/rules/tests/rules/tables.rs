@@ -1,5 +1,4 @@
-//! Every case there is, small enough to list them all: each rule's
-//! verdict and reason against the oracle, and that each refusal says its numbers.
+//! Compares each rule with the oracle on every small cluster.
 
 // Each test binary uses its own part of these.
 

@@ -1,4 +1,4 @@
-//! Agents over one Lease in memory, on tokio's paused clock.
+//! Test agents that share an in-memory Lease on tokio's paused clock.
 #![allow(dead_code)] // Each test file uses its part.
 
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! What the agents do, one step at a time; each decision is the protocol's.
+//! The steps that a modeled agent can take. The real protocol makes each decision.
 
 use std::collections::BTreeMap;
 

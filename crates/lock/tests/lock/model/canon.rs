@@ -1,7 +1,7 @@
-//! Makes worlds alike that can only go on alike, so that their number is finite with no end of time.
+//! Normalizes equivalent states, so that the state space is finite although time is unbounded.
 //!
-//! Of versions, UIDs, transitions and intents it only matters whether they are the ones that are
-//! there now, and of times only the ages, up to where a wait is over.
+//! Versions, UIDs, transitions and intents are reduced to whether they are current. Times are
+//! reduced to ages, capped at the relevant timeout.
 
 use ichor_lock::LeaseRecord;
 use ichor_lock::annotations::RENEWAL;

@@ -1,9 +1,8 @@
-//! The lock's protocol, model-checked: every order in which two agents, a slow API server, late
-//! messages, crashes and meddling hands can do things, within some ticks of time.
+//! Model-checks the lock protocol over every interleaving of two agents, a slow API server, late
+//! messages, crashes and manual edits.
 //!
-//! The model calls the very functions of [`ichor_lock::protocol`] that the shipping code calls;
-//! what stands here is the world around them. An agent that does nothing while time passes is one
-//! that was frozen, so freezing and thawing need no words of their own.
+//! The model calls the same [`ichor_lock::protocol`] functions as the agent. A frozen process is
+//! modeled as an agent that takes no step while time passes.
 
 mod agents;
 mod canon;

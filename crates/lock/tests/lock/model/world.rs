@@ -1,4 +1,4 @@
-//! The world around the protocol: an API server, two machines, two agents, time.
+//! The model's environment: an API server, two machines, two agents and a clock.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
