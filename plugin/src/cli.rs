@@ -1,4 +1,5 @@
-//! The command line: kubectl's flags and manners.
+//! Defines the commands and flags. Their doc comments are the help text and the source of
+//! `docs/reference/cli.md`.
 
 mod parse;
 #[cfg(test)]
@@ -15,7 +16,7 @@ use clap_complete::engine::ArgValueCompleter;
 
 use self::parse::{
     parse_cluster, parse_cluster_or_machine, parse_machine, parse_machine_or_node, parse_namespace,
-    parse_object, parse_operation, parse_timeout,
+    parse_object, parse_resume_target, parse_timeout,
 };
 pub use self::writes::{
     DeletePatchArgs, DeletePatchWriteArgs, GatedArgs, GatedWriteArgs, ImportArgs, RemoveArgs,
@@ -29,13 +30,13 @@ use crate::commands::completion::{complete_machine_or_node, complete_namespace, 
 /// What `-o` takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Output {
-    /// One JSON document.
+    /// JSON
     Json,
-    /// One YAML document.
+    /// YAML
     Yaml,
-    /// The table with more columns.
+    /// Text with more detail
     Wide,
-    /// Names alone, as `kubectl get -o name` prints them.
+    /// Resource names only, as in kubectl get -o name
     Name,
 }
 
@@ -60,22 +61,22 @@ fn path() -> impl TypedValueParser<Value = PathBuf> {
 #[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = "Connection")]
 pub struct ConnectionFlags {
-    /// Path of the kubeconfig file; without it KUBECONFIG (a list is merged), then ~/.kube/config
+    /// Path to the kubeconfig file. Defaults to the files in KUBECONFIG, then ~/.kube/config
     #[arg(long, global = true, hide_short_help = true, value_name = "FILE", value_parser = path(), value_hint = clap::ValueHint::FilePath)]
     pub kubeconfig: Option<PathBuf>,
-    /// Context of the kubeconfig to use
+    /// The kubeconfig context to use
     #[arg(long, global = true, value_name = "NAME", add = ArgValueCompleter::new(complete_context))]
     pub context: Option<String>,
-    /// Cluster of the kubeconfig to use
+    /// The kubeconfig cluster to use
     #[arg(long, global = true, hide_short_help = true, value_name = "NAME")]
     pub cluster: Option<String>,
-    /// User of the kubeconfig to use
+    /// The kubeconfig user to use
     #[arg(long, global = true, hide_short_help = true, value_name = "NAME")]
     pub user: Option<String>,
-    /// Namespace; without it, the context's
+    /// The namespace of the Ichor resources. Defaults to the namespace of the context
     #[arg(short, long, global = true, value_name = "NAME", value_parser = parse_namespace, add = ArgValueCompleter::new(complete_namespace))]
     pub namespace: Option<String>,
-    /// User to act as
+    /// Username to impersonate
     #[arg(
         long = "as",
         global = true,
@@ -83,22 +84,22 @@ pub struct ConnectionFlags {
         value_name = "USER"
     )]
     pub as_user: Option<String>,
-    /// Group to act as; may be given several times
+    /// Group to impersonate. Can be repeated
     #[arg(long, global = true, hide_short_help = true, value_name = "GROUP")]
     pub as_group: Vec<String>,
-    /// UID to act as
+    /// UID to impersonate
     #[arg(long, global = true, hide_short_help = true, value_name = "UID")]
     pub as_uid: Option<String>,
-    /// Extra of the user to act as; may be given several times
+    /// Extra user attribute to impersonate. Can be repeated
     #[arg(long, global = true, hide_short_help = true, value_name = "KEY=VALUE")]
     pub as_user_extra: Vec<String>,
-    /// How long to wait for each answer: 5s, 2m, 1h, or seconds; 0 is for ever. Default 30s
+    /// Timeout for each request except watches, such as 5s or 2m. Defaults to 30s; 0 disables it
     #[arg(long, global = true, hide_short_help = true, value_name = "TIME", value_parser = parse_timeout)]
     pub request_timeout: Option<Timeout>,
     /// Address and port of the API server
     #[arg(short, long, global = true, hide_short_help = true, value_name = "URL")]
     pub server: Option<String>,
-    /// Bearer token
+    /// Bearer token for authentication to the API server
     #[arg(
         long,
         global = true,
@@ -107,19 +108,19 @@ pub struct ConnectionFlags {
         hide_env_values = true
     )]
     pub token: Option<String>,
-    /// Name that the server's certificate is checked for
+    /// Server name to use when validating the API server's certificate
     #[arg(long, global = true, hide_short_help = true, value_name = "NAME")]
     pub tls_server_name: Option<String>,
-    /// File with the certificate authority of the server
+    /// Path to the CA certificate of the API server
     #[arg(long, global = true, hide_short_help = true, value_name = "FILE", value_parser = path(), value_hint = clap::ValueHint::FilePath)]
     pub certificate_authority: Option<PathBuf>,
-    /// File with a client certificate
+    /// Path to a client certificate for TLS
     #[arg(long, global = true, hide_short_help = true, value_name = "FILE", value_parser = path(), value_hint = clap::ValueHint::FilePath)]
     pub client_certificate: Option<PathBuf>,
-    /// File with the client certificate's key
+    /// Path to a client key for TLS
     #[arg(long, global = true, hide_short_help = true, value_name = "FILE", value_parser = path(), value_hint = clap::ValueHint::FilePath)]
     pub client_key: Option<PathBuf>,
-    /// Do not check the server's certificate (insecure)
+    /// Skip validation of the API server's certificate (insecure)
     #[arg(long, global = true, hide_short_help = true)]
     pub insecure_skip_tls_verify: bool,
 }
@@ -158,10 +159,10 @@ impl ConnectionFlags {
 #[derive(Args, Clone, Copy, Debug, Default)]
 #[command(next_help_heading = "Output")]
 pub struct OutputFlags {
-    /// Form of the output
-    #[arg(short, long, global = true, value_name = "FORM")]
+    /// Output format
+    #[arg(short, long, global = true, value_name = "FORMAT")]
     pub output: Option<Output>,
-    /// How much to tell on stderr: 6 and more shows each request
+    /// Log verbosity. Level 6 or higher logs each request to stderr
     #[arg(
         short,
         long = "v",
@@ -172,10 +173,10 @@ pub struct OutputFlags {
     pub verbosity: u8,
 }
 
-/// Safe hands for Talos Linux clusters.
+/// Manage Talos Linux machines without losing etcd quorum or data.
 ///
-/// Everything is asked of the Kubernetes API, with your own rights. What is said of
-/// etcd is what the agent last saw, with its age.
+/// The plugin uses only the Kubernetes API, with your permissions. The state of Talos and etcd
+/// comes from the status that the Ichor agent last reported.
 #[derive(Parser, Debug)]
 #[command(
     name = "kubectl-ichor",
@@ -183,7 +184,7 @@ pub struct OutputFlags {
     version,
     subcommand_required = true,
     arg_required_else_help = true,
-    after_help = "Exit codes: 0 done (plan: would complete), 1 error, 2 usage, 3 refused by a rule or by RBAC, 4 would wait (why, doctor: not all is well).\nFlags come after the name: kubectl ichor --context prod status."
+    after_help = "Exit codes: 0 success, 1 error, 2 invalid usage, 3 refused by a safety rule or RBAC, 4 blocked or needs attention.\nPut flags after the plugin name: kubectl ichor --context prod status"
 )]
 pub struct Cli {
     /// Connection flags.
@@ -200,28 +201,28 @@ pub struct Cli {
 /// The commands.
 #[derive(Subcommand, Debug)]
 pub enum Command {
-    /// Declare this running cluster: a TalosCluster, and a TalosMachine for each of its Nodes, in ichor-clusters or where -n says
+    /// Generate a TalosCluster and a TalosMachine for each Node, in the namespace ichor-clusters unless -n is set
     Init(InitArgs),
-    /// Check the installation, and show how to mend it
+    /// Check the Ichor installation and suggest fixes
     Doctor {
         /// How long to wait for components that are starting; 0 checks once
         #[arg(long, value_name = "TIME", default_value = "3m", value_parser = parse_timeout)]
         timeout: Timeout,
     },
-    /// The clusters at a glance, or one machine's story
+    /// Show the status of clusters or of one machine
     #[command(after_help = "Examples:\n  kubectl ichor status\n  kubectl ichor status cp-1 -w")]
     Status(StatusArgs),
-    /// Show what is stuck, and the command that mends it
+    /// Explain why operations are blocked and suggest fixes
     #[command(after_help = "Examples:\n  kubectl ichor why\n  kubectl ichor why cp-1")]
     Why {
-        /// One machine; without it, all that stands still
+        /// A TalosMachine or Node. Defaults to everything in the namespace
         #[arg(value_name = "MACHINE", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
         machine: Option<String>,
-        /// In all namespaces
+        /// Include all namespaces
         #[arg(short = 'A', long, conflicts_with = "machine")]
         all_namespaces: bool,
     },
-    /// Check whether a machine can be removed; changes nothing
+    /// Preview a removal, reboot or shutdown. Defaults to a removal
     #[command(
         subcommand_negates_reqs = true,
         after_help = "Examples:\n  kubectl ichor plan cp-1\n  kubectl ichor plan remove cp-1 -o wide"
@@ -230,113 +231,119 @@ pub enum Command {
         /// What is planned.
         #[command(subcommand)]
         action: Option<PlanAction>,
-        /// The TalosMachine, or its Node
+        /// Name of a TalosMachine or its Node
         #[arg(value_name = "MACHINE", required = true, value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
         machine: Option<String>,
     },
-    /// Remove machines: drain them, take them out of etcd, wipe them, and confirm that
+    /// Drain machines, remove them from the cluster and wipe them
     #[command(
         alias = "delete",
         after_help = "Examples:\n  kubectl ichor remove cp-1 -w\n  kubectl ichor remove cp-1 --cancel"
     )]
     Remove(RemoveArgs),
-    /// Put a new machine in another one's place, or wipe one and let it join again
+    /// Replace a machine with a new one, or wipe it and join it again
     #[command(
         after_help = "Examples:\n  kubectl ichor replace cp-2 --with cp-4\n  kubectl ichor replace worker-1"
     )]
     Replace(ReplaceArgs),
-    /// Drain machines, reboot them one after the other, and see each come back
+    /// Drain and reboot machines, one at a time
     #[command(
         after_help = "Examples:\n  kubectl ichor reboot worker-1 -w\n  kubectl ichor reboot --role controlplane -w"
     )]
     Reboot {
-        /// TalosMachines, or their Nodes
+        /// Names of TalosMachines or their Nodes
         #[arg(value_name = "MACHINE", required_unless_present_any = ["role", "selector", "pending"], value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
         machines: Vec<String>,
-        /// Every machine whose configuration waits for a boot
+        /// Select the machines that need a reboot to apply configuration changes
         #[arg(long, conflicts_with_all = ["machines", "role", "selector"])]
         pending: bool,
-        /// Every machine of this role
+        /// Select the machines with this role
         #[arg(long, value_parser = ["controlplane", "worker"], conflicts_with = "machines")]
         role: Option<String>,
-        /// Every machine with these labels
+        /// Select machines by TalosMachine labels (not Node labels)
         #[arg(short = 'l', long, value_name = "LABELS", conflicts_with = "machines")]
         selector: Option<String>,
         /// How.
         #[command(flatten)]
         how: OperateArgs,
     },
-    /// Drain a machine, and power it off
+    /// Drain a machine and power it off
     Shutdown {
-        /// The TalosMachine, or its Node
+        /// Name of a TalosMachine or its Node
         #[arg(value_name = "MACHINE", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
         machine: String,
         /// How.
         #[command(flatten)]
         how: OperateArgs,
     },
-    /// Let a paused reboot or shutdown go on
+    /// Resume a paused operation, retry a reverted configuration change, or acknowledge an etcd restore
+    #[command(
+        after_help = "Examples:\n  kubectl ichor resume worker-1\n  kubectl ichor resume tcl/main"
+    )]
     Resume {
-        /// The machine, or the TalosOperation
-        #[arg(value_name = "MACHINE", value_parser = parse_operation)]
-        operation: String,
+        /// A TalosMachine, a TalosOperation, or a TalosCluster as tcl/NAME
+        #[arg(value_name = "NAME", value_parser = parse_resume_target, add = ArgValueCompleter::new(complete_object))]
+        target: ResumeTarget,
+        /// Skip the confirmation prompt when resuming a TalosCluster
+        #[arg(short, long)]
+        yes: bool,
     },
-    /// Let machines into their cluster: at once, or by pull request if Git manages them
+    /// Approve machines to join their cluster. Opens a pull request if they are managed from Git
     #[command(
         after_help = "Examples:\n  kubectl ichor approve cp-4\n  kubectl ichor approve cp-4 --override"
     )]
     Approve(GatedArgs),
-    /// Keep machines out of their cluster: at once, or by pull request if Git manages them
+    /// Prevent machines from joining their cluster. Opens a pull request if they are managed from Git
     Reject(GatedArgs),
-    /// Change the content of a configuration patch: at once, or by pull request if Git manages it
+    /// Edit a configuration patch. Opens a pull request if it is managed from Git
     #[command(name = "update-patch")]
     UpdatePatch(UpdatePatchArgs),
-    /// Delete configuration patches: at once, or by pull request if Git manages them
+    /// Delete configuration patches. Opens a pull request if they are managed from Git
     #[command(name = "delete-patch")]
     DeletePatch(DeletePatchArgs),
-    /// What machines have of their configuration patches
+    /// Compare, apply and import configuration patches
     Config {
         /// What is done.
         #[command(subcommand)]
         action: ConfigAction,
     },
-    /// Write at once what goes through Git, and open the pull request too
+    /// Change a Git-managed object immediately, then open the matching pull request
     Override {
         /// What is done.
         #[command(subcommand)]
         action: OverrideAction,
     },
-    /// The repository, branch and file that an object comes from
+    /// Show the Git repository, branch and file that define an object
     Where(WhereArgs),
-    /// How far the draining of a Node has come, and which pods and budgets hold it up
+    /// Show the progress of a drain. Does not start one
     #[command(subcommand_negates_reqs = true)]
     Drain {
         /// What is asked.
         #[command(subcommand)]
         action: Option<DrainAction>,
-        /// The Node, or its TalosMachine
+        /// Name of a TalosMachine or its Node
         #[arg(value_name = "NODE|MACHINE", required = true, value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
         name: Option<String>,
-        /// Keep showing it as it changes
+        /// Watch for changes
         #[arg(short, long)]
         watch: bool,
     },
-    /// The removal of a machine, as status shows it
+    /// Inspect the removal of a machine
     #[command(hide = true)]
     Removal {
         /// What is asked.
         #[command(subcommand)]
         action: RemovalAction,
     },
-    /// The last removals: which machine, who asked, how long it took, and how it ended
+    /// List recent machine removals
     History {
-        /// Those of all namespaces
+        /// Include all namespaces
         #[arg(short = 'A', long)]
         all_namespaces: bool,
     },
-    /// Shell completion
+    /// Set up shell completion
     Completion(CompletionArgs),
-    /// Versions of the plugin, the agent and the API server
+    /// Show the versions of the plugin, the agent and the API server
     Version(VersionArgs),
     /// Answers kubectl's completion protocol.
     #[command(name = "__complete", hide = true, disable_help_flag = true)]
@@ -350,14 +357,14 @@ pub enum Command {
 /// Arguments of `init`.
 #[derive(Args, Debug)]
 pub struct InitArgs {
-    /// Name of the TalosCluster; without it, that of the one there is, else main
+    /// Name of the TalosCluster. Defaults to the existing one, or "main"
     // An id of its own: --cluster is another thing.
     #[arg(id = "talos-cluster", value_name = "CLUSTER", value_parser = parse_cluster)]
     pub cluster: Option<String>,
-    /// Create the objects, instead of printing them as YAML
+    /// Create the objects instead of printing them
     #[arg(long)]
     pub apply: bool,
-    /// Only what lets the agent work in the namespace
+    /// Generate only the Namespace and the agent's Role and RoleBinding
     #[arg(long, conflicts_with = "talos-cluster")]
     pub only_namespace: bool,
 }
@@ -365,13 +372,13 @@ pub struct InitArgs {
 /// Arguments of `status`.
 #[derive(Args, Debug)]
 pub struct StatusArgs {
-    /// A TalosCluster, a machine or its Node; without it, every cluster of the namespace
+    /// A TalosCluster, TalosMachine or Node. Defaults to all clusters in the namespace
     #[arg(value_name = "CLUSTER|MACHINE", value_parser = parse_cluster_or_machine, add = ArgValueCompleter::new(complete_cluster_or_machine))]
     pub name: Option<String>,
-    /// Clusters of all namespaces
+    /// Include all namespaces
     #[arg(short = 'A', long)]
     pub all_namespaces: bool,
-    /// Keep showing it as it changes
+    /// Watch for changes
     #[arg(short, long)]
     pub watch: bool,
 }
@@ -379,30 +386,42 @@ pub struct StatusArgs {
 /// Arguments of `reboot` and `shutdown`.
 #[derive(Args, Clone, Copy, Debug)]
 pub struct OperateArgs {
-    /// Follow it to its end
+    /// Watch until the operation ends or pauses. A blocked operation stays queued
     #[arg(short, long)]
     pub watch: bool,
-    /// Also the last worker, or the only control plane; takes the verb override on the machine
+    /// Queue the operation if it is blocked. It starts automatically once it is safe
+    #[arg(long, alias = "wait")]
+    pub queue: bool,
+    /// Allow downtime of the last worker or the only control plane. Requires the RBAC verb override
     #[arg(long = "override")]
     pub override_: bool,
+}
+
+/// The argument of `resume`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ResumeTarget {
+    /// A TalosCluster that is on hold after an etcd restore.
+    Cluster(String),
+    /// A TalosMachine or a TalosOperation.
+    Work(String),
 }
 
 /// What can be done about configuration.
 #[derive(Subcommand, Debug)]
 pub enum ConfigAction {
-    /// Show where machines do not have what their patches say
+    /// Show pending configuration changes and drift
     Diff {
-        /// The TalosMachine, or its Node; without it, all of the namespace
+        /// A TalosMachine or Node. Defaults to all machines in the namespace
         #[arg(value_name = "MACHINE", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
         machine: Option<String>,
     },
-    /// Overwrite what somebody else has set on a machine with what its patches say
+    /// Reapply a machine's patches, overwriting changes made outside Ichor
     Apply {
-        /// The TalosMachine, or its Node
+        /// Name of a TalosMachine or its Node
         #[arg(value_name = "MACHINE", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
         machine: String,
     },
-    /// Print talosctl's and talhelper's patches as configuration patches; changes nothing
+    /// Convert talosctl or talhelper patches to TalosConfigPatch manifests and print them
     #[command(
         after_help = "Examples:\n  kubectl ichor config import talconfig.yaml > patches.yaml\n  kubectl ichor config import sysctls.yaml --role worker --of prod"
     )]
@@ -412,16 +431,21 @@ pub enum ConfigAction {
 /// What can be planned.
 #[derive(Subcommand, Debug)]
 pub enum PlanAction {
-    /// Would a removal of this machine complete
+    /// Check whether a machine can be removed
     Remove {
-        /// The TalosMachine, or its Node
+        /// Name of a TalosMachine or its Node
         #[arg(value_name = "MACHINE", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
         machine: String,
     },
-    /// Would a reboot or shutdown of this machine begin
-    #[command(alias = "shutdown")]
+    /// Check whether a machine can be rebooted
     Reboot {
-        /// The TalosMachine, or its Node
+        /// Name of a TalosMachine or its Node
+        #[arg(value_name = "MACHINE", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
+        machine: String,
+    },
+    /// Check whether a machine can be shut down
+    Shutdown {
+        /// Name of a TalosMachine or its Node
         #[arg(value_name = "MACHINE", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
         machine: String,
     },
@@ -430,38 +454,38 @@ pub enum PlanAction {
 /// How far a dry run goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum DryRun {
-    /// None: it is done.
+    /// Make the change
     None,
-    /// Only the plan is shown.
+    /// Only show the plan
     Client,
-    /// The API server is asked to judge each write without keeping it.
+    /// Submit the change to the API server without persisting it
     Server,
 }
 
 /// What can be done under override.
 #[derive(Subcommand, Debug)]
 pub enum OverrideAction {
-    /// The same as approve --override
+    /// Same as approve --override
     Approve(GatedWriteArgs),
-    /// The same as reject --override
+    /// Same as reject --override
     Reject(GatedWriteArgs),
-    /// The same as update-patch --override
+    /// Same as update-patch --override
     #[command(name = "update-patch")]
     UpdatePatch(UpdatePatchWriteArgs),
-    /// The same as delete-patch --override
+    /// Same as delete-patch --override
     #[command(name = "delete-patch")]
     DeletePatch(DeletePatchWriteArgs),
-    /// The same as remove --override
+    /// Same as remove --override
     Remove(RemoveWriteArgs),
-    /// Check whether you may override, and whether Git would take it back
+    /// Check whether you have permission to override, and when a GitOps sync would revert the change
     Check {
-        /// KIND/NAME; a bare name is a TalosMachine. Without it: every TalosMachine of the namespace
+        /// The object to check. KIND defaults to talosmachine. If omitted, checks the permission for all TalosMachines in the namespace
         #[arg(value_name = "KIND/NAME", value_parser = parse_object, add = ArgValueCompleter::new(complete_object))]
         object: Option<Object>,
     },
-    /// The last overrides: who, what, when, and whether Git has caught up
+    /// List recent overrides and whether Git contains each change
     List {
-        /// Those of all namespaces
+        /// Include all namespaces
         #[arg(short = 'A', long)]
         all_namespaces: bool,
     },
@@ -470,7 +494,7 @@ pub enum OverrideAction {
 /// Arguments of `where`.
 #[derive(Args, Debug)]
 pub struct WhereArgs {
-    /// KIND/NAME; a bare name is a TalosMachine
+    /// The object to locate. KIND defaults to talosmachine
     #[arg(value_name = "KIND/NAME", value_parser = parse_object, add = ArgValueCompleter::new(complete_object))]
     pub object: Object,
 }
@@ -489,12 +513,12 @@ pub struct Object {
 /// What can be asked of a drain.
 #[derive(Subcommand, Debug)]
 pub enum DrainAction {
-    /// How far it has come, and which pods and budgets hold it up
+    /// Show the remaining pods and the PodDisruptionBudgets that block them
     Status {
-        /// The Node, or its TalosMachine
+        /// Name of a TalosMachine or its Node
         #[arg(value_name = "NODE|MACHINE", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
         name: String,
-        /// Keep showing it as it changes
+        /// Watch for changes
         #[arg(short, long)]
         watch: bool,
     },
@@ -503,12 +527,12 @@ pub enum DrainAction {
 /// What can be asked of a removal.
 #[derive(Subcommand, Debug)]
 pub enum RemovalAction {
-    /// How far it has come, what it waits for, and what to do next
+    /// Show the progress of a removal
     Status {
-        /// The TalosMachine
+        /// Name of a TalosMachine
         #[arg(value_name = "MACHINE", value_parser = parse_machine, add = ArgValueCompleter::new(complete_machine))]
         machine: String,
-        /// Keep showing it until the machine is gone
+        /// Watch until the machine is removed
         #[arg(short, long)]
         watch: bool,
     },
@@ -530,10 +554,10 @@ pub enum Shell {
 /// Arguments of `completion`.
 #[derive(Args, Debug)]
 pub struct CompletionArgs {
-    /// Print the script that completes `kubectl-ichor`; `kubectl ichor` itself needs --install
+    /// Print this shell's completion script for `kubectl-ichor`. For `kubectl ichor`, use --install
     #[arg(value_name = "SHELL", required_unless_present = "install")]
     pub shell: Option<Shell>,
-    /// Write `kubectl_complete-ichor`, which kubectl's own completion calls, into this folder of the PATH
+    /// Install `kubectl_complete-ichor` in this directory, which must be on your PATH
     #[arg(long, value_name = "DIR", value_hint = clap::ValueHint::DirPath)]
     pub install: Option<PathBuf>,
 }
@@ -541,7 +565,7 @@ pub struct CompletionArgs {
 /// Arguments of `version`.
 #[derive(Args, Debug)]
 pub struct VersionArgs {
-    /// The plugin's alone: nothing is asked of the API server
+    /// Show only the plugin version, without contacting the API server
     #[arg(long)]
     pub client: bool,
 }
@@ -588,7 +612,7 @@ fn switches_with_values(command: clap::Command) -> clap::Command {
         .mut_subcommands(switches_with_values)
 }
 
-/// How the program was called, for its usage lines (field report P7): by its file name,
+/// How the program was called, for its usage lines: by its file name,
 /// or through kubectl, which starts plugins by their full path.
 pub fn called_as(argv0: &std::path::Path, env: &crate::io::Env) -> &'static str {
     const DIRECT: &str = "kubectl-ichor";

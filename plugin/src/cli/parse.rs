@@ -1,25 +1,26 @@
-//! Words of the command line as what they mean.
+//! Parses and validates argument values: object names, durations and dry-run modes.
 
 use std::time::Duration;
 
 use k8s_openapi::jiff::SignedDuration;
 
-use super::{DryRun, Object, Timeout};
+use super::{DryRun, Object, ResumeTarget, Timeout};
 
 /// A gated write has nothing to show that the API server was not asked about.
 pub(super) fn parse_server_dry_run(text: &str) -> Result<DryRun, String> {
     match text {
         "none" => Ok(DryRun::None),
         "server" => Ok(DryRun::Server),
-        _ => Err("it is server, or none".to_owned()),
+        _ => Err("must be \"server\" or \"none\"".to_owned()),
     }
 }
 
 pub(super) fn parse_timeout(text: &str) -> Result<Timeout, String> {
     let plain = text.parse().map(Duration::from_secs).ok();
     let limit = plain.or_else(|| text.parse::<SignedDuration>().ok()?.try_into().ok());
-    let limit =
-        limit.ok_or_else(|| format!("{text:?} is no time: 5s, 2m, 1h, or a number of seconds"))?;
+    let limit = limit.ok_or_else(|| {
+        "must be a duration such as 5s, 2m or 1h, or a number of seconds".to_owned()
+    })?;
     Ok(Timeout((!limit.is_zero()).then_some(limit)))
 }
 
@@ -35,7 +36,7 @@ fn check_name(name: &str) -> Result<String, String> {
     if legal {
         Ok(name.to_owned())
     } else {
-        Err("a name has at most 253 lower-case letters, digits, '-' and '.', and begins and ends with a letter or digit".to_owned())
+        Err("a name must consist of at most 253 lowercase letters, digits, '-' or '.', and must start and end with a letter or digit".to_owned())
     }
 }
 
@@ -50,7 +51,7 @@ pub(super) fn parse_kinds(text: &str, kinds: &[&str]) -> Result<String, String> 
         check_name(name)
     } else {
         Err(format!(
-            "{kind:?} is not what goes here: {}",
+            "unsupported resource type {kind:?}; expected one of: {}",
             kinds.join(", ")
         ))
     }
@@ -73,12 +74,21 @@ pub(super) fn parse_cluster_or_machine(text: &str) -> Result<String, String> {
     parse_cluster(text).or_else(|_| parse_machine_or_node(text))
 }
 
+const CLUSTER_KINDS: [&str; 3] = ["taloscluster", "talosclusters", "tcl"];
+
 pub(super) fn parse_cluster(text: &str) -> Result<String, String> {
-    parse_kinds(text, &["taloscluster", "talosclusters", "tcl"])
+    parse_kinds(text, &CLUSTER_KINDS)
 }
 
-pub(super) fn parse_operation(text: &str) -> Result<String, String> {
-    parse_kinds(text, &["talosoperation", "talosoperations", "top"])
+/// A bare name never selects a cluster, because resuming one releases all of its held work.
+pub(super) fn parse_resume_target(text: &str) -> Result<ResumeTarget, String> {
+    let operations = ["talosoperation", "talosoperations", "top"];
+    let name = parse_kinds(text, &[MACHINE_KINDS, operations, CLUSTER_KINDS].concat())?;
+    Ok(if text.contains('/') && parse_cluster(text).is_ok() {
+        ResumeTarget::Cluster(name)
+    } else {
+        ResumeTarget::Work(name)
+    })
 }
 
 pub(super) fn parse_config_patch(text: &str) -> Result<String, String> {
@@ -95,7 +105,7 @@ pub(super) fn parse_object(text: &str) -> Result<Object, String> {
     }
     match parse_config_patch(text) {
         Ok(name) => Ok(of("talosconfigpatches", "TalosConfigPatch", name)),
-        Err(_) => Err("it is KIND/NAME, and KIND is talosmachine (tm), taloscluster (tcl) or talosconfigpatch (tcp)".to_owned()),
+        Err(_) => Err("expected KIND/NAME, where KIND is talosmachine (tm), taloscluster (tcl) or talosconfigpatch (tcp)".to_owned()),
     }
 }
 

@@ -1,4 +1,4 @@
-//! The command line as it is typed.
+//! Tests of command-line parsing.
 
 use super::parse::{parse_machine_or_node, parse_timeout};
 use super::*;
@@ -54,7 +54,7 @@ fn what_alerts_and_the_dashboard_say_to_type_can_be_typed() {
         assert!(commands.peek().is_some());
         for command in commands {
             let command = command
-                .split(['\n', ';', '"'])
+                .split(['\n', ';', '"', '.'])
                 .next()
                 .unwrap()
                 .to_lowercase();
@@ -212,4 +212,21 @@ fn what_people_type_is_taken() {
     for help in ["x help", "x help remove", "x --version"] {
         assert_eq!(parse(help).unwrap_err().exit_code(), 0, "{help}");
     }
+}
+
+#[test]
+fn resume_selects_a_cluster_only_by_its_kind() {
+    for text in ["tcl/a", "TalosCluster/a", "talosclusters.ichor.maesh.dev/a"] {
+        assert_eq!(
+            parse_resume_target(text),
+            Ok(ResumeTarget::Cluster("a".into()))
+        );
+    }
+    for text in ["a", "tm/a", "talosoperation.ichor.maesh.dev/a"] {
+        assert_eq!(
+            parse_resume_target(text),
+            Ok(ResumeTarget::Work("a".into()))
+        );
+    }
+    assert!(parse_resume_target("pod/a").is_err());
 }

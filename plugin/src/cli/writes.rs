@@ -1,4 +1,4 @@
-//! What the gated writes are done to, and how.
+//! Defines the arguments of the commands that change machines and patches.
 
 use std::path::PathBuf;
 
@@ -14,48 +14,51 @@ use crate::commands::completion::{complete_config_patch, complete_machine};
 /// What is removed, and how.
 #[derive(Args, Clone, Debug)]
 pub struct RemoveWriteArgs {
-    /// The TalosMachines, or their Nodes
+    /// Names of TalosMachines. Node names are accepted except with --yes or --cancel
     #[arg(value_name = "MACHINE", required = true, value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine))]
     pub machines: Vec<String>,
-    /// Do not ask
+    /// Skip confirmation prompts. Does not accept data loss
     #[arg(short, long)]
     pub yes: bool,
-    /// Follow the removal to its end
+    /// Watch until the removal ends
     #[arg(short, long)]
     pub watch: bool,
-    /// Start even if the plan says that it must wait
-    #[arg(long)]
+    /// Queue the removal if it is blocked. It continues automatically once it is safe
+    #[arg(long = "queue", alias = "wait")]
     pub wait: bool,
-    /// Accept the loss of these volume claims, as the plan names them
+    /// Accept losing the data of these PersistentVolumeClaims, as listed in the plan
     #[arg(long, value_name = "NAMESPACE/CLAIM", value_delimiter = ',')]
     pub accept_data_loss: Vec<String>,
-    /// Do everything but keep it: client shows the plan, server asks the API server too
-    #[arg(long, value_name = "HOW", num_args = 0..=1, require_equals = true, default_value = "none", default_missing_value = "client")]
+    /// Preview the change. "client" shows the plan; "server" also runs admission
+    #[arg(long, value_name = "MODE", num_args = 0..=1, require_equals = true, default_value = "none", default_missing_value = "client")]
     pub dry_run: DryRun,
     /// Whether it joins again once it is wiped.
     #[arg(skip)]
     pub again: bool,
+    /// Whether `replace` is removing a failed control plane before its replacement joins.
+    #[arg(skip)]
+    pub before_replacement: bool,
 }
 
 /// Arguments of `replace`.
 #[derive(Args, Debug)]
 pub struct ReplaceArgs {
-    /// The TalosMachine that goes, or its Node
+    /// Name of the TalosMachine to replace, or its Node
     #[arg(value_name = "MACHINE", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine))]
     pub machine: String,
-    /// The TalosMachine that takes its place, in maintenance mode; without it the same machine is wiped and joins again
+    /// The new TalosMachine, in maintenance mode. If omitted, the same machine is wiped and joins again
     #[arg(long, value_name = "MACHINE", value_parser = parse_machine, add = ArgValueCompleter::new(complete_machine))]
     pub with: Option<String>,
-    /// Do not ask
+    /// Skip confirmation prompts and accept the reported fingerprint. Does not accept data loss
     #[arg(short, long)]
     pub yes: bool,
-    /// Start even if the plan says that it must wait
-    #[arg(long)]
+    /// Queue the removal if it is blocked. It continues automatically once it is safe
+    #[arg(long = "queue", alias = "wait")]
     pub wait: bool,
-    /// Accept the loss of these volume claims, as the plan names them
+    /// Accept losing the data of these PersistentVolumeClaims, as listed in the plan
     #[arg(long, value_name = "NAMESPACE/CLAIM", value_delimiter = ',')]
     pub accept_data_loss: Vec<String>,
-    /// Follow it to its end, which it always does
+    /// Has no effect: replace always watches
     #[arg(short, long, hide = true)]
     pub watch: bool,
 }
@@ -66,10 +69,10 @@ pub struct RemoveArgs {
     /// What is removed.
     #[command(flatten)]
     pub write: RemoveWriteArgs,
-    /// Take a removal back, while nothing irreversible has begun
+    /// Cancel a removal that has not reached an irreversible step
     #[arg(long, conflicts_with_all = ["wait", "override_"])]
     pub cancel: bool,
-    /// Remove now, and open the pull request afterwards (needs the RBAC verb override)
+    /// Remove a Git-managed machine immediately, then open the pull request. Requires the RBAC verb override
     #[arg(long = "override")]
     pub override_: bool,
 }
@@ -77,14 +80,14 @@ pub struct RemoveArgs {
 /// What a gated write is done to, and how.
 #[derive(Args, Clone, Debug)]
 pub struct GatedWriteArgs {
-    /// The TalosMachines
+    /// Names of TalosMachines
     #[arg(value_name = "MACHINE", required = true, value_parser = parse_machine, add = ArgValueCompleter::new(complete_machine))]
     pub names: Vec<String>,
-    /// Ask nothing: the override is not offered
+    /// Skip prompts. For approve, accepts the reported fingerprint. Does not imply --override
     #[arg(short, long)]
     pub yes: bool,
-    /// server: the API server judges the write without keeping it, and the change for Git is shown
-    #[arg(long, value_name = "HOW", value_parser = parse_server_dry_run, default_value = "none")]
+    /// Set to "server" to run admission and show the Git change without persisting anything
+    #[arg(long, value_name = "MODE", value_parser = parse_server_dry_run, default_value = "none")]
     pub dry_run: DryRun,
 }
 
@@ -94,7 +97,7 @@ pub struct GatedArgs {
     /// What it is done to.
     #[command(flatten)]
     pub write: GatedWriteArgs,
-    /// Write now, and open the pull request afterwards (needs the RBAC verb override)
+    /// Change a Git-managed object immediately, then open the pull request. Requires the RBAC verb override
     #[arg(long = "override")]
     pub override_: bool,
 }
@@ -102,17 +105,17 @@ pub struct GatedArgs {
 /// A configuration patch and its new content.
 #[derive(Args, Clone, Debug)]
 pub struct UpdatePatchWriteArgs {
-    /// The TalosConfigPatch
+    /// Name of a TalosConfigPatch
     #[arg(value_name = "PATCH", value_parser = parse_config_patch, add = ArgValueCompleter::new(complete_config_patch))]
     pub name: String,
-    /// File with the patch's text, or with the TalosConfigPatch; - is stdin. Without it, KUBE_EDITOR or EDITOR opens
+    /// File containing a Talos patch or the TalosConfigPatch, or - for stdin. If omitted, opens KUBE_EDITOR or EDITOR
     #[arg(short, long, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
     pub filename: Option<PathBuf>,
-    /// Ask nothing: the override is not offered
+    /// Skip prompts. Does not imply --override
     #[arg(short, long)]
     pub yes: bool,
-    /// server: the API server judges the write without keeping it, and the change for Git is shown
-    #[arg(long, value_name = "HOW", value_parser = parse_server_dry_run, default_value = "none")]
+    /// Set to "server" to run admission and show the Git change without persisting anything
+    #[arg(long, value_name = "MODE", value_parser = parse_server_dry_run, default_value = "none")]
     pub dry_run: DryRun,
 }
 
@@ -122,7 +125,7 @@ pub struct UpdatePatchArgs {
     /// What becomes of what.
     #[command(flatten)]
     pub write: UpdatePatchWriteArgs,
-    /// Write now, and open the pull request afterwards (needs the RBAC verb override)
+    /// Change a Git-managed object immediately, then open the pull request. Requires the RBAC verb override
     #[arg(long = "override")]
     pub override_: bool,
 }
@@ -130,13 +133,13 @@ pub struct UpdatePatchArgs {
 /// Arguments of `import`.
 #[derive(Args, Clone, Debug)]
 pub struct ImportArgs {
-    /// Patches as talosctl takes them, or a talconfig.yaml with all of its own
+    /// talosctl patch files, or a talhelper talconfig.yaml
     #[arg(value_name = "FILE", required = true, value_hint = clap::ValueHint::FilePath)]
     pub files: Vec<PathBuf>,
-    /// Which machines the patches are for; without it, all (a talconfig.yaml says it itself)
+    /// Target only machines with this role. Ignored for a talconfig.yaml
     #[arg(long, value_parser = ["controlplane", "worker"])]
     pub role: Option<String>,
-    /// The TalosCluster; without it, the clusterName of talconfig.yaml
+    /// The TalosCluster to target. Defaults to clusterName in talconfig.yaml
     #[arg(long, value_name = "CLUSTER")]
     pub of: Option<String>,
 }
@@ -144,14 +147,14 @@ pub struct ImportArgs {
 /// Configuration patches that are deleted, and how.
 #[derive(Args, Clone, Debug)]
 pub struct DeletePatchWriteArgs {
-    /// The TalosConfigPatches
+    /// Names of TalosConfigPatches
     #[arg(value_name = "PATCH", required = true, value_parser = parse_config_patch, add = ArgValueCompleter::new(complete_config_patch))]
     pub names: Vec<String>,
-    /// Ask nothing: the override is not offered
+    /// Skip prompts. Does not imply --override
     #[arg(short, long)]
     pub yes: bool,
-    /// server: the API server judges the deletion without keeping it, and the change for Git is shown
-    #[arg(long, value_name = "HOW", value_parser = parse_server_dry_run, default_value = "none")]
+    /// Set to "server" to run admission and show the Git change without persisting anything
+    #[arg(long, value_name = "MODE", value_parser = parse_server_dry_run, default_value = "none")]
     pub dry_run: DryRun,
 }
 
@@ -175,7 +178,7 @@ pub struct DeletePatchArgs {
     /// What is deleted.
     #[command(flatten)]
     pub write: DeletePatchWriteArgs,
-    /// Delete now, and open the pull request afterwards (needs the RBAC verb override)
+    /// Delete a Git-managed patch immediately, then open the pull request. Requires the RBAC verb override
     #[arg(long = "override")]
     pub override_: bool,
 }

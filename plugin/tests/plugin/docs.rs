@@ -1,4 +1,4 @@
-//! What the pages tell people to type is typed by a test, and their links lead somewhere.
+//! Checks that the commands in the manual are valid and tested, and that its links resolve.
 
 #[path = "../../../tests/src/docs.rs"]
 #[allow(dead_code, reason = "the end-to-end tests use the rest")]
@@ -146,4 +146,9 @@ fn every_link_leads_somewhere() {
         }
     }
     assert!(followed > 30, "only {followed} were found");
+}
+
+#[test]
+fn the_generated_references_are_checked_too() {
+    assert!(pages::pages().contains(&pages::root().join("docs/reference/cli.md")));
 }
