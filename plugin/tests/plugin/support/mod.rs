@@ -1,6 +1,8 @@
-//! A small API server on loopback that keeps machines and a cluster, and says what it
-//! was asked.
+//! A mock API server that stores machines and a cluster and records each request, and helpers
+//! that run the plugin against it.
 #![allow(dead_code)] // each test file uses its part
+
+pub mod cluster;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

@@ -1,0 +1,196 @@
+//! Keeps a blocked reboot or shutdown from staying queued unless the user asked for that.
+//!
+//! A forgotten request would run whenever the obstacle clears, for example during recovery from a
+//! power cut. The plan catches most cases before anything is written. The agent sees more than the
+//! plan does, so an operation that it reports as blocked is deleted again.
+
+use ichor_api::common::find_condition;
+use ichor_api::conditions::{BlockedReason, PROGRESSING};
+use ichor_api::operation::{NodeAction, OperationPhase};
+use ichor_api::{TalosMachine, TalosOperation};
+use ichor_rules::shell::Command;
+use ichor_rules::text::printable;
+use ichor_rules::{Rule, Verdict};
+use kube::api::{DeleteParams, Preconditions};
+
+use super::progress::message;
+use super::{Operate, verb};
+use crate::error::{Error, Request};
+use crate::plan::{PlanCheck, gather};
+use crate::resources::{self, OPERATIONS, name_of};
+
+const WHOLE_CLUSTER: &str = "Ichor preserves etcd quorum, so it cannot shut down a whole cluster. Use talosctl shutdown for that: https://github.com/maesh-dev/ichor/blob/main/docs/reboot.md#shut-down-a-whole-cluster";
+
+/// How often a cancellation is attempted while the agent keeps updating the status.
+const ATTEMPTS: usize = 5;
+
+/// Whether `--override` waives the check.
+fn is_waivable(check: &PlanCheck) -> bool {
+    // `before` is the number of etcd voters.
+    check.rule == Rule::LastWorker.as_str()
+        || (check.rule == Rule::Away.as_str() && check.before == Some(1))
+}
+
+/// Whether the agent has reported that the operation cannot start on its first machine.
+fn cannot_start(operation: &TalosOperation) -> bool {
+    let mut machines = operation.status.iter().flat_map(|status| &status.machines);
+    matches!(
+        operation.phase(),
+        OperationPhase::Pending | OperationPhase::Paused
+    ) && !message(operation).is_empty()
+        && machines.all(|machine| machine.boot_id.is_none())
+}
+
+/// Why the agent is not making progress.
+pub(super) fn reason(operation: &TalosOperation) -> Option<BlockedReason> {
+    let condition = find_condition(&operation.status.as_ref()?.conditions, PROGRESSING)?;
+    BlockedReason::parse(&condition.reason)
+}
+
+impl Operate<'_> {
+    /// Fails if the plan of the first machine does not allow the operation to start.
+    pub(super) async fn check_plan(&self) -> Result<(), Error> {
+        // A rolling reboot skips machines that are not part of the cluster.
+        let is_member = |m: &&TalosMachine| !m.is_being_deleted() && m.identity().node_id.is_some();
+        let Some(machine) = self
+            .machines
+            .iter()
+            .find(is_member)
+            .or(self.machines.first())
+        else {
+            return Ok(());
+        };
+        let mut plan = match gather::plan_for(self.session, machine, Some(self.action)).await {
+            // Creating an operation needs fewer permissions than a plan. The agent still decides.
+            Err(error) if error.is_forbidden() => return Ok(()),
+            plan => plan?,
+        };
+        plan.checks
+            .retain(|check| !(self.args.override_ && is_waivable(check)));
+        let blocking = plan.blocking();
+        let refused = blocking
+            .iter()
+            .any(|check| check.verdict == Verdict::Refuse);
+        if blocking.is_empty() || (self.args.queue && !refused) {
+            return Ok(());
+        }
+        let (name, verb) = (name_of(&machine.metadata), verb(self.action));
+        let mut lines = vec![format!(
+            "the {verb} of {name} is blocked and was not queued:"
+        )];
+        lines.extend(
+            blocking
+                .iter()
+                .map(|check| format!("  {}", printable(&check.message))),
+        );
+        if blocking
+            .iter()
+            .any(|check| check.reason == Some(BlockedReason::EtcdUnhealthy))
+        {
+            lines.extend(self.quorum_advice().await.map(str::to_owned));
+        }
+        let here = self.session.given.at(&self.session.namespace);
+        if blocking.iter().any(|check| is_waivable(check)) {
+            let command = Command::new("kubectl ichor")
+                .arg(&verb)
+                .arg(name)
+                .words("--override");
+            lines.push(format!("To accept the downtime:\n  {command}{here}"));
+        } else {
+            let command = Command::new("kubectl ichor plan").arg(&verb).arg(name);
+            lines.push(format!("For details:\n  {command}{here}"));
+            lines.extend((!refused).then(|| self.queue_advice()));
+        }
+        let text = lines.join("\n");
+        Err(if refused {
+            Error::Refused(text)
+        } else {
+            Error::WouldWait(text)
+        })
+    }
+
+    /// Deletes the operation and fails if the agent reports that it cannot start.
+    pub(super) async fn cancel_if_blocked(
+        &self,
+        mut operation: TalosOperation,
+    ) -> Result<TalosOperation, Error> {
+        let name = name_of(&operation.metadata).to_owned();
+        let title = format!("the {} of {}", verb(self.action), self.subject().1);
+        for attempt in 1.. {
+            if !cannot_start(&operation) {
+                return Ok(operation);
+            }
+            let Err(error) = self.delete(&operation).await else {
+                break;
+            };
+            let retry = attempt < ATTEMPTS && (error.is_conflict() || error.is_unknown_outcome());
+            match self.get(&name).await {
+                Err(missing) if missing.is_not_found() => break,
+                Ok(current) if current.is_being_deleted() => break,
+                Ok(current) if retry => operation = current,
+                _ => {
+                    return Err(Error::Failed {
+                        what: format!("{title} is blocked: {}", printable(message(&operation))),
+                        next: format!(
+                            "The operation could not be canceled and may start later ({error}). To cancel:\n  {}",
+                            self.cancel_command(&name)
+                        ),
+                    });
+                }
+            }
+        }
+        let mut lines = vec![
+            format!("{title} is blocked and was canceled:"),
+            format!("  {}", printable(message(&operation))),
+        ];
+        if reason(&operation) == Some(BlockedReason::EtcdUnhealthy) {
+            lines.extend(self.quorum_advice().await.map(str::to_owned));
+        }
+        lines.push(self.queue_advice());
+        Err(Error::WouldWait(lines.join("\n")))
+    }
+
+    /// Deletes exactly this version, so that an operation that has since started is left alone.
+    async fn delete(&self, operation: &TalosOperation) -> Result<(), Error> {
+        let name = name_of(&operation.metadata);
+        let params = DeleteParams::default().preconditions(Preconditions {
+            uid: operation.metadata.uid.clone(),
+            resource_version: operation.metadata.resource_version.clone(),
+        });
+        let request = Request::one("delete", OPERATIONS, &self.session.namespace, name);
+        self.session
+            .bounded(request, self.api().delete(name, &params))
+            .await?;
+        Ok(())
+    }
+
+    fn queue_advice(&self) -> String {
+        let verb = verb(self.action);
+        let command = self
+            .selection
+            .append_to(Command::new("kubectl ichor").arg(&verb));
+        let command = command.words(if self.args.override_ {
+            "--override --queue"
+        } else {
+            "--queue"
+        });
+        format!(
+            "To queue the {verb}, so that it starts automatically once it is safe:\n  {command}{}",
+            self.session.given.at(&self.session.namespace)
+        )
+    }
+
+    /// What to add if quorum blocks this operation. A sole control plane has `--override` instead.
+    pub(super) async fn quorum_advice(&self) -> Option<&'static str> {
+        if self.action != NodeAction::Shutdown || !self.machines.first()?.is_control_plane() {
+            return None;
+        }
+        let (namespace, cluster) = (&self.session.namespace, &self.spec.cluster_ref.name);
+        let all = resources::machines(self.session, Some(namespace), Some(cluster)).await;
+        let control_planes = all
+            .iter()
+            .flatten()
+            .filter(|m| m.is_control_plane() && m.spec.approved);
+        (control_planes.count() != 1).then_some(WHOLE_CLUSTER)
+    }
+}
