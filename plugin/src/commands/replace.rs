@@ -1,129 +1,159 @@
-//! `kubectl ichor replace MACHINE [--with NEW]`: the two steps that a person would take, in the order
-//! that etcd needs. Whatever breaks it off, the same command goes on from there.
+//! `kubectl ichor replace`: joins one machine and removes another in the order that etcd requires,
+//! or wipes a machine and joins it again. An interrupted command continues when it is repeated.
+
+mod preflight;
 
 use std::time::{Duration, Instant};
 
 use ichor_api::cluster::RemovalOutcome;
 use ichor_api::conditions::{JOINING, MachineReadyReason, READY};
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine};
+use ichor_rules::text::printable;
 use k8s_openapi::jiff::Timestamp;
 
 use crate::age::seconds_between;
-use crate::cli::{DryRun, GatedArgs, GatedWriteArgs, RemoveWriteArgs, ReplaceArgs};
+use crate::cli::{DryRun, GatedArgs, GatedWriteArgs, Output, RemoveWriteArgs, ReplaceArgs};
 use crate::commands::removal::{Around, became, find};
 use crate::commands::{approve, remove};
 use crate::error::{Error, exit};
 use crate::io::{Env, Io};
+use crate::output;
 use crate::resources::{self, name_of};
 use crate::session::Session;
 use crate::view::{reachability, removal};
 
-/// Runs it to its end.
+/// Replaces the machine and watches each step.
 pub async fn run(
     session: &Session,
+    args: &ReplaceArgs,
+    output: Option<Output>,
+    env: &Env,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
+    output::only(output, &output::CHANGES, "replace")?;
+    io.lines_to_stderr = output.is_some();
+    remove::require_confirmation(args.yes, &args.machine, io)?;
+    let old = find(session, &args.machine).await;
+    session.tell(io);
+    let name = old
+        .as_ref()
+        .map_or(args.machine.as_str(), |old| name_of(&old.metadata))
+        .to_owned();
+    let code = match (old, args.with.as_deref()) {
+        (Ok(old), None) => Box::pin(reinstall(session, old, args, env, io)).await?,
+        (Ok(old), Some(new)) => Box::pin(exchange(session, old, new, args, env, io)).await?,
+        // The old machine has been removed, so only the join remains.
+        (Err(error), Some(new))
+            if error.is_not_found() && became(session, &name).await.is_some() =>
+        {
+            join(session, new, args.yes, env, io).await?
+        }
+        (Err(error), _) => return Err(error),
+    };
+    if code == exit::DONE && output.is_some() {
+        let new_name = args.with.as_deref().unwrap_or(&name);
+        let new = resources::machine(session, new_name).await?;
+        let state = if is_well(&new) {
+            "is Ready"
+        } else {
+            "is not Ready yet"
+        };
+        let notice = format!("{new_name}, the replacement for {name}, {state}");
+        output::changed(session, output, "replace", &new, &notice, io).await?;
+    }
+    Ok(code)
+}
+
+/// Replaces `old` with the machine named `with`.
+async fn exchange(
+    session: &Session,
+    old: TalosMachine,
+    with: &str,
     args: &ReplaceArgs,
     env: &Env,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    let (machine, yes) = (args.machine.as_str(), args.yes);
-    if !yes && !io.in_is_terminal {
-        return Err(Error::Usage(format!(
-            "this wipes {machine}, and there is no terminal to ask on: nothing was written. To do it unasked, add --yes"
-        )));
-    }
-    let old = find(session, machine).await;
-    session.tell(io);
-    let Some(with) = args.with.as_deref() else {
-        return again(session, old?, args, env, io).await;
-    };
-    let old = match old {
-        // It is gone already: what is left is the new one.
-        Err(error) if error.is_not_found() && became(session, machine).await.is_some() => {
-            return join(session, with, yes, env, io).await;
-        }
-        old => old?,
-    };
     let new = resources::machine(session, with).await?;
-    let name = name_of(&old.metadata);
+    let (name, yes) = (name_of(&old.metadata), args.yes);
     let fits = new.metadata.uid != old.metadata.uid
         && !new.is_being_deleted()
         && new.spec.role == old.spec.role
         && new.spec.cluster_ref == old.spec.cluster_ref;
     if !fits {
         return Err(Error::Refused(format!(
-            "{with} cannot take the place of {name}: it takes another machine of cluster {}, a {}, that stays. Nothing was written",
-            old.spec.cluster_ref.name, old.spec.role
+            "cannot replace {name} with {with}: the replacement must be another {} of cluster {} that is not being removed",
+            old.spec.role, old.spec.cluster_ref.name
         )));
     }
-    let here = session.given.at(&session.namespace);
-    // One that is in the cluster already takes a place only where there is one too many.
-    if new.identity().node_id.is_some()
+    let has_joined = new.identity().node_id.is_some();
+    // Workers have no declared count, so any worker may be the result of an interrupted run.
+    if has_joined
+        && new.is_control_plane()
         && !old.is_being_deleted()
         && !is_spare(session, &new).await?
     {
         return Err(Error::Refused(format!(
-            "{with} is in the cluster already, and takes nobody's place. Nothing was written. To remove {name} alone:\n  kubectl ichor remove {name}{here}"
+            "cannot replace {name} with {with}: {with} is already one of the control planes that spec.controlPlane.count requires.\nTo remove {name} without a replacement:\n  {}",
+            session.suggest("kubectl ichor remove", name, "")
         )));
     }
-    if !yes && !old.is_being_deleted() {
-        let answer = io.ask(&format!(
-            "{with} takes the place of {name}, which is REMOVED and WIPED.\nType {name} to go on: "
-        ));
-        if answer.as_deref() != Some(name) {
-            return Err(Error::Failed {
-                what: "not confirmed: nothing was written".to_owned(),
-                next: String::new(),
-            });
+    let dead = is_dead(&old, session.clock().now);
+    if !old.is_being_deleted() {
+        if has_joined {
+            io.note(&format!(
+                "{with} has already joined the cluster. Only the removal of {name} remains."
+            ));
+        } else if dead {
+            Box::pin(preflight::before_dead_removal(session, &old, with, env, io)).await?;
+        }
+        if !yes {
+            let question = format!(
+                "{with} replaces {name}. {name} will be REMOVED and WIPED.{}\nType {name} to continue: ",
+                if powers_off(&old) {
+                    " The machine powers off after the wipe."
+                } else {
+                    ""
+                }
+            );
+            if io.ask(&question).as_deref() != Some(name) {
+                return Err(Error::declined());
+            }
         }
     }
-    let mut goes = RemoveWriteArgs {
+    let mut removal_args = RemoveWriteArgs {
         machines: vec![name.to_owned()],
-        // A removal that is held goes on only where that is said.
+        // Resuming a held removal needs its own confirmation.
         yes: yes || !old.is_being_deleted(),
         watch: true,
         wait: true,
         accept_data_loss: args.accept_data_loss.clone(),
         dry_run: DryRun::None,
         again: false,
+        before_replacement: false,
     };
-    let joined = if is_dead(&old, session.clock().now) {
-        None
-    } else {
-        // That it is dead may not be noticed yet.
-        tokio::select! {
+    if !dead {
+        // The agent may not have noticed a failure yet.
+        let joined = tokio::select! {
             joined = join(session, with, yes, env, io) => Some(joined),
             () = dies(session, &old) => None,
-        }
-    };
-    if let Some(joined) = joined {
-        let code = match joined {
-            Err(Error::Interrupted) => {
-                io.note(&format!(
-                    "{name} stays until you run the same command again."
-                ));
-                return Err(Error::Interrupted);
-            }
-            code => code?,
         };
-        if code != exit::DONE {
-            return Ok(code);
+        match joined {
+            Some(Ok(exit::DONE)) => {
+                require_joined(session, name, with).await?;
+                return Box::pin(remove::run(session, &removal_args, false, None, env, io)).await;
+            }
+            Some(stopped) => {
+                io.note(&format!(
+                    "{name} was not removed. To continue, run the same command again."
+                ));
+                return stopped;
+            }
+            None => Box::pin(preflight::before_dead_removal(session, &old, with, env, io)).await?,
         }
-        let new = resources::machine(session, with).await?;
-        if new.is_control_plane() && !old.is_being_deleted() && !is_spare(session, &new).await? {
-            return Err(Error::Refused(format!(
-                "{with} is in, and {name} stays: another control plane has gone meanwhile"
-            )));
-        }
-        if !is_well(&new) {
-            return Err(Error::WouldWait(format!(
-                "{with} has not joined yet, so {name} stays.\nSee why, and then run the same command again:\n  kubectl ichor why {with}{here}"
-            )));
-        }
-        return Box::pin(remove::run(session, &goes, false, None, env, io)).await;
     }
-    // etcd takes no member while one is dead.
-    goes.watch = false;
-    let code = Box::pin(remove::run(session, &goes, false, None, env, io)).await?;
+    removal_args.watch = false;
+    removal_args.before_replacement = !old.is_being_deleted();
+    let code = Box::pin(remove::run(session, &removal_args, false, None, env, io)).await?;
     if code != exit::DONE {
         return Ok(code);
     }
@@ -141,72 +171,147 @@ pub async fn run(
     Ok(code)
 }
 
-/// How long a machine that was wiped may take until it is declared again and seen to wait.
+/// Fails unless the machine named `with` is ready to take over from `old`.
+async fn require_joined(session: &Session, old: &str, with: &str) -> Result<(), Error> {
+    let new = resources::machine(session, with).await?;
+    if !is_well(&new) {
+        return Err(Error::WouldWait(format!(
+            "{old} was not removed because its replacement {with} is not Ready.\nFind the cause, then run the same command again:\n  {}",
+            session.suggest("kubectl ichor why", with, "")
+        )));
+    }
+    if new.is_control_plane() && !is_spare(session, &new).await? {
+        return Err(Error::Refused(format!(
+            "{with} has joined, but {old} was not removed: the cluster would have fewer control planes than spec.controlPlane.count"
+        )));
+    }
+    Ok(())
+}
+
+/// How long a wiped machine may take to appear in maintenance mode.
 const SEEN_WITHIN: Duration = Duration::from_mins(10);
 
-/// Wipes a machine and lets it in again, under its name.
-async fn again(
+/// Wipes a machine and joins it again under the same name.
+async fn reinstall(
     session: &Session,
     machine: TalosMachine,
     args: &ReplaceArgs,
     env: &Env,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    let name = name_of(&machine.metadata).to_owned();
-    let here = session.given.at(&session.namespace);
-    let status = machine.status.as_ref();
-    let waits = status.is_some_and(|status| status.maintenance.is_some());
+    let name = name_of(&machine.metadata);
     let joins = machine.condition(JOINING).is_some() && !is_well(&machine);
-    if !machine.is_being_deleted() && !waits && !joins && was_wiped(session, &machine).await? {
-        io.out_lines([
-            format!("{name} was wiped less than an hour ago and is back: nothing is done."),
-            "To wipe it once more, remove it, and declare it again:".to_owned(),
-            format!("  kubectl ichor remove {name}{here}"),
-        ]);
-        return Ok(exit::DONE);
-    }
-    if machine.is_being_deleted() || !(waits || joins) {
-        if remove::is_in_git(session, env, &machine).await {
-            return Err(Error::Refused(format!(
-                "Git manages {name}, and would create it while it is wiped. Nothing was written. Put another machine in its place:\n  kubectl ichor replace {name} --with NEW{here}"
-            )));
-        }
-        let goes = RemoveWriteArgs {
-            machines: vec![name.clone()],
-            yes: args.yes,
-            watch: true,
-            wait: args.wait,
-            accept_data_loss: args.accept_data_loss.clone(),
-            dry_run: DryRun::None,
-            again: true,
-        };
-        let code = Box::pin(remove::run(session, &goes, false, None, env, io)).await?;
-        if code != exit::DONE {
-            return Ok(code);
-        }
-        // The agent declares it again, and sees it wait.
-        let began = Instant::now();
-        loop {
-            let now = resources::machine(session, &name).await.ok();
-            let now = now.filter(|now| now.metadata.uid != machine.metadata.uid);
-            if now.is_some_and(|now| now.status.is_some_and(|s| s.maintenance.is_some())) {
-                break;
+    let deleted = machine.is_being_deleted();
+    if deleted || !(in_maintenance(&machine) || joins) {
+        if !deleted && !machine.spec.approved && machine.identity().node_id.is_none() {
+            // An earlier run wiped the machine, which has not started since.
+            io.note(&format!("{name} is not part of the cluster, so there is nothing to wipe. If the machine is off, power it on."));
+        } else if !deleted && was_wiped(session, &machine).await? {
+            io.out_lines([
+                format!(
+                    "{name} was already reinstalled within the last hour. No changes were made."
+                ),
+                "To wipe the machine again, remove it and then recreate its TalosMachine:"
+                    .to_owned(),
+                format!("  {}", session.suggest("kubectl ichor remove", name, "")),
+            ]);
+            return Ok(exit::DONE);
+        } else {
+            let code = Box::pin(wipe(session, &machine, args, env, io)).await?;
+            if code != exit::DONE {
+                return Ok(code);
             }
-            if began.elapsed() > SEEN_WITHIN {
-                return Err(Error::WouldWait(format!(
-                    "{name} is removed, and was not seen in maintenance mode since. See why, and then run the same command again:\n  kubectl ichor why {name}{here}"
-                )));
-            }
-            tokio::time::sleep(Duration::from_millis(500)).await;
         }
+        wait_for_maintenance(session, &machine, io).await?;
     }
-    let code = join(session, &name, args.yes, env, io).await?;
-    if code == exit::DONE && !is_well(&resources::machine(session, &name).await?) {
+    let code = join(session, name, args.yes, env, io).await?;
+    if code == exit::DONE && !is_well(&resources::machine(session, name).await?) {
         return Err(Error::WouldWait(format!(
-            "{name} is on its way, and has not joined yet. To follow it:\n  kubectl ichor status {name} -w{here}"
+            "{name} has not joined the cluster yet. To watch:\n  {}",
+            session.suggest("kubectl ichor status", name, "-w")
         )));
     }
     Ok(code)
+}
+
+/// Removes the machine and has the agent recreate its TalosMachine.
+async fn wipe(
+    session: &Session,
+    machine: &TalosMachine,
+    args: &ReplaceArgs,
+    env: &Env,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
+    let name = name_of(&machine.metadata);
+    if remove::is_in_git(session, env, machine).await {
+        return Err(Error::Refused(format!(
+            "cannot reinstall {name}: its TalosMachine is managed from Git, and a sync would recreate it during the wipe.\nTo use a different machine:\n  {}",
+            session.suggest("kubectl ichor replace", name, "--with NEW")
+        )));
+    }
+    // The agent checks a removal that has already started.
+    if !machine.is_being_deleted() {
+        preflight::can_join(session, machine, name, io).await?;
+    }
+    if powers_off(machine) {
+        io.note(&format!(
+            "You will need to power {name} on after the wipe. Ichor cannot do that."
+        ));
+    }
+    let removal_args = RemoveWriteArgs {
+        machines: vec![name.to_owned()],
+        yes: args.yes,
+        watch: true,
+        wait: args.wait,
+        accept_data_loss: args.accept_data_loss.clone(),
+        dry_run: DryRun::None,
+        again: true,
+        before_replacement: false,
+    };
+    let code = Box::pin(remove::run(session, &removal_args, false, None, env, io)).await?;
+    if code == exit::DONE && powers_off(machine) {
+        io.note(&format!("{name} is powered off. Power it on to continue."));
+    }
+    Ok(code)
+}
+
+/// Waits until the agent reports the recreated TalosMachine in maintenance mode.
+async fn wait_for_maintenance(
+    session: &Session,
+    machine: &TalosMachine,
+    io: &mut Io<'_>,
+) -> Result<(), Error> {
+    let (name, address) = (name_of(&machine.metadata), printable(&machine.spec.address));
+    io.note(&format!(
+        "Waiting for {name} to enter maintenance mode at {address}."
+    ));
+    let began = Instant::now();
+    while began.elapsed() < SEEN_WITHIN {
+        let current = resources::machine(session, name).await;
+        if current.is_ok_and(|current| !current.is_being_deleted() && in_maintenance(&current)) {
+            return Ok(());
+        }
+        tokio::time::sleep(Duration::from_millis(500)).await;
+    }
+    Err(Error::WouldWait(format!(
+        "timed out waiting for {name} to enter maintenance mode at {address}.\nCheck that the machine is powered on and has that address, then run the same command again."
+    )))
+}
+
+fn in_maintenance(machine: &TalosMachine) -> bool {
+    machine
+        .status
+        .as_ref()
+        .is_some_and(|status| status.maintenance.is_some())
+}
+
+/// Whether a reset leaves the machine powered off, as it does on cloud platforms.
+fn powers_off(machine: &TalosMachine) -> bool {
+    machine
+        .status
+        .as_ref()
+        .and_then(|status| status.powers_off_after_reset)
+        == Some(true)
 }
 
 /// Whether the cluster has a control plane more than it declares.

@@ -1,0 +1,141 @@
+//! Checks that a replacement can join before `replace` removes anything.
+//!
+//! Only the agent can read the join configuration and reach the machine. The plugin requests the
+//! check with an annotation and reads the result from the status. No result counts as a failure.
+
+use std::time::{Duration, Instant};
+
+use ichor_api::conditions::JOINING;
+use ichor_api::machine::RejoinCheck;
+use ichor_api::{TalosMachine, names};
+use ichor_rules::text::printable;
+use kube::api::{Api, Patch, PatchParams};
+use serde_json::json;
+
+use super::in_maintenance;
+use crate::commands::remove::{admitted, is_in_git};
+use crate::error::{Error, Request};
+use crate::io::{Env, Io};
+use crate::resources::{self, MACHINES, name_of};
+use crate::session::Session;
+
+/// How long to wait for the result. This includes a failover of the agent from a failed machine.
+const TIMEOUT: Duration = Duration::from_secs(90);
+
+/// Checks the replacement of a failed control plane, and explains why that one is removed first.
+pub(super) async fn before_dead_removal(
+    session: &Session,
+    old: &TalosMachine,
+    with: &str,
+    env: &Env,
+    io: &mut Io<'_>,
+) -> Result<(), Error> {
+    let name = name_of(&old.metadata);
+    let new = resources::machine(session, with).await?;
+    if new.identity().node_id.is_some() {
+        return Ok(());
+    }
+    if new.spec.rejected {
+        return Err(refusal(
+            session,
+            name,
+            &format!("{with} has spec.rejected set"),
+        ));
+    }
+    if !in_maintenance(&new) {
+        // A machine that is joining has left maintenance mode because it accepted its configuration.
+        if new.condition(JOINING).is_none() {
+            return Err(Error::WouldWait(format!(
+                "{name} was not removed: its replacement {with} has not been seen in maintenance mode at {}.\nBoot {with} into maintenance mode, then run the same command again.",
+                printable(&new.spec.address)
+            )));
+        }
+    } else if is_in_git(session, env, &new).await {
+        // Annotating a Git-managed object would be an override.
+        let cause = format!(
+            "{with} is managed from Git, so Ichor cannot check in advance that it can join"
+        );
+        if !is_in_git(session, env, old).await {
+            return Err(refusal(session, name, &cause));
+        }
+        io.note(&format!(
+            "Warning: {cause}. Check its join configuration before you merge the removal of {name}."
+        ));
+    } else {
+        can_join(session, &new, name, io).await?;
+    }
+    io.note(&format!(
+        "{name} is down, and etcd accepts no new member while one is down. {name} is therefore removed first, once it has been unhealthy for 5 minutes. {with} joins after that."
+    ));
+    Ok(())
+}
+
+/// Fails unless the agent confirms that `machine` can join as the replacement for `old`.
+pub(super) async fn can_join(
+    session: &Session,
+    machine: &TalosMachine,
+    old: &str,
+    io: &mut Io<'_>,
+) -> Result<(), Error> {
+    let name = name_of(&machine.metadata);
+    io.note(&format!("Checking the join configuration for {name}."));
+    let token = session.clock().now.to_string();
+    admitted(io, async || annotate(session, machine, Some(&token)).await).await?;
+    let result = wait_for_result(session, name, &token).await;
+    // A leftover annotation is harmless: the agent checks each token once.
+    let _ = annotate(session, machine, None).await;
+    session.tell(io);
+    match result? {
+        Some(check) if check.passed => Ok(()),
+        Some(check) => Err(refusal(session, old, &printable(&check.message))),
+        None => Err(Error::Failed {
+            what: format!(
+                "{old} was not removed: the agent did not report within {TIMEOUT:?} whether {name} can join"
+            ),
+            next: format!(
+                "Check that the agent is running and is not older than the plugin:\n  kubectl ichor doctor{}",
+                session.given.at(&session.namespace)
+            ),
+        }),
+    }
+}
+
+fn refusal(session: &Session, old: &str, cause: &str) -> Error {
+    Error::Refused(format!(
+        "{old} was not removed: {cause}\nTo remove {old} without a replacement:\n  {}",
+        session.suggest("kubectl ichor remove", old, "")
+    ))
+}
+
+async fn wait_for_result(
+    session: &Session,
+    name: &str,
+    token: &str,
+) -> Result<Option<RejoinCheck>, Error> {
+    let began = Instant::now();
+    while began.elapsed() < TIMEOUT {
+        if let Some(check) = resources::machine(session, name).await?.rejoin_check(token) {
+            return Ok(Some(check.clone()));
+        }
+        tokio::time::sleep(Duration::from_millis(250)).await;
+    }
+    Ok(None)
+}
+
+async fn annotate(
+    session: &Session,
+    machine: &TalosMachine,
+    token: Option<&str>,
+) -> Result<(), Error> {
+    let (name, namespace) = (name_of(&machine.metadata), &session.namespace);
+    let patch = Patch::Merge(json!({"metadata": {
+        "uid": machine.metadata.uid,
+        "annotations": {names::CHECK_REJOIN: token},
+    }}));
+    let api: Api<TalosMachine> = Api::namespaced(session.client(), namespace);
+    let request = Request::one("patch", MACHINES, namespace, name);
+    session
+        .bounded(request, api.patch(name, &PatchParams::default(), &patch))
+        .await?;
+    Ok(())
+}
