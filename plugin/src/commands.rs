@@ -1,4 +1,4 @@
-//! The commands: each reads, decides by pure functions, and shows or writes.
+//! Implements the commands, one module each.
 
 pub mod approve;
 pub mod completion;
@@ -16,6 +16,8 @@ pub mod plan;
 pub mod removal;
 pub mod remove;
 pub mod replace;
+pub mod resume;
+pub mod resume_cluster;
 pub mod status;
 pub mod update_patch;
 pub mod version;

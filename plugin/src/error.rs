@@ -1,7 +1,8 @@
-//! What can go wrong, told once: what failed, why, what to do next, and the exit code.
+//! The plugin's error type, with the message, suggested fix and exit code of each failure.
 
 use ichor_rules::connect::ConnectError;
 use ichor_rules::reader::ReadError;
+use ichor_rules::text::printable;
 use kube::core::Status;
 
 /// Exit codes.
@@ -85,7 +86,7 @@ pub enum Error {
         source: Box<kube::Error>,
     },
     /// The API server did not answer in time.
-    #[error("failed to {request}: the API server did not answer within {limit:?}")]
+    #[error("failed to {request}: the API server did not respond within {limit:?}")]
     Timeout {
         /// What was asked.
         request: Request,
@@ -130,7 +131,7 @@ fn why(error: &kube::Error) -> String {
         return if status.message.is_empty() {
             format!("HTTP {} {}", status.code, status.reason)
         } else {
-            status.message.clone()
+            printable(&status.message).into_owned()
         };
     }
     chain(error)
@@ -155,7 +156,7 @@ pub fn chain(error: &dyn std::error::Error) -> String {
         }
         source = cause.source();
     }
-    text
+    printable(&text).into_owned()
 }
 
 impl Error {
@@ -164,6 +165,14 @@ impl Error {
         Self::Api {
             request,
             source: Box::new(source),
+        }
+    }
+
+    /// The user declined a confirmation prompt.
+    pub fn declined() -> Self {
+        Self::Failed {
+            what: "not confirmed; no changes were made".to_owned(),
+            next: String::new(),
         }
     }
 
@@ -256,14 +265,14 @@ impl Error {
             Self::NotFound {
                 namespace, hint, ..
             } => Some(hint.clone().unwrap_or_else(|| {
-                format!("Only namespace {namespace} was asked: name another with -n NAMESPACE.")
+                format!("To search outside namespace {namespace}, use -n NAMESPACE.")
             })),
             Self::Connect(_) => Some(
                 "Check the cluster and the user of this context: kubectl config view --minify"
                     .to_owned(),
             ),
             Self::Timeout { .. } | Self::Read(ReadError::Timeout { .. }) => {
-                Some("Try again, or give it longer with --request-timeout.".to_owned())
+                Some("Try again, or increase --request-timeout.".to_owned())
             }
             Self::Api { request, .. }
                 if request.resource == crate::resources::PATCHES
@@ -295,23 +304,27 @@ impl Error {
 fn next_for(source: &kube::Error) -> Option<&'static str> {
     let next = match source {
         kube::Error::Api(status) => match status.code {
-            401 => "Log in again, or choose another context (--context).",
+            401 => "Log in again, or select another context with --context.",
             // Of an object that is missing it names the object.
             404 if status.details.as_ref().is_none_or(|d| d.name.is_empty()) => {
-                "Ichor is not installed in this cluster, or this is the wrong one (--context)."
+                "Ichor is not installed in this cluster. Install it, or select another cluster with --context."
             }
-            409 => "It was changed meanwhile: run the command again.",
-            500 | 503 => "Try again. If it stays so, see what is wrong: kubectl ichor doctor",
-            429 | 502 | 504 => "The API server is in trouble or busy: try again.",
+            409 => "The object was modified concurrently. Run the command again.",
+            500 | 503 => {
+                "Try again. If the error persists, check the installation: kubectl ichor doctor"
+            }
+            429 | 502 | 504 => "The API server is overloaded or unavailable. Try again.",
             _ => return None,
         },
         kube::Error::SerdeError(_) => {
-            "The answer has a shape that this version does not know: compare with kubectl ichor version."
+            "The plugin cannot decode the response. Check that the plugin and agent versions match: kubectl ichor version"
         }
         kube::Error::Auth(_) => {
-            "The credentials of this context could not be had: kubectl config view --minify shows how they are made."
+            "Check how this context obtains its credentials: kubectl config view --minify"
         }
-        _ => "Is the API server up, and is this the right context? kubectl config current-context",
+        _ => {
+            "Check that the API server is reachable and that the context is correct: kubectl config current-context"
+        }
     };
     Some(next)
 }

@@ -1,5 +1,5 @@
-//! `-w`: follows objects by list and watch, redraws in place on a terminal, and prints a
-//! line only where it changed on a pipe.
+//! Implements `--watch`. A terminal is redrawn in place, a pipe gets the lines that changed, and
+//! `-o json` or `-o yaml` gets a new document for each change.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -9,18 +9,22 @@ use std::time::{Duration, Instant};
 use anstream::adapter::strip_str;
 use anstyle::AnsiColor;
 use futures::{FutureExt as _, Stream, StreamExt as _};
+use ichor_rules::text::printable;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::Resource;
 use kube::api::Api;
 use kube::runtime::WatchStreamExt as _;
 use kube::runtime::watcher::{self, watcher};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::age::seconds_between;
+use crate::cli::Output;
 use crate::error::{Error, Request, chain};
 use crate::format::Format;
 use crate::interrupt::{self, Listening};
 use crate::io::{Io, Size, harmless};
+use crate::output::{self, Unserializable};
 use crate::session::Session;
 
 /// A watch that is taken up again is silent for a moment, in seconds.
@@ -125,19 +129,59 @@ pub enum Frame {
     Show(Vec<String>),
     /// These lines, and that is the end of it.
     End(Vec<String>),
+    /// A report for `-o json` or `-o yaml`.
+    Document {
+        /// The output format.
+        form: Output,
+        /// The serialized report.
+        text: Result<String, Unserializable>,
+        /// Whether the watch ends after it.
+        last: bool,
+    },
+}
+
+impl Frame {
+    /// A report that is printed if it differs from the previous one.
+    pub fn document(form: Output, report: &impl Serialize) -> Self {
+        Self::Document {
+            form,
+            text: output::serialize(form, report),
+            last: false,
+        }
+    }
+
+    /// Ends the watch after this frame.
+    #[must_use]
+    pub fn last(self) -> Self {
+        match self {
+            Self::NotYet => Self::End(Vec::new()),
+            Self::Show(lines) | Self::End(lines) => Self::End(lines),
+            Self::Document { form, text, .. } => Self::Document {
+                form,
+                text,
+                last: true,
+            },
+        }
+    }
+}
+
+/// Whether frames replace each other on a terminal.
+fn redraws(io: &Io<'_>) -> bool {
+    io.out_is_terminal && !io.lines_to_stderr
 }
 
 /// Where frames are shown.
 #[derive(Debug, Default)]
 struct Screen {
     drawn: usize,
+    document: String,
     shown: BTreeSet<String>,
     troubles: BTreeSet<String>,
 }
 
 impl Screen {
     fn show(&mut self, io: &mut Io<'_>, lines: &[String]) {
-        if !io.out_is_terminal {
+        if !redraws(io) {
             io.out_lines(
                 lines
                     .iter()
@@ -216,7 +260,7 @@ pub async fn run<C>(
     let mut interrupt = std::pin::pin!(interrupt::pressed());
     let format = |io: &Io<'_>| {
         let mut format = session.format(io);
-        if !io.out_is_terminal {
+        if !redraws(io) {
             format.clock = format.clock.for_lines();
         }
         format
@@ -230,10 +274,10 @@ pub async fn run<C>(
                 None => return Ok(()),
                 Some(change) => take(io, &mut screen, change?, &mut frame, &format),
             },
-            _ = tick.tick(), if io.out_is_terminal => frame(None, &format),
+            _ = tick.tick(), if redraws(io) => frame(None, &format),
         };
         // Whatever else is there already belongs into the same frame.
-        while !matches!(next, Frame::End(_)) {
+        while !matches!(next, Frame::End(_) | Frame::Document { last: true, .. }) {
             match changes.next().now_or_never() {
                 Some(Some(change)) => next = take(io, &mut screen, change?, &mut frame, &format),
                 _ => break,
@@ -245,15 +289,25 @@ pub async fn run<C>(
         match next {
             Frame::NotYet => {}
             Frame::Show(mut lines) => {
-                let silent = session.silent_since().filter(|_| io.out_is_terminal);
+                let silent = session.silent_since().filter(|_| redraws(io));
                 let long = |at: &Time| seconds_between(at, format.clock.now) > SILENCE;
                 if let Some(since) = silent.filter(long) {
                     let since = format.clock.lasting(Some(&since));
                     let told = format!("NO CONTACT WITH THE API SERVER{since}");
                     let told = format.paint(AnsiColor::Red, &told);
-                    lines.insert(0, format!("{told}. Everything below is from before that."));
+                    lines.insert(0, format!("{told}. The status below may be out of date."));
                 }
                 screen.show(io, &lines);
+            }
+            Frame::Document { form, text, last } => {
+                let text = text?;
+                if text != screen.document {
+                    output::print_serialized(io, form, &text);
+                    screen.document = text;
+                }
+                if last {
+                    return Ok(());
+                }
             }
             Frame::End(lines) => {
                 screen.show(io, &lines);
@@ -276,7 +330,10 @@ fn take<C>(
     if let Change::Trouble(why) = &change {
         // Said once, not at each try: the last frame stays what is known.
         if screen.troubles.insert(why.clone()) {
-            io.note(&format!("the watch broke off and is taken up again: {why}"));
+            io.note(&format!(
+                "Warning: watch interrupted, reconnecting: {}",
+                printable(why)
+            ));
             screen.drawn = 0;
         }
         return frame(None, format);

@@ -1,4 +1,4 @@
-//! Ctrl-C: ends the program, unless something here wants to tell how things stand first.
+//! Handles Ctrl-C. The program exits immediately unless a command needs to report its state first.
 
 use std::sync::Once;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,5 +1,5 @@
-//! From flags, environment and files to one resolved configuration, as kubectl does it.
-//! Every request of a command uses that one.
+//! Resolves flags, environment variables and kubeconfig files into a client configuration, with
+//! kubectl's precedence.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -66,9 +66,9 @@ fn load(flags: &ConnectionFlags, env: &Env) -> Result<Kubeconfig, Error> {
                 KubeconfigError::ReadConfig(source, path) => {
                     format!("failed to read {}: {source}", path.display())
                 }
-                other => format!("{}: {other}", file.display()),
+                other => format!("invalid kubeconfig {}: {other}", file.display()),
             };
-            bad(what, "Name another file with --kubeconfig.")
+            bad(what, "Fix the file, or select another with --kubeconfig.")
         })?;
         merged = merged
             .merge(read)
@@ -82,8 +82,8 @@ fn load(flags: &ConnectionFlags, env: &Env) -> Result<Kubeconfig, Error> {
             .collect::<Vec<_>>()
             .join(", ");
         return Err(bad(
-            format!("no kubeconfig found (looked for {looked})"),
-            "Name one with --kubeconfig or KUBECONFIG. Ichor never falls back to another cluster by itself.",
+            format!("no kubeconfig found (searched: {looked})"),
+            "Set --kubeconfig or KUBECONFIG. The plugin does not use in-cluster credentials.",
         ));
     }
     Ok(merged)
@@ -108,7 +108,7 @@ fn context(kubeconfig: &Kubeconfig, flags: &ConnectionFlags) -> Result<Context, 
         }
         return Err(bad(
             "the kubeconfig has no current context",
-            "Choose one with --context or kubectl config use-context.",
+            "Select a context with --context or kubectl config use-context.",
         ));
     };
     kubeconfig
@@ -125,7 +125,7 @@ fn context(kubeconfig: &Kubeconfig, flags: &ConnectionFlags) -> Result<Context, 
                 .join(", ");
             bad(
                 format!("context {name:?} does not exist"),
-                format!("Known contexts: {known}"),
+                format!("Available contexts: {known}"),
             )
         })
 }
@@ -145,7 +145,7 @@ fn cluster(
         .ok_or_else(|| {
             bad(
                 format!("cluster {name:?} does not exist in the kubeconfig"),
-                "Choose another with --context or --cluster.",
+                "Select another cluster with --context or --cluster.",
             )
         })?;
     if let Some(server) = &flags.server {
@@ -184,7 +184,7 @@ fn user(
         (None, Some(name)) => {
             return Err(bad(
                 format!("user {name:?} does not exist in the kubeconfig"),
-                "Choose another with --user.",
+                "Select another user with --user.",
             ));
         }
         (None, None) => AuthInfo::default(),
@@ -192,7 +192,7 @@ fn user(
     if let Some(token) = &flags.token {
         // Tokens are a type of their own there; serde is the way in.
         let given: AuthInfo = serde_json::from_value(serde_json::json!({ "token": token }))
-            .map_err(|error| bad(format!("--token: {error}"), ""))?;
+            .map_err(|error| bad(format!("invalid --token: {error}"), ""))?;
         user.token = given.token;
         user.token_file = None;
         user.auth_provider = None;
@@ -226,9 +226,11 @@ fn impersonate(user: &mut AuthInfo, flags: &ConnectionFlags) -> Result<(), Error
         user.impersonate_groups = Some(flags.as_group.clone());
     }
     for pair in &flags.as_user_extra {
-        let (key, value) = pair
-            .split_once('=')
-            .ok_or_else(|| Error::Usage(format!("--as-user-extra {pair:?} is no KEY=VALUE")))?;
+        let (key, value) = pair.split_once('=').ok_or_else(|| {
+            Error::Usage(format!(
+                "invalid --as-user-extra {pair:?}: expected KEY=VALUE"
+            ))
+        })?;
         user.impersonate_user_extra
             .get_or_insert_default()
             .entry(key.to_owned())
@@ -240,7 +242,7 @@ fn impersonate(user: &mut AuthInfo, flags: &ConnectionFlags) -> Result<(), Error
         || user.impersonate_user_extra.is_some();
     if others && user.impersonate.is_none() {
         return Err(Error::Usage(
-            "--as-group, --as-uid and --as-user-extra need --as: a user to impersonate".to_owned(),
+            "--as-group, --as-uid and --as-user-extra require --as".to_owned(),
         ));
     }
     Ok(())
@@ -269,10 +271,10 @@ pub async fn resolve(
     {
         return Err(bad(
             format!(
-                "the credential plugin {} must talk to a person, and there is no terminal",
+                "the credential plugin {} requires a terminal (interactiveMode: Always)",
                 exec.command.as_deref().unwrap_or_default()
             ),
-            "Run it on a terminal, or choose a context with other credentials.",
+            "Run the command in a terminal, or select a context with other credentials.",
         ));
     }
     let proxy_url = cluster.proxy_url.clone();
@@ -282,8 +284,8 @@ pub async fn resolve(
         None => None,
         Some(proxy) => Some(proxy.parse().map_err(|_| {
             bad(
-                format!("the proxy {proxy:?} is no URL"),
-                "Correct proxy-url in the kubeconfig, or HTTPS_PROXY.",
+                format!("invalid proxy URL {proxy:?}"),
+                "Fix proxy-url in the kubeconfig, or HTTPS_PROXY.",
             )
         })?),
     };
@@ -336,7 +338,7 @@ async fn build(cluster: Cluster, user: AuthInfo) -> Result<Config, Error> {
         .map_err(|error| {
             bad(
                 crate::error::chain(&error),
-                "See what this context holds: kubectl config view --minify",
+                "To inspect the context: kubectl config view --minify",
             )
         })
 }

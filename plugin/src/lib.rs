@@ -1,9 +1,8 @@
-//! `kubectl ichor`: what a person does with Ichor, through kubectl.
+//! The `kubectl ichor` plugin.
 //!
-//! It knows only the Kubernetes API and acts with the caller's own rights. What it says
-//! of etcd is what the agent last wrote to TalosCluster's status, with its age.
-//! [`run`] is the whole program: arguments, environment and streams go in, an exit code
-//! comes out.
+//! It uses only the Kubernetes API, with the caller's permissions, and reads the state of Talos
+//! and etcd from the status that the agent writes. [`run`] is the entry point: it takes the
+//! arguments, environment and streams, and returns the exit code.
 
 pub mod access;
 pub mod age;
@@ -37,11 +36,12 @@ use ichor_api::MachineRole;
 use ichor_api::operation::NodeAction;
 use ichor_rules::write_plan::Action;
 
-use crate::cli::{Cli, Command, ConfigAction, DrainAction, PlanAction};
-use crate::commands::operate::Meant;
+use crate::cli::{Cli, Command, ConfigAction, DrainAction, PlanAction, ResumeTarget};
+use crate::commands::operate::Selection;
 use crate::commands::{
     approve, completion, config, doctor, drain, history, import, init, operate, override_,
-    plan as plan_command, removal, remove, replace, status, update_patch, version, where_, why,
+    plan as plan_command, removal, remove, replace, resume, resume_cluster, status, update_patch,
+    version, where_, why,
 };
 use crate::error::{Error, exit};
 use crate::format::Given;
@@ -82,7 +82,7 @@ pub fn run(args: Vec<OsString>, env: &Env, io: &mut Io<'_>) -> u8 {
     };
     let Some(lost) = io.lost() else { return code };
     let lost = format!(
-        "error: failed to write the results: {lost}. What was done to the cluster, if anything, stands: look there."
+        "error: failed to write to stdout: {lost}. Any changes that the command made to the cluster remain in effect."
     );
     io.note(&lost);
     exit::ERROR
@@ -113,12 +113,20 @@ fn usage(error: &clap::Error, io: &mut Io<'_>) -> u8 {
 
 fn execute(cli: &Cli, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
     let output = cli.output.output;
+    io.lines_to_stderr = output.is_some_and(|form| output::DOCUMENTS.contains(&form));
     match &cli.command {
-        Command::Completion(args) => return completion::run(args, io),
-        Command::Complete { words } => return Ok(completion::answer_kubectl(words, env, io)),
+        Command::Completion(args) => {
+            output::only(output, &[], "completion")?;
+            return completion::run(args, io);
+        }
+        Command::Complete { words } => {
+            // Here -o is part of the line that is being completed.
+            io.lines_to_stderr = false;
+            return Ok(completion::answer_kubectl(words, env, io));
+        }
         Command::Config {
             action: ConfigAction::Import(args),
-        } => return import::run(args, io),
+        } => return import::run(args, output, io),
         Command::Version(args) if args.client => return version::client_only(output, io),
         _ => {}
     }
@@ -127,7 +135,7 @@ fn execute(cli: &Cli, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
         .enable_all()
         .build()
         .map_err(|error| Error::Failed {
-            what: format!("failed to start: {error}"),
+            what: format!("failed to start the async runtime: {error}"),
             next: String::new(),
         })?;
     let code = runtime.block_on(connected(cli, env, io));
@@ -165,12 +173,17 @@ async fn connected(cli: &Cli, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
             Box::pin(why::run(&session, machine, *all_namespaces, output, io)).await
         }
         Command::Plan { action, machine } => {
-            let (machine, reboot) = match action {
-                Some(PlanAction::Remove { machine }) => (machine.as_str(), false),
-                Some(PlanAction::Reboot { machine }) => (machine.as_str(), true),
-                None => (machine.as_deref().unwrap_or_default(), false),
+            let (machine, action) = match action {
+                Some(PlanAction::Remove { machine }) => (machine.as_str(), None),
+                Some(PlanAction::Reboot { machine }) => {
+                    (machine.as_str(), Some(NodeAction::Reboot))
+                }
+                Some(PlanAction::Shutdown { machine }) => {
+                    (machine.as_str(), Some(NodeAction::Shutdown))
+                }
+                None => (machine.as_deref().unwrap_or_default(), None),
             };
-            Box::pin(plan_command::run(&session, machine, reboot, output, io)).await
+            Box::pin(plan_command::run(&session, machine, action, output, io)).await
         }
         Command::Remove(args) if args.cancel => {
             Box::pin(remove::cancel(&session, &args.write, output, env, io)).await
@@ -179,7 +192,7 @@ async fn connected(cli: &Cli, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
             let (write, overridden) = (&args.write, args.override_);
             Box::pin(remove::run(&session, write, overridden, output, env, io)).await
         }
-        Command::Replace(args) => Box::pin(replace::run(&session, args, env, io)).await,
+        Command::Replace(args) => Box::pin(replace::run(&session, args, output, env, io)).await,
         Command::Reboot {
             machines,
             pending,
@@ -187,21 +200,33 @@ async fn connected(cli: &Cli, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
             selector,
             how,
         } => {
-            let meant = match (role.as_deref(), selector) {
-                _ if *pending => Meant::Pending,
-                (Some("worker"), _) => Meant::Role(MachineRole::Worker),
-                (Some(_), _) => Meant::Role(MachineRole::ControlPlane),
-                (None, Some(labels)) => Meant::Labels(labels),
-                (None, None) => Meant::Names(machines),
+            let selection = if machines.is_empty() {
+                Selection::Matching {
+                    role: role.as_deref().map(|role| match role {
+                        "worker" => MachineRole::Worker,
+                        _ => MachineRole::ControlPlane,
+                    }),
+                    labels: selector.as_deref(),
+                    pending: *pending,
+                }
+            } else {
+                Selection::Names(machines)
             };
-            Box::pin(operate::run(&session, meant, *how, NodeAction::Reboot, io)).await
+            let action = NodeAction::Reboot;
+            Box::pin(operate::run(&session, selection, *how, action, output, io)).await
         }
         Command::Shutdown { machine, how } => {
-            let meant = Meant::Names(std::slice::from_ref(machine));
+            let selection = Selection::Names(std::slice::from_ref(machine));
             let action = NodeAction::Shutdown;
-            Box::pin(operate::run(&session, meant, *how, action, io)).await
+            Box::pin(operate::run(&session, selection, *how, action, output, io)).await
         }
-        Command::Resume { operation } => Box::pin(operate::resume(&session, operation, io)).await,
+        Command::Resume { target, yes } => match target {
+            ResumeTarget::Cluster(name) => {
+                output::only(output, &output::CHANGES, "resume")?;
+                Box::pin(resume_cluster::run(&session, name, *yes, output, io)).await
+            }
+            ResumeTarget::Work(name) => Box::pin(resume::run(&session, name, output, io)).await,
+        },
         Command::Approve(args) => {
             let action = Action::Approve;
             Box::pin(approve::run(&session, action, args, output, env, io)).await
@@ -244,9 +269,11 @@ async fn connected(cli: &Cli, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
         Command::Version(_) => version::run(&session, output, io).await,
         Command::Config { action } => match action {
             ConfigAction::Diff { machine } => {
-                Box::pin(config::diff(&session, machine.as_deref(), io)).await
+                Box::pin(config::diff(&session, machine.as_deref(), output, io)).await
             }
-            ConfigAction::Apply { machine } => Box::pin(config::apply(&session, machine, io)).await,
+            ConfigAction::Apply { machine } => {
+                Box::pin(config::apply(&session, machine, output, io)).await
+            }
             ConfigAction::Import(_) => Ok(exit::DONE),
         },
         Command::Completion(_) | Command::Complete { .. } => Ok(exit::DONE),

@@ -1,4 +1,4 @@
-//! The program `kubectl-ichor`; see the library.
+//! The `kubectl-ichor` binary, which passes the process's arguments and streams to the library.
 
 use std::process::ExitCode;
 

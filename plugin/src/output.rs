@@ -1,42 +1,164 @@
-//! `-o`: the same results for programs.
+//! Implements `--output`: JSON and YAML documents, resource names and audit records.
 
+use std::fmt::Write as _;
+
+use ichor_rules::text::is_unprintable;
+use kube::Resource;
 use serde::Serialize;
 
+use crate::access;
 use crate::cli::Output;
 use crate::error::Error;
 use crate::io::Io;
+use crate::resources::name_of;
+use crate::session::Session;
+use crate::write::audit::{AuditRecord, ObjectReference, stamp};
+
+/// The formats of a command that reports something.
+pub const DOCUMENTS: [Output; 2] = [Output::Json, Output::Yaml];
+/// The formats of a command that changes an object.
+pub const CHANGES: [Output; 3] = [Output::Json, Output::Yaml, Output::Name];
+
+/// A result could not be serialized.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("failed to serialize the output: {0}")]
+pub struct Unserializable(String);
+
+impl From<Unserializable> for Error {
+    fn from(error: Unserializable) -> Self {
+        Self::Failed {
+            what: error.to_string(),
+            next: "This is a bug in the plugin. Please report it.".to_owned(),
+        }
+    }
+}
 
 /// Prints `value` as one JSON or YAML document.
 pub fn document<T: Serialize>(io: &mut Io<'_>, output: Output, value: &T) -> Result<(), Error> {
-    let failed = |what: String| Error::Failed {
-        what,
-        next: "This is a fault of the plugin: please report it.".to_owned(),
-    };
-    let text = match output {
-        Output::Yaml => serde_saphyr::to_string(value)
-            .map_err(|error| failed(format!("failed to write YAML: {error}")))?,
-        _ => serde_json::to_string_pretty(value)
-            .map_err(|error| failed(format!("failed to write JSON: {error}")))?,
-    };
-    io.out(&text);
+    print_serialized(io, output, &serialize(output, value)?);
+    Ok(())
+}
+
+/// Serializes `value` without loss, and without characters that a terminal would act on.
+pub(crate) fn serialize(output: Output, value: &impl Serialize) -> Result<String, Unserializable> {
+    let needs_escape = |c: char| is_unprintable(c) && !matches!(c, '\n' | '\t');
+    if output == Output::Yaml {
+        let yaml = serde_saphyr::to_string(value).map_err(|e| Unserializable(e.to_string()))?;
+        if !yaml.contains(needs_escape) {
+            return Ok(yaml);
+        }
+        // Only double-quoted scalars have escapes. JSON is YAML that uses no other kind.
+    }
+    let json = serde_json::to_string_pretty(value).map_err(|e| Unserializable(e.to_string()))?;
+    let mut text = String::with_capacity(json.len());
+    for character in json.chars() {
+        if needs_escape(character) {
+            for unit in character.encode_utf16(&mut [0; 2]) {
+                let _ = write!(text, "\\u{unit:04x}");
+            }
+        } else {
+            text.push(character);
+        }
+    }
+    Ok(text)
+}
+
+/// Prints a serialized document, separated from any earlier one.
+pub(crate) fn print_serialized(io: &mut Io<'_>, output: Output, text: &str) {
+    if std::mem::replace(&mut io.printed_document, true) && output == Output::Yaml {
+        io.out("---\n");
+    }
+    io.out(text);
     if !text.ends_with('\n') {
         io.out("\n");
+    }
+}
+
+/// Prints the name of `object` as `kubectl get -o name` does.
+pub fn name<K: Resource<DynamicType = ()>>(io: &mut Io<'_>, object: &K) {
+    let (kind, group) = (K::kind(&()).to_lowercase(), K::group(&()));
+    io.out(&format!("{kind}.{group}/{}\n", name_of(object.meta())));
+}
+
+/// The record of a change that does not go through Git.
+pub async fn record(session: &Session, action: &str, kind: &str, name: &str) -> AuditRecord {
+    let actor = access::actor(session).await;
+    AuditRecord {
+        actor: actor.unwrap_or_else(|_| access::UNKNOWN.to_owned()),
+        action: action.to_owned(),
+        object: ObjectReference {
+            kind: kind.to_owned(),
+            namespace: session.namespace.clone(),
+            name: name.to_owned(),
+        },
+        time: stamp(session.clock().now),
+        pull_request: None,
+        notice: None,
+    }
+}
+
+/// Reports a change to `object`: as `line`, as its name, or as a record with `line` as the notice.
+pub async fn changed<K: Resource<DynamicType = ()>>(
+    session: &Session,
+    output: Option<Output>,
+    action: &str,
+    object: &K,
+    line: &str,
+    io: &mut Io<'_>,
+) -> Result<(), Error> {
+    match output {
+        Some(form @ (Output::Json | Output::Yaml)) => {
+            let mut record = record(session, action, &K::kind(&()), name_of(object.meta())).await;
+            record.notice = Some(line.to_owned());
+            document(io, form, &record)?;
+        }
+        Some(Output::Name) => name(io, object),
+        Some(Output::Wide) | None => io.out_lines(line.lines()),
     }
     Ok(())
 }
 
-/// Refuses forms that a command has no answer in.
+/// Rejects a format that `command` does not support.
 pub fn only(output: Option<Output>, allowed: &[Output], command: &str) -> Result<(), Error> {
-    match output {
-        Some(output) if !allowed.contains(&output) => Err(Error::Usage(format!(
-            "{command} has no output form {:?}: use {}",
+    let Some(output) = output.filter(|output| !allowed.contains(output)) else {
+        return Ok(());
+    };
+    let formats: Vec<_> = allowed.iter().map(|form| form.as_str()).collect();
+    Err(Error::Usage(if formats.is_empty() {
+        format!("{command:?} does not support --output")
+    } else {
+        format!(
+            "{command:?} does not support --output {}; allowed formats: {}",
             output.as_str(),
-            allowed
-                .iter()
-                .map(|o| o.as_str())
-                .collect::<Vec<_>>()
-                .join(", ")
-        ))),
-        _ => Ok(()),
+            formats.join(", ")
+        )
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn documents_escape_control_characters_and_keep_their_value() {
+        for text in [
+            "\x1b[2J",
+            "a\u{9b}2J",
+            "a\u{202e}b",
+            "a\n\x7f\n",
+            "a\u{2028}b",
+        ] {
+            let value = json!({"message": text});
+            for form in DOCUMENTS {
+                let printed = serialize(form, &value).unwrap();
+                assert!(
+                    !printed.replace('\n', "").contains(is_unprintable),
+                    "{printed:?}"
+                );
+                assert_eq!(serde_saphyr::from_str::<Value>(&printed).unwrap(), value);
+            }
+        }
     }
 }

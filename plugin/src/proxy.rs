@@ -1,7 +1,7 @@
-//! Which proxy a connection goes through, in kubectl's order: the kubeconfig's
-//! `proxy-url` before everything else, then the environment, minus `NO_PROXY`.
+//! Chooses the proxy for the API server as kubectl does: the kubeconfig's `proxy-url` first, then
+//! the environment, subject to `NO_PROXY`.
 //!
-//! With kube's own reading `NO_PROXY` overrules the kubeconfig's `proxy-url`, too.
+//! The `kube` crate differs: it also applies `NO_PROXY` to `proxy-url`.
 
 use std::net::IpAddr;
 

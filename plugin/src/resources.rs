@@ -1,4 +1,4 @@
-//! Reading Ichor's resources: light on the way in, the same types afterwards.
+//! Gets and lists Ichor's resources, skipping metadata that the plugin does not use.
 
 use std::collections::BTreeMap;
 
@@ -6,6 +6,7 @@ use ichor_api::{
     TalosCluster, TalosClusterSpec, TalosClusterStatus, TalosMachine, TalosMachineSpec,
     TalosMachineStatus, TalosOperation, names,
 };
+use ichor_rules::shell::Command;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::Container;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -133,7 +134,7 @@ pub async fn clusters(
 
 /// Where there are clusters, for who looked in a namespace that has none: a sentence, with
 /// `command` for one of them. `None`: nowhere, or it may not be seen.
-pub async fn elsewhere(session: &Session, command: &str) -> Option<String> {
+pub async fn elsewhere(session: &Session, command: &'static str) -> Option<String> {
     let all = clusters(session, None, None).await.ok()?;
     let mut namespaces: Vec<&str> = all.iter().map(|c| namespace_of(&c.metadata)).collect();
     namespaces.sort_unstable();
@@ -143,14 +144,20 @@ pub async fn elsewhere(session: &Session, command: &str) -> Option<String> {
         return None;
     }
     Some(format!(
-        "Clusters are in {}:\n  kubectl ichor {command}{}",
+        "Namespaces with TalosClusters: {}. Try:\n  {}{}",
         namespaces.join(", "),
+        Command::new("kubectl ichor").words(command),
         session.given.named(first)
     ))
 }
 
 /// `nothing`, and where there are clusters if this namespace has none.
-pub async fn or_elsewhere(session: &Session, all: bool, nothing: &str, command: &str) -> String {
+pub async fn or_elsewhere(
+    session: &Session,
+    all: bool,
+    nothing: &str,
+    command: &'static str,
+) -> String {
     match elsewhere(session, command).await {
         Some(elsewhere) if !all => format!("{nothing} {elsewhere}"),
         _ => nothing.to_owned(),

@@ -1,5 +1,5 @@
-//! One connection to one API server: every request of a command goes through here, with
-//! the same credentials, deadline and log.
+//! The connection to the API server. All requests of a command share its credentials, timeout
+//! and request log.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -7,6 +7,9 @@ use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use ichor_rules::DirectReader;
+use ichor_rules::shell::Command;
+use ichor_rules::text::printable;
+use ichor_rules::write_plan::OVERRIDE_RECEIPT;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::Client;
@@ -33,6 +36,7 @@ const SHOW_REQUESTS: u8 = 6;
 struct Journal {
     notes: VecDeque<String>,
     warned: BTreeSet<String>,
+    override_receipts: usize,
     ahead: Option<SignedDuration>,
     /// Since when no answer has come.
     silent_since: Option<Timestamp>,
@@ -172,12 +176,23 @@ impl Session {
         !notes.is_empty()
     }
 
+    /// How many responses have confirmed that an agent received an override.
+    pub fn override_receipts(&self) -> usize {
+        self.journal().override_receipts
+    }
+
+    /// A suggested command about `name`, with the namespace and connection flags of this run.
+    pub fn suggest(&self, words: &'static str, name: &str, flags: &'static str) -> String {
+        let command = Command::new(words).arg(name).words(flags);
+        format!("{command}{}", self.given.at(&self.namespace))
+    }
+
     /// How to write for whoever reads `io`.
     pub fn format(&self, io: &Io<'_>) -> Format {
         let terminal = (io.size)().filter(|_| io.out_is_terminal);
         Format {
             width: terminal.map(|size| size.width),
-            colour: io.colour && io.out_is_terminal,
+            colour: io.colour && io.out_is_terminal && !io.lines_to_stderr,
             ..Format::plain(self.clock(), self.given.clone())
         }
     }
@@ -256,9 +271,13 @@ impl Service<http::Request<Body>> for Observer {
 fn note_headers(journal: &mut Journal, headers: &http::HeaderMap) {
     for warning in headers.get_all(http::header::WARNING) {
         if let Some(text) = warning.to_str().ok().and_then(warning_text) {
-            // Said once, as kubectl does, however many answers carry it.
-            if journal.warned.insert(text.clone()) {
-                journal.notes.push_back(format!("Warning: {text}"));
+            if text == OVERRIDE_RECEIPT {
+                journal.override_receipts += 1;
+            } else if journal.warned.insert(text.clone()) {
+                // As in kubectl, each warning is printed once.
+                journal
+                    .notes
+                    .push_back(format!("Warning: {}", printable(&text)));
             }
         }
     }

@@ -1,8 +1,7 @@
-//! `completion`, and kubectl's completion protocol.
+//! `kubectl ichor completion`: sets up shell completion and supplies the candidates.
 //!
-//! kubectl (1.26 and later) completes plugins by running `kubectl_complete-NAME` with
-//! the words typed so far. It wants one candidate on each line (`value<TAB>help`) and
-//! `:DIRECTIVE` on the last.
+//! kubectl 1.26 and later runs `kubectl_complete-NAME` with the words typed so far. It expects one
+//! candidate per line (`value<TAB>help`), followed by `:DIRECTIVE`.
 
 use std::cell::RefCell;
 use std::ffi::{OsStr, OsString};
@@ -53,7 +52,7 @@ pub fn run(args: &CompletionArgs, io: &mut Io<'_>) -> Result<u8, Error> {
     if let Some(folder) = &args.install {
         let file = install(folder)?;
         io.note(&format!(
-            "Wrote {}. kubectl's own completion finds it where that folder is in PATH.",
+            "Installed {}. Make sure that its directory is on your PATH.",
             file.display()
         ));
     }
@@ -68,7 +67,7 @@ pub fn run(args: &CompletionArgs, io: &mut Io<'_>) -> Result<u8, Error> {
                 &mut script,
             )
             .map_err(|error| Error::Failed {
-                what: format!("failed to write the script: {error}"),
+                what: format!("failed to generate the completion script: {error}"),
                 next: String::new(),
             })?;
         io.out(&String::from_utf8_lossy(&script));
@@ -93,7 +92,7 @@ fn install(folder: &Path) -> Result<std::path::PathBuf, Error> {
     let file = folder.join(name);
     let failed = |error: std::io::Error| Error::Failed {
         what: format!("failed to write {}: {error}", file.display()),
-        next: "Name a folder of your PATH that you may write to.".to_owned(),
+        next: "Pass a writable directory on your PATH to --install.".to_owned(),
     };
     std::fs::write(&file, text).map_err(failed)?;
     #[cfg(unix)]

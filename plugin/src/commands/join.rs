@@ -1,10 +1,13 @@
-//! A machine in maintenance mode that is let in: whoever is given its configuration has the
-//! cluster's keys, so a person sees first who it is.
+//! Confirms the fingerprint of a machine in maintenance mode, and watches the machine join.
+//!
+//! The machine configuration contains the cluster's secrets, so the user verifies the machine first.
 
 use std::time::{Duration, Instant};
 
 use ichor_api::conditions::{JOINING, JoiningReason, MachineReadyReason as Ready, READY};
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine};
+use ichor_rules::shell::Command;
+use ichor_rules::text::printable;
 use kube::api::Api;
 use kube::runtime::watcher;
 
@@ -48,23 +51,29 @@ pub async fn confirmed(
         .await;
     let has_configurations = |c: TalosCluster| c.spec.talos.config_secret_ref.is_some();
     if !cluster.ok().flatten().is_some_and(has_configurations) {
+        let command = Command::new("talosctl")
+            .flag("-n", &machine.spec.address)
+            .words("apply-config --insecure")
+            .flag(
+                "--file",
+                format_args!("{}.yaml", machine.spec.role.as_str()),
+            );
         io.note(&format!(
-            "{name} waits in maintenance mode, and spec.talos.configSecretRef of its cluster names no configurations. It is approved; give it its own:\n  talosctl -n {} apply-config --insecure --file {}.yaml",
-            machine.spec.address,
-            machine.spec.role.as_str()
+            "{name} is in maintenance mode, but Ichor cannot configure the machine because its TalosCluster does not set spec.talos.configSecretRef. After the approval, apply the machine configuration yourself:\n  {command}"
         ));
         return Ok(None);
     }
+    let disks: Vec<_> = shown.disks.iter().map(|disk| printable(disk)).collect();
     io.note(&format!(
-        "{name} waits in maintenance mode at {}. Letting it in gives it the keys of cluster {}.\n  fingerprint    {}\n  hardware UUID  {}\n  disks          {}",
-        machine.spec.address,
+        "{name} is in maintenance mode at {}. Joining sends the secrets of cluster {} to this machine.\n  fingerprint    {}\n  hardware UUID  {}\n  disks          {}",
+        printable(&machine.spec.address),
         machine.spec.cluster_ref.name,
-        shown.fingerprint,
-        shown.hardware_uuid.as_deref().unwrap_or("none"),
-        if shown.disks.is_empty() { "none told".to_owned() } else { shown.disks.join("\n                 ") },
+        printable(&shown.fingerprint),
+        printable(shown.hardware_uuid.as_deref().unwrap_or("none")),
+        if disks.is_empty() { "none reported".to_owned() } else { disks.join("\n                 ") },
     ));
     if !args.yes && !io.in_is_terminal {
-        io.note("It is only approved, and goes on waiting: nobody can compare its fingerprint here. To let it in unasked, add --yes.");
+        io.note(&format!("{name} will not join until its fingerprint is confirmed. Run the command in a terminal, or add --yes to accept this fingerprint."));
         return Ok(None);
     }
     let fingerprint = Ok(Some(shown.fingerprint.clone()));
@@ -76,7 +85,7 @@ pub async fn confirmed(
         return fingerprint;
     }
     Err(Error::Failed {
-        what: format!("not confirmed: {name} is not let in"),
+        what: format!("fingerprint not confirmed; {name} will not join the cluster"),
         next: String::new(),
     })
 }
@@ -113,10 +122,10 @@ pub async fn needs_fingerprint(
     {
         return Ok(false);
     }
-    let address = machine.spec.address.clone();
+    let address = printable(&machine.spec.address).into_owned();
     let unseen = format!(
-        "{name} is approved, but the agent has not reached it at {address}. A machine in maintenance mode joins only after its fingerprint is confirmed. Once it has started, run:\n  kubectl ichor approve {name}{}",
-        session.given.at(&session.namespace)
+        "{name} is approved, but the agent has not reached it at {address}. A machine in maintenance mode joins only after its fingerprint is confirmed. Once the machine has started, run:\n  {}",
+        session.suggest("kubectl ichor approve", name, "")
     );
     let mut started = None;
     loop {
@@ -142,7 +151,9 @@ pub async fn needs_fingerprint(
             return Ok(false);
         }
         let started = started.get_or_insert_with(|| {
-            io.note(&format!("Waiting for {name} to answer at {address}."));
+            io.note(&format!(
+                "Waiting for {name} to become reachable at {address}."
+            ));
             Instant::now()
         });
         if started.elapsed() > BOOT {
@@ -175,11 +186,13 @@ pub async fn follow(
         let machine = match change {
             Some(Change::All(mut all)) => all.pop(),
             Some(Change::Applied(machine)) => Some(machine),
-            Some(Change::Gone(_)) => return Frame::End(vec![format!("{name} is gone.")]),
+            Some(Change::Gone(_)) => {
+                return Frame::End(vec![format!("TalosMachine {name} was deleted.")]);
+            }
             _ => return Frame::NotYet,
         };
         let Some(machine) = machine else {
-            return Frame::End(vec![format!("{name} is gone.")]);
+            return Frame::End(vec![format!("TalosMachine {name} was deleted.")]);
         };
         let ready = machine.condition(READY);
         match machine.condition(JOINING) {
@@ -189,7 +202,7 @@ pub async fn follow(
             }
             Some(joining) => {
                 began = true;
-                let line = vec![format!("{name}: {}.", joining.message)];
+                let line = vec![format!("{name}: {}", printable(&joining.message))];
                 let waits = joining.reason == JoiningReason::ClusterLockHeld.as_str()
                     || joining.reason == JoiningReason::EtcdUnhealthy.as_str();
                 if joining.status == ConditionStatus::True || waits {
@@ -204,16 +217,16 @@ pub async fn follow(
                     code = exit::WAIT;
                     return Frame::End(vec![format!(
                         "{name} is an etcd voter, but its control plane is not ready: {}.",
-                        pods.message
+                        printable(&pods.message)
                     )]);
                 }
                 code = exit::DONE;
-                let has = if machine.is_control_plane() {
-                    "it runs, and its etcd member votes"
+                let role = if machine.is_control_plane() {
+                    " as an etcd voter"
                 } else {
-                    "it runs"
+                    ""
                 };
-                Frame::End(vec![format!("{name} has joined: {has}.")])
+                Frame::End(vec![format!("{name} has joined the cluster{role}.")])
             }
             None if ready.is_none_or(|r| r.observed_generation < machine.metadata.generation) => {
                 Frame::NotYet
@@ -221,7 +234,7 @@ pub async fn follow(
             None => match ready.and_then(|r| Ready::parse(&r.reason)) {
                 Some(Ready::Maintenance | Ready::NodeNotReady | Ready::EtcdUnhealthy) | None => {
                     // Of a machine that has joined the agent says so with its next look.
-                    let line = vec![format!("{name}: the agent is about to begin.")];
+                    let line = vec![format!("{name}: waiting for the agent to start the join")];
                     if began {
                         Frame::NotYet
                     } else {
@@ -231,16 +244,16 @@ pub async fn follow(
                 Some(_) => {
                     code = exit::WAIT;
                     let why = ready.map(|r| r.message.as_str()).unwrap_or_default();
-                    Frame::End(vec![format!("{name}: {why}.")])
+                    Frame::End(vec![format!("{name} has not joined: {}", printable(why))])
                 }
             },
         }
     })
     .await;
     if matches!(followed, Err(Error::Interrupted)) {
-        let here = session.given.at(namespace);
+        let command = session.suggest("kubectl ichor status", name, "-w");
         io.note(&format!(
-            "\nIt goes on. To follow it:\n  kubectl ichor status {name} -w{here}"
+            "\nStopped watching. {name} continues to join. To watch again:\n  {command}"
         ));
     }
     followed?;

@@ -1,5 +1,5 @@
-//! `kubectl ichor remove MACHINE...`: shows the plan, asks, marks, deletes, follows. And
-//! `--cancel`, while that is still possible.
+//! `kubectl ichor remove`: shows the plan, asks for confirmation and deletes the TalosMachine.
+//! Also resumes a held removal, and cancels one with `--cancel`.
 
 mod tracked;
 mod writes;
@@ -8,9 +8,13 @@ use std::collections::BTreeSet;
 
 use ichor_api::conditions::{BlockedReason, REMOVAL as REMOVAL_CONDITION};
 use ichor_api::{ConditionStatus, TalosMachine, names};
+use ichor_rules::shell::Command;
+use ichor_rules::text::printable;
 use ichor_rules::tracking::{ARGOCD_NAMESPACE, Subject, TrackingDecision, track};
+use ichor_rules::write_plan::Action;
 use ichor_rules::{Rule, Verdict};
 
+pub(super) use self::writes::admitted;
 use crate::cli::{DryRun, Output, RemoveWriteArgs};
 use crate::commands::removal::{Around, find, follow_removal};
 use crate::error::{Error, exit};
@@ -23,6 +27,11 @@ use crate::view::advice::Advice;
 use crate::view::removal;
 use crate::write::gather::ARGOCD_VARIABLE;
 
+/// The audit action of a cancellation.
+const CANCEL: &str = "cancel-removal";
+/// The audit action of resuming a held removal.
+const RESUME: &str = "resume-removal";
+
 /// Annotations to set.
 type Annotations = Vec<(&'static str, String)>;
 
@@ -31,6 +40,16 @@ pub async fn is_in_git(session: &Session, env: &Env, machine: &TalosMachine) -> 
     let argocd = env.get(ARGOCD_VARIABLE).unwrap_or(ARGOCD_NAMESPACE);
     let tracked = track(&session.reader(), &Subject::of(machine), argocd).await;
     matches!(tracked, TrackingDecision::Known(by) if by.is_managed())
+}
+
+/// Fails if a wipe needs a confirmation that cannot be asked for.
+pub(super) fn require_confirmation(waived: bool, machines: &str, io: &Io<'_>) -> Result<(), Error> {
+    if waived || io.in_is_terminal {
+        return Ok(());
+    }
+    Err(Error::Usage(format!(
+        "wiping {machines} requires confirmation, but stdin is not a terminal. To skip the prompt, add --yes"
+    )))
 }
 
 /// One run of the command.
@@ -55,19 +74,11 @@ pub async fn run(
     env: &Env,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    let forms = [Output::Name, Output::Wide, Output::Json, Output::Yaml];
-    output::only(output, &forms, "remove")?;
-    if args.watch && matches!(output, Some(Output::Json | Output::Yaml)) {
-        return Err(Error::Usage(
-            "what -w shows is no document: leave out -w or -o".to_owned(),
-        ));
-    }
-    if !args.yes && args.dry_run == DryRun::None && !io.in_is_terminal {
-        return Err(Error::Usage(format!(
-            "this wipes {}, and there is no terminal to ask on: nothing was written. To do it unasked, add --yes",
-            args.machines.join(", ")
-        )));
-    }
+    require_confirmation(
+        args.yes || args.dry_run != DryRun::None,
+        &args.machines.join(", "),
+        io,
+    )?;
     for name in &args.machines {
         // Unasked, a Node's name is not taken for it: names are used again.
         let read = if args.yes {
@@ -102,7 +113,6 @@ pub async fn cancel(
     env: &Env,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    output::only(output, &[Output::Name, Output::Wide], "remove --cancel")?;
     for name in &args.machines {
         let remove = Remove {
             session,
@@ -131,22 +141,31 @@ impl Remove<'_> {
         };
         if self.overridden && self.args.dry_run != DryRun::Client {
             let code = self.propose_again(io).await?;
-            if code != exit::DONE || self.is_for_programs() {
+            if code != exit::DONE {
                 return Ok(code);
+            }
+            if self.is_for_programs() {
+                return self.follow(&machine, io).await;
             }
         }
         Box::pin(self.go_on(machine, io)).await
     }
 
-    /// A command about this machine, as it is pasted.
-    fn command(&self, words: &str) -> String {
-        let here = self.session.given.at(&self.session.namespace);
-        format!("kubectl ichor {words}{here}")
-    }
-
-    /// The command that does this.
-    fn verb(&self) -> &'static str {
-        if self.args.again { "replace" } else { "remove" }
+    /// This command again, with further accepted claims and flags.
+    fn repeat(&self, claims: &[String], flags: &'static str) -> String {
+        let verb = if self.args.again { "replace" } else { "remove" };
+        let mut command = Command::new("kubectl ichor").words(verb).arg(&self.name);
+        let claims = [&self.args.accept_data_loss[..], claims].concat().join(",");
+        if !claims.is_empty() {
+            command = command.arg(format_args!("--accept-data-loss={claims}"));
+        }
+        let command = command
+            .words(if self.overridden { "--override" } else { "" })
+            .words(flags);
+        format!(
+            "{command}{}",
+            self.session.given.at(&self.session.namespace)
+        )
     }
 
     /// Whether the result is one document.
@@ -158,18 +177,33 @@ impl Remove<'_> {
         self.args.dry_run == DryRun::Server
     }
 
+    fn result_line(&self, what: &str) -> String {
+        let dry = match self.args.dry_run {
+            DryRun::None => "",
+            DryRun::Client => " (dry run)",
+            DryRun::Server => " (server dry run)",
+        };
+        format!("talosmachine.{} {:?} {what}{dry}", names::GROUP, self.name)
+    }
+
+    /// Prints the result as text or as a name.
     fn done(&self, io: &mut Io<'_>, what: &str) {
-        let name = &self.name;
-        let dry = if self.dry() { " (server dry run)" } else { "" };
-        match self.output {
-            Some(Output::Name) => {
-                io.out_lines([format!("talosmachine.{}/{name}", names::GROUP)]);
-            }
-            _ => io.out_lines([format!(
-                "talosmachine.{} {name:?} {what}{dry}",
-                names::GROUP
-            )]),
-        }
+        io.out_lines([match self.output {
+            Some(Output::Name) => format!("talosmachine.{}/{}", names::GROUP, self.name),
+            _ => self.result_line(what),
+        }]);
+    }
+
+    /// Prints a result that does not involve Git, in any format.
+    async fn report(
+        &self,
+        machine: &TalosMachine,
+        action: &str,
+        what: &str,
+        io: &mut Io<'_>,
+    ) -> Result<(), Error> {
+        let line = self.result_line(what);
+        output::changed(self.session, self.output, action, machine, &line, io).await
     }
 
     /// Shows the plan; ends the command where its verdict does.
@@ -179,10 +213,20 @@ impl Remove<'_> {
             let annotations = marked.metadata.annotations.get_or_insert_default();
             annotations.insert(key.to_owned(), value);
         }
-        let planned = gather::plan_for(self.session, &marked, false).await;
+        let planned = gather::plan_for(self.session, &marked, None).await;
         self.session.tell(io);
         // A removal's own standing still does not stop a plan for going on.
         let mut plan = planned?.without(plan::REMOVAL);
+        if self.args.before_replacement {
+            // `replace` has explained this wait. The rule's advice, to join another control plane
+            // first, cannot be followed while a member is down.
+            let waits = plan
+                .checks
+                .iter()
+                .filter(|c| c.reason == Some(BlockedReason::BelowDeclaredCount));
+            let rules: Vec<_> = waits.map(|check| check.rule).collect();
+            plan = rules.into_iter().fold(plan, plan::Plan::without);
+        }
         let format = self.session.format(io);
         let lines = render::answer(&plan, &format, self.output == Some(Output::Wide));
         if self.output == Some(Output::Name) || self.is_for_programs() {
@@ -197,41 +241,42 @@ impl Remove<'_> {
         if !plan.lost.is_empty() && may_ask && goes_on {
             let claims = plan.lost.join(", ");
             // Not the word of the next question, which would be typed unread.
-            self.confirm(io, &format!("This data will be LOST: {claims}."), "lose it")?;
+            self.confirm(
+                io,
+                &format!(
+                    "The data of these volumes will be LOST: {}.",
+                    printable(&claims)
+                ),
+                "lose it",
+            )?;
             self.accepted.append(&mut plan.lost);
             plan = without;
         }
-        let name = &self.name;
-        let verb = self.verb();
-        let plain = self.command(&format!("remove {name} --wait"));
+        let queue = self
+            .session
+            .suggest("kubectl ichor remove", &self.name, "--queue");
         let next = plan
             .next
-            .filter(|next| next.command.as_ref() != Some(&plain));
-        let claims = self.args.accept_data_loss.iter();
-        let given: String = claims
-            .flat_map(|claim| [" --accept-data-loss=", claim.as_str()])
-            .collect();
-        let begin = self.command(&format!("{verb} {name}{given} --wait"));
+            .filter(|next| next.command.as_ref() != Some(&queue));
         let next: String = next
             .into_iter()
             .flat_map(Advice::lines)
             .map(|line| line + "\n")
             .collect();
+        let name = &self.name;
         match plan.verdict {
             Verdict::Proceed => Ok(()),
             Verdict::Wait if self.args.wait => Ok(()),
-            Verdict::Wait if !plan.lost.is_empty() => {
-                let claims = plan.lost.join(",");
-                let command = self.command(&format!("{verb} {name} --accept-data-loss={claims}"));
-                Err(Error::WouldWait(format!(
-                    "nothing was written. To lose the data:\n  {command}"
-                )))
-            }
+            Verdict::Wait if !plan.lost.is_empty() => Err(Error::WouldWait(format!(
+                "removing {name} would lose data; no changes were made.\nTo accept the loss:\n  {}",
+                self.repeat(&plan.lost, "")
+            ))),
             Verdict::Wait => Err(Error::WouldWait(format!(
-                "nothing was written.\n{next}To begin now, and let it wait there:\n  {begin}"
+                "the removal of {name} is blocked; no changes were made.\n{next}To queue the removal, so that it continues automatically once it is safe:\n  {}",
+                self.repeat(&[], "--queue")
             ))),
             Verdict::Refuse => Err(Error::Refused(format!(
-                "nothing was written.\n{}",
+                "cannot remove {name}; no changes were made.\n{}",
                 next.trim_end()
             ))),
         }
@@ -247,20 +292,23 @@ impl Remove<'_> {
         } else {
             word.to_owned()
         };
-        let answer = io.ask(&format!("{what}\nType {shown} to go on: "));
+        let answer = io.ask(&format!("{what}\nType {shown} to continue: "));
         if answer.as_deref() == Some(word) {
             return Ok(());
         }
-        Err(Error::Failed {
-            what: "not confirmed: nothing was written".to_owned(),
-            next: String::new(),
-        })
+        Err(Error::declined())
     }
 
     async fn begin(&mut self, machine: TalosMachine, io: &mut Io<'_>) -> Result<u8, Error> {
         self.plan(&machine, io).await?;
         if self.args.dry_run == DryRun::Client {
-            io.note("Dry run: nothing was written.");
+            self.report(
+                &machine,
+                &Action::DeleteMachine.audit(false),
+                "would be removed",
+                io,
+            )
+            .await?;
             return Ok(exit::DONE);
         }
         Box::pin(self.decided(machine, self.overridden, false, io)).await
@@ -268,10 +316,16 @@ impl Remove<'_> {
 
     async fn follow(&self, machine: &TalosMachine, io: &mut Io<'_>) -> Result<u8, Error> {
         if self.args.watch {
-            return follow_removal(self.session, machine, io).await;
+            let before = io.lines_to_stderr;
+            io.lines_to_stderr |= self.output == Some(Output::Name);
+            let code = follow_removal(self.session, machine, io).await;
+            io.lines_to_stderr = before;
+            return code;
         }
-        let command = self.command(&format!("status {} -w", self.name));
-        io.note(&format!("To follow it:\n  {command}"));
+        let command = self
+            .session
+            .suggest("kubectl ichor status", &self.name, "-w");
+        io.note(&format!("To watch:\n  {command}"));
         Ok(exit::DONE)
     }
 
@@ -282,8 +336,18 @@ impl Remove<'_> {
             .condition(REMOVAL_CONDITION)
             .is_some_and(|c| c.reason == BlockedReason::LocalData.as_str());
         if answers.is_empty() && !keeps_data && self.accepted.is_empty() {
-            if self.args.watch {
-                return follow_removal(self.session, &machine, io).await;
+            let is_text = matches!(self.output, None | Some(Output::Wide));
+            if !is_text {
+                self.report(
+                    &machine,
+                    &Action::DeleteMachine.audit(false),
+                    "is already being removed",
+                    io,
+                )
+                .await?;
+            }
+            if self.args.watch || !is_text {
+                return self.follow(&machine, io).await;
             }
             let around = Around::of(self.session, &machine).await;
             let format = self.session.format(io);
@@ -292,13 +356,13 @@ impl Remove<'_> {
         }
         self.plan(&machine, io).await?;
         if self.args.dry_run == DryRun::Client {
-            io.note("Dry run: nothing was written.");
+            self.report(&machine, RESUME, "removal resumed", io).await?;
             return Ok(exit::DONE);
         }
         self.confirm(
             io,
             &format!(
-                "The removal of {} goes on, and WIPES the machine.",
+                "The removal of {} will resume, and the machine will be WIPED.",
                 self.name
             ),
             &self.name,
@@ -312,7 +376,7 @@ impl Remove<'_> {
             })
             .await?;
         self.session.tell(io);
-        self.done(io, "goes on");
+        self.report(&machine, RESUME, "removal resumed", io).await?;
         if self.dry() {
             return Ok(exit::DONE);
         }
@@ -337,7 +401,7 @@ impl Remove<'_> {
             let name = name_of(&m.metadata);
             if !m.is_being_deleted() {
                 return Err(Error::Failed {
-                    what: format!("{name} is not being removed: there is nothing to take back"),
+                    what: format!("{name} is not being removed, so there is nothing to cancel"),
                     next: String::new(),
                 });
             }
@@ -348,7 +412,8 @@ impl Remove<'_> {
         };
         judge(&machine)?;
         if self.args.dry_run == DryRun::Client {
-            io.note("Dry run: nothing was written. It could still be taken back.");
+            self.report(&machine, CANCEL, "removal is being canceled", io)
+                .await?;
             return Ok(exit::DONE);
         }
         // On the version just judged: what was done meanwhile makes this a conflict, and it is
@@ -356,19 +421,21 @@ impl Remove<'_> {
         let machine = self.annotate(machine, &judge).await?;
         self.session.tell(io);
         if machine.is_past_return() {
-            self.done(io, "is taken back if that is still possible");
+            self.report(&machine, CANCEL, "cancellation requested", io)
+                .await?;
             io.note(&format!(
-                "Its {} was asked for, and what became of that is not known yet. If nothing came of it, the removal is taken back within minutes; else it goes on to its end.",
+                "The irreversible step {} has started, and its outcome is not known yet. If the step had no effect, the removal is canceled within minutes. Otherwise the removal continues.",
                 step(&machine)
             ));
         } else {
-            self.done(io, "is being taken back");
+            self.report(&machine, CANCEL, "removal is being canceled", io)
+                .await?;
         }
         if self.dry() {
             return Ok(exit::DONE);
         }
         if is_in_git(self.session, self.env, &machine).await {
-            io.note("Git manages it: close a pull request that deletes it there, or its merge begins this again.");
+            io.note(&format!("{} is managed from Git. Close any pull request that deletes the machine, because merging it would restart the removal.", self.name));
         }
         self.follow(&machine, io).await
     }
@@ -398,9 +465,7 @@ fn consents_for(machine: &TalosMachine) -> Annotations {
 
 fn replaced(name: &str) -> Error {
     Error::Failed {
-        what: format!(
-            "{name} is not the machine that the plan was made for: it was replaced or changed meanwhile"
-        ),
+        what: format!("TalosMachine {name} was modified or recreated after the plan was computed"),
         next: "Run the command again.".to_owned(),
     }
 }
@@ -415,12 +480,12 @@ fn step(machine: &TalosMachine) -> &str {
 
 fn too_late(machine: &TalosMachine) -> String {
     let what = if machine.is_control_plane() {
-        "the machine is out of etcd"
+        "the machine has already left etcd"
     } else {
-        "its reset was sent"
+        "the reset has already been sent"
     };
     format!(
-        "it is too late to take the removal of {} back: {what} (step {}). It goes on to its end; to use the machine again, create a new TalosMachine for it afterwards",
+        "cannot cancel the removal of {}: {what} (step {}). To reuse the machine, create a new TalosMachine after the removal finishes",
         name_of(&machine.metadata),
         step(machine)
     )

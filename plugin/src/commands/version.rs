@@ -1,4 +1,4 @@
-//! `kubectl ichor version [-o json] [--client]`.
+//! `kubectl ichor version`: reports the versions of the plugin, the agent and the API server.
 
 use k8s_openapi::apimachinery::pkg::version::Info;
 use serde::Serialize;
@@ -81,11 +81,13 @@ pub async fn run(session: &Session, output: Option<Output>, io: &mut Io<'_>) -> 
         },
         Err(error) if error.is_forbidden() => Agent {
             image: None,
-            message: Some(format!("you may not see the Deployment in {namespace}")),
+            message: Some(format!(
+                "unknown (no permission to get Deployment {namespace}/{name})"
+            )),
         },
         Err(error) if error.is_not_found() => Agent {
             image: None,
-            message: Some(format!("there is no Deployment {name} in {namespace}")),
+            message: Some(format!("unknown (Deployment {namespace}/{name} not found)")),
         },
         Err(error) => return Err(error),
     };

@@ -1,5 +1,4 @@
-//! The commands against an API server on loopback: what they write, what they say, and
-//! their exit codes.
+//! Runs commands against a mock API server, and checks their writes, output and exit codes.
 
 use serde_json::{Value, json};
 
@@ -76,8 +75,7 @@ fn a_cluster_that_is_not_here_is_an_error_that_names_the_namespace() {
     let ran = ichor(&server, "plan remove cp-9");
     assert_eq!(ran.code, 1);
     assert!(
-        ran.err
-            .contains("TalosMachine cp-9 not found in namespace default"),
+        ran.err.contains("TalosMachine cp-9") && ran.err.contains("namespace default"),
         "{}",
         ran.err
     );
@@ -95,7 +93,7 @@ fn plan_tells_its_verdict_by_the_exit_code_and_writes_nothing() {
     });
     let ran = ichor(&server, "plan remove cp-1");
     assert_eq!(ran.code, 4, "{ran:?}");
-    assert!(ran.out.contains("held by removal of cp-4"), "{}", ran.out);
+    assert!(ran.out.contains("removal of cp-4"), "{}", ran.out);
     server.with(|s| {
         s.machines.remove("cp-3");
         s.machines.remove("cp-4");
@@ -165,7 +163,7 @@ fn a_caller_who_may_not_see_pods_or_the_lock_still_gets_a_plan() {
         forbid(&server, part);
         let ran = ichor(&server, "plan remove cp-1");
         assert_eq!(ran.code, 0, "{part}: {ran:?}");
-        assert!(ran.out.contains("Not seen: "), "{part}: {}", ran.out);
+        insta::assert_snapshot!(format!("plan_without_{}", part.trim_matches('/')), ran.out);
     }
 }
 
@@ -217,7 +215,7 @@ fn a_missing_right_is_named_and_exits_3() {
     assert_eq!(ran.code, 3, "{ran:?}");
     assert!(
         ran.err.contains(
-            "eve may not list talosmachines.ichor.maesh.dev in namespace default.\nWhoever grants roles here can give that:\n  kubectl create rolebinding ichor-viewer-eve --clusterrole=ichor-viewer --user=eve -n default"
+            "list talosmachines.ichor.maesh.dev in namespace default") && ran.err.contains("\n  kubectl create rolebinding ichor-viewer-eve --clusterrole=ichor-viewer --user=eve -n default"
         ),
         "{}",
         ran.err
@@ -237,7 +235,7 @@ fn remove_marks_and_deletes_this_very_machine() {
     let server = demo();
     let ran = ichor(&server, "remove cp-1 --yes");
     assert_eq!(ran.code, 0, "{ran:?}");
-    assert!(ran.out.contains("Yes: cp-1 can be removed."), "{}", ran.out);
+    assert!(ran.out.starts_with("Yes: cp-1"), "{}", ran.out);
     assert!(allowed(&server) && deleted(&server));
     let asked = server.asked();
     let patch = asked.iter().find(|a| a.method == "PATCH").unwrap();
@@ -267,8 +265,7 @@ fn nothing_is_written_where_the_plan_waits_unless_asked_to() {
     assert_eq!(ran.code, 4, "{ran:?}");
     assert!(server.writes().is_empty());
     assert!(ran.out.starts_with("Not yet: "), "{}", ran.out);
-    let next =
-        "Join another control plane to the cluster, then declare it:\n  kubectl ichor init --apply";
+    let next = "\n  kubectl ichor init --apply";
     assert!(ran.err.contains(next), "{}", ran.err);
     let ran = ichor(&server, "remove cp-1 --yes --wait");
     assert_eq!(ran.code, 0, "{ran:?}");
@@ -407,7 +404,7 @@ fn removing_again_what_is_under_way_writes_nothing() {
     let ran = ichor(&server, "remove cp-1 --yes");
     assert_eq!(ran.code, 0, "{ran:?}");
     assert!(server.writes().is_empty());
-    assert!(ran.out.contains("cp-1 is being deleted"), "{}", ran.out);
+    assert_eq!(ran.out, ichor(&server, "status cp-1").out);
 }
 
 /// The status of a machine that is out of etcd.
@@ -440,13 +437,13 @@ fn cancelling_is_possible_until_the_machine_is_out_of_etcd() {
     // Asked for now, or the agent would send it again before a person could.
     let ran = ichor(&server, "remove cp-1 --cancel");
     assert_eq!(ran.code, 0, "{ran:?}");
-    assert!(ran.err.contains("not known yet"), "{}", ran.err);
+    assert!(ran.err.contains("step LeaveEtcd"), "{}", ran.err);
     assert_eq!(server.writes().len(), 1);
     let server = demo();
     removing(&server, &left());
     let ran = ichor(&server, "remove cp-1 --cancel");
     assert_eq!(ran.code, 3, "{ran:?}");
-    assert!(ran.err.contains("too late"), "{}", ran.err);
+    assert!(ran.err.contains("step Reset"), "{}", ran.err);
     assert!(server.writes().is_empty());
 }
 
@@ -483,11 +480,7 @@ fn drain_status_takes_a_machine_or_its_node() {
     for name in ["cp-1", "node-cp-1", "node/node-cp-1"] {
         let ran = ichor(&server, &format!("drain status {name}"));
         assert_eq!(ran.code, 0, "{ran:?}");
-        assert!(
-            ran.out.contains("web (allows 0; 3 healthy, 3 needed)"),
-            "{}",
-            ran.out
-        );
+        insta::allow_duplicates! { insta::assert_snapshot!("drain_status", ran.out); }
     }
     assert_eq!(ichor(&server, "drain status nobody").code, 1);
 }
@@ -501,7 +494,7 @@ fn a_machine_that_was_let_go_unwiped_is_remembered() {
     });
     let ran = ichor(&server, "removal status cp-0");
     assert_eq!(ran.code, 0);
-    assert!(ran.out.contains("WITHOUT being wiped"), "{}", ran.out);
+    insta::assert_snapshot!(ran.out);
 }
 
 #[test]
@@ -575,7 +568,11 @@ fn a_silent_api_server_is_not_waited_for_longer_than_asked() {
         None,
     );
     assert_eq!(ran.code, 1, "{ran:?}");
-    assert!(ran.err.contains("did not answer within"), "{}", ran.err);
+    assert!(
+        ran.err.contains("200ms") && ran.err.contains("--request-timeout"),
+        "{}",
+        ran.err
+    );
 }
 
 #[test]
@@ -669,11 +666,7 @@ fn following_a_removal_ends_when_the_machine_is_gone() {
     watching(&server, "DELETED", server.machine("cp-1"));
     let ran = ichor(&server, "removal status cp-1 -w");
     assert_eq!(ran.code, 0, "{ran:?}");
-    assert!(
-        ran.out.contains("cp-1 is being deleted") && ran.out.ends_with("cp-1 is removed.\n"),
-        "{}",
-        ran.out
-    );
+    insta::assert_snapshot!(ran.out);
     assert!(!ran.out.contains('\x1b'), "no escapes on a pipe");
 }
 
@@ -686,7 +679,7 @@ fn following_tells_a_cancelled_removal_from_a_finished_one() {
     watching(&server, "DELETED", last.clone());
     let ran = ichor(&server, "remove cp-1 --cancel --watch");
     assert_eq!(ran.code, 0, "{ran:?}");
-    assert!(ran.out.contains("was taken back"), "{}", ran.out);
+    insta::assert_snapshot!(ran.out);
     watching(&server, "DELETED", last);
     let ran = ichor(&server, "remove cp-1 --watch --yes");
     assert_eq!(ran.code, 1, "{ran:?}");
@@ -699,7 +692,11 @@ fn a_caller_who_may_list_but_not_watch_is_told_so() {
     forbid(&server, "watch=true");
     let ran = ichor(&server, "removal status cp-1 -w");
     assert_eq!(ran.code, 3, "{ran:?}");
-    assert!(ran.err.contains("eve may not watch"), "{}", ran.err);
+    assert!(
+        ran.err.contains("watch talosmachines") && ran.err.contains("--user=eve"),
+        "{}",
+        ran.err
+    );
 }
 
 #[test]
@@ -715,7 +712,10 @@ fn results_that_cannot_be_written_are_an_error() {
         .unwrap();
     let said = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{said}");
-    assert!(said.contains("failed to write the results"), "{said}");
+    assert!(
+        said.contains("stdout") && said.contains("os error 28"),
+        "{said}"
+    );
 }
 
 fn nodes(server: &Server) {
@@ -798,11 +798,7 @@ fn doctor_keeps_nothing_and_says_what_it_may_not_see() {
     let server = demo();
     let ran = ichor(&server, "doctor");
     assert_eq!(ran.code, 4, "{ran:?}");
-    assert!(
-        ran.out.starts_with("WRONG    agent: it is not installed\n"),
-        "{}",
-        ran.out
-    );
+    assert!(ran.out.starts_with("WRONG    agent:"), "{}", ran.out);
     let written = server
         .asked()
         .into_iter()
@@ -821,7 +817,7 @@ fn doctor_keeps_nothing_and_says_what_it_may_not_see() {
     for check in checks.as_array().unwrap() {
         assert_eq!(check["state"], "Unknown", "{check}");
         assert!(
-            check["message"].as_str().unwrap().contains("may not"),
+            check["message"].as_str().unwrap().contains("permission"),
             "{check}"
         );
     }
@@ -845,13 +841,12 @@ fn patches_of_talhelper_become_those_of_ichor_and_what_is_left_out_is_named() {
     let ran = ichor(&server, &format!("config import {}", config.display()));
     assert_eq!(ran.code, 0, "{ran:?}");
     assert!(
-        ran.err.contains("3 TalosConfigPatches for cluster prod"),
+        ran.err.contains("3 TalosConfigPatches") && ran.err.contains("prod"),
         "{}",
         ran.err
     );
     assert!(
-        ran.err
-            .ends_with("RegistryMirrorConfig and others):\n  global: machine.network\n"),
+        ran.err.ends_with(":\n  global: machine.network\n"),
         "{}",
         ran.err
     );

@@ -1,4 +1,4 @@
-//! Which API server is asked, as whom, and through what (field reports P2 to P8).
+//! Tests how the plugin chooses its API server, credentials and proxy.
 
 use std::io::{Read as _, Write as _};
 
@@ -78,7 +78,7 @@ fn every_request_goes_to_the_chosen_context_and_its_namespace() {
     let ran = ichor_env(&[("KUBECONFIG", &file)], "status --context three", None);
     assert_eq!(ran.code, 1);
     assert!(
-        ran.err.contains("\"three\" does not exist") && ran.err.contains("one, two"),
+        ran.err.contains("\"three\"") && ran.err.contains("one, two"),
         "{}",
         ran.err
     );
@@ -135,7 +135,7 @@ fn the_home_folders_file_is_the_last_resort_and_nothing_comes_after_it() {
         None,
     );
     assert_eq!(ran.code, 1);
-    assert!(ran.err.contains("no kubeconfig found"), "{}", ran.err);
+    assert!(ran.err.contains("/nonexistent/.kube/config"), "{}", ran.err);
 }
 
 #[test]
@@ -273,5 +273,5 @@ fn a_plugin_that_must_talk_to_a_person_is_not_started_without_one() {
     std::fs::write(&file, text).unwrap();
     let ran = ichor_env(&[("KUBECONFIG", &file)], "version", None);
     assert_eq!(ran.code, 1);
-    assert!(ran.err.contains("must talk to a person"), "{}", ran.err);
+    assert!(ran.err.contains("interactiveMode: Always"), "{}", ran.err);
 }

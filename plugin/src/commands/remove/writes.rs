@@ -1,8 +1,10 @@
-//! What a removal writes to the API server: annotations, the deletion, and the way back.
+//! Annotates and deletes a TalosMachine, handling conflicts and lost responses. If the deletion
+//! fails, the machine's deletion protection is restored.
 
 use std::time::{Duration, Instant};
 
 use ichor_api::{TalosMachine, names};
+use ichor_rules::shell::Command;
 use kube::api::{Api, DeleteParams, Patch, PatchParams, Preconditions};
 use serde_json::json;
 
@@ -19,7 +21,7 @@ const TRIES: usize = 5;
 const ADMISSION_OUTAGE: Duration = Duration::from_secs(90);
 
 /// Repeats `write` while admission is unavailable. Such a failure changes nothing.
-async fn admitted<T>(
+pub(in crate::commands) async fn admitted<T>(
     io: &mut Io<'_>,
     write: impl AsyncFn() -> Result<T, Error>,
 ) -> Result<T, Error> {
@@ -36,7 +38,7 @@ async fn admitted<T>(
         };
         if !std::mem::replace(&mut announced, true) {
             io.note(&format!(
-                "Admission is unavailable; retrying for up to {ADMISSION_OUTAGE:?}: {error}"
+                "The Ichor admission webhook is unavailable; retrying for up to {ADMISSION_OUTAGE:?}: {error}"
             ));
         }
         let _listening = Listening::begin();
@@ -72,10 +74,13 @@ impl Remove<'_> {
         let wanted = |m: &TalosMachine| {
             if m.is_being_deleted() {
                 return Err(Error::Failed {
-                    what: format!("somebody else deleted {} meanwhile", name_of(&m.metadata)),
+                    what: format!(
+                        "TalosMachine {} was deleted by another client while this command was running",
+                        name_of(&m.metadata)
+                    ),
                     next: format!(
-                        "See how it stands:\n  {}",
-                        self.command(&format!("status {}", self.name))
+                        "To check the removal:\n  {}",
+                        self.session.suggest("kubectl ichor status", &self.name, "")
                     ),
                 });
             }
@@ -88,7 +93,7 @@ impl Remove<'_> {
         self.session.tell(io);
         if self.dry() && !marked_before {
             // A delete would be asked about the object as it is, without the annotation.
-            io.note("The delete itself cannot be tried before the annotation is there; the plan above answers for it.");
+            io.note("The server dry run covered only the allow-delete annotation. The deletion requires that annotation to be stored, so only the plan checked it.");
             return Ok(machine);
         }
         if let Err(error) = admitted(io, async || self.delete(&machine).await).await {
@@ -207,11 +212,13 @@ impl Remove<'_> {
                 return;
             }
         }
+        let (name, key) = (&self.name, names::ALLOW_DELETE);
+        let command = Command::new("kubectl annotate tm")
+            .arg(name)
+            .arg(format_args!("{key}-"));
         io.note(&format!(
-            "The annotation {key} could not be taken back. Run:\n  kubectl annotate tm {} {key}-{}",
-            self.name,
-            self.session.given.at(&self.session.namespace),
-            key = names::ALLOW_DELETE
+            "Warning: failed to remove the annotation {key}, so {name} is not protected from deletion. To remove the annotation:\n  {command}{}",
+            self.session.given.at(&self.session.namespace)
         ));
     }
 }

@@ -1,0 +1,155 @@
+//! Runs every command in the clap tree with each output format.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+
+use crate::reference::commands;
+use crate::support::cluster::Cluster;
+use crate::support::{Ran, ichor};
+
+/// Commands whose output is shell code or completion candidates.
+const NOT_REPORTS: [&str; 2] = ["completion", "__complete"];
+
+/// Each command, the argument lists to run it with, and whether it prints an AuditRecord.
+/// `FILE` is a Talos patch, `cp-new` is being deleted, and `gone` has been removed.
+const CASES: &[(&str, &[&str], bool)] = &[
+    ("init", &["", "--apply"], false),
+    ("doctor", &["--timeout=0"], false),
+    ("status", &["", "demo", "w-1", "gone", "cp-new -w"], false),
+    ("why", &["", "w-1"], false),
+    ("plan", &["w-1"], false),
+    ("plan remove", &["w-1"], false),
+    ("plan reboot", &["w-1"], false),
+    ("plan shutdown", &["w-1"], false),
+    (
+        "remove",
+        &[
+            "w-1 -y",
+            "w-1 -y -w",
+            "w-1 --dry-run",
+            "w-1 --dry-run=server",
+            "cp-new -y",
+            "cp-new -y --override",
+            "cp-new --cancel",
+            "cp-new --cancel --dry-run",
+        ],
+        true,
+    ),
+    ("replace", &["w-1 -y", "w-1 --with w-new -y"], true),
+    ("reboot", &["w-1", "w-1 -w", "w-2", "--role worker"], true),
+    ("shutdown", &["w-1"], true),
+    ("resume", &["w-2", "tcl/demo --yes"], true),
+    ("approve", &["w-new -y"], true),
+    ("reject", &["w-new"], true),
+    ("update-patch", &["p1 -f FILE"], true),
+    ("delete-patch", &["p1"], true),
+    ("config diff", &["", "cp-1"], false),
+    ("config apply", &["w-1"], true),
+    ("config import", &["FILE --of demo"], false),
+    ("override approve", &["w-new -y"], true),
+    ("override reject", &["w-new"], true),
+    ("override update-patch", &["p1 -f FILE"], true),
+    ("override delete-patch", &["p1"], true),
+    ("override remove", &["w-1 -y"], true),
+    ("override check", &["", "w-1"], false),
+    ("override list", &[""], false),
+    ("where", &["w-1"], false),
+    ("drain", &["w-1", "cp-new -w"], false),
+    ("drain status", &["w-1"], false),
+    ("removal status", &["cp-new"], false),
+    ("history", &[""], false),
+    ("version", &["", "--client"], false),
+];
+
+/// Runs each case on a new cluster, and reports all that `is_right` rejects.
+fn check_all(format: &str, is_right: impl Fn(&Ran, bool, &Cluster) -> bool) {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("patch.yaml");
+    std::fs::write(&file, "machine: {sysctls: {vm.swappiness: \"20\"}}\n").unwrap();
+    let at = "2026-01-02T00:00:00Z";
+    let mut failures = Vec::new();
+    for (command, variants, changes) in CASES {
+        for arguments in *variants {
+            let cluster = Cluster::start();
+            cluster.pause_a_reboot();
+            cluster.patch(
+                "talosmachines/cp-new",
+                json!({"metadata": {"deletionTimestamp": at}}),
+            );
+            let removal = json!({"machine": "gone", "uid": "u", "requestedAt": at, "finishedAt": at, "outcome": "Wiped"});
+            let hold = (*command == "resume").then(|| json!({"hold": "t2"}));
+            cluster.patch(
+                "talosclusters/demo",
+                json!({"status": {"removals": [removal], "restoreDetection": hold}}),
+            );
+            let arguments = arguments.replace("FILE", file.to_str().unwrap());
+            let words = format!("{command} {arguments} -o {format}");
+            let ran = ichor(&cluster.server, &words);
+            if !is_right(&ran, *changes, &cluster) {
+                failures.push(format!("{words}: {ran:?}"));
+            }
+        }
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+fn is_result(document: &Value, ran: &Ran, changes: bool) -> bool {
+    if changes {
+        ran.code == 0 && document["actor"] == "alice" && document["object"]["name"].is_string()
+    } else {
+        matches!(ran.code, 0 | 4) && (document.is_object() || document.is_array())
+    }
+}
+
+#[test]
+fn every_command_has_a_case() {
+    let runnable = commands()
+        .into_iter()
+        .filter(|(_, command)| !command.is_subcommand_required_set());
+    let runnable: BTreeSet<String> = runnable.map(|(path, _)| path).collect();
+    let covered = CASES.iter().map(|case| case.0).chain(NOT_REPORTS);
+    assert_eq!(runnable, covered.map(str::to_owned).collect());
+    Cluster::start().exits(2, "completion bash -o json");
+}
+
+#[test]
+fn every_command_prints_one_json_document() {
+    check_all("json", |ran, changes, _| {
+        serde_json::from_str(&ran.out).is_ok_and(|document| is_result(&document, ran, changes))
+    });
+}
+
+#[test]
+fn every_command_prints_yaml() {
+    check_all("yaml", |ran, changes, _| {
+        let documents: Vec<Value> = serde_saphyr::from_multiple(&ran.out).unwrap_or_default();
+        !documents.is_empty()
+            && !ran.out.starts_with('{')
+            && documents.iter().all(|d| is_result(d, ran, changes))
+    });
+}
+
+#[test]
+fn every_command_prints_names_or_rejects_the_format() {
+    check_all("name", |ran, changes, cluster| {
+        if ran.code == 2 {
+            return !changes && ran.out.is_empty() && cluster.writes().is_empty();
+        }
+        let is_name = |line: &str| line.contains('/') && !line.contains(' ');
+        matches!(ran.code, 0 | 4) && !ran.out.is_empty() && ran.out.lines().all(is_name)
+    });
+}
+
+#[test]
+fn several_objects_are_separate_yaml_documents() {
+    for words in ["remove w-new cp-new -y", "reject w-new cp-new"] {
+        let ran = Cluster::start().exits(0, &format!("{words} -o yaml"));
+        let records: Vec<Value> = serde_saphyr::from_multiple(&ran.out).unwrap();
+        let names: Vec<_> = records
+            .iter()
+            .map(|record| &record["object"]["name"])
+            .collect();
+        assert_eq!(names, ["w-new", "cp-new"]);
+    }
+}
