@@ -1,10 +1,10 @@
-//! Will the manager take a write back, and when?
+//! Predicts whether and when Argo CD or Flux will revert a direct change.
 //!
-//! Pure over what was read: the Application with its AppProject, or the Kustomization or
-//! HelmRelease. [`look_up`] reads that for an owner. Nothing here changes anything of
-//! Argo CD's or Flux's: the notice says how a person does.
+//! [`look_up`] reads the owner, and [`forecast`] is a pure function of the result. Ichor never
+//! pauses a GitOps controller; the notice gives the user the command for that.
 
 mod argocd;
+mod caveat;
 mod flux;
 mod notice;
 
@@ -14,6 +14,7 @@ use jiff::Timestamp;
 use serde::Serialize;
 use serde_json::Value;
 
+pub use self::caveat::Caveat;
 use crate::reader::DirectReader;
 use crate::tracking::{
     Answer, ArgoCdMark, ArgoCdOwner, FluxOwner, Question, Subject, Tracking, TrackingDecision, ask,
@@ -60,7 +61,7 @@ pub enum Owner {
         /// Its AppProject.
         project: Answer,
     },
-    /// A Kustomization or HelmRelease.
+    /// A Kustomization, HelmRelease or ResourceSet.
     Flux {
         /// Which.
         owner: FluxOwner,
@@ -77,7 +78,7 @@ pub enum Hold {
     AutomationOff,
     /// Annotation `argocd.argoproj.io/skip-reconcile`.
     SkipReconcile,
-    /// `spec.suspend`.
+    /// `spec.suspend`, or the reconcile annotation of a ResourceSet.
     Suspended,
     /// An annotation on the object itself.
     ObjectAnnotation {
@@ -114,7 +115,11 @@ pub struct Followed {
 
 /// What becomes of the write.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "camelCase", tag = "when")]
+#[serde(
+    rename_all = "camelCase",
+    rename_all_fields = "camelCase",
+    tag = "when"
+)]
 pub enum Outcome {
     /// The manager reverts it at once: within seconds, or from the time given on.
     RevertedNow {
@@ -131,6 +136,7 @@ pub enum Outcome {
     /// It is reverted at the manager's next round.
     AtNextInterval {
         /// The longest that takes.
+        #[serde(serialize_with = "as_go_duration")]
         within: Duration,
         /// When, where the last round's time is known.
         at: Option<Timestamp>,
@@ -152,26 +158,41 @@ pub enum Outcome {
     },
 }
 
-/// A forecast, and what is to be known beside it.
+fn as_go_duration<S: serde::Serializer>(duration: &Duration, to: S) -> Result<S::Ok, S::Error> {
+    to.serialize_str(&flux::spoken(*duration))
+}
+
+/// Whether and when a change is reverted. The plugin prints this as the JSON field `revert`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "camelCase")]
 pub struct Forecast {
-    /// What becomes of the write.
+    /// The expected outcome.
+    #[serde(flatten)]
     pub outcome: Outcome,
-    /// What could make it otherwise; sentences.
+    /// Conditions that could change the outcome.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub caveats: Vec<String>,
-    /// The sentence for a person, how to hold it by hand included.
+    pub caveats: Vec<Caveat>,
+    /// The warning for the user, including the command that pauses the controller.
+    #[serde(skip)]
     pub notice: String,
-    /// Whether the notice ends with a command, behind which flags may be put.
+    /// Whether the last line of the notice is that command, so that flags can be appended.
     #[serde(skip)]
     pub ends_with_command: bool,
+}
+
+impl Forecast {
+    /// Splits the notice into its text and the pause command.
+    pub fn text_and_command(&self) -> (&str, Option<&str>) {
+        match self.notice.rsplit_once('\n') {
+            Some((text, command)) if self.ends_with_command => (text, Some(command.trim())),
+            _ => (&self.notice, None),
+        }
+    }
 }
 
 /// What [`argocd`] and [`flux`] come to.
 struct Verdict {
     outcome: Outcome,
-    caveats: Vec<String>,
+    caveats: Vec<Caveat>,
 }
 
 impl From<Outcome> for Verdict {
@@ -229,8 +250,8 @@ pub fn agrees(subject: &Subject, owner: &Owner, written: Timestamp) -> bool {
         } => argocd::agrees(subject, application, written),
         Owner::Flux {
             object: Answer::Found(object),
-            ..
-        } => flux::agrees(subject, object, written),
+            owner,
+        } => flux::agrees(subject, owner.kind, object, written),
         Owner::CannotTell(_) | Owner::ArgoCd { .. } | Owner::Flux { .. } => false,
     }
 }
@@ -243,9 +264,9 @@ fn found<'a>(
 ) -> Result<&'a Value, String> {
     match answer {
         Answer::Found(object) => Ok(object),
-        Answer::Absent | Answer::NoKind => {
-            Err(format!("{kind} {namespace}/{name} does not exist here"))
-        }
+        Answer::Absent | Answer::NoKind => Err(format!(
+            "{kind} {namespace}/{name} was not found in this cluster"
+        )),
         Answer::Failed(cause) => Err(format!("failed to read {kind} {namespace}/{name}: {cause}")),
     }
 }

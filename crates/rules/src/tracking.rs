@@ -1,10 +1,9 @@
-//! Who manages an object: Argo CD, Flux, nobody, or it cannot be told.
+//! Determines whether Argo CD or Flux manages an object.
 //!
-//! [`decide`] is pure: from an object's marks and the answers so far it either decides or
-//! says what else must be read. [`track`] reads just that, straight from the API server.
-//! What could not be read is a value of its own, [`TrackingDecision::CannotTell`], all
-//! the way to the answer: it has no default and does not turn into a `bool`, so that an
-//! error never passes for "not tracked".
+//! [`decide`] is pure: given the object's labels and annotations and the reads so far, it returns
+//! a decision or the next objects to read. [`track`] performs those reads against the API server.
+//! A failed read yields [`TrackingDecision::CannotTell`]. The decision has no default and no
+//! conversion to `bool`, so an error cannot be mistaken for "not managed".
 
 mod argocd;
 mod flux;
@@ -41,7 +40,7 @@ pub struct Subject {
 
 /// An object that cannot be judged: it is none of Kubernetes'.
 #[derive(Debug, thiserror::Error)]
-#[error("failed to tell what object this is: {0}")]
+#[error("not a valid Kubernetes object: {0}")]
 pub struct NotAnObject(&'static str);
 
 impl Subject {
@@ -68,21 +67,21 @@ impl Subject {
             None | Some(Value::Null) => Some(BTreeMap::new()),
             Some(value) => serde_json::from_value(value.clone()).ok(),
         };
-        let version = text("/apiVersion").ok_or(NotAnObject("it has no apiVersion"))?;
-        let name = text("/metadata/name").ok_or(NotAnObject("it has no metadata.name"))?;
+        let version = text("/apiVersion").ok_or(NotAnObject("apiVersion is missing"))?;
+        let name = text("/metadata/name").ok_or(NotAnObject("metadata.name is missing"))?;
         Ok(Self {
             group: version
                 .split_once('/')
                 .map_or("", |(group, _)| group)
                 .to_owned(),
             kind: text("/kind")
-                .ok_or(NotAnObject("it has no kind"))?
+                .ok_or(NotAnObject("kind is missing"))?
                 .to_owned(),
             namespace: text("/metadata/namespace").unwrap_or_default().to_owned(),
             name: name.to_owned(),
-            labels: map("/metadata/labels").ok_or(NotAnObject("its labels are no strings"))?,
+            labels: map("/metadata/labels").ok_or(NotAnObject("label values must be strings"))?,
             annotations: map("/metadata/annotations")
-                .ok_or(NotAnObject("its annotations are no strings"))?,
+                .ok_or(NotAnObject("annotation values must be strings"))?,
         })
     }
 
@@ -133,22 +132,46 @@ pub enum FluxKind {
     Kustomization,
     /// `helm.toolkit.fluxcd.io`.
     HelmRelease,
+    /// `fluxcd.controlplane.io`, reconciled by flux-operator.
+    ResourceSet,
 }
 
 impl FluxKind {
+    /// Every kind, in order of precedence.
+    pub const ALL: [Self; 3] = [Self::Kustomization, Self::HelmRelease, Self::ResourceSet];
+
     /// The kind's name.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Kustomization => "Kustomization",
             Self::HelmRelease => "HelmRelease",
+            Self::ResourceSet => "ResourceSet",
         }
     }
 
-    /// The kind's API group, which is also the prefix of its owner labels.
+    /// The kind's API group.
     pub fn group(self) -> &'static str {
         match self {
             Self::Kustomization => "kustomize.toolkit.fluxcd.io",
             Self::HelmRelease => "helm.toolkit.fluxcd.io",
+            Self::ResourceSet => "fluxcd.controlplane.io",
+        }
+    }
+
+    /// The kind's resource name.
+    pub fn plural(self) -> &'static str {
+        match self {
+            Self::Kustomization => "kustomizations",
+            Self::HelmRelease => "helmreleases",
+            Self::ResourceSet => "resourcesets",
+        }
+    }
+
+    /// The prefix of the `name` and `namespace` labels on the objects that this kind applies.
+    pub fn label_prefix(self) -> &'static str {
+        match self {
+            Self::Kustomization | Self::HelmRelease => self.group(),
+            Self::ResourceSet => "resourceset.fluxcd.controlplane.io",
         }
     }
 }
@@ -167,7 +190,7 @@ pub enum FluxMark {
     NotListed,
 }
 
-/// A Kustomization or HelmRelease that manages an object.
+/// A Kustomization, HelmRelease or ResourceSet that manages an object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct FluxOwner {
     /// Its kind.
@@ -200,7 +223,7 @@ impl Tracking {
         matches!(self, Self::ArgoCd(_) | Self::Flux(_))
     }
 
-    /// For an object that Flux has let go of: what its labels still say, and what to do.
+    /// The warning for an object that has Flux owner labels but is not in the inventory.
     pub fn dropped(&self) -> Option<String> {
         let Self::Dropped(owner) = self else {
             return None;
@@ -210,10 +233,9 @@ impl Tracking {
             format!("{}/{}", owner.namespace, owner.name),
         );
         Some(format!(
-            "its labels name {kind} {name}, which does not list it (after a prune that was refused, Flux lets go of an object): \
-             nobody manages it, and Git changes nothing of it. \
-             If that is meant, take label {}/name off; else put its document back into Git",
-            owner.kind.group()
+            "Flux no longer manages this object: its labels refer to {kind} {name}, but it is not in that inventory, \
+             which can happen after a rejected prune. Restore the manifest in Git, or remove the label {}/name",
+            owner.kind.label_prefix()
         ))
     }
 }
@@ -222,7 +244,7 @@ impl std::fmt::Display for Tracking {
     /// The manager in a sentence, as in `Argo CD (Application argocd/infra)`.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::NotTracked | Self::Dropped(_) => f.write_str("nobody"),
+            Self::NotTracked | Self::Dropped(_) => f.write_str("no GitOps controller"),
             Self::ArgoCd(owner) => {
                 write!(
                     f,
@@ -230,7 +252,7 @@ impl std::fmt::Display for Tracking {
                     owner.namespace,
                     owner.name,
                     match owner.mark {
-                        ArgoCdMark::Elsewhere => " of another Argo CD",
+                        ArgoCdMark::Elsewhere => " of another Argo CD installation",
                         _ => "",
                     }
                 )
@@ -277,13 +299,13 @@ impl std::fmt::Display for TrackingDecision {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Known(tracking) if tracking.is_managed() => {
-                write!(f, "it is managed by {tracking}")
+                write!(f, "managed by {tracking}")
             }
             Self::Known(tracking) => match tracking.dropped() {
-                Some(why) => write!(f, "it is tracked by nobody: {why}"),
-                None => f.write_str("it is tracked by nobody"),
+                Some(why) => f.write_str(&why),
+                None => f.write_str("not managed by Argo CD or Flux"),
             },
-            Self::CannotTell(why) => write!(f, "it cannot be told who manages it: {why}"),
+            Self::CannotTell(why) => write!(f, "GitOps ownership is unknown: {why}"),
         }
     }
 }
@@ -313,11 +335,8 @@ enum Finding {
 /// to say. Flux is asked only where its labels are on the object, and an Application
 /// only where a label decides alone.
 pub fn decide(subject: &Subject, argocd_namespace: &str, answers: &Answers) -> Next {
-    let findings = [
-        argocd::finding(subject, argocd_namespace, answers),
-        flux::finding(FluxKind::Kustomization, subject, answers),
-        flux::finding(FluxKind::HelmRelease, subject, answers),
-    ];
+    let findings = std::iter::once(argocd::finding(subject, argocd_namespace, answers))
+        .chain(FluxKind::ALL.map(|kind| flux::finding(kind, subject, answers)));
     let mut questions = Vec::new();
     let (mut unknown, mut dropped) = (None, None);
     for finding in findings {

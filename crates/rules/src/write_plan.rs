@@ -1,9 +1,8 @@
-//! The one place that decides how a gated write goes: directly, by a pull request, under
-//! override, or not at all.
+//! Decides whether a change is written directly, proposed in a pull request, written with
+//! override, or refused.
 //!
-//! [`plan_write`] is pure: what it stands on was read before, and what follows from its
-//! answer (the access review, the write, the pull request) is done by the caller, in that
-//! order.
+//! [`plan_write`] is pure. The caller reads its inputs, then performs the access review, the write
+//! and the pull request, in that order.
 
 mod message;
 mod repository;
@@ -15,6 +14,12 @@ use serde::Serialize;
 pub use repository::{same_repository, shown};
 
 use crate::tracking::{CannotTell, Tracking, TrackingDecision};
+
+/// The admission warning that tells the plugin that an agent received its override.
+///
+/// The webhook fails open for users with the verb `override`, so a response without this warning
+/// means that no agent saw the write. Plugins of other versions compare the exact text.
+pub const OVERRIDE_RECEIPT: &str = "the Ichor agent received this override";
 
 /// A gated write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize)]

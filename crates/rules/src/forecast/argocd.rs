@@ -1,4 +1,4 @@
-//! Argo CD: automation, selfHeal, ignored differences.
+//! Predicts reverts by Argo CD from an Application's sync policy, status and ignored differences.
 
 use std::time::Duration;
 
@@ -6,8 +6,8 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use super::{
-    Change, Followed, Hold, InGit, Outcome, StaysUntil, Verdict, after, annotation, covers, items,
-    strings, text, time,
+    Caveat, Change, Followed, Hold, InGit, Outcome, StaysUntil, Verdict, after, annotation, covers,
+    items, strings, text, time,
 };
 use crate::tracking::{Answer, Subject};
 use crate::write_plan::shown;
@@ -28,7 +28,7 @@ pub(super) fn verdict(
     let mut caveats = Vec::new();
     if application.pointer("/metadata/deletionTimestamp").is_some() {
         return Outcome::CannotTell {
-            cause: "the Application is being deleted, and what it manages may be deleted with it"
+            cause: "the Application is being deleted, which may also delete its resources"
                 .to_owned(),
         }
         .into();
@@ -65,7 +65,7 @@ pub(super) fn verdict(
     if let Some(outcome) = off {
         return if running {
             Outcome::CannotTell {
-                cause: "a sync of the Application is running, and it may not have come to this object yet"
+                cause: "the Application is syncing now and may not have applied this object yet"
                     .to_owned(),
             }
             .into()
@@ -76,10 +76,10 @@ pub(super) fn verdict(
     if let Answer::Found(project) = project
         && items(project, "/spec/syncWindows").next().is_some()
     {
-        caveats.push("its AppProject has sync windows, which may hold that back".to_owned());
+        caveats.push(Caveat::SyncWindows);
     }
     if running {
-        caveats.push("a sync of the Application is running and may revert it at once".to_owned());
+        caveats.push(Caveat::SyncRunning);
     }
     let self_heal = automated.is_some_and(|automated| automated["selfHeal"] == true);
     let outcome = match attempt(application) {
@@ -87,10 +87,7 @@ pub(super) fn verdict(
         // also with selfHeal off. An ignored difference does not put it out of sync.
         Attempt::None if !ignored => Outcome::RevertedNow { not_before: None },
         Attempt::Failed => {
-            caveats.push(
-                "its last sync failed, and Argo CD does not try the same commit again by itself"
-                    .to_owned(),
-            );
+            caveats.push(Caveat::LastSyncFailed);
             at_next_commit(application)
         }
         Attempt::Succeeded if self_heal && !ignored => Outcome::RevertedNow {
@@ -250,7 +247,7 @@ fn ignored(
     subject: &Subject,
     change: &Change,
     application: &Value,
-    caveats: &mut Vec<String>,
+    caveats: &mut Vec<Caveat>,
 ) -> bool {
     let Change::Fields { paths, .. } = change else {
         return false;
@@ -287,9 +284,7 @@ fn ignored(
             .iter()
             .all(|path| pointers.iter().any(|pointer| covers(pointer, path)));
     if let (false, Some(expression)) = (all, uncertain) {
-        caveats.push(format!(
-            "the Application ignores differences at {expression}, which may be these fields"
-        ));
+        caveats.push(Caveat::IgnoreExpression(expression.to_owned()));
     }
     all
 }

@@ -1,4 +1,4 @@
-//! Flux: intervals, suspension, drift detection, per-object annotations.
+//! Predicts reverts by Flux from the owner's interval, suspension and drift detection settings.
 
 use std::time::Duration;
 
@@ -6,12 +6,17 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use super::{
-    Change, Hold, InGit, Outcome, StaysUntil, Verdict, after, covers, go_duration, items, strings,
-    text, time,
+    Caveat, Change, Hold, InGit, Outcome, StaysUntil, Verdict, after, annotation, covers,
+    go_duration, items, strings, text, time,
 };
 use crate::tracking::{FluxKind, Subject};
 
 const SSA: &str = "kustomize.toolkit.fluxcd.io/ssa";
+
+/// A ResourceSet is suspended and scheduled through annotations instead of spec fields.
+pub(super) const RESOURCE_SET_RECONCILE: &str = "fluxcd.controlplane.io/reconcile";
+const RESOURCE_SET_INTERVAL: &str = "fluxcd.controlplane.io/reconcileEvery";
+const RESOURCE_SET_DEFAULT_INTERVAL: Duration = Duration::from_hours(1);
 
 pub(super) fn verdict(
     subject: &Subject,
@@ -23,22 +28,32 @@ pub(super) fn verdict(
     if owner.pointer("/metadata/deletionTimestamp").is_some() {
         return Outcome::CannotTell {
             cause: format!(
-                "the {} is being deleted, and what it manages may be deleted with it",
+                "the {} is being deleted, which may also delete its resources",
                 kind.as_str()
             ),
         }
         .into();
     }
-    if owner.pointer("/spec/suspend") == Some(&true.into()) {
+    if is_suspended(kind, owner) {
         return held(Hold::Suspended).into();
     }
     let mut caveats = Vec::new();
     let stays = match kind {
         FluxKind::Kustomization => kustomization(subject, change, owner, &mut caveats),
         FluxKind::HelmRelease => helm_release(subject, change, owner, &mut caveats),
+        FluxKind::ResourceSet => None,
     };
-    let outcome = stays.unwrap_or_else(|| at_next_interval(owner, now, &mut caveats));
+    let outcome = stays.unwrap_or_else(|| at_next_interval(kind, owner, now, &mut caveats));
     Verdict { outcome, caveats }
+}
+
+fn is_suspended(kind: FluxKind, owner: &Value) -> bool {
+    match kind {
+        FluxKind::Kustomization | FluxKind::HelmRelease => owner["spec"]["suspend"] == true,
+        FluxKind::ResourceSet => {
+            annotation(owner, RESOURCE_SET_RECONCILE).eq_ignore_ascii_case("disabled")
+        }
+    }
 }
 
 fn held(hold: Hold) -> Outcome {
@@ -66,16 +81,14 @@ fn kustomization(
     subject: &Subject,
     change: &Change,
     owner: &Value,
-    caveats: &mut Vec<String>,
+    caveats: &mut Vec<Caveat>,
 ) -> Option<Outcome> {
     let skipped = skipped(subject);
     let (paths, in_git) = match change {
         Change::Deletion => {
             // The annotation went with the object: what counts now is Git's document.
             if let Some(annotation) = skipped {
-                caveats.push(format!(
-                    "Flux leaves it deleted where Git's document has {annotation} too, as the object had"
-                ));
+                caveats.push(Caveat::ManifestAnnotation(annotation));
             }
             return None;
         }
@@ -95,11 +108,9 @@ fn kustomization(
         });
     }
     if let Some(annotation) = annotated(subject, SSA, "IfNotPresent") {
-        caveats.push(format!(
-            "Flux leaves an object that exists alone where Git's document has {annotation} too, as the object has"
-        ));
+        caveats.push(Caveat::ManifestAnnotation(annotation));
     } else if *in_git == InGit::Unknown {
-        caveats.push("fields that Git does not set stay as they are written".to_owned());
+        caveats.push(Caveat::ManifestUnread);
     }
     None
 }
@@ -108,7 +119,7 @@ fn helm_release(
     subject: &Subject,
     change: &Change,
     owner: &Value,
-    caveats: &mut Vec<String>,
+    caveats: &mut Vec<Caveat>,
 ) -> Option<Outcome> {
     let until_upgrade = Outcome::Stays {
         until: StaysUntil::HelmUpgrade,
@@ -135,7 +146,7 @@ fn ignores<'v>(
     rules: impl Iterator<Item = &'v Value>,
     subject: &Subject,
     written: &[String],
-    caveats: &mut Vec<String>,
+    caveats: &mut Vec<Caveat>,
 ) -> bool {
     let mut pointers = Vec::new();
     let mut uncertain = false;
@@ -166,30 +177,41 @@ fn ignores<'v>(
             .iter()
             .all(|path| pointers.iter().any(|pointer| covers(pointer, path)));
     if !all && uncertain {
-        caveats.push("its rules for what to ignore select by labels or annotations, and may ignore these fields".to_owned());
+        caveats.push(Caveat::IgnoreSelector);
     }
     all
 }
 
 /// At the owner's next round: its interval after the last one, or its retry interval
 /// while it is not ready.
-fn at_next_interval(owner: &Value, now: Timestamp, caveats: &mut Vec<String>) -> Outcome {
+fn at_next_interval(
+    kind: FluxKind,
+    owner: &Value,
+    now: Timestamp,
+    caveats: &mut Vec<Caveat>,
+) -> Outcome {
     let interval = |field: &str| go_duration(text(owner, field));
-    let Some(regular) = interval("/spec/interval") else {
+    let regular = match kind {
+        FluxKind::Kustomization | FluxKind::HelmRelease => interval("/spec/interval"),
+        FluxKind::ResourceSet => go_duration(annotation(owner, RESOURCE_SET_INTERVAL))
+            .or(Some(RESOURCE_SET_DEFAULT_INTERVAL)),
+    };
+    let Some(regular) = regular else {
         return Outcome::CannotTell {
-            cause: format!("its spec.interval is {:?}", text(owner, "/spec/interval")),
+            cause: format!(
+                "spec.interval {:?} is not a valid duration",
+                text(owner, "/spec/interval")
+            ),
         };
     };
     let ready = items(owner, "/status/conditions").find(|c| c["type"] == "Ready");
     let failing = ready.filter(|c| c["status"] == "False");
     if let Some(condition) = failing {
-        caveats.push(format!(
-            "it is not ready ({}), and what it cannot apply it does not revert",
-            match text(condition, "/reason") {
-                "" => "no reason given",
-                reason => reason,
-            }
-        ));
+        let reason = match text(condition, "/reason") {
+            "" => "no reason reported",
+            reason => reason,
+        };
+        caveats.push(Caveat::NotReady(reason.to_owned()));
     }
     let within = match failing {
         Some(_) => interval("/spec/retryInterval").unwrap_or(regular),
@@ -210,10 +232,10 @@ fn last_round(owner: &Value) -> Option<Timestamp> {
 
 /// Whether a round that succeeded has ended since `written`: it applies what differs. A
 /// HelmRelease does so by an upgrade alone.
-pub(super) fn agrees(subject: &Subject, owner: &Value, written: Timestamp) -> bool {
+pub(super) fn agrees(subject: &Subject, kind: FluxKind, owner: &Value, written: Timestamp) -> bool {
     let is_ready = |c: &Value| c["type"] == "Ready" && c["status"] == "True";
     let ended = |entry| time(entry, "/lastReconciled").or_else(|| time(entry, "/lastDeployed"));
-    owner.pointer("/spec/suspend") != Some(&true.into())
+    !is_suspended(kind, owner)
         && skipped(subject).is_none()
         && items(owner, "/status/conditions").any(is_ready)
         && items(owner, "/status/history")

@@ -1,143 +1,158 @@
-//! The forecast as a person reads it, and how to hold the manager back by hand.
+//! Formats a revert forecast as a warning, with the command that pauses the GitOps controller.
+//!
+//! The messages say "source" and "revision" because the source may be a chart, an OCI artifact or
+//! a version range, which a commit alone does not change.
 
 use serde_json::Value;
 
-use super::flux::spoken;
+use super::flux::{RESOURCE_SET_RECONCILE, spoken};
 use super::{Change, Followed, Hold, Outcome, Owner, StaysUntil, Verdict, items, text};
+use crate::shell::Command;
+use crate::text::printable;
 use crate::tracking::{Answer, ArgoCdOwner, FluxKind, FluxOwner};
 
-/// What is done to the write, in words that fit both kinds of change.
-struct Words {
-    /// As in "Argo CD … this write".
-    takes_back: &'static str,
-    /// As in "this write stays".
-    stays: &'static str,
+/// How to pause an owner.
+struct Pause {
+    /// The object that manages the owner itself and may undo the pause.
+    parent: Option<String>,
+    /// The value that resumes the owner.
+    resume: &'static str,
+    command: Command,
 }
 
-impl Words {
-    fn of(change: &Change) -> Self {
-        match change {
-            Change::Fields { .. } => Self {
-                takes_back: "reverts this write",
-                stays: "this write stays",
-            },
-            Change::Deletion => Self {
-                takes_back: "creates the object again from Git",
-                stays: "the object stays deleted",
-            },
-        }
-    }
-}
-
-/// All of it: what happens, what could make it otherwise, and on a line of its own the
-/// command that holds it back, if there is one.
+/// Returns the warning, and whether its last line is the pause command.
 pub(super) fn notice(change: &Change, owner: &Owner, verdict: &Verdict) -> (String, bool) {
-    let words = Words::of(change);
-    let (mut text, hold) = match owner {
-        Owner::Nobody => (
-            "Nothing tracks this object: what is written stays.".to_owned(),
-            String::new(),
-        ),
-        Owner::CannotTell(cause) => (
-            format!(
-                "Whether anything reverts this cannot be told, since it cannot be told who manages the object: {cause}."
-            ),
-            String::new(),
-        ),
+    let (controller, kind, namespace, name, pause) = match owner {
+        Owner::Nobody => {
+            let text = "Neither Argo CD nor Flux manages this object, so no sync will revert a direct change.";
+            return (text.to_owned(), false);
+        }
+        Owner::CannotTell(cause) => {
+            let text = format!(
+                "Cannot tell whether Argo CD or Flux will revert the change: {}.",
+                printable(cause)
+            );
+            return (text, false);
+        }
         Owner::ArgoCd {
             owner, application, ..
         } => {
-            let name = format!("Argo CD (Application {}/{})", owner.namespace, owner.name);
-            let what = outcome(&name, &words, &verdict.outcome);
-            (what, argocd_hold(owner, application))
+            let pause = pause_argocd(owner, application);
+            (
+                "Argo CD",
+                "Application",
+                &owner.namespace,
+                &owner.name,
+                pause,
+            )
         }
         Owner::Flux { owner, object } => {
-            let name = format!(
-                "Flux ({} {}/{})",
+            let pause = pause_flux(owner, object);
+            (
+                "Flux",
                 owner.kind.as_str(),
-                owner.namespace,
-                owner.name
-            );
-            let what = outcome(&name, &words, &verdict.outcome);
-            (what, flux_hold(owner, object))
+                &owner.namespace,
+                &owner.name,
+                pause,
+            )
         }
     };
-    for caveat in &verdict.caveats {
-        text.push_str("\nBut: ");
-        text.push_str(caveat);
-        text.push('.');
+    let manager = format!("{controller} ({kind} {namespace}/{name})");
+    let mut lines = vec![outcome(&manager, change, &verdict.outcome)];
+    lines.extend(
+        verdict
+            .caveats
+            .iter()
+            .map(|caveat| format!("Note: {caveat}.")),
+    );
+    let needs_pause = match verdict.outcome {
+        Outcome::Held { .. } => false,
+        // Flux upgrades a release automatically when its chart or values change.
+        Outcome::Stays { until } => until == StaysUntil::HelmUpgrade,
+        _ => true,
+    };
+    if needs_pause {
+        lines.extend(pause.parent.map(|parent| {
+            format!("Note: {parent} manages the {kind} and may undo the following command.")
+        }));
+        lines.push(format!(
+            "To pause syncing, run this command. Once {controller} has fetched the updated source, resume by setting {}:",
+            pause.resume
+        ));
+        lines.push(format!("  {}", pause.command));
     }
-    match verdict.outcome {
-        Outcome::Held { .. } | Outcome::Stays { .. } => (text, false),
-        _ if hold.is_empty() => (text, false),
-        _ => (format!("{text}\n{hold}"), true),
-    }
+    let lines: Vec<_> = lines.iter().map(|line| printable(line)).collect();
+    (lines.join("\n"), needs_pause)
 }
 
-fn outcome(manager: &str, words: &Words, outcome: &Outcome) -> String {
-    let Words { takes_back, stays } = words;
+fn outcome(manager: &str, change: &Change, outcome: &Outcome) -> String {
+    const UNLESS: &str = "unless the same change is made in the source first";
+    let revert = match change {
+        Change::Fields { .. } => "revert the change",
+        Change::Deletion => "recreate the object",
+    };
     match outcome {
         Outcome::RevertedNow { not_before: None } => {
-            format!("{manager} {takes_back} within seconds, unless Git has the change before.")
+            format!("{manager} will {revert} within seconds, {UNLESS}.")
         }
         Outcome::RevertedNow {
             not_before: Some(at),
-        } => format!("{manager} {takes_back} at {at:.0}, unless Git has the change before."),
+        } => {
+            format!("{manager} will {revert} at {at:.0}, {UNLESS}.")
+        }
         Outcome::AtNextCommit { sources, paths } => {
             let which = match paths {
-                None => "also one that has nothing to do with it".to_owned(),
-                Some(paths) => format!("provided that it touches {paths}"),
+                None => ", even an unrelated one".to_owned(),
+                Some(paths) => format!(" that changes a file in {paths:?}"),
             };
             format!(
-                "{manager} {takes_back} with the next commit to {}, {which} (found within 3 minutes), unless Git has the change by then.",
+                "{manager} will {revert} within 3 minutes of the next revision of {}{which}, {UNLESS}.",
                 followed(sources)
             )
         }
-        Outcome::AtNextInterval { within, at: None } => format!(
-            "{manager} {takes_back} within {}, or at once after a push that it is told of, unless Git has the change before.",
-            spoken(*within)
-        ),
-        Outcome::AtNextInterval {
-            within,
-            at: Some(at),
-        } => format!(
-            "{manager} {takes_back} at about {at:.0} (every {}), or at once after a push that it is told of, unless Git has the change before.",
-            spoken(*within)
-        ),
+        Outcome::AtNextInterval { within, at } => {
+            let interval = spoken(*within);
+            let when = match at {
+                None => format!("within {interval}"),
+                Some(at) => format!("at about {at:.0} (interval {interval})"),
+            };
+            format!(
+                "{manager} will {revert} {when}, {UNLESS}. Any new source revision triggers the sync sooner."
+            )
+        }
         Outcome::Held { hold } => {
-            let cause = match hold {
+            let condition = match hold {
                 Hold::AutomationOff => {
-                    "automated sync is switched off (spec.syncPolicy.automated.enabled: false)"
-                        .to_owned()
+                    "automated sync is disabled (spec.syncPolicy.automated.enabled: false)"
                 }
-                Hold::SkipReconcile => {
-                    "annotation argocd.argoproj.io/skip-reconcile is true".to_owned()
-                }
-                Hold::Suspended => "it is suspended (spec.suspend: true)".to_owned(),
+                Hold::SkipReconcile => "the annotation argocd.argoproj.io/skip-reconcile is true",
+                Hold::Suspended => "reconciliation is suspended",
                 Hold::ObjectAnnotation { annotation } => {
-                    format!("the object has annotation {annotation}")
+                    &format!("the object has the annotation {annotation}")
                 }
             };
             format!(
-                "{manager} is held back: {cause}. While that lasts, {stays}; when it ends, it is taken back unless the change is in Git and was seen there."
+                "{manager} will not {revert} while {condition}. Before you resume syncing, update the source and wait until the update has been fetched."
             )
         }
         Outcome::Stays { until } => {
-            let end = match until {
+            let condition = match until {
                 StaysUntil::ManualSync => {
-                    "until somebody syncs the Application by hand: it has no automated sync"
+                    "until the next manual sync, because automated sync is not configured"
                 }
                 StaysUntil::HelmUpgrade => {
-                    "until the release is upgraded (another chart or other values): drift is not corrected for it"
+                    "until a new chart version or new values trigger a Helm upgrade"
                 }
-                StaysUntil::GitSetsIt => "while Git says nothing about these fields",
-                StaysUntil::NoLongerIgnored => "while its configuration ignores these fields",
-                StaysUntil::NothingTracks => "since nothing tracks it",
+                StaysUntil::GitSetsIt => "as long as the manifest does not set the changed fields",
+                StaysUntil::NoLongerIgnored => {
+                    "as long as an ignore rule covers the changed fields"
+                }
+                StaysUntil::NothingTracks => "because the object is unmanaged",
             };
-            format!("{manager}: {stays} {end}.")
+            format!("{manager} will not {revert} {condition}.")
         }
         Outcome::CannotTell { cause } => {
-            format!("Whether and when {manager} {takes_back} cannot be told: {cause}.")
+            format!("Cannot tell whether {manager} will {revert}: {cause}.")
         }
     }
 }
@@ -148,57 +163,70 @@ fn followed(sources: &[Followed]) -> String {
         .map(|s| format!("{}@{}", s.repository, s.revision))
         .collect();
     if all.is_empty() {
-        "its repository".to_owned()
+        "the repository".to_owned()
     } else {
         all.join(" or ")
     }
 }
 
-fn argocd_hold(owner: &ArgoCdOwner, application: &Answer) -> String {
-    let ArgoCdOwner {
-        namespace, name, ..
-    } = owner;
-    let set = match application {
-        Answer::Found(application) => owner_reference(application, "ApplicationSet"),
-        _ => None,
-    };
-    let made = set.map_or_else(String::new, |set| {
-        format!("The Application is made by ApplicationSet {namespace}/{set}, which takes the next line back: change it there. ")
+fn found(answer: &Answer) -> &Value {
+    match answer {
+        Answer::Found(object) => object,
+        _ => &Value::Null,
+    }
+}
+
+fn pause_argocd(owner: &ArgoCdOwner, application: &Answer) -> Pause {
+    Pause {
+        parent: items(found(application), "/metadata/ownerReferences")
+            .find(|reference| reference["kind"] == "ApplicationSet")
+            .map(|set| format!("ApplicationSet {}/{}", owner.namespace, text(set, "/name"))),
+        resume: "enabled to true",
+        command: Command::new("kubectl")
+            .namespace(&owner.namespace)
+            .words("patch")
+            .object("applications.argoproj.io", &owner.name)
+            .words("--type merge")
+            .flag(
+                "-p",
+                r#"{"spec":{"syncPolicy":{"automated":{"enabled":false}}}}"#,
+            ),
+    }
+}
+
+fn pause_flux(owner: &FluxOwner, object: &Answer) -> Pause {
+    let labels = &found(object)["metadata"]["labels"];
+    let parent = FluxKind::ALL.into_iter().find_map(|kind| {
+        let label = |key: &str| labels[format!("{}/{key}", kind.label_prefix())].as_str();
+        Some(format!(
+            "{} {}/{}",
+            kind.as_str(),
+            label("namespace")?,
+            label("name")?
+        ))
     });
-    format!(
-        "{made}To stop that (after the merge, the same with true):\n  kubectl -n {namespace} patch applications.argoproj.io {name} --type merge -p '{{\"spec\":{{\"syncPolicy\":{{\"automated\":{{\"enabled\":false}}}}}}}}'"
-    )
-}
-
-fn owner_reference<'v>(object: &'v Value, kind: &str) -> Option<&'v str> {
-    items(object, "/metadata/ownerReferences")
-        .find(|reference| reference["kind"] == kind)
-        .map(|reference| text(reference, "/name"))
-}
-
-fn flux_hold(owner: &FluxOwner, object: &Answer) -> String {
-    let resource = match owner.kind {
-        FluxKind::Kustomization => "kustomizations.kustomize.toolkit.fluxcd.io",
-        FluxKind::HelmRelease => "helmreleases.helm.toolkit.fluxcd.io",
+    let kubectl = |verb| {
+        let resource = format!("{}.{}", owner.kind.plural(), owner.kind.group());
+        Command::new("kubectl")
+            .namespace(&owner.namespace)
+            .words(verb)
+            .object(resource, &owner.name)
     };
-    let FluxOwner {
-        namespace, name, ..
-    } = owner;
-    let label = |key: &str| match object {
-        Answer::Found(object) => object["metadata"]["labels"][key].as_str(),
-        _ => None,
-    };
-    let above = (
-        label("kustomize.toolkit.fluxcd.io/namespace"),
-        label("kustomize.toolkit.fluxcd.io/name"),
-    );
-    let applied = match above {
-        (Some(above), Some(parent)) => format!(
-            "It is itself applied by Kustomization {above}/{parent}, which takes the next line back where Git sets spec.suspend. "
-        ),
-        _ => String::new(),
-    };
-    format!(
-        "{applied}To stop that (once its source has fetched the merge, the same with false):\n  kubectl -n {namespace} patch {resource} {name} --type merge --field-manager flux -p '{{\"spec\":{{\"suspend\":true}}}}'"
-    )
+    // Flux removes fields whose manager's name starts with "kubectl".
+    match owner.kind {
+        FluxKind::Kustomization | FluxKind::HelmRelease => Pause {
+            parent,
+            resume: "suspend to false",
+            command: kubectl("patch")
+                .words("--type merge --field-manager flux")
+                .flag("-p", r#"{"spec":{"suspend":true}}"#),
+        },
+        FluxKind::ResourceSet => Pause {
+            parent,
+            resume: "the annotation to enabled",
+            command: kubectl("annotate")
+                .arg(format_args!("{RESOURCE_SET_RECONCILE}=disabled"))
+                .words("--overwrite --field-manager flux"),
+        },
+    }
 }

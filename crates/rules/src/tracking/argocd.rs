@@ -1,4 +1,4 @@
-//! Argo CD's marks.
+//! Finds the Argo CD Application that owns an object, from its tracking annotation or label.
 
 use serde_json::Value;
 
@@ -36,12 +36,12 @@ impl Config {
         let data = match config_map.get("data") {
             None | Some(Value::Null) => None,
             Some(Value::Object(data)) => Some(data),
-            Some(_) => return Err("its data is no map".to_owned()),
+            Some(_) => return Err("data must be a map".to_owned()),
         };
         let text = |key: &str| match data.and_then(|data| data.get(key)) {
             None | Some(Value::Null) => Ok(""),
             Some(Value::String(text)) => Ok(text.as_str()),
-            Some(_) => Err(format!("its key {key} is no string")),
+            Some(_) => Err(format!("the value of {key} must be a string")),
         };
         let method = match text("application.resourceTrackingMethod")? {
             "" => Method::NotConfigured,
@@ -120,7 +120,7 @@ pub(super) fn finding(subject: &Subject, namespace: &str, answers: &Answers) -> 
         | (Method::Label, _, None)
         | (Method::Annotation, None, _) => Finding::Nobody,
         (Method::Strange(word), _, _) => unknown(format!(
-            "application.resourceTrackingMethod is {word:?}, which is none of label, annotation, annotation+label"
+            "application.resourceTrackingMethod is {word:?}; expected label, annotation or annotation+label"
         )),
     }
 }

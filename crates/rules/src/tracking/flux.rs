@@ -1,4 +1,4 @@
-//! Flux's marks.
+//! Finds the Flux object that owns an object, from its labels and the owner's inventory.
 
 use serde_json::Value;
 
@@ -16,10 +16,10 @@ use super::{
 /// An owner that is suspended, or being deleted, is an owner still. One that is not here may
 /// have left the object behind, or apply it from another cluster: that cannot be told apart.
 pub(super) fn finding(kind: FluxKind, subject: &Subject, answers: &Answers) -> Finding {
-    let group = kind.group();
+    let prefix = kind.label_prefix();
     let (Some(name), Some(namespace)) = (
-        subject.label(&format!("{group}/name")),
-        subject.label(&format!("{group}/namespace")),
+        subject.label(&format!("{prefix}/name")),
+        subject.label(&format!("{prefix}/namespace")),
     ) else {
         return Finding::Nobody;
     };
@@ -66,7 +66,7 @@ fn listed(owner: &Value, subject: &Subject) -> Result<Option<bool>, String> {
     let entries = match inventory.get("entries") {
         None | Some(Value::Null) if inventory.is_object() => return Ok(Some(false)),
         Some(Value::Array(entries)) => entries,
-        _ => return Err("its status.inventory cannot be understood".to_owned()),
+        _ => return Err("status.inventory has an unexpected format".to_owned()),
     };
     let wanted = inventory_id(subject);
     let mut found = false;
@@ -74,7 +74,7 @@ fn listed(owner: &Value, subject: &Subject) -> Result<Option<bool>, String> {
         let id = entry
             .get("id")
             .and_then(Value::as_str)
-            .ok_or("an entry of its status.inventory has no id")?;
+            .ok_or("an entry in status.inventory has no id")?;
         found |= id == wanted;
     }
     Ok(Some(found))

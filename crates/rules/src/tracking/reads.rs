@@ -1,4 +1,4 @@
-//! The direct reads that tracking and the forecast stand on.
+//! Reads Argo CD and Flux objects, uncached, for ownership checks and revert forecasts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,7 +30,7 @@ pub enum Question {
         /// Its name.
         name: String,
     },
-    /// A Kustomization or HelmRelease of Flux.
+    /// A Kustomization, HelmRelease or ResourceSet.
     Flux {
         /// Its kind.
         kind: FluxKind,
@@ -74,13 +74,10 @@ impl Question {
                 ForeignKind {
                     group: kind.group(),
                     version: match kind {
-                        FluxKind::Kustomization => "v1",
+                        FluxKind::Kustomization | FluxKind::ResourceSet => "v1",
                         FluxKind::HelmRelease => "v2",
                     },
-                    plural: match kind {
-                        FluxKind::Kustomization => "kustomizations",
-                        FluxKind::HelmRelease => "helmreleases",
-                    },
+                    plural: kind.plural(),
                     kind: kind.as_str(),
                 },
                 namespace,
@@ -126,7 +123,7 @@ pub async fn ask(reader: &DirectReader, question: &Question) -> Answer {
             if is("/metadata/name") == Some(name) && is("/kind").is_none_or(|k| k == kind.kind) {
                 Answer::Found(object)
             } else {
-                Answer::Failed("the answer is not the object that was asked for".to_owned())
+                Answer::Failed("the response has an unexpected kind or metadata.name".to_owned())
             }
         }
     }
@@ -180,6 +177,6 @@ pub async fn track_all(
 fn led_nowhere(question: &str) -> TrackingDecision {
     TrackingDecision::CannotTell(CannotTell {
         read: question.to_owned(),
-        cause: "its answer led nowhere".to_owned(),
+        cause: "internal error: the ownership check did not reach a decision".to_owned(),
     })
 }

@@ -1,6 +1,7 @@
-//! What a person is told about a plan.
+//! The messages that explain a write plan.
 
 use super::{Action, Edit, Snapshot, repository};
+use crate::text::printable;
 use crate::tracking::{CannotTell, Tracking};
 
 /// The object, as in `TalosMachine default/m1`.
@@ -13,57 +14,57 @@ fn object(snapshot: &Snapshot<'_>) -> String {
     )
 }
 
-/// A refusal for want of a pull request.
+/// Appends the override hint to a refusal.
 pub(super) fn closed(snapshot: &Snapshot<'_>, why: &str) -> String {
     format!(
-        "{why}.\nIn an incident, whoever holds the verb override on {} {} can repeat the command with --override",
+        "{why}.\nIn an emergency, add --override to change the cluster directly (requires the RBAC verb override on {}/{}).",
         snapshot.action.resource(),
         snapshot.name
     )
 }
 
-/// Why a tracked object goes through Git, and which of two merges is due.
+/// Why a managed object needs a pull request and, for a removal, which of the two this is.
 pub(super) fn tracked(snapshot: &Snapshot<'_>, tracking: &Tracking, edit: Edit) -> String {
-    let object = object(snapshot);
-    let steps = match (snapshot.action, edit) {
+    let needs = match (snapshot.action, edit) {
         (Action::DeleteMachine, Edit::AddAllowDelete) => {
-            " in two merges. This is the first, for annotation ichor.maesh.dev/allow-delete. When that is live, run the same command for the second"
+            "the removal requires two pull requests. Step 1 of 2 adds the annotation ichor.maesh.dev/allow-delete. After that is merged and synced, run this command again for step 2"
         }
         (Action::DeleteMachine, _) => {
-            " in two merges. This is the second: once it is merged, the machine is drained and WIPED"
+            "the removal requires two pull requests. Step 2 of 2 deletes the manifest. After that is merged and synced, the machine is drained and WIPED"
         }
-        _ => "",
+        _ => "the change must be merged in Git",
     };
-    format!("{object} is managed by {tracking}, so the change goes through Git{steps}")
+    format!("{} is managed by {tracking}, so {needs}", object(snapshot))
 }
 
 pub(super) fn strict(snapshot: &Snapshot<'_>) -> String {
     format!(
-        "{} is approved in Git, since spec.approval of its TalosCluster is strict",
+        "{} must be approved in Git because its TalosCluster has spec.approval: strict",
         object(snapshot)
     )
 }
 
 pub(super) fn strict_without_repository(snapshot: &Snapshot<'_>) -> String {
     format!(
-        "{} is approved in Git, since spec.approval of its TalosCluster is strict, but spec.gitops.repository is not set. \
-         Set that and spec.gitops.path, or spec.approval to relaxed",
-        object(snapshot)
+        "{}, but no repository is configured for pull requests. \
+         Set spec.gitops.repository and spec.gitops.path, or set spec.approval to relaxed",
+        strict(snapshot)
     )
 }
 
 pub(super) fn no_repository(snapshot: &Snapshot<'_>, tracking: &Tracking) -> String {
     format!(
-        "{} is managed by {tracking}, but spec.gitops.repository of its TalosCluster is not set. \
-         Set it to the repository that is deployed, or make the change in Git by hand",
+        "{} is managed by {tracking}, but no repository is configured for pull requests. \
+         Set spec.gitops.repository on the TalosCluster, or make the change in Git manually",
         object(snapshot)
     )
 }
 
-pub(super) fn unsuitable(snapshot: &Snapshot<'_>, tracking: &Tracking, what: &str) -> String {
+pub(super) fn unsuitable(snapshot: &Snapshot<'_>, tracking: &Tracking, cause: &str) -> String {
     format!(
-        "{} is managed by {tracking}, and no pull request can be opened: {what}. Make the change by hand where it comes from",
-        object(snapshot)
+        "{} is managed by {tracking}, and Ichor cannot open a pull request: {}. Make the change in the source manually",
+        object(snapshot),
+        printable(cause)
     )
 }
 
@@ -74,27 +75,27 @@ pub(super) fn other_repository(
     ours: &str,
 ) -> String {
     format!(
-        "{} is managed by {tracking} from {}, but spec.gitops.repository of its TalosCluster is {}. \
-         Correct that, or make the change by hand",
+        "{} is deployed by {tracking} from {}, but Ichor opens pull requests only in {}. \
+         Change spec.gitops.repository on the TalosCluster, or make the change in Git manually",
         object(snapshot),
-        repository::shown(theirs),
-        repository::shown(ours)
+        printable(&repository::shown(theirs)),
+        printable(&repository::shown(ours))
     )
 }
 
 pub(super) fn cannot_tell(snapshot: &Snapshot<'_>, why: &CannotTell) -> String {
-    format!(
-        "{} is not written: it cannot be told whether Git manages it: {why}.\n\
-         Try again when that can be read. In an incident, whoever holds the verb override on {} {} can repeat the command with --override",
+    let why = format!(
+        "{} was not changed because Ichor cannot tell whether the change must be made in Git: {}",
         object(snapshot),
-        snapshot.action.resource(),
-        snapshot.name
-    )
+        printable(&why.to_string())
+    );
+    closed(snapshot, &why)
 }
 
 pub(super) fn patch_left(snapshot: &Snapshot<'_>, why: &CannotTell) -> String {
     format!(
-        "it could not be told whether Git manages {}: {why}. If it does, make the change there by hand",
+        "No pull request was opened: {}. If {} is deployed from Git, make the change there manually",
+        printable(&why.to_string()),
         object(snapshot)
     )
 }

@@ -1,4 +1,4 @@
-//! Whether two URLs name one repository.
+//! Compares Git repository URLs and removes credentials from them.
 
 /// Host with its port, where that tells Git hosts apart, and the path.
 #[derive(PartialEq, Eq)]

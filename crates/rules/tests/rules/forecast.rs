@@ -1,7 +1,8 @@
-//! The forecast of what Argo CD manages, of what nobody does, and of what
-//! cannot be told: one fact a test.
+//! Tests revert forecasts for Argo CD, unmanaged objects and unknown owners.
 
-use ichor_rules::forecast::{Change, Hold, InGit, Outcome, Owner, StaysUntil, agrees, forecast};
+use ichor_rules::forecast::{
+    Caveat, Change, Hold, InGit, Outcome, Owner, StaysUntil, agrees, forecast,
+};
 use ichor_rules::tracking::{Answer, FluxKind};
 use serde_json::{Value, json};
 
@@ -14,10 +15,9 @@ fn self_heal_reverts_at_once_and_the_notice_says_how_to_hold_it() {
     says(
         &forecast,
         &[
-            "Argo CD (Application argocd/infra) reverts this write within seconds",
+            "Argo CD (Application argocd/infra)",
             "kubectl -n argocd patch applications.argoproj.io infra",
             r#""enabled":false"#,
-            "To stop that",
         ],
     );
 }
@@ -56,9 +56,8 @@ fn without_self_heal_any_next_commit_reverts_also_an_unrelated_one() {
     says(
         &forecast,
         &[
-            "with the next commit to https://git.example.com/ops/fleet.git@main",
-            "nothing to do with it",
-            "within 3 minutes",
+            "https://git.example.com/ops/fleet.git@main",
+            "3 minutes",
             r#""enabled":false"#,
         ],
     );
@@ -99,7 +98,7 @@ fn with_generate_paths_only_commits_that_touch_them_count() {
         panic!("{forecast:?}");
     };
     assert_eq!(paths.as_deref(), Some("."));
-    says(&forecast, &["provided that it touches ."]);
+    says(&forecast, &["\".\""]);
 }
 
 #[test]
@@ -111,7 +110,7 @@ fn after_a_failed_sync_self_heal_waits_for_another_commit_and_that_is_said() {
             ("/status/operationState/phase", json!(phase)),
         ]);
         assert_eq!(forecast.outcome, next_commit());
-        says(&forecast, &["its last sync failed"]);
+        assert_eq!(forecast.caveats, [Caveat::LastSyncFailed]);
     }
 }
 
@@ -123,7 +122,8 @@ fn automation_that_is_switched_off_holds_even_with_self_heal() {
         ("/spec/syncPolicy/automated/enabled", json!(false)),
     ]);
     assert_eq!(forecast.outcome, held(Hold::AutomationOff));
-    says(&forecast, &["enabled: false", "this write stays"]);
+    says(&forecast, &["enabled: false"]);
+    assert!(!forecast.ends_with_command);
     let on = argocd(&[
         (SELF_HEAL, json!(true)),
         ("/spec/syncPolicy/automated/enabled", json!(true)),
@@ -136,7 +136,7 @@ fn without_automation_it_stays_until_somebody_syncs() {
     for policy in [Value::Null, json!({}), json!({"automated": null})] {
         let forecast = argocd(&[("/spec/syncPolicy", policy)]);
         assert_eq!(forecast.outcome, stays(StaysUntil::ManualSync));
-        says(&forecast, &["syncs the Application by hand"]);
+        assert!(!forecast.ends_with_command);
     }
 }
 
@@ -164,10 +164,9 @@ fn a_sync_that_runs_now_makes_it_uncertain_where_nothing_else_would_revert() {
             matches!(manual.outcome, Outcome::CannotTell { .. }),
             "{manual:?}"
         );
-        says(&manual, &["a sync of the Application is running"]);
         let automated = argocd(&[running]);
         assert_eq!(automated.outcome, next_commit());
-        says(&automated, &["a sync of the Application is running"]);
+        assert_eq!(automated.caveats, [Caveat::SyncRunning]);
     }
 }
 
@@ -189,13 +188,7 @@ fn the_notice_names_the_application_set_that_would_take_the_hold_back() {
             json!([{"kind": "ApplicationSet", "name": "fleet"}]),
         ),
     ]);
-    says(
-        &forecast,
-        &[
-            "ApplicationSet argocd/fleet",
-            "takes the next line back: change it there",
-        ],
-    );
+    says(&forecast, &["ApplicationSet argocd/fleet"]);
 }
 
 #[test]
@@ -257,7 +250,11 @@ fn a_jq_expression_that_is_no_plain_path_is_said_to_be_uncertain() {
         ("/spec/ignoreDifferences", json!([entry])),
     ]);
     assert_eq!(forecast.outcome, AT_ONCE);
-    says(&forecast, &[".spec | .approved", "may be these fields"]);
+    says(&forecast, &[".spec | .approved"]);
+    assert!(matches!(
+        forecast.caveats[..],
+        [Caveat::IgnoreExpression(_)]
+    ));
 }
 
 #[test]
@@ -290,23 +287,17 @@ fn a_deletion_is_forecast_as_made_again_from_git() {
     let change = Change::Deletion;
     let forecast = argocd_with(&machine(), &change, &[(SELF_HEAL, json!(true))]);
     assert_eq!(forecast.outcome, AT_ONCE);
-    says(
-        &forecast,
-        &["creates the object again from Git within seconds"],
-    );
+    assert_ne!(forecast.notice, argocd(&[(SELF_HEAL, json!(true))]).notice);
     let forecast = argocd_with(&machine(), &change, &[]);
-    says(
-        &forecast,
-        &["creates the object again from Git with the next commit"],
-    );
+    assert_eq!(forecast.outcome, next_commit());
     let forecast = argocd_with(
         &machine(),
         &change,
         &[("/spec/syncPolicy/automated", Value::Null)],
     );
-    says(&forecast, &["the object stays deleted"]);
+    assert_eq!(forecast.outcome, stays(StaysUntil::ManualSync));
     let flux = flux_with(FluxKind::Kustomization, &machine(), &change, &[]);
-    says(&flux, &["creates the object again from Git within 10m"]);
+    assert_eq!(flux.outcome, kustomization(&[]).outcome);
 }
 
 #[test]
@@ -350,20 +341,23 @@ fn an_owner_that_cannot_be_read_is_a_forecast_that_cannot_be_told() {
         assert!(matches!(forecast.outcome, Outcome::CannotTell { .. }));
         says(
             &forecast,
-            &["cannot be told", "Application argocd/infra", "To stop that"],
+            &[
+                "Application argocd/infra",
+                "patch applications.argoproj.io infra",
+            ],
         );
     }
     let owner = Owner::CannotTell("failed to read ConfigMap argocd/argocd-cm: no".into());
     let told = forecast(&machine(), &approved(InGit::Unknown), &owner, now());
     assert!(matches!(told.outcome, Outcome::CannotTell { .. }));
-    says(&told, &["cannot be told", "argocd-cm"]);
+    says(&told, &["argocd-cm"]);
 }
 
 #[test]
 fn what_nothing_tracks_stays() {
     let told = forecast(&machine(), &approved(InGit::Unknown), &Owner::Nobody, now());
     assert_eq!(told.outcome, stays(StaysUntil::NothingTracks));
-    says(&told, &["Nothing tracks this object"]);
+    assert!(!told.ends_with_command);
 }
 
 #[test]
@@ -411,9 +405,22 @@ fn a_write_is_settled_once_its_manager_has_found_the_object_as_git_has_it() {
 
 #[test]
 fn sync_windows_are_told_of_and_not_worked_out() {
-    says(
-        &windowed(json!([{"kind": "deny"}])),
-        &["has sync windows, which may hold that back"],
+    assert_eq!(
+        windowed(json!([{"kind": "deny"}])).caveats,
+        [Caveat::SyncWindows]
     );
-    assert!(!windowed(json!([])).notice.contains("sync windows"));
+    assert_eq!(windowed(json!([])).caveats, []);
+}
+
+#[test]
+fn text_from_the_application_cannot_add_lines_to_the_notice() {
+    let forecast = argocd(&[(
+        "/spec/source/targetRevision",
+        json!("a\n  kubectl b\u{1b}[2J"),
+    )]);
+    assert_eq!(
+        forecast.notice.lines().count(),
+        argocd(&[]).notice.lines().count()
+    );
+    assert!(!forecast.notice.contains('\u{1b}'));
 }

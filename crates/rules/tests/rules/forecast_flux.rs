@@ -1,8 +1,8 @@
-//! The forecast of what Flux manages: one fact a test.
+//! Tests revert forecasts for Kustomizations, HelmReleases and ResourceSets.
 
 use std::time::Duration;
 
-use ichor_rules::forecast::{Change, Hold, InGit, Outcome, StaysUntil};
+use ichor_rules::forecast::{Caveat, Change, Hold, InGit, Outcome, StaysUntil, agrees};
 use ichor_rules::tracking::{FluxKind, Subject};
 use serde_json::{Value, json};
 
@@ -19,7 +19,8 @@ fn flux_reverts_within_its_interval_or_at_the_time_that_its_history_tells() {
     says(
         &forecast,
         &[
-            "Flux (Kustomization flux-system/infra) reverts this write within 10m",
+            "Flux (Kustomization flux-system/infra)",
+            "10m",
             "kubectl -n flux-system patch kustomizations.kustomize.toolkit.fluxcd.io infra ",
         ],
     );
@@ -54,7 +55,12 @@ fn an_owner_that_is_not_ready_retries_and_that_is_said() {
         forecast.outcome,
         Outcome::AtNextInterval { within, at: None }
     );
-    says(&forecast, &["within 1m30s", "not ready (BuildFailed)"]);
+    says(&forecast, &["1m30s", "BuildFailed"]);
+    assert!(
+        forecast
+            .caveats
+            .contains(&Caveat::NotReady("BuildFailed".into()))
+    );
     let Outcome::AtNextInterval { within, .. } = kustomization(&[not_ready]).outcome else {
         panic!();
     };
@@ -95,7 +101,11 @@ fn annotations_on_the_object_hold_its_fields_and_not_its_deletion() {
         );
         let deleted = flux_with(FluxKind::Kustomization, &subject, &Change::Deletion, &[]);
         assert!(matches!(deleted.outcome, Outcome::AtNextInterval { .. }));
-        says(&deleted, &["leaves it deleted where Git's document has"]);
+        assert!(matches!(
+            deleted.caveats[..],
+            [Caveat::ManifestAnnotation(_)]
+        ));
+        says(&deleted, &[key]);
     }
     for (key, value) in [
         ("kustomize.toolkit.fluxcd.io/ssa", "Merge"),
@@ -113,7 +123,7 @@ fn annotations_on_the_object_hold_its_fields_and_not_its_deletion() {
             "{value}"
         );
         assert_eq!(
-            forecast.notice.contains("where Git's document has"),
+            matches!(forecast.caveats[..], [Caveat::ManifestAnnotation(_)]),
             value == "IfNotPresent"
         );
     }
@@ -128,7 +138,7 @@ fn fields_that_git_does_not_set_stay_under_flux() {
         &[],
     );
     assert_eq!(forecast.outcome, stays(StaysUntil::GitSetsIt));
-    says(&kustomization(&[]), &["fields that Git does not set stay"]);
+    assert_eq!(kustomization(&[]).caveats, [Caveat::ManifestUnread]);
 }
 
 #[test]
@@ -155,7 +165,7 @@ fn rules_for_what_to_ignore_are_honoured_where_they_select_this_object() {
     assert!(!ignored(json!({"kind": "TalosCluster"})).0);
     let (stays, forecast) = ignored(json!({"labelSelector": "a=b"}));
     assert!(!stays);
-    says(&forecast, &["may ignore these fields"]);
+    assert!(forecast.caveats.contains(&Caveat::IgnoreSelector));
 }
 
 #[test]
@@ -168,6 +178,7 @@ fn a_helm_release_leaves_edits_until_an_upgrade_unless_it_corrects_drift() {
         for mode in [Value::Null, json!("warn"), json!("disabled")] {
             let forecast = with(&machine(), &change, mode);
             assert_eq!(forecast.outcome, stays(StaysUntil::HelmUpgrade));
+            assert!(forecast.ends_with_command);
         }
         let enabled = with(&machine(), &change, json!("enabled"));
         assert!(matches!(enabled.outcome, Outcome::AtNextInterval { .. }));
@@ -207,8 +218,71 @@ fn a_suspend_that_another_kustomization_would_take_back_is_said() {
         (&label("name"), json!("root")),
         (&label("namespace"), json!("flux-system")),
     ]);
-    says(
-        &forecast,
-        &["itself applied by Kustomization flux-system/root"],
+    says(&forecast, &["Kustomization flux-system/root"]);
+}
+
+#[test]
+fn a_resource_set_is_scheduled_and_suspended_by_annotations() {
+    let annotation = |key: &str, value: &str| {
+        (
+            "/metadata/annotations",
+            json!({format!("fluxcd.controlplane.io/{key}"): value}),
+        )
+    };
+    let with = |key, value| {
+        let changes = [annotation(key, value)];
+        flux_with(
+            FluxKind::ResourceSet,
+            &machine(),
+            &approved(InGit::Unknown),
+            &changes,
+        )
+    };
+    for (key, value, minutes) in [
+        ("reconcile", "enabled", 60),
+        ("reconcileEvery", "5m", 5),
+        ("reconcileEvery", "soon", 60),
+    ] {
+        let forecast = with(key, value);
+        let within = Duration::from_mins(minutes);
+        assert_eq!(
+            forecast.outcome,
+            Outcome::AtNextInterval { within, at: None }
+        );
+        assert_eq!(
+            forecast.text_and_command().1.unwrap(),
+            "kubectl -n flux-system annotate resourcesets.fluxcd.controlplane.io infra fluxcd.controlplane.io/reconcile=disabled --overwrite --field-manager flux"
+        );
+    }
+    assert_eq!(with("reconcile", "Disabled").outcome, held(Hold::Suspended));
+    for (value, settled) in [("enabled", true), ("disabled", false)] {
+        let status = json!({"conditions": [{"type": "Ready", "status": "True"}],
+            "history": [{"lastReconciled": "2026-06-17T10:01:00Z"}]});
+        let changes = [annotation("reconcile", value), ("/status", status)];
+        let owner = flux_owner(FluxKind::ResourceSet, &changes);
+        assert_eq!(agrees(&machine(), &owner, now()), settled, "{value}");
+    }
+}
+
+#[test]
+fn the_json_form_of_a_forecast_is_stable() {
+    let status = json!({"history": [{"lastReconciled": "2026-06-17T09:55:00Z"}],
+        "conditions": [{"type": "Ready", "status": "False", "reason": "BuildFailed"}]});
+    assert_eq!(
+        json!(kustomization(&[("/status", status)])),
+        json!({"when": "atNextInterval", "within": "10m", "at": "2026-06-17T10:05:00Z",
+            "caveats": [{"reason": "manifestUnread"}, {"reason": "notReady", "detail": "BuildFailed"}]})
+    );
+    assert_eq!(
+        json!(AT_ONCE),
+        json!({"when": "revertedNow", "notBefore": null})
+    );
+    assert_eq!(
+        json!(held(Hold::Suspended)),
+        json!({"when": "held", "hold": {"cause": "suspended"}})
+    );
+    assert_eq!(
+        json!(stays(StaysUntil::ManualSync)),
+        json!({"when": "stays", "until": "manualSync"})
     );
 }

@@ -1,6 +1,4 @@
-//! Tracking: generated objects against an oracle that was written from
-//! the specification and knows the case by its parts, not by its strings; and the reads,
-//! over an API server in memory.
+//! Tests GitOps ownership: generated cases against an oracle, and reads against a mock API server.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -415,7 +413,7 @@ async fn an_inventory_decides_where_there_is_one() {
         } else {
             not_tracked(&decision);
             assert!(
-                decision.to_string().contains("which does not list it"),
+                matches!(decision, TrackingDecision::Known(Tracking::Dropped(_))),
                 "{decision}"
             );
         }
@@ -480,16 +478,10 @@ async fn what_cannot_be_read_is_a_doubt_that_names_the_read_and_the_cause() {
     let faults = [
         (Served::Status(403), vec!["(403 Forbidden)"]),
         (Served::Status(500), vec!["(500 InternalError)"]),
-        (Served::Hang, vec!["no answer within"]),
+        (Served::Hang, vec!["50ms"]),
         (Served::Text("<html>"), vec!["expected value"]),
-        (
-            Served::Object(json!([1])),
-            vec!["not the object that was asked for"],
-        ),
-        (
-            Served::Object(json!({})),
-            vec!["not the object that was asked for"],
-        ),
+        (Served::Object(json!([1])), vec!["metadata.name"]),
+        (Served::Object(json!({})), vec!["metadata.name"]),
     ];
     for (fault, words) in faults {
         let named = |read: &'static str| [vec![read], words.clone()].concat();
@@ -512,7 +504,7 @@ async fn what_cannot_be_read_is_a_doubt_that_names_the_read_and_the_cause() {
 #[tokio::test]
 async fn an_object_of_the_right_shape_with_strange_content_is_a_doubt() {
     for (data, word) in [
-        (json!("text"), "data is no map"),
+        (json!("text"), "data"),
         (json!({"installationID": 7}), "installationID"),
         (
             json!({"application.resourceTrackingMethod": "guess"}),
@@ -559,10 +551,7 @@ async fn each_read_has_a_deadline_of_its_own_and_they_run_at_once() {
     let before = tokio::time::Instant::now();
     let server = Server::hanging();
     let decision = track(&server.reader(), &subject, ARGOCD).await;
-    doubt(
-        &decision,
-        &["ConfigMap argocd/argocd-cm", "no answer within"],
-    );
+    doubt(&decision, &["ConfigMap argocd/argocd-cm", "1s"]);
     assert_eq!(server.calls().len(), 3);
     assert_eq!(before.elapsed().as_secs(), Duration::from_secs(1).as_secs());
 }
@@ -587,4 +576,41 @@ fn a_subject_reads_the_same_from_json_as_from_its_type() {
     );
     let core = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "x"}});
     assert_eq!(Subject::from_json(&core).unwrap().group, "");
+}
+
+#[tokio::test]
+async fn a_resource_set_owns_the_objects_in_its_inventory() {
+    let path = "/apis/fluxcd.controlplane.io/v1/namespaces/flux-system/resourcesets/infra";
+    let subject = labelled(&[
+        ("resourceset.fluxcd.controlplane.io/name", "infra"),
+        (
+            "resourceset.fluxcd.controlplane.io/namespace",
+            "flux-system",
+        ),
+    ]);
+    let listing = |ids: &[&str]| {
+        let mut set = inventory(ids);
+        set["kind"] = json!("ResourceSet");
+        set["metadata"] = json!({"name": "infra"});
+        [(path, Served::Object(set))]
+    };
+    let served = listing(&["default_m1_ichor.maesh.dev_TalosMachine"]);
+    let (decision, calls) = tracked(&subject, &served).await;
+    let owner = "flux-system/infra".to_owned();
+    assert_eq!(
+        flux(&decision),
+        (FluxKind::ResourceSet, owner, FluxMark::Inventory)
+    );
+    assert_eq!(calls, [CONFIG, path]);
+
+    let (decision, _) = tracked(&subject, &listing(&[])).await;
+    not_tracked(&decision);
+    assert!(
+        decision
+            .to_string()
+            .contains("resourceset.fluxcd.controlplane.io/name")
+    );
+
+    let (decision, _) = tracked(&subject, &[(path, Served::Status(403))]).await;
+    doubt(&decision, &["ResourceSet flux-system/infra", "403"]);
 }

@@ -1,5 +1,4 @@
-//! The write plan: the whole decision table, every combination of what
-//! it stands on, and an oracle that was written from the specification beside it.
+//! Tests every combination of write plan inputs against a decision table and an oracle.
 
 use std::collections::BTreeSet;
 
@@ -552,22 +551,24 @@ fn every_refusal_says_what_why_and_what_to_do() {
             }
         }
         match reason {
-            Reason::NoRepository => says(
-                &message,
-                &["spec.gitops.repository", "Set it", "the verb override"],
-            ),
-            Reason::Unsuitable => says(&message, &["tag v1.2", "by hand", "the verb override"]),
+            Reason::NoRepository => says(&message, &["spec.gitops.repository", "--override"]),
+            Reason::Unsuitable => says(&message, &["tag v1.2", "--override"]),
             Reason::OtherRepository => says(
                 &message,
-                &["ops/fleet", "ops/other", "Correct that", "--override"],
+                &[
+                    "ops/fleet",
+                    "ops/other",
+                    "spec.gitops.repository",
+                    "--override",
+                ],
             ),
             Reason::StrictWithoutRepository => {
                 says(
                     &message,
-                    &["strict", "spec.gitops.repository is not set. Set that"],
+                    &["strict", "spec.gitops.repository", "--override"],
                 );
             }
-            Reason::CannotTell => says(&message, &["403 Forbidden", "Try again", "--override"]),
+            Reason::CannotTell => says(&message, &["403 Forbidden", "--override"]),
         }
     }
     assert_eq!(seen.len(), 5);
@@ -580,21 +581,17 @@ fn a_pull_request_says_why_and_a_deletion_which_of_two_merges_it_is() {
             continue;
         };
         match (row.tracked, row.action, pull_request.edit) {
-            (Tracked::Nobody, ..) => says(&pull_request.why, &["strict", "is approved in Git"]),
+            (Tracked::Nobody, ..) => says(&pull_request.why, &["spec.approval: strict"]),
             (_, Action::DeleteMachine, Edit::AddAllowDelete) => {
                 says(
                     &pull_request.why,
-                    &[
-                        "two merges",
-                        "This is the first",
-                        "ichor.maesh.dev/allow-delete",
-                    ],
+                    &["1 of 2", "ichor.maesh.dev/allow-delete"],
                 );
             }
             (_, Action::DeleteMachine, _) => {
-                says(&pull_request.why, &["two merges. This is the second"]);
+                says(&pull_request.why, &["2 of 2", "WIPED"]);
             }
-            _ => says(&pull_request.why, &["is managed by", "goes through Git"]),
+            _ => says(&pull_request.why, &["default/m1", "/infra)"]),
         }
     }
 }

@@ -1,5 +1,4 @@
-//! Applications, Kustomizations and HelmReleases as Argo CD and Flux keep them, and their
-//! forecasts.
+//! Argo CD and Flux fixtures for the revert forecast tests.
 #![allow(dead_code)] // each test binary uses its own part of these
 
 use ichor_rules::forecast::{

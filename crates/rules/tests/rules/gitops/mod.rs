@@ -1,4 +1,4 @@
-//! Worlds with Argo CD and Flux in them, an oracle for tracking, and an API server.
+//! Support for the ownership tests: generated cases, an oracle and a mock API server.
 
 pub mod oracle;
 pub mod server;

@@ -1,4 +1,4 @@
-//! What tracking has to say, written apart from the rules: a list of who owns the object and of what could not be told, by the parts of a case.
+//! Computes the expected ownership of a generated case, independently of the rules.
 
 use ichor_rules::tracking::{ArgoCdMark, FluxKind, FluxMark, Question, Tracking, TrackingDecision};
 
@@ -63,6 +63,7 @@ fn owner(tracking: &Tracking) -> Option<Owner> {
             Some(match owner.kind {
                 FluxKind::Kustomization => Owner::Kustomization { listed },
                 FluxKind::HelmRelease => Owner::HelmRelease { listed },
+                FluxKind::ResourceSet => panic!("no case has ResourceSet labels"),
             })
         }
     }

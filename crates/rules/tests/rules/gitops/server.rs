@@ -1,4 +1,4 @@
-//! An API server in memory that answers GETs by path.
+//! An in-memory API server that serves GET requests by path.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

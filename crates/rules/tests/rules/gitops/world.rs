@@ -1,5 +1,5 @@
-//! One object in one world, rolled by dice. A case keeps the parts that it was made of,
-//! so that the oracle need not read any string that the code reads.
+//! Generates an object with its Argo CD and Flux surroundings. A case keeps its structured inputs,
+//! so the oracle shares no parsing with the code under test.
 
 use ichor_rules::tracking::{Answer, FluxKind, Question, Subject};
 use serde_json::{Value, json};
@@ -418,6 +418,7 @@ impl Case {
                 let flux = match kind {
                     FluxKind::Kustomization => &self.kustomization,
                     FluxKind::HelmRelease => &self.helm_release,
+                    FluxKind::ResourceSet => panic!("no case has ResourceSet labels"),
                 };
                 Self::read(flux.state, || flux.object(self, *kind))
             }
