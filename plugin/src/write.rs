@@ -1,9 +1,8 @@
-//! A gated write from beginning to end: what is known is gathered, the
-//! rules decide, the API server says whether the caller may override, the object is
-//! written, and Git is told of it, in this order.
+//! Changes to objects that Argo CD or Flux may manage.
 //!
-//! [`flow::run`] is the one way through. Nothing is proposed where a write failed, nothing
-//! is written twice, and a proposal that fails takes no write back.
+//! [`flow::run`] reads the object and its owner, plans the write, checks the `override` permission,
+//! writes the object and opens the pull request, in that order. A failed write is not proposed, and
+//! a failed proposal does not undo the write.
 
 pub mod admission;
 pub mod audit;
@@ -12,9 +11,12 @@ pub mod failure;
 pub mod flow;
 pub mod gather;
 pub mod git;
+mod markdown;
 pub mod patch_file;
+mod variables;
 pub mod words;
 
+use ichor_rules::shell::Command;
 use ichor_rules::write_plan::Action;
 use serde_json::{Value, json};
 
@@ -67,6 +69,7 @@ impl Wanted {
 }
 
 /// What `action` makes of `object`, as it is stored. `content`: for an update.
+/// `flags`: the connection flags for suggested commands.
 ///
 /// # Errors
 /// [`Error::Refused`] where the object is not in a state for it, or the content not for it.
@@ -75,14 +78,15 @@ pub fn wanted(
     name: &str,
     object: &Value,
     content: Option<&Content>,
+    flags: &str,
 ) -> Result<Wanted, Error> {
     let is_being_deleted = object["metadata"]["deletionTimestamp"].is_string();
     match action {
-        Action::Approve | Action::Reject => judged(action, name, object),
+        Action::Approve | Action::Reject => judged(action, name, object, flags),
         Action::UpdatePatch => {
             let Some(content) = content else {
                 return Err(Error::Usage(
-                    "no new content is given: say -f FILE".to_owned(),
+                    "no patch content was provided; use -f FILE".to_owned(),
                 ));
             };
             updated(name, object, content, is_being_deleted)
@@ -102,19 +106,19 @@ fn updated(
 ) -> Result<Wanted, Error> {
     if is_being_deleted {
         return Err(Error::Refused(format!(
-            "TalosConfigPatch {name} is being deleted, and was not changed. Where it shall stay, create it anew when it is gone"
+            "TalosConfigPatch {name} cannot be updated because it is being deleted. To keep the patch, create it again after the deletion completes"
         )));
     }
     content
         .fits(object)
-        .map_err(|wrong| wrong.refusal("what is given"))?;
+        .map_err(|wrong| wrong.refusal("the provided manifest"))?;
     let live = content::text_of(object);
     if content.base.as_ref().is_some_and(|base| base != live) {
         return Err(Error::Failed {
             what: format!(
-                "TalosConfigPatch {name} was changed by somebody else while it was being edited: nothing was written"
+                "TalosConfigPatch {name} was not updated because spec.patch changed in the cluster while you were editing"
             ),
-            next: "Run the command again: it begins from what is there now.".to_owned(),
+            next: "Run the command again to edit the current version.".to_owned(),
         });
     }
     let change = Change {
@@ -128,12 +132,13 @@ fn updated(
 }
 
 /// A machine that is let in, or kept out.
-fn judged(action: Action, name: &str, machine: &Value) -> Result<Wanted, Error> {
+fn judged(action: Action, name: &str, machine: &Value, flags: &str) -> Result<Wanted, Error> {
     const APPROVED: &[&str] = &["spec", "approved"];
     const REJECTED: &[&str] = &["spec", "rejected"];
     if action == Action::Reject && machine["spec"]["approved"] == json!(true) {
         return Err(Error::Refused(format!(
-            "TalosMachine {name} is approved, and a machine is rejected before it is let in, not after: nothing was written. To take it out of the cluster: kubectl ichor remove {name}"
+            "TalosMachine {name} cannot be rejected because it is already approved. To remove and wipe the machine:\n  {}{flags}",
+            Command::new("kubectl ichor remove").arg(name)
         )));
     }
     let (set, clear) = match action {

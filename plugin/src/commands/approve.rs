@@ -1,5 +1,4 @@
-//! `kubectl ichor approve|reject|delete-patch NAME… [--override]`: the gated writes that
-//! need nothing but a name.
+//! The `approve`, `reject` and `delete-patch` commands.
 
 use ichor_rules::write_plan::Action;
 
@@ -13,9 +12,6 @@ use crate::output;
 use crate::session::Session;
 use crate::write::flow::{Call, Interrupt};
 use crate::write::words::words;
-
-/// What `-o` takes.
-pub(crate) const FORMS: [Output; 3] = [Output::Json, Output::Yaml, Output::Name];
 
 /// Runs it for each name in turn. The exit code is that of the first that failed.
 pub async fn run(
@@ -40,13 +36,13 @@ pub async fn run_until(
     io: &mut Io<'_>,
     mut interrupt: Interrupt<'_>,
 ) -> Result<u8, Error> {
-    output::only(output, &FORMS, words(action).command)?;
+    output::only(output, &output::CHANGES, words(action).command)?;
     let mut code = exit::DONE;
     for (index, name) in args.write.names.iter().enumerate() {
         let shown = Shown {
             action,
             output,
-            first: index == 0,
+            fingerprint_only: false,
             silent: args.write.yes,
             dry_run: args.write.dry_run != DryRun::None,
         };
@@ -68,11 +64,7 @@ pub async fn run_until(
             interactive: io.in_is_terminal && io.err_is_terminal,
         };
         let mut ended = shown.perform(&mut call, io, interrupt.as_mut()).await?;
-        if action == Action::Approve
-            && fingerprint.is_none()
-            && ended.code == exit::DONE
-            && !shown.dry_run
-        {
+        if action == Action::Approve && fingerprint.is_none() && ended.completed && !shown.dry_run {
             let wait = output.is_none() && (args.write.yes || io.in_is_terminal);
             let needed = tokio::select! {
                 needed = join::needs_fingerprint(session, name, wait, io) => needed,
@@ -83,6 +75,10 @@ pub async fn run_until(
             }
             if fingerprint.is_some() {
                 call.fingerprint = fingerprint.as_deref();
+                let shown = Shown {
+                    fingerprint_only: true,
+                    ..shown
+                };
                 ended = shown.perform(&mut call, io, interrupt.as_mut()).await?;
             }
         }
@@ -91,12 +87,15 @@ pub async fn run_until(
         }
         if ended.code == exit::INTERRUPTED {
             if let Some(rest) = args.write.names.get(index + 1..).filter(|r| !r.is_empty()) {
-                io.note(&format!("Not begun: {}.", rest.join(", ")));
+                io.note(&format!(
+                    "Skipped because of the interruption: {}.",
+                    rest.join(", ")
+                ));
             }
             return Ok(exit::INTERRUPTED);
         }
         if let Some(fingerprint) = &fingerprint
-            && ended.code == exit::DONE
+            && ended.completed
             && !shown.dry_run
             && output.is_none()
         {

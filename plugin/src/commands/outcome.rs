@@ -1,17 +1,17 @@
-//! One gated write as a person meets it: done, shown, and where an override would do more,
-//! offered.
+//! Prints the result of a change and, on a terminal, offers to repeat it as an override.
 
 use ichor_api::names;
 use ichor_rules::write_plan::{Action, Edit};
+use serde::Serialize;
 
 use crate::access;
 use crate::cli::Output;
-use crate::error::{Error, exit};
+use crate::error::Error;
 use crate::io::Io;
 use crate::output;
 use crate::propose::Outcome;
 use crate::session::Session;
-use crate::write::audit::AuditRecord;
+use crate::write::audit::{AuditRecord, GitOpsReport};
 use crate::write::failure;
 use crate::write::flow::{self, Call, Failed, Finished, Interrupt, Offer, Written};
 use crate::write::words::words;
@@ -23,8 +23,8 @@ pub(crate) struct Shown {
     pub action: Action,
     /// `-o`.
     pub output: Option<Output>,
-    /// Whether it is the first of several.
-    pub first: bool,
+    /// Whether the write only adds the fingerprint to an approval that was already reported.
+    pub fingerprint_only: bool,
     /// Whether nothing is to be asked.
     pub silent: bool,
     /// `--dry-run=server`.
@@ -36,8 +36,19 @@ pub(crate) struct Shown {
 pub(crate) struct Ended {
     /// The exit code.
     pub code: u8,
+    /// Whether the change was written or proposed, even if the exit code reports a problem in Git.
+    pub completed: bool,
     /// What the API server says of the content that it does not take, where that is why.
     pub content_refused: Option<String>,
+}
+
+/// The document for `-o json` and `-o yaml`.
+#[derive(Serialize)]
+struct Document<'a> {
+    #[serde(flatten)]
+    record: &'a AuditRecord,
+    #[serde(flatten)]
+    report: &'a GitOpsReport,
 }
 
 impl Shown {
@@ -68,6 +79,7 @@ impl Shown {
         };
         Ok(Ended {
             code,
+            completed: ended.is_ok(),
             content_refused,
         })
     }
@@ -97,18 +109,18 @@ impl Shown {
         let words = words(self.action);
         let command = words.command;
         let git = if offer.proposes {
-            "the pull request follows"
+            "Git is updated through a pull request"
         } else {
-            "the patch for Git is left as a file"
+            "the change is saved to a file for you to apply in Git"
         };
         io.note(&format!(
-            "\nOr now, by your right to override: {name} is {} at once, and {git}.\n{}",
+            "\nYou have permission to override. If you do, {name} is {} in the cluster immediately, and {git}.\n{}",
             words.written, offer.forecast
         ));
-        let answer = io.ask(&format!("{command} {name} under override now? [y/N] "));
+        let answer = io.ask(&format!("Run \"{command} {name} --override\" now? [y/N] "));
         let yes = answer.is_some_and(|a| matches!(a.to_ascii_lowercase().as_str(), "y" | "yes"));
         if !yes {
-            io.note("Left as it is: nothing was written to the cluster.");
+            io.note("Override declined; the cluster was not changed.");
         }
         yes
     }
@@ -150,12 +162,10 @@ impl Shown {
         let object = format!("{}.{}", words.singular, names::GROUP);
         match self.output {
             Some(form @ (Output::Json | Output::Yaml)) => {
-                if form == Output::Yaml && !self.first {
-                    io.out("---\n");
-                }
-                output::document::<AuditRecord>(io, form, &finished.record)?;
+                let (record, report) = (&finished.record, &finished.report);
+                output::document(io, form, &Document { record, report })?;
                 self.patch(finished.patch.as_deref(), io);
-                return Ok(exit::DONE);
+                return Ok(finished.exit_code());
             }
             Some(Output::Name) => io.out_lines([format!("{object}/{name}")]),
             Some(Output::Wide) | None => {
@@ -165,8 +175,14 @@ impl Shown {
                     ""
                 };
                 let said = match finished.written {
-                    Written::No => format!("is not {}: it goes through Git", words.written),
+                    Written::No => format!(
+                        "not {} yet: the change must be synced from Git",
+                        words.written
+                    ),
                     Written::Already => words.already.to_owned(),
+                    Written::Direct | Written::Override if self.fingerprint_only => {
+                        "fingerprint confirmed".to_owned()
+                    }
                     Written::Direct => words.done.to_owned(),
                     Written::Override => format!("{} under override", words.done),
                 };
@@ -185,7 +201,7 @@ impl Shown {
         if let Some(notice) = &finished.record.notice {
             io.note(notice);
         }
-        Ok(exit::DONE)
+        Ok(finished.exit_code())
     }
 }
 
@@ -197,13 +213,16 @@ fn in_git(finished: &Finished, outcome: &Outcome) -> String {
     let through_git = finished.written == Written::No;
     match finished.edit {
         Some(Edit::RemoveDocument) if through_git => {
-            "Git no longer has it: it goes with the manager's next sync".to_owned()
+            "Git no longer contains the manifest; the object is deleted when a sync prunes it"
+                .to_owned()
         }
-        Some(Edit::RemoveDocument) => "Git no longer has it".to_owned(),
+        Some(Edit::RemoveDocument) => "Git no longer contains the manifest".to_owned(),
         Some(Edit::AddAllowDelete) => {
-            "Git already has the annotation: it comes with the manager's next sync, and then the second merge is due".to_owned()
+            "Git already contains the allow-delete annotation; wait for the next sync".to_owned()
         }
-        _ if through_git => "Git already has it: it comes with the manager's next sync".to_owned(),
+        _ if through_git => {
+            "Git already contains this change; the next sync will apply it".to_owned()
+        }
         _ => outcome.to_string(),
     }
 }

@@ -1,5 +1,4 @@
-//! `kubectl ichor override …`: the gated writes under override, and what is to be known
-//! before one.
+//! Dispatches the subcommands of `kubectl ichor override`.
 
 mod check;
 mod list;

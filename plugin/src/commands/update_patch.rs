@@ -1,5 +1,4 @@
-//! `kubectl ichor update-patch NAME [-f FILE] [--override]`: the content of a
-//! TalosConfigPatch, from a file or an editor.
+//! The `update-patch` command: replaces `spec.patch` of a TalosConfigPatch from a file or an editor.
 
 mod editor;
 
@@ -12,7 +11,6 @@ use serde_json::Value;
 
 use self::editor::{Draft, opened_with};
 use crate::cli::{DryRun, Output, UpdatePatchWriteArgs};
-use crate::commands::approve::FORMS;
 use crate::commands::outcome::{Ended, Shown};
 use crate::error::{Error, exit};
 use crate::interrupt;
@@ -37,7 +35,7 @@ pub async fn run(
     env: &Env,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    output::only(output, &FORMS, "update-patch")?;
+    output::only(output, &output::CHANGES, "update-patch")?;
     let update = Update {
         session,
         args,
@@ -48,7 +46,7 @@ pub async fn run(
     match &args.filename {
         Some(file) => update.by_file(file, io).await,
         None if !(io.in_is_terminal && io.out_is_terminal) => Err(Error::Usage(format!(
-            "there is no terminal for an editor, so nothing was changed: say -f FILE with the new content of {}, or -f - for stdin",
+            "cannot edit TalosConfigPatch {} without a terminal; provide the new content with -f FILE, or -f - for standard input",
             args.name
         ))),
         None => update.in_editor(io).await,
@@ -67,14 +65,20 @@ impl Update<'_> {
     async fn by_file(&self, file: &Path, io: &mut Io<'_>) -> Result<u8, Error> {
         let stdin = file == Path::new("-");
         let (whence, read) = if stdin {
-            ("what stdin gave".to_owned(), io.read_all(READ_AT_MOST))
+            ("standard input".to_owned(), io.read_all(READ_AT_MOST))
         } else {
             (file.display().to_string(), read(file))
         };
         let bytes = read.map_err(|error| Error::Failed {
-            what: format!("failed to read {whence}: {error}. Nothing was written"),
-            next: "Name a file with the patch's text, or with the TalosConfigPatch.".to_owned(),
+            what: format!("failed to read {whence}: {error}"),
+            next: "Specify a file that contains the patch text or a TalosConfigPatch manifest."
+                .to_owned(),
         })?;
+        if bytes.len() as u64 > READ_AT_MOST {
+            return Err(Error::Refused(format!(
+                "cannot update the TalosConfigPatch from {whence}: the input exceeds {READ_AT_MOST} bytes"
+            )));
+        }
         let content = Content::read(&bytes).map_err(|wrong| wrong.refusal(&whence))?;
         // Where stdin was the content, there is nobody left to ask.
         Ok(self.perform(&content, stdin, io).await?.code)
@@ -89,7 +93,7 @@ impl Update<'_> {
         let shown = Shown {
             action: ACTION,
             output: self.output,
-            first: true,
+            fingerprint_only: false,
             silent: silent || self.args.yes,
             dry_run: self.args.dry_run != DryRun::None,
         };
@@ -132,14 +136,14 @@ impl Update<'_> {
             more => format!(" and {more} more"),
         };
         let when = if wait_for_boot(said.entries.as_ref().ok()?) {
-            "some of it only after their next boot, for which they wait"
+            "Some settings take effect only after a reboot"
         } else {
-            "one after the other, without a reboot"
+            "Changes are applied to one machine at a time, without a reboot"
         };
         Some(match &names[..] {
-            [] => format!("{name} reaches no machine."),
+            [] => format!("TalosConfigPatch {name} targets no approved machines."),
             names => format!(
-                "{name} reaches {}{more}: {when}.",
+                "TalosConfigPatch {name} targets {}{more}. {when}.",
                 names[..names.len().min(10)].join(", ")
             ),
         })
@@ -152,7 +156,7 @@ impl Update<'_> {
         let object = resources::object(self.session, ACTION.resource(), ACTION.kind(), name).await;
         self.session.tell(io);
         let object = object?;
-        let draft = Draft::new(self.env, &self.session.namespace, name)?;
+        let draft = Draft::new(self.env, self.session, name)?;
         let mut edit = Edit {
             shown: content::editable(&object),
             live: content::text_of(&object).to_owned(),
@@ -200,7 +204,7 @@ impl Update<'_> {
         }) {
             Ok(content) => content.made_from(&edit.live),
             Err(wrong) => {
-                io.note(&format!("error: the edit cannot be used: {wrong}"));
+                io.note(&format!("error: the edited patch is invalid: {wrong}"));
                 edit.comes_back(edited, wrong.to_string());
                 return Ok(None);
             }
@@ -221,7 +225,7 @@ impl Update<'_> {
             edit.comes_back(edited, said);
             return Ok(None);
         }
-        if ended.code == exit::DONE && self.args.dry_run == DryRun::None {
+        if ended.completed && self.args.dry_run == DryRun::None {
             draft.remove();
         } else {
             edit.comes_back(edited, String::new());
@@ -252,10 +256,10 @@ impl Edit {
     fn cancelled(&self, why: &str, draft: &Draft, io: &mut Io<'_>) -> u8 {
         if self.rejected.is_none() {
             draft.remove();
-            io.note(&format!("Edit cancelled, {why}."));
+            io.note(&format!("Edit canceled, {why}."));
             return exit::DONE;
         }
-        io.note("error: Edit cancelled, no valid changes were saved.");
+        io.note("error: Edit canceled, no valid changes were saved.");
         self.keep(draft, io);
         exit::ERROR
     }
@@ -275,7 +279,7 @@ impl Edit {
         match draft.write("", typed) {
             Ok(()) => io.note(&draft.kept()),
             Err(error) => {
-                io.note(&format!("{error}. This is what was typed:\n{typed}"));
+                io.note(&format!("{error}. Your edited version was:\n{typed}"));
             }
         }
     }

@@ -1,4 +1,4 @@
-//! `kubectl ichor where KIND/NAME`: where in Git an object comes from.
+//! The `where` command: finds the repository, branch and file that an object is deployed from.
 
 use ichor_rules::tracking::TrackingDecision;
 use ichor_rules::write_plan::{Edit, PullRequest, Source};
@@ -14,6 +14,8 @@ use crate::session::Session;
 use crate::table::Table;
 use crate::write::gather::Gathered;
 use crate::write::git;
+
+const SEARCH_MANUALLY: &str = "Search the source for the manifest manually.";
 
 /// Where an object comes from.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -54,7 +56,7 @@ pub async fn run(
     env: &Env,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    output::only(output, &[Output::Json, Output::Yaml], "where")?;
+    output::only(output, &output::DOCUMENTS, "where")?;
     let found = find(
         session,
         env,
@@ -83,7 +85,10 @@ pub async fn run(
     if found.manager.is_none() {
         match &found.notice {
             Some(notice) => io.note(notice),
-            None => io.note("Nothing tracks it: it comes from nowhere in Git."),
+            None => io.note(&format!(
+                "{} is not managed by Argo CD or Flux.",
+                found.object
+            )),
         }
     }
     Ok(exit::DONE)
@@ -113,15 +118,15 @@ async fn find(
         TrackingDecision::Known(tracking) => found.manager = Some(tracking.to_string()),
         TrackingDecision::CannotTell(why) => {
             return Err(Error::Failed {
-                what: format!("it cannot be told who manages {}: {why}", found.object),
-                next: "Try again when that can be read, or ask somebody who may.".to_owned(),
+                what: format!("cannot tell whether Argo CD or Flux manages {}: {why}", found.object),
+                next: "If access was denied, ask an administrator for the ClusterRole ichor-gitops-reader.".to_owned(),
             });
         }
     }
     let manager = found.manager.clone().unwrap_or_default();
     let no = |why: String, next: &str| Error::Failed {
         what: format!(
-            "{} is managed by {manager}, and its file cannot be told: {why}",
+            "{} is managed by {manager}, but Ichor cannot locate the manifest: {why}",
             found.object
         ),
         next: next.to_owned(),
@@ -136,7 +141,7 @@ async fn find(
             _,
         ) => (repository.clone(), branch.clone(), path.clone(), false),
         (Some(Source::Unsuitable(why)), _) => {
-            return Err(no(why.clone(), "Look at the manager's own object."));
+            return Err(no(why.clone(), SEARCH_MANUALLY));
         }
         (_, Some(gitops)) => (
             gitops.repository.clone(),
@@ -146,15 +151,12 @@ async fn find(
         ),
         (Some(Source::Unreadable(why)), None) => {
             return Err(no(
-                format!("the manager's object could not be read: {why}"),
-                "Ask for get on it, or have spec.gitops set on the TalosCluster.",
+                format!("the source settings are unavailable: {why}"),
+                "Set spec.gitops on the TalosCluster, or ask an administrator for the ClusterRole ichor-gitops-reader.",
             ));
         }
         (None, None) => {
-            return Err(no(
-                "its source is not known".to_owned(),
-                "Look at the manager's own object.",
-            ));
+            return Err(no("the source is unknown".to_owned(), SEARCH_MANUALLY));
         }
     };
     let request = PullRequest {
@@ -171,7 +173,17 @@ async fn find(
         let place = checkout.find(&sources, &object).await?;
         Ok::<_, propose::Error>((checkout.remote.page(), checkout.branch, place))
     };
-    let (page, branch, place) = look.await.map_err(|why| no(why.to_string(), why.next()))?;
+    let (page, branch, place) = look.await.map_err(|why| {
+        let why = git::qualify(why, &gathered, &request);
+        no(
+            why.to_string(),
+            if why.is_permanent() {
+                SEARCH_MANUALLY
+            } else {
+                why.next()
+            },
+        )
+    })?;
     found.repository = Some(page);
     found.branch = Some(branch);
     found.file = Some(place.file);

@@ -1,5 +1,5 @@
-//! Who manages an object, as admission answers it: for callers who may not read what that is
-//! told by themselves (`ichor-gitops-reader`), the webhook does.
+//! Asks the admission webhook who manages an object, for users who lack permission to read the
+//! Argo CD and Flux objects themselves.
 
 use ichor_api::names;
 use ichor_rules::tracking::{CannotTell, Tracking, TrackingDecision};
@@ -58,7 +58,7 @@ pub async fn asked(
     };
     let cause = match failure::gate_said(&error) {
         Some(said) => format!(
-            "{}. Asked instead, admission says: {said}. Where in Git it comes from is told to holders of ClusterRole ichor-gitops-reader",
+            "{}. Opening a pull request requires the ClusterRole ichor-gitops-reader. A dry run of a direct change was rejected: {said}",
             why.cause
         ),
         None if error.is_forbidden() => return Err(access::explained(session, error).await),

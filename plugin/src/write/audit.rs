@@ -1,9 +1,10 @@
-//! What a gated write came to, for programs.
+//! The record that commands print with `-o json` or `-o yaml` after a change.
 
+use ichor_rules::forecast::Forecast;
 use k8s_openapi::jiff::Timestamp;
 use serde::Serialize;
 
-use crate::propose::PullRequest;
+use crate::propose::{Error, Outcome, PullRequest};
 
 /// The result of `approve`, `reject` and their like.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -21,6 +22,62 @@ pub struct AuditRecord {
     pub pull_request: Option<PullRequestReference>,
     /// What is to be known beside it; none where all is said.
     pub notice: Option<String>,
+}
+
+/// The fields that a change involving Git adds to its [`AuditRecord`].
+#[derive(Clone, Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct GitOpsReport {
+    /// The result in Git. Absent after a successful dry run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub git: Option<GitResult>,
+    /// The file that holds the change, if no pull request could be opened.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub saved_change: Option<String>,
+    /// Whether and when a sync will revert the override.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub revert: Option<Forecast>,
+    /// Whether an agent received the override. If not, only the API server's audit log has it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub agent_confirmed: Option<bool>,
+}
+
+/// The result of bringing a change to Git.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum GitResult {
+    /// An open pull request contains the change.
+    Proposed,
+    /// A branch was pushed, and the user must open the pull request.
+    Pushed,
+    /// Git already contains the change.
+    UpToDate,
+    /// The user must edit the source.
+    Manual,
+    /// Git or its host failed, and a later attempt may succeed.
+    Failed,
+    /// The object was not found, and part of the source was not rendered.
+    CannotTell,
+}
+
+impl From<&Outcome> for GitResult {
+    fn from(outcome: &Outcome) -> Self {
+        match outcome {
+            Outcome::Opened(_) | Outcome::Extended(_) => Self::Proposed,
+            Outcome::Pushed { .. } => Self::Pushed,
+            Outcome::AlreadyInGit => Self::UpToDate,
+        }
+    }
+}
+
+impl From<&Error> for GitResult {
+    fn from(error: &Error) -> Self {
+        match error {
+            Error::CannotTell(_) => Self::CannotTell,
+            _ if error.is_permanent() => Self::Manual,
+            _ => Self::Failed,
+        }
+    }
 }
 
 /// An object.

@@ -1,8 +1,7 @@
-//! The new content of a TalosConfigPatch, as a person gives it: the patch's own text, or the
-//! whole object as kubectl prints it.
+//! Validates the input of `update-patch`: either the patch text or a whole TalosConfigPatch.
 //!
-//! All that can be judged without the cluster is judged by [`Content::read`], before
-//! anything is asked of it; the rest by [`Content::fits`], before anything is written.
+//! [`Content::read`] runs before any API request. [`Content::fits`] compares the input with the
+//! stored object before the write.
 
 use std::collections::BTreeSet;
 
@@ -10,6 +9,7 @@ use ichor_api::config_patch::PATCH_LIMIT;
 use ichor_api::names;
 use ichor_rules::configuration;
 use ichor_rules::patch_text::{self, PatchError};
+use ichor_rules::text::printable;
 use serde_json::{Value, json};
 
 use crate::error::Error;
@@ -24,12 +24,10 @@ const NOBODYS: [&str; 1] = ["kubectl.kubernetes.io/last-applied-configuration"];
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Wrong {
     /// No text.
-    #[error("it is no UTF-8 text")]
+    #[error("the content is not valid UTF-8")]
     NotText,
     /// More than the resource takes.
-    #[error(
-        "the patch has {has} characters, and {PATCH_LIMIT} is the most that a TalosConfigPatch holds"
-    )]
+    #[error("the patch has {has} characters, which exceeds the limit of {PATCH_LIMIT}")]
     TooLong {
         /// Characters.
         has: usize,
@@ -45,7 +43,7 @@ pub enum Wrong {
     Object(String),
     /// More than the content is another one.
     #[error(
-        "only spec.patch may change here, and it changes {} as well: put that back. A patch's name and cluster never change; for the rest, change it in Git, or with kubectl edit tcp where nothing manages it", .fields.join(", ")
+        "update-patch can change only spec.patch, but the manifest also changes {}. Edit other fields in Git, or with kubectl edit tcp if the object is not deployed from Git", .fields.join(", ")
     )]
     OtherFields {
         /// Which.
@@ -53,7 +51,7 @@ pub enum Wrong {
     },
     /// It was written for a state that is past.
     #[error(
-        "it was made from generation {theirs} of the object, which is at generation {now} by now: somebody changed it meanwhile. Take a fresh copy and change that"
+        "the manifest is based on generation {theirs}, but the object in the cluster is now at generation {now}. Get the current version and make your change again"
     )]
     Stale {
         /// `metadata.generation` that is given.
@@ -98,7 +96,7 @@ impl Content {
         };
         if documents.len() > 1 {
             return Err(Wrong::Object(format!(
-                "line {line}: an object stands there among {} documents: give one {KIND}, or the patch's own text",
+                "line {line}: found a Kubernetes object in a file with {} documents; provide either a single {KIND} or only the patch text",
                 documents.len()
             )));
         }
@@ -107,13 +105,15 @@ impl Content {
         let ours = format!("{}/{}", names::GROUP, names::VERSION);
         if (kind, version) != (Some(KIND), Some(ours.as_str())) {
             return Err(Wrong::Object(format!(
-                "it is a {} of {}, and what is changed here is a {KIND} of {ours}",
+                "expected a {KIND} ({ours}), but found a {} ({})",
                 kind.unwrap_or_default(),
                 version.unwrap_or_default()
             )));
         }
         let Some(patch) = said("/spec/patch") else {
-            return Err(Wrong::Object("it has no text at spec.patch".to_owned()));
+            return Err(Wrong::Object(
+                "spec.patch is missing or is not a string".to_owned(),
+            ));
         };
         within_limit(patch)?;
         configuration::entries(patch).map_err(Wrong::InObject)?;
@@ -142,16 +142,12 @@ impl Content {
         let Some(given) = &self.object else {
             return Ok(());
         };
-        for (key, what) in [
-            ("name", "named"),
-            ("namespace", "in namespace"),
-            ("uid", "of UID"),
-        ] {
+        for key in ["name", "namespace", "uid"] {
             let of = |value: &Value| value["metadata"][key].as_str().map(str::to_owned);
             match (of(given), of(object)) {
                 (Some(theirs), Some(ours)) if theirs != ours => {
                     return Err(Wrong::Object(format!(
-                        "it is the {KIND} {what} {theirs}, and the one that is changed is {what} {ours}"
+                        "the manifest has metadata.{key} {theirs}, but the {KIND} being updated has {ours}"
                     )));
                 }
                 _ => {}
@@ -268,7 +264,8 @@ impl Wrong {
     /// The same for the person: nothing was sent.
     pub fn refusal(&self, whence: &str) -> Error {
         Error::Refused(format!(
-            "{whence} cannot be used: {self}. Nothing was written"
+            "cannot update the {KIND} from {whence}: {}",
+            printable(&self.to_string())
         ))
     }
 }

@@ -1,6 +1,7 @@
-//! How a write that failed is told: for want of a right, for want of knowledge, or unknown.
+//! Explains a failed write: missing permission, unavailable admission or an unknown outcome.
 
 use ichor_api::names;
+use ichor_rules::shell::Command;
 use ichor_rules::write_plan::Action;
 
 use super::words::words;
@@ -11,22 +12,27 @@ use crate::session::Session;
 /// Tells `error`, the answer to writing (or deleting) `name` for `action`.
 pub async fn told(session: &Session, error: Error, action: Action, name: &str) -> Error {
     if error.is_unknown_outcome() && error.rule().is_none() {
-        let words = words(action);
         Error::Failed {
             what: format!(
-                "{error}. Whether {} {name} was {} is not known; nothing was proposed",
+                "{error}. {} {name} may or may not have been {}; no pull request was opened",
                 action.kind(),
-                words.written
+                words(action).written
             ),
-            next: format!(
-                "Run the command again: it goes by what is there. To look first:\n  kubectl get {} {name} -o yaml{}",
-                words.short,
-                session.given.at(&session.namespace)
-            ),
+            next: retry_advice(session, action, name),
         }
     } else {
         denial(session, error, action, name).await
     }
+}
+
+/// The next step after a write whose outcome is unknown.
+pub(super) fn retry_advice(session: &Session, action: Action, name: &str) -> String {
+    let get = Command::new("kubectl get").object(words(action).short, name);
+    format!(
+        "You can safely run the command again. To check the current state:\n  {}{}",
+        get.words("-o yaml"),
+        session.given.at(&session.namespace)
+    )
 }
 
 /// What the API server says of a patch's content that it does not take. `None`: the failure
@@ -53,9 +59,13 @@ async fn denial(session: &Session, error: Error, action: Action, name: &str) -> 
             Error::Refused(format!("{}\n{grant}", status.message))
         }
         (Some(_), Some(status)) if status.code == 503 => Error::Failed {
-            what: format!("{}\nNothing was written", status.message),
+            what: format!(
+                "{} {name} was not changed: {}",
+                action.kind(),
+                status.message
+            ),
             next: format!(
-                "You do not lack a right: what admission judges by could not be read. Try again; see why:\n  kubectl logs deployment/ichor-agent{}",
+                "Your permissions are not the cause. Try again, or check the agent logs:\n  kubectl logs deployment/ichor-agent{}",
                 session.given.named(names::AGENT_NAMESPACE)
             ),
         },

@@ -1,25 +1,24 @@
-//! The one way through a gated write.
+//! Runs one change according to its write plan: directly, as a pull request, or with override.
 
+mod description;
+mod overriding;
 mod proposal;
 mod write;
 
 use std::pin::Pin;
 
 use ichor_rules::forecast::InGit;
-use ichor_rules::write_plan::{
-    self, AccessReview, Action, AfterWrite, Edit, WritePlan, plan_write,
-};
+use ichor_rules::write_plan::{self, Action, Edit, WritePlan, plan_write};
 
 use serde_json::Value;
 
-use super::audit::{AuditRecord, ObjectReference, stamp};
+use super::audit::{AuditRecord, GitOpsReport, GitResult, ObjectReference, stamp};
 use super::content::Content;
 use super::gather::Gathered;
 use super::words::{Words, is_deletion, words};
 use super::{Wanted, git, wanted};
 use crate::access;
-use crate::error::Error;
-use crate::interrupt::Listening;
+use crate::error::{Error, exit};
 use crate::io::Env;
 use crate::propose::{Checkout, Error as GitError, Outcome};
 use crate::session::Session;
@@ -70,6 +69,8 @@ pub enum Written {
 pub struct Finished {
     /// For programs.
     pub record: AuditRecord,
+    /// Printed as further fields of the record.
+    pub report: GitOpsReport,
     /// What was written.
     pub written: Written,
     /// What became of the pull request, where one was due and could be opened.
@@ -80,6 +81,25 @@ pub struct Finished {
     pub edit: Option<Edit>,
     /// What an override would do instead; `None` where it would do nothing else.
     pub offer: Option<Offer>,
+}
+
+impl Finished {
+    /// Success, unless it is unknown whether Git contains the object.
+    pub fn exit_code(&self) -> u8 {
+        match self.report.git {
+            Some(GitResult::CannotTell) => exit::ERROR,
+            _ => exit::DONE,
+        }
+    }
+
+    /// Appends a line to the notice.
+    fn note(&mut self, line: &str) {
+        let notice = self.record.notice.get_or_insert_default();
+        if !notice.is_empty() {
+            notice.push('\n');
+        }
+        notice.push_str(line);
+    }
 }
 
 /// A gated write that did not.
@@ -175,8 +195,15 @@ impl<'a> Run<'a> {
         )
         .await
         .map_err(boxed)?;
-        let wanted =
-            wanted(call.action, call.name, &gathered.object, call.content).map_err(boxed)?;
+        let flags = call.session.given.at(&gathered.namespace);
+        let wanted = wanted(
+            call.action,
+            call.name,
+            &gathered.object,
+            call.content,
+            &flags,
+        )
+        .map_err(boxed)?;
         let wanted = match call.fingerprint {
             Some(fingerprint) => wanted.joining(fingerprint, &gathered.object),
             None => wanted,
@@ -273,7 +300,11 @@ impl<'a> Run<'a> {
     fn offer(&self, proposes: bool) -> Offer {
         Offer {
             proposes,
-            forecast: self.forecast(InGit::Unknown),
+            forecast: self
+                .call
+                .session
+                .given
+                .notice(self.forecast(InGit::Unknown)),
         }
     }
 
@@ -286,10 +317,11 @@ impl<'a> Run<'a> {
         })
     }
 
-    /// What came of a write for which no gate was crossed.
+    /// The result of the write itself, before anything is proposed.
     pub fn written(&self, written: Written) -> Finished {
         Finished {
-            record: self.record(false),
+            record: self.record(written == Written::Override),
+            report: GitOpsReport::default(),
             written,
             proposal: None,
             patch: None,
@@ -318,185 +350,49 @@ impl<'a> Run<'a> {
     ) -> Result<Finished, Box<Failed>> {
         let proposed = match self.propose(request, false).await {
             Ok(proposed) => proposed,
-            Err((why, patch)) => {
-                let mut what = format!(
-                    "{}. No pull request was opened, and nothing was written: {why}",
-                    request.why
-                );
-                if request.edit == Edit::AddAllowDelete && matches!(why, GitError::NotInGit(_)) {
-                    what.push_str(
-                        ". If it was already taken out of Git, repeat the command with --override",
-                    );
-                }
-                let is_refusal = matches!(why, GitError::Impossible(_));
-                let next = why.next().to_owned();
-                let error = if is_refusal {
-                    Error::Refused(format!("{what}\n{next}"))
-                } else {
-                    Error::Failed { what, next }
-                };
-                return Err(Box::new(Failed {
-                    patch: patch.or_else(|| Some(self.by_hand(Some(request.edit)))),
-                    offer: (!is_refusal && !self.wanted.is_live).then(|| self.offer(true)),
-                    ..Failed::from(error)
-                }));
-            }
+            Err((why, patch)) => return Err(self.not_proposed(request.edit, &why, patch)),
         };
         let is_there = matches!(proposed.outcome, Some(Outcome::AlreadyInGit));
         if is_there && self.wanted.is_live && !is_deletion(self.call.action) {
             return Ok(self.written(Written::Already));
         }
-        let mut record = self.record(false);
-        record.pull_request = proposed.request();
-        let mut notice = vec![format!("{}.", request.why)];
-        notice.extend(proposed.notes.clone());
-        notice.extend(self.unpruned(request.edit));
-        record.notice = Some(notice.join("\n"));
-        Ok(Finished {
-            record,
-            written: Written::No,
-            patch: proposed.outcome.is_none().then_some(proposed.patch),
-            edit: Some(request.edit),
-            proposal: proposed.outcome,
-            offer: (!self.wanted.is_live).then(|| self.offer(true)),
-        })
-    }
-
-    /// Writes under override, by `write`, and proposes. `write` is not begun before the
-    /// caller is known to hold the verb, and not at all where the object is so already.
-    ///
-    /// # Errors
-    /// If the caller may not, the write failed, or the person broke off.
-    pub async fn over(
-        &self,
-        review: &AccessReview,
-        then: &AfterWrite,
-        mut interrupt: Interrupt<'_>,
-        write: impl Future<Output = Result<(), Error>>,
-    ) -> Result<Finished, Box<Failed>> {
-        let call = self.call;
-        let (words, object) = (self.words(), self.object());
-        let written = if self.wanted.is_live {
-            Written::Already
-        } else {
-            match access::may(call.session, review).await {
-                Ok(true) => {}
-                Ok(false) => {
-                    let denied = access::denied(review, &self.actor, &call.session.given);
-                    return Err(Box::new(Error::Refused(denied).into()));
-                }
-                Err(error) => return Err(Box::new(error.into())),
-            }
-            match unless(&mut interrupt, write).await {
-                Some(Ok(())) => Written::Override,
-                Some(Err(failed)) => return Err(Box::new(failed.into())),
-                None => {
-                    return Err(Box::new(Failed {
-                        state: Some(format!(
-                            "Interrupted: {object} may or may not be {}, and no pull request was opened. Run the command again. To look first:\n  kubectl get {} {} -o yaml{}",
-                            words.written,
-                            words.short,
-                            self.gathered.name,
-                            call.session.given.at(&self.gathered.namespace)
-                        )),
-                        ..Failed::from(Error::Interrupted)
-                    }));
-                }
-            }
-        };
-        let mut record = self.record(written == Written::Override);
-        let request = match then {
-            AfterWrite::Propose(request) => request,
-            AfterWrite::LeavePatch { notice } => {
-                record.notice = Some(match self.leave(None, None) {
-                    Some(left) => format!("{}. {left}", capitalised(notice)),
-                    None => format!("{}.", capitalised(notice)),
-                });
-                return Ok(Finished {
-                    record,
-                    written,
-                    proposal: None,
-                    patch: call.dry_run.then(|| self.by_hand(None)),
-                    edit: None,
-                    offer: None,
-                });
-            }
-        };
-        match unless(&mut interrupt, self.propose(request, true)).await {
-            Some(Ok(proposed)) => {
-                record.pull_request = proposed.request();
-                let notice = [proposed.notes, vec![proposed.forecast]].concat();
-                record.notice = Some(notice.join("\n"));
-                Ok(Finished {
-                    record,
-                    written,
-                    patch: proposed.outcome.is_none().then_some(proposed.patch),
-                    edit: Some(request.edit),
-                    proposal: proposed.outcome,
-                    offer: None,
-                })
-            }
-            Some(Err((why, patch))) => {
-                // An object that is gone is not found by the same command again.
-                let again = if is_deletion(call.action) {
-                    "While the object is still there, the same command opens it; else open it by hand."
-                } else {
-                    "The same command opens it."
-                };
-                let mut notice = format!(
-                    "The pull request was not opened: {why}.\n{}\n{again}",
-                    why.next()
-                );
-                let more = [
-                    self.leave(patch.as_deref(), Some(request.edit)),
-                    Some(self.forecast(InGit::Unknown)),
-                ];
-                for more in more.into_iter().flatten() {
-                    notice.push('\n');
-                    notice.push_str(&more);
-                }
-                record.notice = Some(notice);
-                Ok(Finished {
-                    record,
-                    written,
-                    proposal: None,
-                    patch: call
-                        .dry_run
-                        .then(|| patch.unwrap_or_else(|| self.by_hand(Some(request.edit)))),
-                    edit: Some(request.edit),
-                    offer: None,
-                })
-            }
-            None => Err(Box::new(Failed {
-                state: Some(format!(
-                    "Interrupted: {object} {} {}, perhaps without a pull request. Run the command again to find or open it. {}",
-                    if call.dry_run { "was not" } else { "is" },
-                    if call.dry_run {
-                        format!("{} (dry run)", words.written)
-                    } else {
-                        words.written.to_owned()
-                    },
-                    self.leave(None, Some(request.edit)).unwrap_or_default()
-                )),
-                ..Failed::from(Error::Interrupted)
-            })),
+        let mut finished = self.written(Written::No);
+        finished.note(&format!("{}.", request.why));
+        finished.add_proposal(request.edit, proposed);
+        if let Some(note) = self.unpruned(request.edit) {
+            finished.note(&note);
         }
+        finished.offer = (!self.wanted.is_live).then(|| self.offer(true));
+        Ok(finished)
     }
-}
 
-fn capitalised(text: &str) -> String {
-    let mut characters = text.chars();
-    characters.next().map_or_else(String::new, |first| {
-        first.to_uppercase().chain(characters).collect()
-    })
-}
-
-/// `work`'s end, or `None` if the person broke off before.
-async fn unless<T>(interrupt: &mut Interrupt<'_>, work: impl Future<Output = T>) -> Option<T> {
-    let _listening = Listening::begin();
-    tokio::select! {
-        biased;
-        () = interrupt.as_mut() => None,
-        done = work => Some(done),
+    fn not_proposed(&self, edit: Edit, why: &GitError, patch: Option<String>) -> Box<Failed> {
+        let what = format!(
+            "{} was not {}, and no pull request was opened: {why}",
+            self.object(),
+            self.words().written
+        );
+        let mut next = why.next().to_owned();
+        match why {
+            GitError::NotInGit(_) if edit == Edit::AddAllowDelete => {
+                "If the manifest was already deleted from Git, add --override to remove the machine.".clone_into(&mut next);
+            }
+            GitError::CannotTell(_) if !self.call.dry_run => {
+                next = format!(
+                    "{next}\n{}",
+                    self.save(patch.as_deref(), Some(edit)).message
+                );
+            }
+            _ => {}
+        }
+        let error = match why {
+            GitError::Impossible(_) => Error::Refused(format!("{what}\n{next}")),
+            _ => Error::Failed { what, next },
+        };
+        Box::new(Failed {
+            patch: patch.or_else(|| Some(self.by_hand(Some(edit)))),
+            offer: (!self.wanted.is_live).then(|| self.offer(!why.is_permanent())),
+            ..Failed::from(error)
+        })
     }
 }

@@ -1,4 +1,5 @@
-//! What a plan stands on, read as the caller.
+//! Reads the inputs of a write plan with the user's credentials: the object, its TalosCluster,
+//! its GitOps owner and the owner's source.
 
 use ichor_api::cluster::GitOpsSpec;
 use ichor_api::{TalosCluster, names};
@@ -10,7 +11,7 @@ use ichor_rules::tracking::{
 use ichor_rules::write_plan::{Action, AllowDelete, Policy, Snapshot, Source};
 use serde_json::Value;
 
-use super::admission;
+use super::{admission, variables};
 use crate::error::Error;
 use crate::io::Env;
 use crate::propose::source::{self, Origin};
@@ -29,6 +30,15 @@ pub enum Cluster {
     Absent,
     /// It could not be read.
     CannotTell(CannotTell),
+}
+
+impl Cluster {
+    fn gitops(&self) -> Option<&GitOpsSpec> {
+        match self {
+            Self::Found(cluster) => cluster.spec.gitops.as_ref(),
+            Self::Absent | Self::CannotTell(_) => None,
+        }
+    }
 }
 
 /// All that was read about one object.
@@ -96,7 +106,8 @@ impl Gathered {
         let namespace = session.namespace.clone();
         let subject = Subject::from_json(&object).map_err(|error| Error::Failed {
             what: format!("failed to read {name}: {error}"),
-            next: "Is this the right cluster? kubectl config current-context".to_owned(),
+            next: "Check that you are using the right cluster: kubectl config current-context"
+                .to_owned(),
         })?;
         let argocd = env.get(ARGOCD_VARIABLE).unwrap_or(ARGOCD_NAMESPACE);
         let (cluster, (tracking, owner)) = futures::join!(cluster(session, &object), async {
@@ -104,7 +115,8 @@ impl Gathered {
             let owner = forecast::look_up(&reader, &tracking, argocd).await;
             (tracking, owner)
         });
-        let (origin, source) = origin(session, &owner).await;
+        let declared = cluster.gitops().map(|gitops| gitops.repository.as_str());
+        let (origin, source) = origin(session, &owner, declared).await;
         Ok(Self {
             namespace,
             name: name.to_owned(),
@@ -120,10 +132,7 @@ impl Gathered {
 
     /// `spec.gitops` of the cluster.
     pub fn gitops(&self) -> Option<&GitOpsSpec> {
-        match &self.cluster {
-            Cluster::Found(cluster) => cluster.spec.gitops.as_ref(),
-            Cluster::Absent | Cluster::CannotTell(_) => None,
-        }
+        self.cluster.gitops()
     }
 
     /// Whether annotation `allow-delete` is live.
@@ -187,8 +196,12 @@ async fn cluster(session: &Session, object: &Value) -> Cluster {
     }
 }
 
-/// Where the manager takes its objects from.
-async fn origin(session: &Session, owner: &Owner) -> (Option<Origin>, Option<Source>) {
+/// Reads the owner's sources. Of several, the plan gets the one in the `declared` repository.
+async fn origin(
+    session: &Session,
+    owner: &Owner,
+    declared: Option<&str>,
+) -> (Option<Origin>, Option<Source>) {
     let unreadable = |why: String| (None, Some(Source::Unreadable(why)));
     let answer = match owner {
         Owner::Nobody | Owner::CannotTell(_) => return (None, None),
@@ -197,7 +210,9 @@ async fn origin(session: &Session, owner: &Owner) -> (Option<Origin>, Option<Sou
     };
     let found = match answer {
         Answer::Found(found) => found,
-        Answer::Absent | Answer::NoKind => return unreadable("it does not exist here".to_owned()),
+        Answer::Absent | Answer::NoKind => {
+            return unreadable("not found in this cluster".to_owned());
+        }
         Answer::Failed(why) => return unreadable(why.clone()),
     };
     let origin = match owner {
@@ -205,12 +220,19 @@ async fn origin(session: &Session, owner: &Owner) -> (Option<Origin>, Option<Sou
         Owner::Flux { owner, .. } if owner.kind == FluxKind::HelmRelease => {
             source::helm_release(found)
         }
+        Owner::Flux { owner, .. } if owner.kind == FluxKind::ResourceSet => {
+            Err("the object is generated from the templates in the ResourceSet".to_owned())
+        }
         _ => match git_repository(session, found).await {
-            Ok(repository) => source::flux(found, repository.as_ref()),
+            Ok(Some(repository)) => {
+                let variables = variables::read(session, found).await;
+                source::flux(found, Some(&repository), &variables)
+            }
+            Ok(None) => source::flux(found, None, &[]),
             Err(why) => return unreadable(why.to_string()),
         },
     };
-    let plan = source::for_plan(&origin);
+    let plan = source::for_plan(&origin, declared);
     (Some(origin), Some(plan))
 }
 

@@ -1,21 +1,21 @@
-//! What a write is in Git, in the words of [`propose`](crate::propose).
-
-use std::fmt::Write as _;
+//! Translates a planned write into the inputs of [`propose`](crate::propose).
 
 use ichor_api::cluster::GitOpsSpec;
 use ichor_api::names;
 use ichor_rules::credentials::{Purpose, is_for};
+use ichor_rules::shell::Command;
+use ichor_rules::text::printable;
 use ichor_rules::tracking::{Tracking, TrackingDecision};
 use ichor_rules::write_plan::{self, Edit, PullRequest};
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::Api;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use super::Write;
 use super::gather::Gathered;
 use crate::error::Request;
 use crate::io::Env;
-use crate::propose::source::{Files, Source};
+use crate::propose::source::{self, Files, Source};
 use crate::propose::{self, Access, Change, Checkout, Error, Object, Work};
 use crate::session::Session;
 
@@ -76,13 +76,15 @@ async fn secret(
     let api: Api<Secret> = Api::namespaced(session.client(), namespace);
     let request = Request::one("get", "secrets", namespace, name);
     let read = session.bounded(request, api.get(name)).await;
-    let secret = read.map_err(|_| format!("Secret {namespace}/{name} cannot be read"))?;
+    let secret = read.map_err(|error| printable(&error.to_string()).into_owned())?;
     is_for(&secret, Purpose::Git)?;
     let annotations = secret.metadata.annotations.unwrap_or_default();
     let host = annotations.get(names::CREDENTIALS_HOST).ok_or_else(|| {
         format!(
-            "Secret {namespace}/{name} does not say for which host it is: kubectl annotate secret -n {namespace} {name} {}=HOST",
-            names::CREDENTIALS_HOST
+            "Secret {namespace}/{name} does not specify which Git host may receive its token. To set the host: {}{}",
+            Command::new("kubectl annotate secret").namespace(namespace).arg(name)
+                .arg(format_args!("{}=HOST", names::CREDENTIALS_HOST)),
+            session.given.flags()
         )
     })?;
     let data = secret.data.unwrap_or_default();
@@ -92,7 +94,7 @@ async fn secret(
         host: host.clone(),
         token: token.map(|token| token.trim().to_owned()).ok_or_else(|| {
             let keys = SECRET_KEYS.join(" or ");
-            format!("Secret {namespace}/{name} has no token under {keys}")
+            format!("Secret {namespace}/{name} must contain the Git token in a key named {keys}")
         })?,
     })
 }
@@ -118,11 +120,7 @@ pub async fn open(
 /// goes to one.
 pub fn sources(gathered: &Gathered, request: &PullRequest) -> Vec<Source> {
     if let Some(Ok(sources)) = gathered.origin.as_ref().filter(|_| !request.declared) {
-        let ours = |source: &&Source| {
-            source.branch == request.branch
-                && write_plan::same_repository(&source.repository, &request.repository)
-        };
-        return sources.iter().filter(ours).cloned().collect();
+        return source::select(sources, &request.repository, request.branch.as_deref());
     }
     let flux = matches!(
         gathered.tracking,
@@ -138,6 +136,23 @@ pub fn sources(gathered: &Gathered, request: &PullRequest) -> Vec<Source> {
         default_namespace: gathered.namespace.clone(),
         ..Source::default()
     }]
+}
+
+/// Withdraws the claim that Git lacks the object if the owner's own source was not searched.
+pub fn qualify(error: Error, gathered: &Gathered, request: &PullRequest) -> Error {
+    match error {
+        Error::NotInGit(_) if request.declared => outside_declared_path(gathered, request),
+        error => error,
+    }
+}
+
+/// The object is missing from `spec.gitops.path`, which may differ from the owner's source.
+pub fn outside_declared_path(gathered: &Gathered, request: &PullRequest) -> Error {
+    Error::CannotTell(format!(
+        "cannot tell whether Git contains {}: no manifest was found in spec.gitops.path ({:?}), and the Argo CD or Flux object that specifies the actual source could not be read",
+        object(gathered),
+        request.path
+    ))
 }
 
 /// What `write` is in Git, where `edit` is due there.
@@ -187,26 +202,32 @@ fn declared(live: &Value) -> Value {
     Value::Object(manifest)
 }
 
-/// The change in words, where no patch of a file can be told: what a person does by hand.
+/// The change as a kustomize patch, for when no diff against a file is available.
 pub fn by_hand(gathered: &Gathered, write: &Write, edit: Option<Edit>) -> String {
-    let object = object(gathered);
+    let (object, live) = (object(gathered), &gathered.object);
     let edit = edit.unwrap_or(match write {
         Write::Fields(_) => Edit::SetFields,
         Write::Deletion => Edit::RemoveDocument,
     });
-    let mut text = format!("# To be done by hand in Git, in {object}\n");
-    match work(gathered, write, edit) {
-        Work::Remove => text.push_str("remove the whole of it\n"),
-        Work::Set(changes, _) => {
-            for change in changes
-                .iter()
-                .filter(|c| edit == Edit::AddAllowDelete || !c.is_made(&gathered.object))
-            {
-                let value = ichor_rules::yaml::manifest(&serde_json::json!({"x": change.value}));
-                let value = value.trim_start_matches("x: ");
-                let _ = write!(text, "{change}: set to {value}");
-            }
+    let mut patch = json!({
+        "apiVersion": live["apiVersion"], "kind": object.kind,
+        "metadata": {"name": object.name, "namespace": object.namespace},
+    });
+    let instruction = match work(gathered, write, edit) {
+        Work::Remove => {
+            patch["$patch"] = "delete".into();
+            "Delete"
         }
-    }
-    text
+        Work::Set(changes, _) => {
+            // After an override the cluster has the change, but the source still needs it.
+            for change in &changes {
+                change.make(&mut patch);
+            }
+            "Set these fields in"
+        }
+    };
+    format!(
+        "# {instruction} the manifest of {object}, or use this as a kustomize patch.\n{}",
+        ichor_rules::yaml::manifest(&patch)
+    )
 }

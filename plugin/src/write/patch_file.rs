@@ -1,4 +1,4 @@
-//! The change that is left for a person to bring into Git.
+//! Saves a change to a file, for the user to apply in Git manually.
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -19,7 +19,23 @@ pub fn leave(env: &Env, stem: &str, ending: &str, text: &str) -> std::io::Result
     let here = here.filter(|folder| folder.is_absolute());
     let temporary = temporary(env);
     let first = here.unwrap_or_else(|| PathBuf::from("."));
+    // A repeated command reports the file that it saved before.
+    let is_identical = |path: &PathBuf| {
+        let file = path.symlink_metadata();
+        file.is_ok_and(|file| file.is_file() && file.len() == text.len() as u64)
+            && std::fs::read(path).is_ok_and(|saved| saved == text.as_bytes())
+    };
+    if let Some(path) = candidates(&first, stem, ending).find(is_identical) {
+        return Ok(path);
+    }
     create(&first, stem, ending, text).or_else(|_| create(&temporary, stem, ending, text))
+}
+
+fn candidates(folder: &Path, stem: &str, ending: &str) -> impl Iterator<Item = PathBuf> {
+    (1..=MOST).map(move |number| match number {
+        1 => folder.join(format!("{stem}.{ending}")),
+        _ => folder.join(format!("{stem}-{number}.{ending}")),
+    })
 }
 
 /// The folder for temporary files.
@@ -37,13 +53,7 @@ pub fn temporary(env: &Env) -> PathBuf {
 /// If the folder takes none.
 pub fn create(folder: &Path, stem: &str, ending: &str, text: &str) -> std::io::Result<PathBuf> {
     let mut last = std::io::Error::from(std::io::ErrorKind::AlreadyExists);
-    for number in 1..=MOST {
-        let file = if number == 1 {
-            format!("{stem}.{ending}")
-        } else {
-            format!("{stem}-{number}.{ending}")
-        };
-        let path = folder.join(file);
+    for path in candidates(folder, stem, ending) {
         let mut options = std::fs::OpenOptions::new();
         options.write(true).create_new(true);
         #[cfg(unix)]
@@ -73,6 +83,7 @@ mod tests {
         };
         let one = leave(&env, "m1", "patch", "one").unwrap();
         let two = leave(&env, "m1", "patch", "two").unwrap();
+        assert_eq!(leave(&env, "m1", "patch", "two").unwrap(), two);
         assert_eq!(one, folder.path().join("m1.patch"));
         assert_eq!(two, folder.path().join("m1-2.patch"));
         assert_eq!(std::fs::read_to_string(one).unwrap(), "one");

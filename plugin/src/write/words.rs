@@ -1,4 +1,4 @@
-//! How a gated write is spoken of.
+//! The command names and result words of each action.
 
 use ichor_rules::write_plan::Action;
 
@@ -15,18 +15,18 @@ pub struct Words {
     pub done: &'static str,
     /// Where it is so already.
     pub already: &'static str,
-    /// As in "it is written".
+    /// As in "the object was changed".
     pub written: &'static str,
 }
 
 /// The words for `action`.
 pub fn words(action: Action) -> Words {
     let (command, done, already) = match action {
-        Action::Approve => ("approve", "approved", "was approved already"),
-        Action::Reject => ("reject", "rejected", "was rejected already"),
-        Action::UpdatePatch => ("update-patch", "updated", "has this content already"),
-        Action::DeletePatch => ("delete-patch", "deleted", "is being deleted already"),
-        Action::DeleteMachine => ("remove", "is being removed", "is being removed already"),
+        Action::Approve => ("approve", "approved", "is already approved"),
+        Action::Reject => ("reject", "rejected", "is already rejected"),
+        Action::UpdatePatch => ("update-patch", "updated", "unchanged"),
+        Action::DeletePatch => ("delete-patch", "deleted", "is already being deleted"),
+        Action::DeleteMachine => ("remove", "is being removed", "is already being removed"),
     };
     let (singular, short) = match action.resource() {
         "talosmachines" => ("talosmachine", "tm"),
@@ -35,7 +35,7 @@ pub fn words(action: Action) -> Words {
     let written = if is_deletion(action) {
         "deleted"
     } else {
-        "written"
+        "changed"
     };
     Words {
         command,

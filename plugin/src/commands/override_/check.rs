@@ -1,6 +1,7 @@
-//! `override check`: may I, is it tracked, would it be taken back.
+//! The `override check` command: reports whether the user can override an object, who manages it
+//! and whether a sync would revert a change.
 
-use ichor_rules::forecast::{Change, InGit, forecast};
+use ichor_rules::forecast::{Change, Forecast, InGit, forecast};
 use ichor_rules::tracking::TrackingDecision;
 use ichor_rules::write_plan::AccessReview;
 use serde::Serialize;
@@ -14,7 +15,7 @@ use crate::output;
 use crate::session::Session;
 
 /// Who writes when no agent answers.
-const WHEN_THE_AGENT_IS_DOWN: &str = "Where every agent is down, who holds the verb still writes, and Argo CD and Flux sync; deletions wait for the agent.";
+const WHEN_THE_AGENT_IS_DOWN: &str = "If no Ichor agent is running, updates with override still work but are recorded only in the API server's audit log, and deletions are rejected.";
 
 /// What is found out.
 #[derive(Debug, Serialize)]
@@ -37,6 +38,8 @@ struct Checked {
     managed: bool,
     /// What would become of a write.
     forecast: Option<String>,
+    /// The same forecast as fields.
+    revert: Option<Forecast>,
 }
 
 /// Runs it: 0 if the caller may, 3 if not.
@@ -47,7 +50,7 @@ pub(super) async fn run(
     env: &Env,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    output::only(output, &[Output::Json, Output::Yaml], "override check")?;
+    output::only(output, &output::DOCUMENTS, "override check")?;
     let checked = check(session, object, env).await;
     session.tell(io);
     let (checked, review) = checked?;
@@ -62,30 +65,37 @@ pub(super) async fn run(
     }
     let namespace = &session.namespace;
     let what = object.map_or_else(
-        || format!("every one of {}", review.resource),
+        || format!("all {}", review.resource),
         |object| format!("{} {}", object.kind, object.name),
     );
     let mut lines = vec![format!(
-        "{} {} override {what} in namespace {namespace}.",
+        "User {} {} permission to override {what} in namespace {namespace}.",
         checked.actor,
-        if checked.may { "may" } else { "may NOT" }
+        if checked.may { "has" } else { "does NOT have" }
     )];
     for rule in &checked.through {
-        lines.push(format!("  by the rule: {rule}"));
+        lines.push(format!("  Granted by RBAC rule: {rule}"));
     }
     if checked.may && checked.through.is_empty() {
-        lines.push("  The API server names no rule for it (another authorizer than RBAC may have said yes).".to_owned());
+        lines.push(
+            "  No matching RBAC rule was found; another authorizer may grant the permission."
+                .to_owned(),
+        );
     } else if checked.incomplete {
-        lines.push("  The API server says that it could not tell all rules.".to_owned());
+        lines.push("  The API server could not list all RBAC rules for this user.".to_owned());
     }
     if !checked.may {
         lines.push(access::grant(&review, &checked.actor, &session.given));
     }
-    // That nothing tracks it, the forecast says.
+    // The forecast already reports an unmanaged object or an unknown owner.
     if let Some(tracking) = checked.tracking.as_ref().filter(|_| checked.managed) {
-        lines.push(format!("{what}: {tracking}."));
+        lines.push(format!("{what} is {tracking}."));
     }
-    lines.extend(checked.forecast.clone());
+    if let Some(forecast) = &checked.forecast {
+        lines.push(String::new());
+        lines.push("If you override this object now:".to_owned());
+        lines.extend(forecast.lines().map(str::to_owned));
+    }
     lines.push(String::new());
     lines.push(WHEN_THE_AGENT_IS_DOWN.to_owned());
     io.out_lines(lines);
@@ -112,7 +122,7 @@ async fn check(
     let actor = access::actor(session)
         .await
         .unwrap_or_else(|_| access::UNKNOWN.to_owned());
-    let forecast = gathered.as_ref().map(|gathered| {
+    let revert = gathered.as_ref().map(|gathered| {
         let change = Change::Fields {
             paths: vec![match resource {
                 "talosmachines" => "/spec/approved".to_owned(),
@@ -121,8 +131,7 @@ async fn check(
             in_git: InGit::Unknown,
         };
         let now = session.clock().now;
-        let forecast = forecast(&gathered.subject, &change, &gathered.owner, now);
-        session.given.notice(forecast)
+        forecast(&gathered.subject, &change, &gathered.owner, now)
     });
     Ok((
         Checked {
@@ -132,10 +141,11 @@ async fn check(
             incomplete,
             object: object.map(|object| format!("{}/{}", object.kind, object.name)),
             managed: gathered.as_ref().is_some_and(|gathered| {
-                !matches!(&gathered.tracking, TrackingDecision::Known(by) if !by.is_managed())
+                matches!(&gathered.tracking, TrackingDecision::Known(by) if by.is_managed())
             }),
             tracking: gathered.map(|gathered| gathered.tracking.to_string()),
-            forecast,
+forecast: revert.clone().map(|forecast| session.given.notice(forecast)),
+revert,
         },
         review,
     ))

@@ -1,8 +1,10 @@
-//! `override list`: who overrode what, and whether Git has caught up.
+//! The `override list` command: lists recorded overrides and the state of their pull requests.
 
 use std::collections::BTreeMap;
 
+use ichor_api::cluster::{Approval, OverrideRecord};
 use ichor_api::{TalosCluster, names};
+use ichor_rules::write_plan::{Action, shown};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::Serialize;
 
@@ -47,7 +49,7 @@ pub(super) async fn run(
     env: &Env,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    output::only(output, &[Output::Json, Output::Yaml], "override list")?;
+    output::only(output, &output::DOCUMENTS, "override list")?;
     let namespace = (!all).then(|| session.namespace.clone());
     let clusters = resources::clusters(session, namespace.as_deref(), None).await;
     session.tell(io);
@@ -63,7 +65,7 @@ pub(super) async fn run(
         return Ok(exit::DONE);
     }
     if listed.is_empty() {
-        let none = "No override is recorded.";
+        let none = "No overrides found.";
         io.note(&resources::or_elsewhere(session, all, none, "override list").await);
         return Ok(exit::DONE);
     }
@@ -87,8 +89,8 @@ pub(super) async fn run(
             },
             one.user,
             clock.age(Some(&one.time)),
-            if one.settled {
-                "in step".to_owned()
+            if one.settled && one.kind != "TalosOperation" {
+                "in sync".to_owned()
             } else {
                 one.git
             },
@@ -97,6 +99,13 @@ pub(super) async fn run(
     }
     io.out_lines(table.lines());
     Ok(exit::DONE)
+}
+
+fn can_have_pull_request(record: &OverrideRecord) -> bool {
+    record.kind != "TalosOperation"
+        && Action::ALL
+            .iter()
+            .any(|action| action.verb() == record.verb)
 }
 
 async fn of(
@@ -116,7 +125,7 @@ async fn of(
         .as_ref()
         .filter(|g| !g.repository.trim().is_empty());
     let mut host = match gitops {
-        Some(gitops) if !records.is_empty() => {
+        Some(gitops) if records.iter().any(can_have_pull_request) => {
             let namespace = namespace_of(&cluster.metadata);
             let repository = &gitops.repository;
             let access = git::access(
@@ -133,12 +142,16 @@ async fn of(
                 Ok(Some(host)) => Some(host),
                 Ok(None) => {
                     io.note(&format!(
-                        "Pull requests are unknown: there is no token for the API of {repository}."
+                        "Cannot look up pull requests: no API token is available for {}.",
+                        shown(repository)
                     ));
                     None
                 }
                 Err(why) => {
-                    io.note(&format!("Pull requests are unknown: {why}\n{}", why.next()));
+                    io.note(&format!(
+                        "Cannot look up pull requests: {why}\n{}",
+                        why.next()
+                    ));
                     None
                 }
             }
@@ -154,6 +167,7 @@ async fn of(
             record.name.clone(),
         );
         if let Some(host_now) = &host
+            && can_have_pull_request(record)
             && !asked.contains_key(&key)
         {
             let object = Object {
@@ -167,7 +181,7 @@ async fn of(
                     asked.insert(key.clone(), found);
                 }
                 Err(why) => {
-                    io.note(&format!("Pull requests are unknown: {why}"));
+                    io.note(&format!("Cannot look up pull requests: {why}"));
                     // A host that does not answer is not asked fifty times.
                     host = None;
                 }
@@ -175,10 +189,14 @@ async fn of(
         }
         let found = asked.get(&key);
         let git = match found {
-            None => UNKNOWN.to_owned(),
-            Some(None) => "none".to_owned(),
+            None if can_have_pull_request(record) => UNKNOWN.to_owned(),
+            None | Some(None) => "none".to_owned(),
             Some(Some(request)) => request.state.to_owned(),
         };
+        // A deleted object or a strictly approved one may have no GitOps owner to report drift.
+        let needs_merge = can_have_pull_request(record)
+            && (record.verb == "delete"
+                || (record.verb == "approve" && cluster.spec.approval == Approval::Strict));
         listed.push(Listed {
             namespace: namespace_of(&cluster.metadata).to_owned(),
             cluster: name_of(&cluster.metadata).to_owned(),
@@ -188,8 +206,8 @@ async fn of(
             changed: record.changed.clone(),
             user: record.user.clone(),
             time: record.time.clone(),
-            // With a deleted object went its manager's marks: Git has it until the merge.
-            settled: record.settled && (record.verb != "delete" || git == "merged"),
+
+            settled: record.settled && (!needs_merge || git == "merged"),
             git,
             pull_request: found
                 .and_then(|f| f.as_ref())

@@ -1,6 +1,8 @@
-//! The removal as the plan of the write has it: at once, by two merges, or under override.
+//! Removes a machine according to its write plan: directly, through two pull requests, or with
+//! override.
 
 use ichor_api::TalosMachine;
+use ichor_api::machine::MachineRole;
 use ichor_rules::write_plan::{Action, Edit, WritePlan};
 
 use super::{Remove, replaced};
@@ -33,7 +35,7 @@ impl Remove<'_> {
         Shown {
             action: ACTION,
             output: self.output,
-            first: true,
+            fingerprint_only: false,
             silent: self.args.yes,
             dry_run: self.args.dry_run != DryRun::None,
         }
@@ -60,19 +62,23 @@ impl Remove<'_> {
         if !matches!(plan, WritePlan::Direct) || self.is_for_programs() {
             run.identify().await;
         }
+        let role = match machine.spec.role {
+            MachineRole::ControlPlane => "control plane",
+            MachineRole::Worker => "worker",
+        };
         let what = format!(
-            "{} {} of {} ({})",
-            machine.spec.role, self.name, machine.spec.cluster_ref.name, self.session.place
+            "The {} {} in cluster {} ({})",
+            role, self.name, machine.spec.cluster_ref.name, self.session.place
         );
         match plan {
             WritePlan::Direct => {
                 let then = if self.args.again {
-                    " Then it joins again"
+                    " The machine then rejoins the cluster."
                 } else {
                     ""
                 };
                 let question =
-                    format!("{what} will be drained, taken out of the cluster and WIPED.{then}");
+                    format!("{what} will be drained, removed from the cluster and WIPED.{then}");
                 self.confirm(io, &question, &self.name)?;
                 self.direct(machine, &run, io).await
             }
@@ -83,12 +89,11 @@ impl Remove<'_> {
             WritePlan::PullRequest(request) => {
                 let what = match request.edit {
                     Edit::AddAllowDelete => format!(
-                        "{}.\nA pull request is opened for that. Nothing is done to {what} yet.",
+                        "{}.\nThis command opens the first pull request. {what} is not affected yet.",
                         request.why
                     ),
                     _ => format!(
-                        "{}.\nA pull request is opened for that. Once it is merged and synced, {what} will be drained, taken out of the cluster and WIPED.",
-                        request.why
+                        "This command opens pull request 2 of 2, which deletes the manifest. {what} will be drained, removed from the cluster and WIPED once that is merged and synced."
                     ),
                 };
                 self.confirm(io, &what, &self.name)?;
@@ -100,7 +105,7 @@ impl Remove<'_> {
                     self.confirm(
                         io,
                         &format!(
-                            "{what} will be drained, taken out of the cluster and WIPED, now, although Git has a say in it."
+                            "{what} will be drained, removed from the cluster and WIPED immediately, without waiting for a review in Git."
                         ),
                         &self.name,
                     )?;
@@ -130,13 +135,15 @@ impl Remove<'_> {
         let machine = self.mark_and_delete(machine, io).await?;
         if self.is_for_programs() {
             let finished = Ok(run.written(Written::Direct));
-            return self.shown().show(&finished, &self.name, io);
+            self.shown().show(&finished, &self.name, io)?;
+        } else if self.dry() {
+            self.done(io, "would be removed");
+        } else {
+            self.done(io, "is being removed");
         }
         if self.dry() {
-            self.done(io, "would be removed");
             return Ok(exit::DONE);
         }
-        self.done(io, "is being removed");
         self.follow(&machine, io).await
     }
 
@@ -158,8 +165,13 @@ impl Remove<'_> {
             return Ok(code);
         }
         let begun = matches!(&ended, Ok(finished) if finished.written == Written::Override);
-        if begun && !self.dry() && !self.is_for_programs() {
-            return self.follow(&machine, io).await;
+        if begun && !self.dry() {
+            let followed = self.follow(&machine, io).await?;
+            return Ok(if followed == exit::DONE {
+                code
+            } else {
+                followed
+            });
         }
         Ok(code)
     }

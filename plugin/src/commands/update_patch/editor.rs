@@ -1,9 +1,12 @@
-//! A person's editor, and the file that it opens.
+//! Opens a temporary copy of a TalosConfigPatch in the user's editor.
 
 use std::path::PathBuf;
 
+use ichor_rules::shell::Command;
+
 use crate::error::Error;
 use crate::io::Env;
+use crate::session::Session;
 use crate::write::patch_file;
 
 /// Without a choice of the person's, as kubectl has it.
@@ -12,13 +15,16 @@ const DEFAULT: &str = if cfg!(windows) { "notepad" } else { "vi" };
 /// The lines above what is edited.
 pub(super) fn header(namespace: &str, name: &str, reason: Option<&str>) -> String {
     let mut lines = vec![
-        format!("The content of TalosConfigPatch {namespace}/{name} is spec.patch: change that, and nothing else."),
-        "These lines on top are left out. An unchanged or empty file cancels the edit. What cannot be".to_owned(),
-        "used comes back with the reason.".to_owned(),
+        format!(
+            "Edit spec.patch of TalosConfigPatch {namespace}/{name} below. Other fields cannot be changed here."
+        ),
+        "This header is ignored. An unchanged or empty file cancels the edit. If the patch is"
+            .to_owned(),
+        "invalid, the editor reopens with the error.".to_owned(),
     ];
     if let Some(reason) = reason {
         lines.push(String::new());
-        lines.push("It could not be used:".to_owned());
+        lines.push("The patch is invalid:".to_owned());
         lines.extend(reason.lines().map(|line| format!("  {line}")));
     }
     lines.push(String::new());
@@ -34,22 +40,27 @@ pub(super) fn header(namespace: &str, name: &str, reason: Option<&str>) -> Strin
 #[derive(Debug)]
 pub(super) struct Draft {
     path: PathBuf,
-    name: String,
+    /// The command that submits the file.
+    retry: String,
 }
 
 impl Draft {
     /// A new, empty file among the temporary ones.
-    pub fn new(env: &Env, namespace: &str, name: &str) -> Result<Self, Error> {
+    pub fn new(env: &Env, session: &Session, name: &str) -> Result<Self, Error> {
+        let namespace = &session.namespace;
         let folder = patch_file::temporary(env);
         let stem = format!("ichor-edit-{namespace}-{name}");
         let path = patch_file::create(&folder, &stem, "yaml", "").map_err(|error| {
             failed(&format!(
-                "failed to make a file in {} for the editor: {error}",
+                "failed to create a file in {} for the editor: {error}",
                 folder.display()
             ))
         })?;
-        let name = name.to_owned();
-        Ok(Self { path, name })
+        let command = Command::new("kubectl ichor update-patch")
+            .arg(name)
+            .flag("-f", path.display());
+        let retry = format!("{command}{}", session.given.at(namespace));
+        Ok(Self { path, retry })
     }
 
     /// Writes it anew.
@@ -81,16 +92,16 @@ impl Draft {
     pub fn kept(&self) -> String {
         let path = self.path.display();
         format!(
-            "What was typed is kept in {path}: go on with kubectl ichor update-patch {} -f {path}",
-            self.name
+            "Your changes are saved in {path}. To submit them:\n  {}",
+            self.retry
         )
     }
 }
 
 fn failed(what: &str) -> Error {
     Error::Failed {
-        what: format!("{what}. Nothing was written to the cluster"),
-        next: "Give the new content with -f FILE instead.".to_owned(),
+        what: format!("{what}. The TalosConfigPatch was not changed"),
+        next: "Provide the new content with -f FILE instead.".to_owned(),
     }
 }
 
@@ -114,10 +125,10 @@ pub(super) async fn opened_with(env: &Env, draft: &Draft) -> Result<(), Error> {
     match ended {
         Ok(status) if status.success() => Ok(()),
         Ok(status) => Err(failed(&format!(
-            "the editor {editor:?} ended with {status}"
+            "the editor {editor:?} failed with {status}"
         ))),
         Err(error) => Err(failed(&format!(
-            "the editor {editor:?} was not started: {error}"
+            "failed to start the editor {editor:?}: {error}"
         ))),
     }
 }

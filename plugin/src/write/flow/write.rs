@@ -1,4 +1,4 @@
-//! The write itself: once, on what was read.
+//! Sends the patch or delete request, with preconditions on the object that was read.
 
 use ichor_api::names;
 use kube::api::{

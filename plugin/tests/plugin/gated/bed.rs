@@ -1,10 +1,11 @@
-//! A cluster with machines, a manager that deploys them, and the repository it deploys from.
+//! The fixture: a mock cluster with Argo CD or Flux objects, and the repository they refer to.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use ichor_git_hosts::{Kind, Reply, Server as GitServer};
+use ichor_rules::write_plan::OVERRIDE_RECEIPT;
 use kubectl_ichor::io::{Env, Io};
 use serde_json::{Value, json};
 
@@ -108,6 +109,31 @@ pub struct Bed {
     _runtime: tokio::runtime::Runtime,
 }
 
+pub const APPLICATION: &str = "/apis/argoproj.io/v1alpha1/namespaces/argocd/applications/infra";
+pub const KUSTOMIZATION: &str =
+    "/apis/kustomize.toolkit.fluxcd.io/v1/namespaces/flux-system/kustomizations/infra";
+pub const GIT_REPOSITORY: &str =
+    "/apis/source.toolkit.fluxcd.io/v1/namespaces/flux-system/gitrepositories/infra";
+/// The start of the command that pauses the Application.
+pub const PAUSE: &str = "kubectl -n argocd patch applications.argoproj.io infra";
+/// The API server's message for a failed precondition.
+pub const CONFLICT: &str = "the object has been modified";
+
+pub fn json_of(ran: &Ran) -> Value {
+    serde_json::from_str(&ran.out).unwrap_or_else(|error| panic!("{error}: {ran:?}"))
+}
+
+/// Asserts the forecast for [`Bed::argocd`] or [`Bed::flux`].
+pub fn assert_reverts(record: &Value) {
+    let notice = record["notice"].as_str().unwrap();
+    let when = if notice.contains(PAUSE) {
+        "revertedNow"
+    } else {
+        "atNextInterval"
+    };
+    assert_eq!(record["revert"]["when"], when, "{record}");
+}
+
 pub const ALLOW: &str = "ichor.maesh.dev/allow-delete";
 const OWN: &str = "/apis/ichor.maesh.dev/v1alpha1/namespaces/default";
 
@@ -174,6 +200,7 @@ impl Bed {
         let api = Server::start();
         let (shared, told) = (Arc::clone(&world), Arc::clone(&log));
         api.with(|state| {
+            state.warning = Some(OVERRIDE_RECEIPT.to_owned());
             state.fault = Some(Box::new(move |asked| {
                 let path = asked.uri.split('?').next().unwrap();
                 let line = format!("api {} {path}", asked.method);
@@ -205,6 +232,18 @@ impl Bed {
         let gitops = json!({"repository": self.url, "branch": "main", "path": "clusters/demo", "provider": "gitea"});
         self.cluster(|cluster| cluster["spec"]["gitops"] = gitops);
         self
+    }
+
+    /// Sets one field in the spec of the object at `path`.
+    pub fn spec(self, path: &str, field: &str, value: Value) -> Self {
+        self.with(|world| world.objects.get_mut(path).unwrap()["spec"][field] = value);
+        self
+    }
+
+    /// Commits a file to the deployed branch.
+    pub fn commit(&self, path: &str, text: &str) {
+        self.git
+            .repository(|r| r.write("main", path, Some(text.as_bytes())));
     }
 
     pub fn cluster(&self, change: impl FnOnce(&mut Value)) {
@@ -527,7 +566,7 @@ impl World {
                 for precondition in ["resourceVersion", "uid"] {
                     let sent = &asked.body["metadata"][precondition];
                     if !sent.is_null() && *sent != object["metadata"][precondition] {
-                        return (409, status(409, "Conflict", "the object has been modified"));
+                        return (409, status(409, "Conflict", CONFLICT));
                     }
                 }
                 let mut patched = object.clone();

@@ -1,4 +1,4 @@
-//! Each step failing.
+//! Tests failures and interruptions at each step of a change.
 
 use kubectl_ichor::cli::{DryRun, GatedArgs, GatedWriteArgs, Timeout};
 use kubectl_ichor::commands::approve;
@@ -7,7 +7,7 @@ use kubectl_ichor::kubeconfig;
 use kubectl_ichor::session::Session;
 use serde_json::{Value, json};
 
-use super::bed::Bed;
+use super::bed::{Bed, CONFLICT, PAUSE};
 use crate::support::status;
 
 fn patches_sent(bed: &Bed) -> usize {
@@ -26,7 +26,8 @@ fn who_may_not_override_gets_nothing_written_and_the_line_that_grants_it() {
     assert_eq!(ran.code, 3, "{ran:?}");
     assert!(patches_sent(&bed) == 0 && !bed.asked_git());
     for said in [
-        "alice may not override talosmachines.ichor.maesh.dev m1 in namespace default",
+        "talosmachines",
+        "m1",
         "kubectl create rolebinding ichor-override-role-alice --clusterrole=ichor-override-role --user=alice -n default",
     ] {
         assert!(ran.err.contains(said), "{}", ran.err);
@@ -72,7 +73,7 @@ fn a_write_that_fails_is_not_repeated_and_nothing_is_proposed() {
             "Timeout",
             "request did not complete",
             1,
-            "is not known",
+            "kubectl get tm m1 -o yaml",
         ),
         (
             403,
@@ -128,7 +129,7 @@ fn what_only_the_status_of_changed_meanwhile_is_written_on_a_fresh_look() {
     bed.with(|world| world.meanwhile = vec![status_changes; 5]);
     let ran = bed.ichor("approve m2 --override");
     assert_eq!((ran.code, bed.requests()), (1, 1), "{ran:?}");
-    assert!(ran.err.contains("run the command again"), "{}", ran.err);
+    assert!(ran.err.contains(CONFLICT), "{}", ran.err);
 }
 
 #[test]
@@ -139,7 +140,7 @@ fn what_is_another_object_or_has_another_spec_meanwhile_is_not_written() {
             bed.with(|world| world.meanwhile = vec![change]);
             let ran = bed.ichor(command);
             assert_eq!((ran.code, patches_sent(&bed)), (1, 1), "{ran:?}");
-            assert!(ran.err.contains("run the command again"), "{}", ran.err);
+            assert!(ran.err.contains(CONFLICT), "{}", ran.err);
             bed.with(|world| assert_ne!(world.machines["m1"]["spec"]["approved"], json!(true)));
         }
     }
@@ -159,7 +160,11 @@ fn want_of_the_verb_at_admission_is_told_from_not_being_able_to_tell() {
     bed.patches_refused(503, "cannot-tell", "cannot tell who manages m1");
     let ran = bed.ichor("approve m1");
     assert_eq!(ran.code, 1, "{ran:?}");
-    assert!(ran.err.contains("do not lack a right"), "{}", ran.err);
+    assert!(
+        ran.err.contains("kubectl logs deployment/ichor-agent"),
+        "{}",
+        ran.err
+    );
     assert!(!ran.err.contains("rolebinding"), "{}", ran.err);
     // Another rule's no is no want of the verb either.
     bed.patches_refused(403, "single-control-plane", "a second control plane");
@@ -182,11 +187,9 @@ fn a_request_that_cannot_be_opened_after_the_write_leaves_a_patch_and_succeeds()
     let notice = record["notice"].as_str().unwrap();
     let left = bed.patches();
     assert_eq!(left.len(), 1);
-    for said in [
-        "The pull request was not opened",
-        left[0].to_str().unwrap(),
-        "reverts this write",
-    ] {
+    assert_eq!(record["git"], "failed");
+    assert_eq!(record["savedChange"], json!(left[0]));
+    for said in [left[0].to_str().unwrap(), PAUSE] {
         assert!(notice.contains(said), "{notice}");
     }
     // The same command again, when the host takes writes: nothing is written twice.
@@ -202,7 +205,7 @@ fn a_request_that_cannot_be_opened_without_a_write_is_an_error_with_the_patch() 
     bed.git_writes_answer(403, "no write access");
     let ran = bed.ichor("approve m1");
     assert_eq!(ran.code, 1, "{ran:?}");
-    assert!(ran.err.contains("nothing was written"), "{}", ran.err);
+    assert_eq!(bed.requests(), 0);
     let applies = "+  approved: true # m1: wait for the rack";
     assert!(ran.out.contains(applies), "{}", ran.out);
     assert!(patches_sent(&bed) == 0 && !bed.approved("m1"));
@@ -286,10 +289,10 @@ fn ctrl_c_between_write_and_request_says_what_is_done_and_what_is_not() {
     assert_eq!(code, 130, "{err}");
     assert!(bed.approved("m1") && !bed.approved("m2"));
     for said in [
-        "TalosMachine m1 is written",
-        "perhaps without a pull request",
+        "TalosMachine m1",
+        PAUSE,
         "ichor-approve-default-m1.txt",
-        "Not begun: m2.",
+        ": m2",
     ] {
         assert!(err.contains(said), "{err}");
     }
@@ -300,7 +303,7 @@ fn ctrl_c_during_the_write_says_that_it_is_not_known() {
     let bed = Bed::new().declares().argocd();
     let (code, err) = broken_off(&bed, async {});
     assert_eq!(code, 130, "{err}");
-    assert!(err.contains("may or may not be written"), "{err}");
-    assert!(err.contains("no pull request was opened"), "{err}");
+    assert!(err.contains("kubectl get tm m1 -o yaml"), "{err}");
+    assert!(bed.patches().is_empty());
     assert!(!bed.asked_git());
 }

@@ -1,9 +1,9 @@
-//! What is to be known before and after an override: `where`, `override check`, `override list`.
+//! Tests `where`, `override check` and `override list`.
 
 use ichor_git_hosts::Reply;
 use serde_json::{Value, json};
 
-use super::bed::Bed;
+use super::bed::{Bed, PAUSE};
 
 fn json_of(out: &str) -> Value {
     serde_json::from_str(out).unwrap()
@@ -59,14 +59,14 @@ fn where_shows_no_credentials_of_the_managers_url() {
 #[test]
 fn where_tells_nobody_from_not_known() {
     let bed = Bed::new().declares();
-    let ran = bed.ichor("where m1");
+    let ran = bed.ichor("where m1 -o json");
     assert_eq!(ran.code, 0, "{ran:?}");
-    assert!(ran.err.contains("Nothing tracks it"), "{}", ran.err);
+    assert_eq!(json_of(&ran.out).get("manager"), Some(&Value::Null));
     assert!(!bed.asked_git());
     let ran = bed.cannot_tell().ichor("where m1");
     assert_eq!(ran.code, 1, "{ran:?}");
     assert!(
-        ran.err.contains("cannot be told who manages"),
+        ran.err.contains("ConfigMap argocd/argocd-cm"),
         "{}",
         ran.err
     );
@@ -107,14 +107,21 @@ fn check_names_the_rule_that_gives_the_verb_wildcards_included() {
     ] {
         let bed = Bed::new().declares().argocd();
         rules(&bed, json!([rule]));
-        let ran = bed.ichor("override check tm/m1");
+        let ran = bed.ichor("override check tm/m1 -o json");
         assert_eq!(ran.code, 0, "{ran:?}");
-        assert_eq!(ran.out.contains("by the rule: verbs"), gives, "{}", ran.out);
+        let checked = json_of(&ran.out);
+        assert_eq!(
+            checked["through"].as_array().unwrap().len(),
+            usize::from(gives),
+            "{checked}"
+        );
+        assert_eq!(checked["may"], true);
+        assert_eq!(checked["revert"]["when"], "revertedNow");
         for said in [
-            "alice may override TalosMachine m1 in namespace default.",
-            "it is managed by Argo CD (Application argocd/infra)",
-            "reverts this write within seconds",
-            "Where every agent is down, who holds the verb still writes",
+            "alice",
+            "TalosMachine/m1",
+            "Argo CD (Application argocd/infra)",
+            PAUSE,
         ] {
             assert!(ran.out.contains(said), "{}", ran.out);
         }
@@ -216,6 +223,27 @@ fn patches_are_completed_by_their_names_and_a_file_by_the_shell() {
         let ran = bed.piped(&format!("__complete update-patch p1 {flag} x"), "");
         assert_eq!(ran.out, ":0\n", "{flag}");
     }
+}
+
+#[test]
+fn list_shows_operations_and_keeps_a_strict_approval_open_until_it_is_merged() {
+    let bed = Bed::new().declares();
+    bed.cluster(|cluster| {
+        cluster["spec"]["approval"] = json!("strict");
+        cluster["status"] = json!({"overrides": [
+            {"verb": "approve", "kind": "TalosMachine", "name": "m1", "user": "alice", "time": "2026-01-01T00:00:00Z", "settled": true},
+            {"verb": "create", "kind": "TalosOperation", "name": "reboot-1", "user": "bob", "time": "2026-01-02T00:00:00Z", "settled": true},
+        ]});
+    });
+    assert_eq!(bed.ichor("approve m1 --override").code, 0);
+    listed_by(&bed);
+    let list = || json_of(&bed.ichor("override list -o json").out);
+    let open = list();
+    assert_eq!([&open[0]["name"], &open[0]["git"]], ["reboot-1", "none"]);
+    assert_eq!(open[1]["git"], "open");
+    assert_eq!(open[1]["settled"], false);
+    bed.git.repository(|r| r.merge(1).unwrap());
+    assert_eq!(list()[1]["settled"], true);
 }
 
 /// The API server's list of clusters.

@@ -1,5 +1,4 @@
-//! The gated writes from the command line to the cluster and to Git: an API server
-//! and a Git host on loopback, and what each of them was asked, in order.
+//! Tests changes to GitOps-managed objects, against a mock API server and a Git host on loopback.
 
 mod asking;
 mod bed;
@@ -7,6 +6,9 @@ mod breaking;
 mod deleting;
 mod editing;
 mod knowing;
+mod publishing;
 mod removing;
+mod sources;
 mod updating;
 mod ways;
+mod wording;

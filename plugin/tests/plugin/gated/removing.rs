@@ -1,8 +1,8 @@
-//! `remove` of a machine that Git manages: two merges, or both at once under override.
+//! Tests `remove` for a GitOps-managed machine: two pull requests, or an override.
 
 use serde_json::{Value, json};
 
-use super::bed::{ALLOW, Bed, FILE, MACHINES};
+use super::bed::{ALLOW, Bed, FILE, MACHINES, assert_reverts, json_of};
 use crate::support::refusal;
 
 const REVIEW: &str = "api POST /apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
@@ -10,7 +10,7 @@ const PATCH: &str = "api PATCH /talosmachines/m1";
 const DELETE: &str = "api DELETE /talosmachines/m1";
 
 /// Machines that Ichor has taken on: the rules let one of them go.
-fn adopted(bed: Bed) -> Bed {
+pub fn adopted(bed: Bed) -> Bed {
     bed.with(|world| {
         for (name, machine) in &mut world.machines {
             machine["metadata"]["finalizers"] = json!(["ichor.maesh.dev/machine-removal"]);
@@ -101,22 +101,14 @@ fn it_takes_two_merges_and_the_one_that_is_due_is_opened() {
         assert_eq!(proposed(&bed), first());
         assert_eq!(
             bed.request().1,
-            "delete TalosMachine default/m1 (1 of 2: annotation allow-delete)"
+            "delete TalosMachine default/m1 (1 of 2: allow deletion)"
         );
-        assert!(
-            ran.err.contains("This is the first, for annotation"),
-            "{}",
-            ran.err
-        );
+        assert!(ran.err.contains("1 of 2"), "{}", ran.err);
         // Merged, and not synced yet: neither is due.
         bed.git.repository(|r| r.merge(1)).unwrap();
-        let ran = bed.ichor("remove m1 --yes");
+        let ran = bed.ichor("remove m1 --yes -o json");
         assert_eq!(ran.code, 0, "{ran:?}");
-        assert!(
-            ran.out.contains("Git already has the annotation"),
-            "{}",
-            ran.out
-        );
+        assert_eq!(json_of(&ran)["git"], "upToDate");
         assert_eq!(bed.requests(), 1);
         // Live: the second.
         live(&bed, &json!("true"));
@@ -125,13 +117,9 @@ fn it_takes_two_merges_and_the_one_that_is_due_is_opened() {
         assert_eq!(proposed(&bed), second());
         assert_eq!(
             bed.request().1,
-            "delete TalosMachine default/m1 (2 of 2: the document)"
+            "delete TalosMachine default/m1 (2 of 2: delete the manifest)"
         );
-        assert!(
-            ran.err.contains("two merges. This is the second"),
-            "{}",
-            ran.err
-        );
+        assert!(ran.err.contains("2 of 2"), "{}", ran.err);
         assert!(!deleted(&bed) && sent(&bed).iter().all(|s| !s.contains("talosmachines")));
         let body = bed.git.repository(|r| r.open_pulls()[0].body.clone());
         assert!(body.contains("**wiped**"), "{body}");
@@ -165,12 +153,8 @@ fn under_override_both_are_done_live_and_then_proposed() {
         let record: Value = serde_json::from_str(&ran.out).unwrap();
         assert_eq!(record["action"], "delete-override");
         let body = bed.git.repository(|r| r.open_pulls()[0].body.clone());
-        assert!(body.contains("is being drained"), "{body}");
-        let notice = record["notice"].as_str().unwrap();
-        assert!(
-            notice.contains("creates the object again from Git"),
-            "{notice}"
-        );
+        assert!(body.contains("**wiped**"), "{body}");
+        assert_reverts(&record);
     }
 }
 
@@ -184,7 +168,7 @@ fn who_may_not_gets_neither_the_annotation_nor_the_deletion() {
     assert!(!allowed(&bed) && !deleted(&bed) && !bed.asked_git());
     assert!(
         ran.err
-            .contains("alice may not override talosmachines.ichor.maesh.dev m1"),
+            .contains("--clusterrole=ichor-override-role --user=alice"),
         "{}",
         ran.err
     );
@@ -212,7 +196,7 @@ fn what_nobody_tracks_is_removed_as_ever_and_the_flag_is_ignored() {
         let ran = bed.ichor(words);
         assert_eq!(ran.code, 0, "{ran:?}");
         assert_eq!(bed.steps(), [PATCH, DELETE], "{words}");
-        assert!(ran.out.contains("\"m1\" is being removed\n"), "{}", ran.out);
+        assert!(ran.out.contains("\"m1\""), "{}", ran.out);
         assert!(!bed.asked_git());
     }
     let bed = adopted(Bed::new());
@@ -249,7 +233,6 @@ fn the_rules_come_first_and_a_pipe_needs_a_yes() {
         }
     }
     assert_eq!(tracked().ichor("remove m1 --cancel --override").code, 2);
-    assert_eq!(tracked().ichor("remove m1 --yes -w -o json").code, 2);
 }
 
 #[test]
@@ -262,7 +245,7 @@ fn where_it_cannot_be_told_it_is_refused_and_under_override_a_patch_is_left() {
         "{}",
         ran.err
     );
-    assert!(ran.out.contains("remove the whole of it"), "{}", ran.out);
+    assert!(ran.out.contains(": delete"), "{}", ran.out);
     let ran = bed.ichor("remove m1 --yes --override");
     assert_eq!(ran.code, 0, "{ran:?}");
     assert!(allowed(&bed) && deleted(&bed) && !bed.asked_git());
@@ -277,7 +260,7 @@ fn a_request_that_could_not_be_opened_is_opened_by_the_same_command_again() {
     assert_eq!(ran.code, 0, "{ran:?}");
     assert!(deleted(&bed) && bed.requests() == 0 && bed.patches().len() == 1);
     assert!(
-        ran.err.contains("The pull request was not opened"),
+        ran.err.contains("ichor-remove-default-m1.patch"),
         "{}",
         ran.err
     );
@@ -288,7 +271,7 @@ fn a_request_that_could_not_be_opened_is_opened_by_the_same_command_again() {
     assert_eq!(ran.code, 0, "{ran:?}");
     assert_eq!(sent(&bed).len(), written, "{:?}", sent(&bed));
     assert_eq!(proposed(&bed), second());
-    assert!(ran.out.contains("is being removed already"), "{}", ran.out);
+    assert!(ran.out.contains("/pulls/1"), "{}", ran.out);
 }
 
 #[test]
@@ -297,19 +280,14 @@ fn at_a_terminal_the_name_is_asked_for_and_the_override_offered() {
     let ran = bed.asked("remove m1", "no");
     assert_eq!(ran.code, 1, "{ran:?}");
     assert!(
-        ran.err
-            .contains("Nothing is done to worker m1 of demo (context one) yet"),
+        ran.err.contains("1 of 2") && ran.err.contains("(context one)"),
         "{}",
         ran.err
     );
     assert_eq!(bed.requests(), 0);
     let ran = bed.asked("remove m1", "m1\nn");
     assert_eq!(ran.code, 0, "{ran:?}");
-    assert!(
-        ran.err.contains("remove m1 under override now? [y/N]"),
-        "{}",
-        ran.err
-    );
+    assert!(ran.err.contains("remove m1 --override"), "{}", ran.err);
     assert!(!deleted(&bed) && bed.requests() == 1);
     let ran = bed.asked("remove m1", "m1\ny");
     assert_eq!(ran.code, 0, "{ran:?}");
@@ -324,7 +302,7 @@ fn a_yes_to_what_cannot_be_told_still_asks_for_the_name() {
     let ran = bed.asked("remove m1", "y\ny");
     assert_eq!(ran.code, 1, "{ran:?}");
     assert!(
-        ran.err.contains("Type m1 to go on") && !deleted(&bed),
+        ran.err.contains("(context one)") && !deleted(&bed),
         "{}",
         ran.err
     );

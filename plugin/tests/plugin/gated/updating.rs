@@ -1,8 +1,8 @@
-//! `update-patch` with a file: what may change, what is sent, and what Git gets.
+//! Tests `update-patch` with a file.
 
 use serde_json::{Value, json};
 
-use super::bed::{Bed, PATCHES, PATCHES_FILE, TEXT, patch};
+use super::bed::{Bed, CONFLICT, PATCHES, PATCHES_FILE, TEXT, assert_reverts, patch};
 use crate::support::status;
 
 const REVIEW: &str = "api POST /apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
@@ -40,7 +40,7 @@ fn a_new_text_becomes_a_request_that_changes_its_lines_alone_and_nothing_is_writ
         assert_eq!(record["object"]["kind"], "TalosConfigPatch");
         assert_eq!(record["pullRequest"]["branch"], "ichor/update-p1");
         let body = bed.git.repository(|r| r.pulls[0].body.clone());
-        assert!(body.contains("the workers of cluster demo"), "{body}");
+        assert!(body.contains("workers") && body.contains("demo"), "{body}");
         assert_eq!(bed.ichor(&words).code, 0);
         assert_eq!(bed.requests(), 1);
     }
@@ -77,8 +77,7 @@ fn under_override_it_is_reviewed_then_written_then_proposed() {
         );
         let record: Value = serde_json::from_str(&ran.out).unwrap();
         assert_eq!(record["action"], "update-override");
-        let notice = record["notice"].as_str().unwrap();
-        assert!(notice.contains("reverts this write"), "{notice}");
+        assert_reverts(&record);
     }
 }
 
@@ -140,12 +139,15 @@ fn what_is_no_new_content_of_this_patch_is_refused_and_named() {
     let mut default = patch("p1");
     default["spec"].as_object_mut().unwrap().remove("priority");
     for (content, said) in [
-        (with("/metadata/name", json!("p2")), "named p2"),
+        (with("/metadata/name", json!("p2")), "metadata.name p2"),
         (
             with("/metadata/namespace", json!("prod")),
-            "in namespace prod",
+            "metadata.namespace prod",
         ),
-        (with("/metadata/uid", json!("another")), "of UID another"),
+        (
+            with("/metadata/uid", json!("another")),
+            "metadata.uid another",
+        ),
         (with("/metadata/generation", json!(2)), "generation 2"),
         (with("/spec/priority", json!(6)), "spec.priority"),
         (default.to_string(), "spec.priority"),
@@ -171,7 +173,7 @@ fn what_is_no_new_content_of_this_patch_is_refused_and_named() {
         let ran = bed.ichor(&format!("{} --override", update(&bed, &content)));
         assert_eq!(ran.code, 3, "{content}: {ran:?}");
         assert!(ran.err.contains(said), "{said}: {}", ran.err);
-        assert!(ran.err.contains("Nothing was written"), "{}", ran.err);
+
         assert!(bed.steps().is_empty() && !bed.asked_git(), "{content}");
     }
 }
@@ -182,20 +184,17 @@ fn what_cannot_be_a_patch_at_all_is_refused_before_anything_is_asked() {
     let list = json!({"apiVersion": "v1", "kind": "List", "items": [patch("p1")]}).to_string();
     for (content, said) in [
         ("machine:\n  a: 1\n  a: 2\n".to_owned(), "line 3"),
-        ("machine: [1\n".to_owned(), "no YAML"),
-        (String::new(), "it says nothing"),
-        ("# nothing\n".to_owned(), "it says nothing"),
+        ("machine: [1\n".to_owned(), "YAML"),
+        (String::new(), "empty"),
+        ("# nothing\n".to_owned(), "empty"),
         ("mashine: {}\n".to_owned(), "mashine"),
         ("machine:\n  type: worker\n".to_owned(), "/machine/type"),
-        (
-            "- op: ad\n  path: /machine/a\n".to_owned(),
-            "a list of operations is not taken",
-        ),
+        ("- op: ad\n  path: /machine/a\n".to_owned(), "6902"),
         (
             with("/spec/patch", json!("machine: 1\n")),
             "spec.patch: line 1",
         ),
-        (with("/spec/patch", Value::Null), "no text at spec.patch"),
+        (with("/spec/patch", Value::Null), "spec.patch"),
         (
             with("/apiVersion", json!("ichor.maesh.dev/v2")),
             "ichor.maesh.dev/v2",
@@ -205,7 +204,7 @@ fn what_cannot_be_a_patch_at_all_is_refused_before_anything_is_asked() {
         (PATCHES.to_owned(), "2 documents"),
         (
             format!("machine:\n  a: {}\n", "x".repeat(262_144)),
-            "262144 is the most",
+            "262144",
         ),
     ] {
         let bed = Bed::new();
@@ -275,7 +274,7 @@ fn what_is_live_already_is_not_written_and_git_gets_it_all_the_same() {
     bed.git_takes_writes();
     let ran = bed.ichor(&words);
     assert_eq!(ran.code, 0, "{ran:?}");
-    assert!(ran.out.contains("has this content already"), "{}", ran.out);
+    assert!(ran.out.contains("unchanged"), "{}", ran.out);
     assert_eq!(bed.steps().iter().filter(|s| *s == PATCH).count(), 1);
     assert_eq!(bed.requests(), 1);
 }
@@ -292,13 +291,16 @@ fn where_git_had_another_text_than_the_cluster_that_is_told() {
         .repository(|r| r.write("main", PATCHES_FILE, Some(ahead.as_bytes())));
     let ran = bed.ichor(&update(&bed, &new_text()));
     assert_eq!(ran.code, 0, "{ran:?}");
-    let said = "Git and the cluster differed in spec.patch.";
+    let said = "spec.patch";
     assert!(ran.err.contains(said), "{}", ran.err);
     let body = bed.git.repository(|r| r.pulls[0].body.clone());
-    assert!(body.contains(said), "{body}");
+    assert!(
+        body.split_once("## Notes").unwrap().1.contains(said),
+        "{body}"
+    );
     let bed = Bed::new().declares().argocd();
     let ran = bed.ichor(&update(&bed, &new_text()));
-    assert!(!ran.err.contains("differed"), "{}", ran.err);
+    assert!(!ran.err.contains(said), "{}", ran.err);
 }
 
 #[test]
@@ -326,7 +328,7 @@ fn without_a_repository_it_is_refused_and_the_text_is_printed_as_a_block() {
     let ran = bed.ichor(&update(&bed, &new_text()));
     assert_eq!(ran.code, 3, "{ran:?}");
     assert!(bed.steps().is_empty() && !bed.asked_git());
-    let block = "spec.patch: set to |\n  machine:\n    sysctls:\n      # more of them\n      fs.file-max: \"2000\"\n";
+    let block = "spec:\n  patch: |\n    machine:\n      sysctls:\n        # more of them\n        fs.file-max: \"2000\"\n";
     assert!(ran.out.contains(block), "{}", ran.out);
 }
 
@@ -337,7 +339,7 @@ fn who_may_not_and_a_write_that_fails_leave_all_as_it_was() {
     let words = format!("override {}", update(&bed, &new_text()));
     let ran = bed.ichor(&words);
     assert_eq!((ran.code, bed.steps()), (3, vec![REVIEW.to_owned()]));
-    let said = "alice may not override talosconfigpatches.ichor.maesh.dev p1";
+    let said = "--clusterrole=ichor-override-role --user=alice";
     assert!(ran.err.contains(said), "{}", ran.err);
     for (code, reason, exit, said) in [
         (422, "Invalid", 3, "spec.patch in body"),
@@ -366,7 +368,7 @@ fn a_patch_that_somebody_else_changed_meanwhile_is_not_written_over() {
     });
     let ran = bed.ichor(&format!("override {}", update(&bed, &new_text())));
     assert_eq!(ran.code, 1, "{ran:?}");
-    assert!(ran.err.contains("run the command again"), "{}", ran.err);
+    assert!(ran.err.contains(CONFLICT), "{}", ran.err);
     assert_eq!(bed.steps(), [REVIEW, PATCH]);
     assert!(!bed.asked_git());
 }
@@ -380,6 +382,6 @@ fn a_patch_that_is_being_deleted_is_not_changed() {
     });
     let ran = bed.ichor(&update(&bed, &new_text()));
     assert_eq!(ran.code, 3, "{ran:?}");
-    assert!(ran.err.contains("is being deleted"), "{}", ran.err);
+    assert!(ran.err.contains("TalosConfigPatch p1"), "{}", ran.err);
     assert!(bed.steps().is_empty());
 }

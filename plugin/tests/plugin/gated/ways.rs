@@ -1,8 +1,8 @@
-//! Each way that the plan can send a write, with and without `--override`.
+//! Tests each kind of write plan, with and without `--override`.
 
 use serde_json::{Value, json};
 
-use super::bed::{Bed, FILE, MACHINES};
+use super::bed::{Bed, FILE, MACHINES, assert_reverts, json_of};
 use crate::support::{refusal, status};
 
 const REVIEW: &str = "api POST /apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
@@ -48,7 +48,15 @@ fn what_is_tracked_becomes_a_request_of_one_line_and_nothing_is_written() {
         assert_eq!(title, "approve TalosMachine default/m1");
         let record = record(&ran.out);
         let keys: Vec<_> = record.as_object().unwrap().keys().cloned().collect();
-        let expected = ["action", "actor", "notice", "object", "pullRequest", "time"];
+        let expected = [
+            "action",
+            "actor",
+            "git",
+            "notice",
+            "object",
+            "pullRequest",
+            "time",
+        ];
         assert_eq!(keys, expected);
         assert_eq!(record["actor"], "alice");
         assert_eq!(record["action"], "approve");
@@ -95,14 +103,13 @@ fn an_override_is_reviewed_then_written_then_proposed() {
         assert_eq!(title, "[override] approve TalosMachine default/m1");
         let record = record(&ran.out);
         assert_eq!(record["action"], "approve-override");
-        let notice = record["notice"].as_str().unwrap();
-        assert!(notice.contains("reverts this write"), "{notice}");
+        assert_reverts(&record);
         assert!(bed.patches().is_empty());
         let body = bed.git.repository(|r| r.pulls[0].body.clone());
         assert!(
-            body.contains("`alice` has **already written**")
+            body.contains("alice")
                 && body.contains("`spec.approved`: `false` → `true`")
-                && body.contains("reverts this write"),
+                && body.contains("    kubectl -n "),
             "{body}"
         );
     }
@@ -132,11 +139,7 @@ fn where_no_request_is_possible_it_is_refused_and_under_override_written_with_a_
         for said in [why, "--override"] {
             assert!(ran.err.contains(said), "{}", ran.err);
         }
-        assert!(
-            ran.out.contains("spec.approved: set to true"),
-            "{}",
-            ran.out
-        );
+        assert!(ran.out.contains("  approved: true"), "{}", ran.out);
 
         let ran = bed.ichor("approve m1 --override");
         assert_eq!(ran.code, 0, "{ran:?}");
@@ -166,14 +169,14 @@ fn what_cannot_be_told_is_refused_and_under_override_written_with_a_patch_left()
     let left = bed.patches();
     assert_eq!(left.len(), 1);
     assert!(ran.out.contains("action: approve-override"), "{}", ran.out);
-    assert!(ran.out.contains("could not be told"), "{}", ran.out);
+    assert!(ran.out.contains("when: cannotTell"), "{}", ran.out);
     assert!(
         ran.out.contains("ichor-approve-default-m1.txt"),
         "{}",
         ran.out
     );
     let patch = std::fs::read_to_string(&left[0]).unwrap();
-    assert!(patch.contains("spec.approved: set to true"), "{patch}");
+    assert!(patch.contains("  approved: true"), "{patch}");
 }
 
 #[test]
@@ -300,7 +303,7 @@ fn several_names_are_each_done_and_the_first_failure_is_the_exit_code() {
         ran.out,
         "talosmachine.ichor.maesh.dev/m1\ntalosmachine.ichor.maesh.dev/m2\n"
     );
-    assert!(ran.err.contains("TalosMachine m9 not found"), "{}", ran.err);
+    assert!(ran.err.contains("m9"), "{}", ran.err);
 }
 
 #[test]
@@ -326,7 +329,7 @@ fn who_has_no_token_uses_the_clusters_if_that_says_that_it_is_for_this_host() {
     bed.cluster(|cluster| cluster["spec"]["gitops"]["credentialsSecretRef"] = name);
     let ran = approve();
     assert_eq!(ran.code, 1, "{ran:?}");
-    assert!(ran.err.contains("git clone failed"), "{}", ran.err);
+    assert!(ran.err.contains("git clone"), "{}", ran.err);
     let token = base64::engine::general_purpose::STANDARD.encode(super::bed::TOKEN);
     let host = format!("127.0.0.1:{}", bed.git.port);
     // Whoever writes the TalosCluster names Secrets and hosts: the Secret itself must say both.
@@ -346,7 +349,7 @@ fn who_has_no_token_uses_the_clusters_if_that_says_that_it_is_for_this_host() {
         ),
         (
             json!({"labels": {label: "git"}, "annotations": {says: "github.com"}}),
-            "its Secret is for github.com",
+            "github.com",
         ),
         (
             json!({"labels": {label: "git"}, "annotations": {says: host}}),
@@ -388,4 +391,39 @@ fn argo_cd_is_looked_for_where_it_is_said_to_be() {
         "{}",
         ran.err
     );
+}
+
+#[test]
+fn an_override_that_no_agent_received_is_reported() {
+    for running in [true, false] {
+        let bed = Bed::new().argocd();
+        if !running {
+            bed.api
+                .with(|state| state.warning = Some("from another webhook".into()));
+        }
+        let dry = bed.ichor("approve m1 --override --dry-run=server -o json");
+        assert_eq!(json_of(&dry)["agentConfirmed"], Value::Null);
+        let ran = bed.ichor("approve m1 --override -o json");
+        assert_eq!(ran.code, 0, "{ran:?}");
+        assert_eq!(
+            ran.out.contains("kubectl ichor doctor"),
+            !running,
+            "{ran:?}"
+        );
+        assert_eq!(json_of(&ran)["agentConfirmed"], running);
+    }
+}
+
+#[test]
+fn several_names_print_one_yaml_document_each() {
+    let bed = Bed::new().argocd();
+    let ran = bed.ichor("reject m1 m2 --override -o yaml");
+    assert_eq!(ran.code, 0, "{ran:?}");
+    let records: Vec<Value> = serde_saphyr::from_multiple(&ran.out).unwrap();
+    let names: Vec<_> = records
+        .iter()
+        .map(|record| &record["object"]["name"])
+        .collect();
+    assert_eq!(names, ["m1", "m2"]);
+    records.iter().for_each(assert_reverts);
 }

@@ -1,0 +1,152 @@
+//! Performs an override: checks the permission, writes the object, then brings the change to Git.
+//!
+//! Whatever happens in Git, the user is told whether a sync will revert the write.
+
+use ichor_rules::forecast::{Forecast, InGit};
+use ichor_rules::write_plan::{AccessReview, AfterWrite, Edit};
+
+use super::{Failed, Finished, Interrupt, Run, Written};
+use crate::access;
+use crate::error::Error;
+use crate::interrupt::Listening;
+use crate::write::audit::GitResult;
+use crate::write::failure;
+use crate::write::words::is_deletion;
+
+impl Run<'_> {
+    /// Overrides the object by running `write`, then proposes the change. `write` starts only
+    /// after the permission check, and not at all if the object already has the change.
+    ///
+    /// # Errors
+    /// If the user lacks permission, the write fails, or the user interrupts.
+    pub async fn over(
+        &self,
+        review: &AccessReview,
+        then: &AfterWrite,
+        mut interrupt: Interrupt<'_>,
+        write: impl Future<Output = Result<(), Error>>,
+    ) -> Result<Finished, Box<Failed>> {
+        let mut finished = if self.wanted.is_live {
+            self.written(Written::Already)
+        } else {
+            self.write_if_permitted(review, &mut interrupt, write)
+                .await?
+        };
+        let request = match then {
+            AfterWrite::Propose(request) => request,
+            AfterWrite::LeavePatch { notice } => {
+                finished.report.git = Some(GitResult::Manual);
+                finished.note(&format!("{notice}."));
+                self.hand_over(&mut finished, None, None);
+                return Ok(finished);
+            }
+        };
+        match unless(&mut interrupt, self.propose(request, true)).await {
+            Some(Ok(mut proposed)) => {
+                let forecast = proposed.forecast.take();
+                finished.add_proposal(request.edit, proposed);
+                match forecast {
+                    Some(forecast) => self.warn_of_revert(&mut finished, forecast),
+                    None => finished.note(&format!(
+                        "A sync of the current revision will not recreate {}.",
+                        self.object()
+                    )),
+                }
+            }
+            Some(Err((why, patch))) => {
+                finished.report.git = Some(GitResult::from(&why));
+                finished.note(&format!("No pull request was opened: {why}."));
+                finished.note(why.next());
+                if !why.is_permanent() && is_deletion(self.call.action) && !self.call.dry_run {
+                    finished.note(&format!(
+                        "Running the command again works only while {} still exists. After that, open the pull request manually.",
+                        self.object()
+                    ));
+                }
+                self.hand_over(&mut finished, patch, Some(request.edit));
+            }
+            None if self.call.dry_run => return Err(Box::new(Error::Interrupted.into())),
+            None => {
+                self.hand_over(&mut finished, None, Some(request.edit));
+                return Err(interrupted(format!(
+                    "Interrupted: {} was {} in the cluster, but the pull request may not have been opened. While the object exists, you can run the command again to open one.\n{}",
+                    self.object(),
+                    self.words().written,
+                    finished.record.notice.unwrap_or_default()
+                )));
+            }
+        }
+        Ok(finished)
+    }
+
+    async fn write_if_permitted(
+        &self,
+        review: &AccessReview,
+        interrupt: &mut Interrupt<'_>,
+        write: impl Future<Output = Result<(), Error>>,
+    ) -> Result<Finished, Box<Failed>> {
+        let (call, session) = (self.call, self.call.session);
+        if !access::may(session, review).await.map_err(Failed::from)? {
+            let denied = access::denied(review, &self.actor, &session.given);
+            return Err(Box::new(Error::Refused(denied).into()));
+        }
+        let receipts = session.override_receipts();
+        let Some(written) = unless(interrupt, write).await else {
+            return Err(interrupted(format!(
+                "Interrupted: {} may or may not have been {}; no pull request was opened.\n{}",
+                self.object(),
+                self.words().written,
+                failure::retry_advice(session, call.action, call.name)
+            )));
+        };
+        written.map_err(Failed::from)?;
+        let mut finished = self.written(Written::Override);
+        if !call.dry_run {
+            // The webhook fails closed for deletions, so an agent has seen any that succeeds.
+            let confirmed = is_deletion(call.action) || session.override_receipts() > receipts;
+            finished.report.agent_confirmed = Some(confirmed);
+            if !confirmed {
+                finished.note(&format!(
+                    "Warning: no Ichor agent confirmed the override of {}. An override made while no agent is running is recorded only in the API server's audit log, not in Events or the override list. To check the agent:\n  kubectl ichor doctor{}",
+                    self.object(),
+                    session.given.at(&self.gathered.namespace)
+                ));
+            }
+        }
+        Ok(finished)
+    }
+
+    /// Gives the user the change that did not reach Git, and the revert warning.
+    fn hand_over(&self, finished: &mut Finished, patch: Option<String>, edit: Option<Edit>) {
+        if self.call.dry_run {
+            finished.patch = patch.or_else(|| Some(self.by_hand(edit)));
+        } else {
+            let saved = self.save(patch.as_deref(), edit);
+            finished.note(&saved.message);
+            finished.report.saved_change = saved.path;
+        }
+        self.warn_of_revert(finished, self.forecast(InGit::Unknown));
+    }
+
+    fn warn_of_revert(&self, finished: &mut Finished, forecast: Forecast) {
+        finished.note(&self.call.session.given.notice(forecast.clone()));
+        finished.report.revert = Some(forecast);
+    }
+}
+
+fn interrupted(state: String) -> Box<Failed> {
+    Box::new(Failed {
+        state: Some(state),
+        ..Failed::from(Error::Interrupted)
+    })
+}
+
+/// Returns the result of `work`, or `None` if the user interrupts first.
+async fn unless<T>(interrupt: &mut Interrupt<'_>, work: impl Future<Output = T>) -> Option<T> {
+    let _listening = Listening::begin();
+    tokio::select! {
+        biased;
+        () = interrupt.as_mut() => None,
+        done = work => Some(done),
+    }
+}

@@ -1,0 +1,122 @@
+//! Tests that pull requests contain no active text from objects and no connection details.
+
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom as _;
+use rand::{Rng as _, SeedableRng as _};
+use serde_json::json;
+
+use super::bed::{APPLICATION, Bed, PATCHES, PATCHES_FILE};
+use crate::support::status;
+
+/// The title, the body and the commit message of the only pull request.
+fn published(bed: &Bed) -> String {
+    bed.git.repository(|r| {
+        let [pull] = &r.pulls[..] else {
+            panic!("{:?}", r.pulls)
+        };
+        format!("{}\n{}\n{}", pull.title, pull.body, r.message(&pull.branch))
+    })
+}
+
+#[test]
+fn random_connection_flags_never_reach_git() {
+    for seed in 0..8 {
+        let mut random = StdRng::seed_from_u64(seed);
+        let bed = Bed::new().declares();
+        let bed = if seed % 2 == 0 {
+            bed.argocd()
+        } else {
+            bed.flux()
+        };
+        let home = bed.folder.path().display().to_string();
+        let user = format!("user{}", random.random::<u32>());
+        let optional = [
+            format!("--kubeconfig {home}/config"),
+            format!("--server {}", bed.api.url),
+            "--context one".to_owned(),
+            "--cluster c-one".to_owned(),
+            "--user u-one".to_owned(),
+            format!("--as-group {user}-group"),
+            format!("--as-uid {user}-uid"),
+        ];
+        let mut flags = vec![format!("--as {user}")];
+        flags.extend(optional.into_iter().filter(|_| random.random_bool(0.7)));
+
+        // API errors name the user and the server too.
+        let denied = status(403, "Forbidden", &format!("{user} at {}", bed.api.url));
+        let identity = json!({"metadata": {}, "status": {"userInfo": {"username": user}}});
+        bed.stand(move |asked| {
+            if asked.uri.contains("/selfsubjectreviews") {
+                return Some((201, identity.clone()));
+            }
+            (seed >= 4 && asked.uri == APPLICATION).then(|| (403, denied.clone()))
+        });
+        let command = ["approve m1", "delete-patch p1"]
+            .choose(&mut random)
+            .unwrap();
+        let ran = bed.ichor(&format!("{command} --override {}", flags.join(" ")));
+        assert_eq!(ran.code, 0, "seed {seed}: {ran:?}");
+
+        let text = published(&bed);
+        for flag in &flags {
+            assert!(ran.err.contains(flag), "seed {seed}: {flag}: {ran:?}");
+            let (name, _) = flag.split_once(' ').unwrap();
+            assert!(!text.contains(name), "seed {seed}: {name}: {text}");
+        }
+        for value in [home.as_str(), &user, &bed.api.url, "c-one", "u-one"] {
+            assert!(!text.contains(value), "seed {seed}: {value}: {text}");
+        }
+    }
+}
+
+#[test]
+fn random_markup_from_objects_and_paths_is_inert() {
+    for seed in 0..4 {
+        let mut random = StdRng::seed_from_u64(seed);
+        let mut markup = || {
+            let pieces = ["@MARK", "[a](MARK)b", "**MARK**", "<MARK>", "!MARK"];
+            let chosen = [(); 3].map(|()| *pieces.choose(&mut random).unwrap());
+            format!("a {}", chosen.join(" "))
+        };
+        let bed = Bed::new().declares().argocd();
+        // The body names a file that is outside the source's directory.
+        let file = format!("base/{}.yaml", markup());
+        bed.git.repository(|r| r.write("main", PATCHES_FILE, None));
+        bed.commit(&file, PATCHES);
+        let resources = json!({"resources": [format!("../../{file}")]});
+        bed.commit("clusters/demo/kustomization.yaml", &resources.to_string());
+        bed.with(|world| {
+            let spec = &mut world.patches.get_mut("p1").unwrap()["spec"];
+            spec["target"] = json!({"machines": [markup(), format!("a\n/MARK {}", markup())]});
+            spec["patch"] = json!("machine: {env: {A: hunter2}}");
+            world.objects.get_mut(APPLICATION).unwrap()["spec"]["ignoreDifferences"] =
+                json!([{"group": "*", "kind": "*", "jqPathExpressions": [markup()]}]);
+        });
+        let identity = json!({"metadata": {}, "status": {"userInfo": {"username": markup()}}});
+        bed.stand(move |asked| {
+            asked
+                .uri
+                .contains("/selfsubjectreviews")
+                .then(|| (201, identity.clone()))
+        });
+        let content = bed.folder.path().join("content");
+        std::fs::write(
+            &content,
+            format!("machine: {{sysctls: {{a.b: \"1\"}}}} # ` {}", markup()),
+        )
+        .unwrap();
+        let ran = bed.ichor(&format!(
+            "update-patch p1 --override -f {}",
+            content.display()
+        ));
+        assert_eq!((ran.code, bed.requests()), (0, 1), "seed {seed}: {ran:?}");
+
+        let text = published(&bed);
+        for outside_code in text.lines().flat_map(|line| line.split('`').step_by(2)) {
+            assert!(!outside_code.contains("MARK"), "seed {seed}: {text}");
+        }
+        // The path, both targets, the expression and the user are still displayed.
+        assert!(text.matches("MARK").count() >= 16, "seed {seed}: {text}");
+        assert!(!text.contains("hunter2"), "seed {seed}: {text}");
+    }
+}

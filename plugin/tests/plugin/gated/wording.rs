@@ -1,0 +1,91 @@
+//! Snapshots of the output and the pull requests of the override flow.
+
+use std::fmt::Write as _;
+
+use serde_json::json;
+
+use super::bed::{APPLICATION, Bed, KUSTOMIZATION};
+use super::removing::adopted;
+use super::sources::{from_a_chart, helm_release, oci, resource_set};
+
+/// Runs the commands on a terminal, answering every question with "n".
+fn transcript(bed: &Bed, commands: &[&str]) -> String {
+    let mut text = String::new();
+    for command in commands {
+        let ran = bed.asked(command, "n");
+        // The removal plan has its own snapshots.
+        let start = ran.out.find("talosmachine.ichor").unwrap_or(0);
+        let _ = writeln!(
+            text,
+            "$ {command}\n{}{}[exit {}]\n",
+            &ran.out[start..],
+            ran.err,
+            ran.code
+        );
+    }
+    bed.git.repository(|r| {
+        for pull in &r.pulls {
+            let _ = writeln!(text, "=== {}\n{}", pull.title, pull.body);
+        }
+    });
+    text.replace(&bed.git.url(), "https://git.example.com")
+        .replace(bed.folder.path().to_str().unwrap(), ".")
+}
+
+#[test]
+fn pull_requests() {
+    let bed = Bed::new().declares().argocd();
+    let commands = [
+        "approve m1",
+        "approve m1 --override --yes",
+        "reject m1",
+        "delete-patch p1 --override",
+    ];
+    let removal = transcript(&adopted(Bed::new().declares().flux()), &["remove m1 --yes"]);
+    insta::assert_snapshot!(transcript(&bed, &commands) + &removal);
+}
+
+#[test]
+fn no_pull_request() {
+    let no_agent = helm_release();
+    no_agent.api.with(|state| state.warning = None);
+    let commands = ["approve m1 --override --yes"];
+    insta::assert_snapshot!(
+        [
+            transcript(&oci(), &["approve m1"]),
+            transcript(&no_agent, &commands),
+            transcript(&resource_set(), &commands),
+            transcript(
+                &Bed::new().cannot_tell(),
+                &["approve m1 --yes", commands[0]]
+            ),
+            transcript(
+                &from_a_chart(),
+                &["delete-patch p1 --yes", "delete-patch p1 --override"]
+            ),
+        ]
+        .concat()
+    );
+}
+
+#[test]
+fn override_check() {
+    let policy = |policy| Bed::new().argocd().spec(APPLICATION, "syncPolicy", policy);
+    let synced = policy(json!({"automated": {}}));
+    synced.with(|world| {
+        world.objects.get_mut(APPLICATION).unwrap()["status"] =
+            json!({"operationState": {"phase": "Failed"}});
+    });
+    let beds = [
+        Bed::new(),
+        synced,
+        policy(json!({})),
+        Bed::new()
+            .flux()
+            .spec(KUSTOMIZATION, "suspend", json!(true)),
+    ];
+    insta::assert_snapshot!(
+        beds.map(|bed| transcript(&bed, &["override check m1"]))
+            .concat()
+    );
+}
