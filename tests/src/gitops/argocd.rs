@@ -1,4 +1,4 @@
-//! Argo CD's objects, and the marks and status that its sync leaves.
+//! Argo CD objects, tracking annotations and statuses for the simulated controller.
 
 use serde_json::{Value, json};
 

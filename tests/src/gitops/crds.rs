@@ -1,4 +1,4 @@
-//! The managers' own definitions.
+//! Installs the vendored Argo CD and Flux CRDs.
 
 use kube::Client;
 use serde_json::Value;
@@ -30,7 +30,7 @@ pub(super) async fn apply(client: &Client, manager: Manager) -> Result<()> {
     };
     for text in texts {
         let definition: Value = serde_saphyr::from_str(text)
-            .map_err(|e| BedError::Refused(format!("a vendored definition is unusable: {e}")))?;
+            .map_err(|e| BedError::Refused(format!("failed to parse a vendored CRD: {e}")))?;
         ensure(client, definition).await?;
     }
     Ok(())

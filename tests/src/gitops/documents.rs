@@ -1,4 +1,4 @@
-//! What stands in the repository.
+//! Generates and parses the manifests in the test repository.
 
 use std::fmt::Write as _;
 use std::path::Path;

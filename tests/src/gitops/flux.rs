@@ -1,4 +1,4 @@
-//! Flux' objects, and the marks and statuses that its reconciliation leaves.
+//! Flux objects, owner labels and statuses for the simulated controller.
 
 use serde_json::{Value, json};
 

@@ -1,9 +1,7 @@
-//! A cluster that Git manages: the definitions and objects of Argo CD or Flux, a Git host,
-//! and the controller's sync as a call.
+//! Simulates a GitOps setup: the Argo CD or Flux objects, a Git host and an on-demand sync.
 //!
-//! No controller runs: [`GitOps::sync`] does what one would do when it syncs, under the
-//! very ServiceAccount that the shipped webhook exempts, and nothing is ever reverted
-//! between two calls. The account's role has not got the verb `override`.
+//! No controller runs, so nothing is reverted between calls to [`GitOps::sync`]. The sync uses the
+//! ServiceAccount that the webhook exempts by default, which lacks the verb `override`.
 
 mod argocd;
 mod crds;

@@ -1,4 +1,4 @@
-//! What the controller does when it syncs.
+//! Simulates one sync: applies the manifests in Git, prunes, and updates the status.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -131,12 +131,14 @@ fn identity(document: &Value) -> Result<Applied> {
     let text = |pointer: &str| {
         let found = document.pointer(pointer).and_then(Value::as_str);
         found.map(str::to_owned).ok_or_else(|| {
-            BedError::Refused(format!("a document in Git has no {pointer}: {document}"))
+            BedError::Refused(format!(
+                "a manifest in Git is missing {pointer}: {document}"
+            ))
         })
     };
     if text("/apiVersion")? != "ichor.maesh.dev/v1alpha1" {
         return Err(BedError::Refused(format!(
-            "only Ichor's own resources are deployed here, not {} {}",
+            "the simulated sync supports only Ichor resources, but found {} {}",
             text("/apiVersion")?,
             text("/kind")?
         )));
@@ -159,10 +161,7 @@ async fn prune(client: &Client, object: &Applied) -> Result<()> {
     match api.delete(&object.2, &DeleteParams::default()).await {
         Err(kube::Error::Api(status)) if status.is_not_found() => Ok(()),
         Err(error) => Err(BedError::api(
-            format!(
-                "Git no longer has {} {}, and it was not pruned",
-                object.0, object.2
-            ),
+            format!("failed to prune {} {}", object.0, object.2),
             error,
         )),
         Ok(_) => Ok(()),

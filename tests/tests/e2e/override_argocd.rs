@@ -1,5 +1,5 @@
-//! The override where Argo CD owns the objects: a real API server with the shipped webhook
-//! and RBAC, real users, kubectl and the plugin as people use them.
+//! Tests overrides of objects that Argo CD manages, with a real API server and the shipped webhook
+//! and RBAC.
 
 #[path = "overriding/argocd.rs"]
 mod argocd;

@@ -1,5 +1,5 @@
-//! The override where Flux owns the objects: what holds for Argo CD (override.rs), and
-//! what is Flux' own.
+//! Tests overrides of objects that Flux manages, with a real API server and the shipped webhook
+//! and RBAC.
 
 #[path = "overriding/flux.rs"]
 mod flux;

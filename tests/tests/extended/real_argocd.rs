@@ -1,5 +1,4 @@
-//! The override against Argo CD and Gitea themselves: what was forecast, and what then
-//! really happens.
+//! Tests overrides against real Argo CD and Gitea.
 
 #[path = "real_gitops/flow.rs"]
 mod flow;

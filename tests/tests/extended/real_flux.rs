@@ -1,5 +1,4 @@
-//! The override against Flux and Gitea themselves: what was forecast, and what then
-//! really happens.
+//! Tests overrides against real Flux and Gitea.
 
 #[path = "real_gitops/flow.rs"]
 mod flow;

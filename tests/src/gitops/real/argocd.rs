@@ -1,4 +1,4 @@
-//! Argo CD: repository server, application controller, and the Redis between them.
+//! Runs the Argo CD repository server and application controller, with Redis.
 
 use std::process::Command;
 
@@ -59,7 +59,7 @@ impl Start<'_> {
     /// Starts it. It looks for new commits every ten seconds in place of three minutes.
     pub(super) async fn argocd(&self, progress: impl Fn(&str)) -> Result<Vec<Process>> {
         let redis_server = installed("redis-server", "Argo CD keeps its cache in Redis")?;
-        installed("git", "Argo CD's repository server fetches with it")?;
+        installed("git", "the Argo CD repository server requires git")?;
         let built = build_gitops("argocd", progress).await?;
         self.definitions(&built.join("crds")).await?;
         for object in settings() {

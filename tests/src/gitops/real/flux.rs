@@ -1,4 +1,4 @@
-//! Flux: source-controller and kustomize-controller.
+//! Runs the Flux source-controller and kustomize-controller.
 
 use std::process::Command;
 

@@ -1,4 +1,4 @@
-//! Gitea on loopback, with one repository, and what people do there.
+//! Runs Gitea on loopback with one repository, and edits it through the API.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -74,7 +74,7 @@ impl Gitea {
         files: &[(&str, &str)],
         progress: impl Fn(&str),
     ) -> Result<Self> {
-        installed("git", "Gitea keeps its repositories with it")?;
+        installed("git", "Gitea requires git")?;
         let built = build_gitops("gitea", progress).await?;
         let port = free_port()?;
         let url = format!("https://127.0.0.1:{port}");
@@ -113,13 +113,13 @@ impl Gitea {
         command.arg("web");
         let process = supervisor.spawn("gitea", command)?;
         let authority = reqwest::Certificate::from_pem(authority.as_bytes())
-            .map_err(|e| refused("Gitea's authority is unusable", &e))?;
+            .map_err(|e| refused("invalid Gitea CA certificate", &e))?;
         let http = reqwest::Client::builder()
             .tls_certs_only([authority])
             .no_proxy()
             .timeout(Duration::from_secs(20))
             .build()
-            .map_err(|e| refused("failed to make a client for Gitea", &e))?;
+            .map_err(|e| refused("failed to create a client for Gitea", &e))?;
         let gitea = Self {
             url,
             http,
@@ -143,7 +143,7 @@ impl Gitea {
                 Ok(_) => return Ok(()),
                 Err(error) => {
                     let detail = error.to_string();
-                    deadline.pause("Gitea to answer", &detail).await?;
+                    deadline.pause("Gitea to respond", &detail).await?;
                 }
             }
         }
@@ -199,9 +199,9 @@ impl Gitea {
         let encoded = text_of(&file, "/content")?;
         let content = BASE64
             .decode(encoded)
-            .map_err(|e| refused("Gitea sent a file that is no base64", &e))?;
+            .map_err(|e| refused("Gitea sent a file that is not valid base64", &e))?;
         let text = String::from_utf8(content)
-            .map_err(|e| refused("Gitea sent a file that is no text", &e))?;
+            .map_err(|e| refused("Gitea sent a file that is not valid UTF-8", &e))?;
         Ok(Some((text, text_of(&file, "/sha")?)))
     }
 
@@ -209,7 +209,7 @@ impl Gitea {
     pub async fn text(&self, path: &str) -> Result<String> {
         let file = self.file(path).await?;
         file.map(|(text, _)| text)
-            .ok_or_else(|| BedError::Refused(format!("there is no {path} in Git")))
+            .ok_or_else(|| BedError::Refused(format!("{path} not found in Git")))
     }
 
     /// Commits one file to the deployed branch, where it is not so already.
@@ -232,7 +232,8 @@ impl Gitea {
     pub async fn pulls(&self) -> Result<Vec<PullRequest>> {
         let path = format!("/repos/{REPOSITORY}/pulls?state=all&sort=newest&limit=50");
         let all = self.call(Method::GET, &path, None).await?;
-        serde_json::from_value(all).map_err(|e| refused("Gitea's pull requests are unreadable", &e))
+        serde_json::from_value(all)
+            .map_err(|e| refused("failed to parse Gitea's pull requests", &e))
     }
 
     /// What a pull request changes, as a unified diff.
@@ -278,7 +279,7 @@ impl Gitea {
                 self.call(Method::DELETE, &path, None).await?;
                 // What follows from it Gitea does a moment later: it closes the requests of
                 // that branch, and would close those of a new one of the same name.
-                let what = "the end of a deleted branch";
+                let what = "the branch deletion to complete";
                 until(Duration::from_mins(1), what, async || {
                     match self.deletions().await {
                         Ok(now) if now > before => Ok(()),
@@ -311,7 +312,7 @@ impl Gitea {
         path: &str,
         body: Option<Value>,
     ) -> Result<(StatusCode, Value)> {
-        let told = |e: reqwest::Error| refused(&format!("failed to ask Gitea for {path}"), &e);
+        let told = |e: reqwest::Error| refused(&format!("Gitea request for {path} failed"), &e);
         let mut request = self
             .http
             .request(method, format!("{}/api/v1{path}", self.url))
@@ -340,9 +341,9 @@ fn succeeded(path: &str, status: StatusCode, answer: Value) -> Result<Value> {
 
 fn text_of(answer: &Value, pointer: &str) -> Result<String> {
     let found = answer.pointer(pointer).and_then(Value::as_str);
-    found
-        .map(str::to_owned)
-        .ok_or_else(|| BedError::Refused(format!("Gitea's answer has no {pointer}: {answer}")))
+    found.map(str::to_owned).ok_or_else(|| {
+        BedError::Refused(format!("the Gitea response is missing {pointer}: {answer}"))
+    })
 }
 
 fn refused(what: &str, error: &dyn std::error::Error) -> BedError {

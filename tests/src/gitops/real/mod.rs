@@ -1,8 +1,7 @@
-//! The real parts: Gitea, and Argo CD or Flux as their projects publish them, syncing from it.
+//! Runs real Gitea with real Argo CD or Flux syncing from it.
 //!
-//! Each controller acts by a token of its own ServiceAccount, under the name that the
-//! shipped webhook exempts. The role of that account has every verb of a sync and not
-//! `override`, so that the exemption is what lets it through.
+//! Each controller uses the ServiceAccount that the webhook exempts by default. That account lacks
+//! the verb `override`, so the tests exercise the exemption.
 
 mod argocd;
 mod flux;
@@ -197,7 +196,7 @@ impl RealGitOps {
                 // have taken by then.
                 Err(BedError::Ended { name, log, .. }) if tries < 3 => {
                     progress(&format!(
-                        "{name} ended by itself and is started again:\n{log}"
+                        "{name} exited unexpectedly and is being restarted:\n{log}"
                     ));
                     for process in &self.controllers {
                         process.kill().await?;
@@ -218,7 +217,7 @@ impl RealGitOps {
             for name in [APPROVED, PENDING] {
                 match api.get_opt(name).await {
                     Ok(Some(_)) => {}
-                    Ok(None) => return Err(format!("TalosMachine {name} is not there")),
+                    Ok(None) => return Err(format!("TalosMachine {name} not found")),
                     Err(error) => return Err(error.to_string()),
                 }
             }

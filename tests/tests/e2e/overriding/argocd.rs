@@ -1,4 +1,4 @@
-//! What Argo CD's own objects decide, and what happens where they cannot be read.
+//! Tests Argo CD ownership and revert forecasts, including when its objects are unreadable.
 
 use ichor_api::TalosMachine;
 use ichor_tests::proxy::faults::{Fault, Matcher};
@@ -15,11 +15,7 @@ use super::stage::{Stage, on_stage};
 async fn cannot_tell(stage: &Stage, cause: &str) {
     let editor = stage.bed.client("editor").await.unwrap();
     let refused = stage.until_answered(&editor, 503).await;
-    for part in [
-        "failed to tell who manages TalosMachine",
-        "ConfigMap argocd/argocd-cm",
-        cause,
-    ] {
+    for part in ["TalosMachine m1", "ConfigMap argocd/argocd-cm", cause] {
         assert!(refused.contains(part), "{part}: {refused}");
     }
     let ran = stage
@@ -36,10 +32,8 @@ async fn cannot_tell(stage: &Stage, cause: &str) {
     assert_eq!(stage.new_overrides(before, 1).await.len(), 1);
     let told = stage.events("m1").await;
     assert!(
-        told.iter().any(
-            |note| note.contains("could not be told whether the object is tracked")
-                && note.contains(cause)
-        ),
+        told.iter()
+            .any(|note| note.contains("ConfigMap argocd/argocd-cm") && note.contains(cause)),
         "{told:?}"
     );
 }
@@ -143,11 +137,9 @@ fn with_the_application_unreadable_to_the_person_the_override_works_and_the_fore
         assert_eq!(ran.code, 0, "{ran:?}");
         let record = json_of(&ran);
         assert_eq!(record["action"], "approve-override");
+        assert_eq!(record["revert"]["when"], "cannotTell");
         let notice = record["notice"].as_str().unwrap();
-        assert!(
-            notice.contains("Whether and when Argo CD (Application argocd/infra) reverts this write cannot be told"),
-            "{notice}"
-        );
+        assert!(notice.contains(super::MANAGER), "{notice}");
         assert_eq!(stage.written("m2").await["spec"]["approved"], true);
         stage.new_overrides(before, 1).await;
         // spec.gitops stands in for what the Application would have said.
@@ -177,21 +169,12 @@ fn the_notice_follows_what_the_application_says_of_itself() {
     on_stage(async |stage| {
         stage.grant().await;
         let cases = [
-            (
-                json!({"selfHeal": true}),
-                "reverts this write within seconds",
-            ),
-            (
-                json!({"selfHeal": false}),
-                "reverts this write with the next commit to",
-            ),
-            (
-                json!({"enabled": false}),
-                "is held back: automated sync is switched off",
-            ),
-            (json!(null), "until somebody syncs the Application by hand"),
+            (json!({"selfHeal": true}), "revertedNow"),
+            (json!({"selfHeal": false}), "atNextCommit"),
+            (json!({"enabled": false}), "held"),
+            (json!(null), "stays"),
         ];
-        for (n, (automated, told)) in cases.into_iter().enumerate() {
+        for (n, (automated, when)) in cases.into_iter().enumerate() {
             let patch = json!({"spec": {"syncPolicy": {"automated": automated}}}).to_string();
             let args = [
                 "-n",
@@ -203,9 +186,18 @@ fn the_notice_follows_what_the_application_says_of_itself() {
                 &patch,
             ];
             assert_eq!(stage.kubectl("admin", &args).await.code, 0);
-            let ran = stage.ichor("editor", &["override", "check", "tm/m2"]).await;
+            let ran = stage
+                .ichor("editor", &["override", "check", "tm/m2", "-o", "json"])
+                .await;
             assert_eq!(ran.code, 0, "{ran:?}");
-            assert!(ran.stdout.contains(told), "{told}: {ran:?}");
+            let checked = json_of(&ran);
+            assert_eq!(checked["revert"]["when"], when, "{ran:?}");
+            let told = checked["forecast"]
+                .as_str()
+                .unwrap()
+                .lines()
+                .next()
+                .unwrap();
             // kubectl alone says the same, of the write that it has just made.
             let label = format!("x=told-{n}");
             let write = ["label", "tm", "m2", "--overwrite", &label];

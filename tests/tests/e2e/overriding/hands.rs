@@ -1,4 +1,4 @@
-//! What people do in the tests of the override, and what is seen of it.
+//! Helpers that run kubectl and the plugin as different users, and read the audit trail.
 
 #![allow(dead_code, reason = "each binary uses what it needs")]
 
@@ -187,4 +187,13 @@ impl Stage {
 /// Reads what a command printed as JSON.
 pub fn json_of(ran: &Ran) -> Value {
     serde_json::from_str(&ran.stdout).unwrap_or_else(|e| panic!("{e}: {ran:?}"))
+}
+
+/// Asserts that admission rejected `user` for lacking `override` on a managed machine.
+pub fn assert_needs_override(ran: &Ran, user: &str, machine: &str) {
+    assert_eq!(ran.code, 1, "{ran:?}");
+    let permission = format!("override on talosmachines {machine}");
+    for part in ["[rule: tracked]", super::MANAGER, &permission, user] {
+        assert!(ran.stderr.contains(part), "{part}: {ran:?}");
+    }
 }

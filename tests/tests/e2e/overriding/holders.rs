@@ -1,11 +1,11 @@
-//! Who holds the verb: by a wildcard, by a group, in one namespace only.
+//! Tests the ways to grant the verb `override`: wildcards, groups and namespaced bindings.
 
 use k8s_openapi::api::core::v1::Namespace;
 use kube::Api;
 use kube::api::{DeleteParams, PostParams};
 use serde_json::json;
 
-use super::MANAGER;
+use super::hands::assert_needs_override;
 use super::stage::{Stage, on_stage};
 use crate::common::SOON;
 
@@ -53,10 +53,7 @@ fn a_group_holds_the_verb_for_its_members() {
         assert_eq!(ran.code, 0, "{ran:?}");
         assert_eq!(stage.new_overrides(before, 1).await[0].user, "sre");
         let refused = label(stage, "local", "default").await;
-        assert!(
-            refused.code == 1 && refused.stderr.contains("which local does not hold"),
-            "{refused:?}"
-        );
+        assert_needs_override(&refused, "local", "m1");
     });
 }
 
@@ -87,9 +84,7 @@ fn an_account_whose_name_is_nearly_an_exempt_one_is_not_exempt() {
             })
             .await
             .unwrap();
-            assert_eq!(refused.code, 1, "{name}: {refused:?}");
-            let said = format!("which system:serviceaccount:{name} does not hold");
-            assert!(refused.stderr.contains(&said), "{name}: {refused:?}");
+            assert_needs_override(&refused, name, "m1");
         }
     });
 }
@@ -137,13 +132,8 @@ fn a_role_binding_holds_in_its_own_namespace_only() {
         assert_eq!(ran.code, 0, "{ran:?}");
         stage.new_overrides(before, 1).await;
         let refused = label(stage, "local", "other").await;
-        assert_eq!(refused.code, 1, "{refused:?}");
-        for part in [
-            MANAGER,
-            "on talosmachines m1 in namespace other, which local does not hold",
-        ] {
-            assert!(refused.stderr.contains(part), "{part}: {refused:?}");
-        }
+        assert_needs_override(&refused, "local", "m1");
+        assert!(refused.stderr.contains("-n other"), "{refused:?}");
 
         let machines: Api<ichor_api::TalosMachine> = Api::namespaced(stage.admin.clone(), "other");
         git.host().repository(|r| r.write("main", file, None));

@@ -1,9 +1,10 @@
-//! Who writes while every agent is dead.
+//! Tests who can write while no agent is running.
 
 use std::time::Duration;
 
 use serde_json::json;
 
+use super::hands::json_of;
 use super::stage::on_stage;
 
 #[test]
@@ -49,6 +50,11 @@ fn with_every_agent_dead_git_syncs_a_holder_writes_others_are_refused_and_deleti
         stage.grant().await;
         let ran = label("holder").await;
         assert_eq!(ran.code, 0, "{ran:?}");
+        let ran = stage
+            .ichor("editor", &["reject", "m2", "--override", "-o", "json"])
+            .await;
+        assert_eq!(ran.code, 0, "{ran:?}");
+        assert_eq!(json_of(&ran)["agentConfirmed"], false);
         let delete = ["delete", "tcp", "by-git"];
         let waits = stage.kubectl("admin", &delete).await;
         assert!(

@@ -1,4 +1,4 @@
-//! The plugin from the pull request to the override, and what the list says of it.
+//! Tests the plugin from a pull request through an override to `override list`.
 
 use ichor_tests::gitops::Manager;
 use serde_json::json;
@@ -40,7 +40,8 @@ fn approve_answers_with_a_pull_request_and_override_writes_beside_it() {
             .await;
         assert_eq!(denied.code, 3, "{denied:?}");
         for part in [
-            "permission denied: editor may not override talosmachines.ichor.maesh.dev m2",
+            "talosmachines",
+            "m2",
             "kubectl create rolebinding ichor-override-role-editor --clusterrole=ichor-override-role --user=editor -n default",
         ] {
             assert!(denied.stderr.contains(part), "{part}: {denied:?}");
@@ -55,6 +56,7 @@ fn approve_answers_with_a_pull_request_and_override_writes_beside_it() {
         assert_eq!(ran.code, 0, "{ran:?}");
         let record = json_of(&ran);
         assert_eq!(record["actor"], "editor");
+        assert_eq!(record["agentConfirmed"], true);
         assert_eq!(record["action"], "approve-override");
         assert_eq!(
             record["object"],

@@ -1,4 +1,4 @@
-//! What the API server judges itself, by the shipped ValidatingAdmissionPolicy.
+//! Tests the shipped ValidatingAdmissionPolicy against a real API server.
 
 use ichor_api::TalosConfigPatch;
 use k8s_openapi::api::admissionregistration::v1::ValidatingAdmissionPolicy;
@@ -79,7 +79,7 @@ fn the_api_server_itself_judges_what_needs_no_other_object() {
             (
                 "admin",
                 merge("top/kept", r#"{"spec":{"upgrade":{"image":"b:1"}}}"#),
-                &["never changes"],
+                &["spec", "immutable"],
             ),
             (
                 "admin",
@@ -93,7 +93,7 @@ fn the_api_server_itself_judges_what_needs_no_other_object() {
                     r#"{"metadata":{"finalizers":["example.org/y"]}}"#,
                 ),
                 &[
-                    "takes the verb override on talosconfigpatches held",
+                    "override on talosconfigpatches held",
                     "[rule: finalizer-removal]",
                 ],
             ),
@@ -122,7 +122,7 @@ fn the_api_server_itself_judges_what_needs_no_other_object() {
                     "tm/worker-1",
                     r#"{"metadata":{"finalizers":["ichor.maesh.dev/machine-removal","ichor.maesh.dev/operation"]}}"#,
                 ),
-                &["does not put there", "[rule: finalizer]"],
+                &["[rule: finalizer]"],
             ),
             (
                 "admin",
@@ -156,13 +156,13 @@ fn the_api_server_itself_judges_what_needs_no_other_object() {
             (
                 "local",
                 merge("tm/worker-1", skips),
-                &["whatever their budgets say", "[rule: needs-override]"],
+                &["spec.drain.skipSelector", "[rule: needs-override]"],
             ),
             ("admin", merge("tm/worker-1", skips), &[]),
             (
                 "local",
                 merge("tcl/other", own_nodes),
-                &["the right to delete Nodes here", "[rule: needs-nodes]"],
+                &["[rule: needs-nodes]"],
             ),
             ("admin", merge("tcl/other", own_nodes), &[]),
             (
@@ -179,7 +179,7 @@ fn the_api_server_itself_judges_what_needs_no_other_object() {
                     "tcl/demo",
                     r#"{"spec":{"deletionPolicy":"Reset","kubernetes":{"credentialsSecretRef":{"name":"x"}}}}"#,
                 ),
-                &["to set it, and to delete with it", "[rule: needs-override]"],
+                &["deletionPolicy", "[rule: needs-override]"],
             ),
             (
                 "local",
@@ -189,10 +189,7 @@ fn the_api_server_itself_judges_what_needs_no_other_object() {
             (
                 "local",
                 delete("tcl/other"),
-                &[
-                    "wipes every machine of TalosCluster other",
-                    "[rule: needs-override]",
-                ],
+                &["deletionPolicy", "other", "[rule: needs-override]"],
             ),
             ("admin", delete("tcl/other"), &[]),
             (
@@ -215,10 +212,7 @@ fn the_api_server_itself_judges_what_needs_no_other_object() {
             (
                 "admin",
                 merge("tm/worker-1", owner),
-                &[
-                    "an ownerReference lets the garbage collector",
-                    "[rule: allow-delete]",
-                ],
+                &["ownerReference", "[rule: allow-delete]"],
             ),
             ("admin", collects, &[]),
             (

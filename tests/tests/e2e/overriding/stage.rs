@@ -1,5 +1,5 @@
-//! What each of these tests begins with: `m1` and `m2` as Git has them, no pull request,
-//! nobody but the administrator with the verb.
+//! Resets the cluster before each test: `m1` and `m2` match Git, no pull request is open, and only
+//! the administrator has the verb `override`.
 
 use std::sync::OnceLock;
 

@@ -1,4 +1,4 @@
-//! Plain kubectl: every way to write, without the verb and with it.
+//! Tests every way to write with plain kubectl, with and without the verb `override`.
 
 use ichor_api::TalosMachine;
 use k8s_openapi::api::rbac::v1::{ClusterRole, PolicyRule};
@@ -6,7 +6,7 @@ use kube::Api;
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
 use serde_json::json;
 
-use super::MANAGER;
+use super::hands::assert_needs_override;
 use super::stage::{Stage, on_stage};
 use crate::common::Ran;
 
@@ -87,14 +87,8 @@ fn whoever_lacks_the_verb_is_told_the_manager_and_the_verb_whichever_way_they_wr
         for (way, args) in WAYS {
             for dry in [&[][..], &["--dry-run=server"]] {
                 let ran = write(stage, way, args, dry).await;
-                assert_eq!(ran.code, 1, "{way} {dry:?}: {ran:?}");
-                for part in [
-                    format!("is managed by {MANAGER}"),
-                    "the verb override on talosmachines m1 in namespace default, which editor does not hold".to_owned(),
-                    "(Forbidden)".to_owned(),
-                ] {
-                    assert!(ran.stderr.contains(&part), "{way} {dry:?}: {part}: {ran:?}");
-                }
+                assert!(ran.stderr.contains("(Forbidden)"), "{way} {dry:?}: {ran:?}");
+                assert_needs_override(&ran, "editor", "m1");
             }
         }
         // A file without the finalizer is first of all that: the rule of all machines.
@@ -177,9 +171,7 @@ fn kubectl_edit_is_judged_and_recorded_like_any_other_way() {
         machines.patch("m1", &params, &some).await.unwrap();
         let edit = ["edit", "tm", "m1"];
         let refused = stage.kubectl("editor", &edit).await;
-        assert_eq!(refused.code, 1, "{refused:?}");
-        let said = format!("is managed by {MANAGER}");
-        assert!(refused.stderr.contains(&said), "{refused:?}");
+        assert_needs_override(&refused, "editor", "m1");
         stage.grant().await;
         let before = stage.overrides().await.len();
         let ran = stage.kubectl("editor", &edit).await;
@@ -247,13 +239,7 @@ fn a_holder_deletes_what_git_manages_and_nobody_else_does() {
         let dry = ["delete", "tm", "m3", "--dry-run=server"];
         for args in [&delete[..], &dry] {
             let refused = stage.kubectl("editor", args).await;
-            assert_eq!(refused.code, 1, "{refused:?}");
-            for part in [
-                format!("is managed by {MANAGER}, so it must be deleted in Git"),
-                "the verb override on talosmachines m3 in namespace default, which editor does not hold".to_owned(),
-            ] {
-                assert!(refused.stderr.contains(&part), "{part}: {refused:?}");
-            }
+            assert_needs_override(&refused, "editor", "m3");
         }
         stage.grant().await;
         let before = stage.overrides().await.len();

@@ -1,4 +1,4 @@
-//! What Argo CD does with an override, by how the Application is set.
+//! Compares revert forecasts with what real Argo CD does under each Application setting.
 
 use std::time::Duration;
 
@@ -192,9 +192,8 @@ async fn self_heal(stage: &Stage) {
     stage.until_holds(controller, &[], "default", false).await;
     stage.grant().await;
     let before = stage.overrides().await.len();
-    let approved = stage
-        .approve_told("reverts this write within seconds")
-        .await;
+    let approved = stage.approve_expecting("/when", "revertedNow").await;
+    assert_eq!(approved.forecast_time("notBefore"), None);
     stage.until_reverted(&approved, SECONDS).await;
     // The holder's write is on record, and the controller's is none.
     stage.new_overrides(before, 1).await;
@@ -204,19 +203,13 @@ async fn self_heal(stage: &Stage) {
     assert_eq!(stage.overrides().await.len(), before + 1);
 }
 
-/// The time in "reverts this write at TIME, unless …".
-fn told_time(notice: &str) -> Option<Timestamp> {
-    let (_, rest) = notice.split_once("reverts this write at ")?;
-    rest.split(',').next()?.parse().ok()
-}
-
 async fn self_heal_backs_off(stage: &Stage) {
     stage.grant().await;
     // 0, 2, 6 and 18 s: by the fourth the pause is longer than a command takes.
     let mut told = None;
     for _ in 0..4 {
         let approved = stage.approve().await;
-        told = told_time(&approved.notice);
+        told = approved.forecast_time("notBefore");
         let ahead = told.map_or(0, |at| (at - Timestamp::now()).get_seconds());
         let limit = SECONDS + Duration::from_secs(ahead.try_into().unwrap_or(0));
         stage.until_reverted(&approved, limit).await;
@@ -233,9 +226,7 @@ async fn self_heal_backs_off(stage: &Stage) {
 async fn without_self_heal_any_commit(stage: &Stage) {
     automated(stage, json!({"selfHeal": false})).await;
     stage.grant().await;
-    let approved = stage
-        .approve_told("reverts this write with the next commit to")
-        .await;
+    let approved = stage.approve_expecting("/when", "atNextCommit").await;
     let as_of = stage.approved_as_of().await;
     let seen = refreshed(stage, NAME).await;
     assert_eq!(seen["status"]["sync"]["status"], "OutOfSync");
@@ -258,9 +249,8 @@ async fn without_self_heal_a_commit_that_was_not_synced(stage: &Stage) {
         json!(commit)
     );
     stage.grant().await;
-    let approved = stage
-        .approve_told("reverts this write within seconds")
-        .await;
+    let approved = stage.approve_expecting("/when", "revertedNow").await;
+    assert_eq!(approved.forecast_time("notBefore"), None);
     stage.until_reverted(&approved, SECONDS).await;
 }
 
@@ -269,7 +259,7 @@ async fn generate_paths(stage: &Stage) {
     annotate(stage, NAME, GENERATE_PATHS, Some(".")).await;
     refreshed(stage, NAME).await;
     stage.grant().await;
-    let approved = stage.approve_told("provided that it touches .").await;
+    let approved = stage.approve_expecting("/paths", ".").await;
     let as_of = stage.approved_as_of().await;
     witnessed_commit(stage).await;
     let seen = refreshed(stage, NAME).await;
@@ -289,7 +279,7 @@ async fn switched_off(stage: &Stage) {
     automated(stage, json!({"enabled": false, "selfHeal": true})).await;
     stage.grant().await;
     let approved = stage
-        .approve_told("is held back: automated sync is switched off")
+        .approve_expecting("/hold/cause", "automationOff")
         .await;
     let as_of = stage.approved_as_of().await;
     let commit = witnessed_commit(stage).await;
@@ -305,9 +295,7 @@ async fn switched_off(stage: &Stage) {
 async fn without_automation(stage: &Stage) {
     automated(stage, Value::Null).await;
     stage.grant().await;
-    let approved = stage
-        .approve_told("until somebody syncs the Application by hand")
-        .await;
+    let approved = stage.approve_expecting("/until", "manualSync").await;
     let as_of = stage.approved_as_of().await;
     let commit = witnessed_commit(stage).await;
     let seen = refreshed(stage, NAME).await;
@@ -335,7 +323,7 @@ async fn skip_reconcile(stage: &Stage, value: &str) {
     .unwrap();
     stage.grant().await;
     let approved = stage
-        .approve_told("is held back: annotation argocd.argoproj.io/skip-reconcile")
+        .approve_expecting("/hold/cause", "skipReconcile")
         .await;
     let as_of = stage.approved_as_of().await;
     // A refresh was asked for and is not done, while the witness follows two commits more.
@@ -360,9 +348,8 @@ async fn sync_window(stage: &Stage) {
         json!([{"kind": "deny", "schedule": schedule, "duration": "1h", "applications": [NAME]}]);
     windows(stage, window).await;
     stage.grant().await;
-    let approved = stage
-        .approve_told("its AppProject has sync windows, which may hold that back")
-        .await;
+    let approved = stage.approve().await;
+    approved.assert_caveat("syncWindows");
     let as_of = stage.approved_as_of().await;
     let commit = witnessed_commit(stage).await;
     let seen = refreshed(stage, NAME).await;
@@ -381,9 +368,7 @@ async fn ignored_differences(stage: &Stage) {
         "syncPolicy": {"syncOptions": ["RespectIgnoreDifferences=true"]}}});
     patch(stage, NAME, spec).await;
     stage.grant().await;
-    let approved = stage
-        .approve_told("this write stays while its configuration ignores these fields")
-        .await;
+    let approved = stage.approve_expecting("/until", "noLongerIgnored").await;
     let as_of = stage.approved_as_of().await;
     let commit = witnessed_commit(stage).await;
     until_synced(stage, NAME, &commit).await;
@@ -422,13 +407,8 @@ async fn failed_sync(stage: &Stage) {
     .await
     .unwrap();
     stage.grant().await;
-    let approved = stage.approve().await;
-    for part in [
-        "reverts this write with the next commit to",
-        "its last sync failed, and Argo CD does not try the same commit again by itself",
-    ] {
-        assert!(approved.notice.contains(part), "{}", approved.notice);
-    }
+    let approved = stage.approve_expecting("/when", "atNextCommit").await;
+    approved.assert_caveat("lastSyncFailed");
     let as_of = stage.approved_as_of().await;
     let seen = refreshed(stage, NAME).await;
     assert_eq!(seen["status"]["sync"]["status"], "OutOfSync");

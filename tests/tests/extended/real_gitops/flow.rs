@@ -1,5 +1,4 @@
-//! The whole way over Gitea: the request of one line, the override beside it, the merge,
-//! and the list that says that Git has caught up.
+//! Tests the whole flow against real Gitea: pull request, override, merge and `override list`.
 
 use ichor_tests::gitops::{FILE, PENDING};
 use serde_json::json;

@@ -1,4 +1,4 @@
-//! What Flux does with an override, by how the Kustomization is set.
+//! Compares revert forecasts with what real Flux does under each Kustomization setting.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use kube::api::{DynamicObject, Patch, PatchParams};
 use serde_json::{Value, json};
 
 use super::scenarios::Scenarios;
-use super::stage::{Approved, Stage, on_stage};
+use super::stage::{Stage, on_stage};
 use crate::common::SOON;
 
 const REQUESTED: &str = "reconcile.fluxcd.io/requestedAt";
@@ -151,15 +151,6 @@ pub async fn resume(stage: &Stage, commit: &str) {
     until_applied(stage, NAME, commit).await;
 }
 
-/// The time in "reverts this write at about TIME (every …".
-fn told_time(approved: &Approved) -> Timestamp {
-    let (_, rest) = approved
-        .notice
-        .split_once("reverts this write at about ")
-        .unwrap_or_else(|| panic!("no time is told: {}", approved.notice));
-    rest.split(' ').next().unwrap().parse().unwrap()
-}
-
 async fn interval(stage: &Stage) {
     stage.others_are_refused().await;
     let controller = "system:serviceaccount:flux-system:kustomize-controller";
@@ -168,8 +159,8 @@ async fn interval(stage: &Stage) {
     let before = stage.overrides().await.len();
     // Just after a round: the whole interval is ahead.
     reconciled(stage, &kustomizations(stage), NAME).await;
-    let approved = stage.approve_told("(every 20s)").await;
-    let told = told_time(&approved);
+    let approved = stage.approve_expecting("/within", "20s").await;
+    let told = approved.forecast_time("at").unwrap();
     stage.until_reverted(&approved, INTERVAL + SLACK).await;
     let late = Timestamp::now() - told;
     let (early_by, late_by) = (-5, i64::try_from(SLACK.as_secs()).unwrap());
@@ -187,10 +178,8 @@ async fn long_interval_and_a_commit(stage: &Stage) {
     spec(stage, json!({"interval": "1h"})).await;
     reconciled(stage, &kustomizations(stage), NAME).await;
     stage.grant().await;
-    let approved = stage
-        .approve_told("(every 1h), or at once after a push")
-        .await;
-    let ahead = told_time(&approved) - approved.at;
+    let approved = stage.approve_expecting("/within", "1h").await;
+    let ahead = approved.forecast_time("at").unwrap() - approved.at;
     assert!(ahead.get_seconds() > 3000, "{}", approved.notice);
     let as_of = stage.approved_as_of().await;
     // A fetch that brings nothing new is no reason for a round.
@@ -205,7 +194,7 @@ async fn long_interval_and_a_commit(stage: &Stage) {
 async fn suspended(stage: &Stage) {
     hold(stage).await;
     stage.grant().await;
-    let approved = stage.approve_told("is held back: it is suspended").await;
+    let approved = stage.approve_expecting("/hold/cause", "suspended").await;
     let as_of = stage.approved_as_of().await;
     // While the witness applies a commit, this one answers a request for a round and
     // applies nothing.
@@ -226,7 +215,7 @@ async fn disabled_on_the_object(stage: &Stage) {
         .await;
     assert_eq!(ran.code, 0, "{ran:?}");
     let approved = stage
-        .approve_told("is held back: the object has annotation")
+        .approve_expecting("/hold/cause", "objectAnnotation")
         .await;
     let as_of = stage.approved_as_of().await;
     let commit = stage.git().unrelated_commit().await.unwrap();
@@ -263,9 +252,8 @@ async fn not_ready(stage: &Stage) {
     };
     not_ready().await;
     stage.grant().await;
-    let approved = stage
-        .approve_told("what it cannot apply it does not revert")
-        .await;
+    let approved = stage.approve_with_exit_code(1).await;
+    approved.assert_caveat("notReady");
     let as_of = stage.approved_as_of().await;
     not_ready().await;
     assert_eq!(stage.approved_as_of().await, as_of);

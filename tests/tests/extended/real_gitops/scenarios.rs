@@ -1,5 +1,4 @@
-//! Plays scenarios one after another, each from the same beginning, and counts them. One
-//! that fails does not keep the next from being played.
+//! Runs scenarios in sequence from the same initial state, and continues after a failure.
 
 use std::panic::AssertUnwindSafe;
 use std::time::Instant;

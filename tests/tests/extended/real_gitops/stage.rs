@@ -1,5 +1,5 @@
-//! What each scenario begins with: Git as it was at the beginning and synced, nothing held
-//! back, nobody but the administrator with the verb.
+//! Resets the cluster before each scenario: Git is restored and synced, syncing is not paused, and
+//! only the administrator has the verb `override`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,8 +53,28 @@ pub struct Approved {
     pub at: Timestamp,
     /// The forecast, as it was printed.
     pub notice: String,
+    /// The same forecast as fields.
+    pub revert: Value,
     /// The page of its pull request.
     pub pull_request: String,
+}
+
+impl Approved {
+    pub fn assert_caveat(&self, reason: &str) {
+        let mut caveats = self.revert["caveats"].as_array().into_iter().flatten();
+        assert!(
+            caveats.any(|caveat| caveat["reason"] == reason),
+            "{reason}: {}",
+            self.revert
+        );
+    }
+
+    /// A time in the forecast, if the field is set.
+    pub fn forecast_time(&self, field: &str) -> Option<Timestamp> {
+        self.revert[field]
+            .as_str()
+            .map(|time| time.parse().unwrap())
+    }
 }
 
 impl Stage {
@@ -104,22 +124,23 @@ impl Stage {
 
     /// The holder approves the machine past Git.
     pub async fn approve(&self) -> Approved {
+        self.approve_with_exit_code(0).await
+    }
+
+    /// As [`Self::approve`]. The exit code is 1 if the source does not build.
+    pub async fn approve_with_exit_code(&self, code: i32) -> Approved {
         // The agent or the manager may have written in between, which the plugin says.
         let ran = until(SOON, "the machine to be left alone", async || {
             let args = ["approve", PENDING, "--override", "-o", "json"];
             let ran = self.ichor("editor", &args).await;
-            if ran.code != 0
-                && ran
-                    .stderr
-                    .contains("was changed meanwhile: run the command again")
-            {
+            if ran.code != 0 && ran.stderr.contains("the object has been modified") {
                 return Err(ran.stderr);
             }
             Ok(ran)
         })
         .await
         .unwrap();
-        assert_eq!(ran.code, 0, "{ran:?}");
+        assert_eq!(ran.code, code, "{ran:?}");
         let record = json_of(&ran);
         assert_eq!(record["action"], "approve-override", "{ran:?}");
         assert_eq!(record["actor"], "editor", "{ran:?}");
@@ -130,14 +151,20 @@ impl Stage {
         Approved {
             at: text(&record["time"]).parse().unwrap(),
             notice,
+            revert: record["revert"].clone(),
             pull_request: text(&record["pullRequest"]["url"]),
         }
     }
 
-    /// As [`Self::approve`], where the forecast has these words.
-    pub async fn approve_told(&self, forecast: &str) -> Approved {
+    /// As [`Self::approve`], asserting one field of the forecast.
+    pub async fn approve_expecting(&self, pointer: &str, value: &str) -> Approved {
         let approved = self.approve().await;
-        assert!(approved.notice.contains(forecast), "{}", approved.notice);
+        assert_eq!(
+            approved.revert.pointer(pointer),
+            Some(&json!(value)),
+            "{}",
+            approved.revert
+        );
         approved
     }
 
