@@ -1,6 +1,7 @@
 //! The clients, caches and in-memory state that all controllers share.
 
 use std::collections::{HashMap, HashSet};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
@@ -65,6 +66,8 @@ pub struct Inner {
     pub key: tokio::sync::OnceCell<Key>,
     /// The same of TalosConfigPatches; none before they were listed.
     pub patches: std::sync::RwLock<Option<Arc<Vec<Said>>>>,
+    /// Whether the API server dropped the last restore record, because its CRD lacks the field.
+    pub outdated_crds: AtomicBool,
     wake: mpsc::UnboundedSender<ObjectRef<TalosMachine>>,
     wake_cluster: mpsc::UnboundedSender<ObjectRef<TalosCluster>>,
     memories: Mutex<HashMap<String, Arc<Mutex<Memory>>>>,
@@ -121,6 +124,7 @@ impl Context {
             room: tokio::sync::Semaphore::new(16),
             key: tokio::sync::OnceCell::new(),
             patches: std::sync::RwLock::default(),
+            outdated_crds: AtomicBool::default(),
             wake,
             wake_cluster,
             memories: Mutex::default(),

@@ -10,6 +10,8 @@ mod evidence;
 #[cfg(test)]
 mod tests;
 
+use std::sync::atomic::Ordering;
+
 use ichor_api::TalosCluster;
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{BlockedReason, RESTORED};
@@ -29,12 +31,17 @@ pub(crate) enum Hold {
     Suspected(decide::Suspicion),
     #[error("cannot check whether etcd was restored: {0}")]
     Unreadable(#[from] ReadError),
+    #[error(
+        "the installed CRDs are older than the agent, so an etcd restore cannot be detected. Update the CRDs; for the command, run: kubectl ichor doctor"
+    )]
+    OutdatedCrds,
 }
 
 impl Hold {
     pub(crate) fn reason(&self) -> BlockedReason {
         match self {
             Self::Recorded(_) | Self::Suspected(_) => BlockedReason::Restored,
+            Self::OutdatedCrds => BlockedReason::OutcomeUnknown,
             // As for any other read that fails while the lock is taken.
             Self::Unreadable(_) => BlockedReason::ClusterLockHeld,
         }
@@ -44,6 +51,9 @@ impl Hold {
 /// Checks the cluster before the lock is taken and before each call. Only the cluster controller
 /// writes the record.
 pub(crate) async fn check(ctx: &Context, namespace: &str, name: &str) -> Result<(), Hold> {
+    if ctx.outdated_crds.load(Ordering::Relaxed) {
+        return Err(Hold::OutdatedCrds);
+    }
     let Some(cluster) = ctx.reader.get::<TalosCluster>(namespace, name).await? else {
         return Ok(());
     };

@@ -128,6 +128,7 @@ pub fn standing(
 pub fn begin(status: &mut TalosMachineStatus, step: RemovalStep) {
     let removal = status.removal.get_or_insert_default();
     removal.step = Some(step.as_str().to_owned());
+    removal.blocked_since = None;
     if !removal.steps.iter().any(|s| s.name == step.as_str()) {
         removal.steps.push(RemovalStepStatus {
             name: step.as_str().to_owned(),

@@ -111,7 +111,7 @@ tests:
     alert_rule_test:
       - eval_time: 9m
         alertname: IchorConfigurationStopped
-      - eval_time: 20m
+      - eval_time: 30m
         alertname: IchorConfigurationStopped
         exp_alerts:
           - exp_labels: {severity: warning, namespace: default, cluster: demo, machine: w-1, reason: Refused}

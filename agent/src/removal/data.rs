@@ -18,13 +18,10 @@ pub(super) async fn seen(
     governing: &ClusterState,
     lock_held: bool,
 ) -> Result<Option<Seen>, ReadError> {
-    let waits_for_it = machine
-        .condition(REMOVAL)
-        .is_some_and(|c| c.reason == BlockedReason::LocalData.as_str());
     let is_due = if facts.did(RemovalStep::Drain) {
         !facts.is_control_plane() || facts.did(RemovalStep::LeaveEtcd)
     } else {
-        lock_held || waits_for_it
+        lock_held || is_blocked(machine)
     };
     if !is_due
         || facts.did(RemovalStep::Reset)
@@ -47,6 +44,18 @@ pub(super) async fn seen(
         .map(Some)
 }
 
+fn is_blocked(machine: &TalosMachine) -> bool {
+    machine
+        .condition(REMOVAL)
+        .is_some_and(|c| c.reason == BlockedReason::LocalData.as_str())
+}
+
+/// While this rule blocks, the status keeps naming the data. A long block becomes a hold only when
+/// the storage recovers. Accepting the loss is itself fresh consent.
+pub(super) fn defers_hold(machine: &TalosMachine, checks: &[Check]) -> bool {
+    is_blocked(machine) && (checks.iter().any(|c| !c.passes()) || !accepted(machine).is_empty())
+}
+
 fn accepted(machine: &TalosMachine) -> &str {
     machine
         .annotation(names::ACCEPT_DATA_LOSS)
@@ -62,4 +71,34 @@ pub(super) fn check(machine: &TalosMachine, seen: &Seen) -> Check {
         return cannot_tell(name, seen);
     }
     check
+}
+
+#[cfg(test)]
+mod tests {
+    use ichor_rules::Rule;
+    use kube::ResourceExt as _;
+
+    use super::*;
+
+    #[test]
+    fn storage_that_recovers_by_itself_does_not_renew_consent() {
+        let mut machine: TalosMachine = serde_json::from_value(serde_json::json!({
+            "metadata": {"name": "worker-1"},
+            "spec": {"clusterRef": {"name": "demo"}, "role": "worker", "address": "192.0.2.1"},
+        }))
+        .unwrap();
+        crate::status::standing(
+            machine.status.get_or_insert_default(),
+            None,
+            "LocalData",
+            "",
+        );
+        let blocking = Check::wait(Rule::LocalData, BlockedReason::LocalData, None, "");
+        assert!(defers_hold(&machine, &[blocking]));
+        assert!(!defers_hold(&machine, &[]));
+        machine
+            .annotations_mut()
+            .insert(names::ACCEPT_DATA_LOSS.into(), "*".into());
+        assert!(defers_hold(&machine, &[]));
+    }
 }

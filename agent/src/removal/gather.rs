@@ -281,16 +281,16 @@ pub async fn gather(
     {
         checks.extend(Box::pin(rejoin::rule(ctx, &machine, cluster, &machines)).await);
     }
+    // A dead machine keeps its disk, and one in maintenance mode is already wiped.
+    if !dead && !matches!(target, TargetFact::Maintenance { .. }) {
+        checks.extend(kept.map(|kept| data::check(&machine, &kept)));
+    }
     // Time on hold does not count: the limit starts again when the hold is released.
     let is_held = facts.hold.is_some() && facts.hold != facts.consent.continue_token;
     let is_refused = !is_held && checks.iter().any(|c| !c.passes());
     let removal = machine.status.as_ref().and_then(|s| s.removal.as_ref());
     let refused = removal.and_then(|r| r.blocked_since.as_ref()).map(elapsed);
-    // After that: who accepts a loss by name has said that the removal is to go on. A dead
-    // machine keeps its disk as it is; one in maintenance mode is wiped already.
-    if !dead && !matches!(target, TargetFact::Maintenance { .. }) {
-        checks.extend(kept.map(|kept| data::check(&machine, &kept)));
-    }
+    let refused = refused.filter(|_| !data::defers_hold(&machine, &checks));
     if matches!(memory.drain, DrainFact::TimedOut { .. })
         && drain_moved(kubernetes.as_ref().ok(), &machine, cluster.as_ref(), memory).await
     {

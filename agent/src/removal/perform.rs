@@ -397,7 +397,6 @@ async fn acquire(
         let begun = |status: &mut TalosMachineStatus| {
             again(status, &[RemovalStep::Check, RemovalStep::Drain]);
             finish(status, RemovalStep::Lock);
-            status.removal.get_or_insert_default().blocked_since = None;
             begin(status, RemovalStep::Check);
             moving(
                 status,

@@ -118,7 +118,12 @@ pub(crate) fn update(
     let (value, reason, message) = if record.hold.as_ref()
         == cluster.annotations().get(names::RESUME)
     {
-        *record = advanced(&RestoreDetection::default(), &assessment.evidence);
+        // Acknowledging an outage must not hide a restore that the index reveals later.
+        record.boots.clear();
+        record
+            .raft_index
+            .take_if(|_| suspicion == Suspicion::IndexDecreased);
+        *record = advanced(record, &assessment.evidence);
         let message =
             "an administrator released the work that was held after a possible etcd restore";
         (

@@ -167,3 +167,20 @@ fn an_outage_does_not_erase_the_record() {
     reconcile(cluster, seen("---", None), IDLE);
     assert_eq!(cluster.restore_detection(), record.as_ref());
 }
+
+#[test]
+fn an_acknowledged_outage_keeps_the_recorded_index() {
+    let cluster = &mut recorded("abc");
+    reconcile(cluster, seen("---", None), PENDING);
+    acknowledge(cluster);
+    for _ in 0..2 {
+        assert_eq!(
+            reconcile(cluster, seen("---", None), PENDING),
+            Some(Acknowledged)
+        );
+    }
+    assert_eq!(
+        reconcile(cluster, seen("xyz", Some(3)), IDLE),
+        Some(RaftIndexDecreased)
+    );
+}

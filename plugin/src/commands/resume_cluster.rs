@@ -104,7 +104,14 @@ fn summary(cluster: &TalosCluster, here: &str) -> Vec<String> {
     for work in held {
         let (purpose, command) = alternative(work);
         lines.push(format!("  {}", printable(&work.to_string())));
-        lines.push(format!("    To {purpose} it first: {command}{here}"));
+        lines.push(
+            if cluster.is_torn_down() && work.kind == HeldWorkKind::Removal {
+                "    This removal cannot be canceled, because the TalosCluster is being deleted."
+                    .to_owned()
+            } else {
+                format!("    To {purpose} it first: {command}{here}")
+            },
+        );
     }
     lines
 }

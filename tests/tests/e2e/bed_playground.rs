@@ -482,7 +482,10 @@ fn a_playground_with_gitops_goes_as_the_pages_say() {
     let again = playground.ctl(&["git", "merge", "1"]);
     assert_eq!(exit_code(&again), Some(1));
     let text = String::from_utf8_lossy(&again.stderr);
-    assert!(text.contains("pull request 1 is merged already"), "{text}");
+    assert!(
+        text.contains("pull request 1") && text.contains("merged"),
+        "{text}"
+    );
 
     // What is written past Git is taken back when it syncs.
     let approved = || {

@@ -150,3 +150,37 @@ fn a_power_failure_holds_only_work_that_was_pending() {
         stage.until_stage("worker-1", TalosStage::Maintenance).await;
     });
 }
+
+#[test]
+#[ignore = "make proof: changes a CRD"]
+fn a_crd_that_drops_the_record_blocks_removals() {
+    on_stage(&BED, async |stage| {
+        let rename = async |from: &str, to: &str| {
+            let status = "/spec/versions/0/schema/openAPIV3Schema/properties/status/properties";
+            let patch =
+                format!(r#"[{{"op":"move","from":"{status}/{from}","path":"{status}/{to}"}}]"#);
+            let ran = stage
+                .kubectl(&[
+                    "patch",
+                    "crd/talosclusters.ichor.maesh.dev",
+                    "--type=json",
+                    "-p",
+                    &patch,
+                ])
+                .await;
+            assert_eq!(ran.code, 0, "{ran:?}");
+        };
+        rename("restoreDetection", "other").await;
+        let is_dropped = async || match stage.cluster().await.restore_detection() {
+            None => Ok(()),
+            record => Err(format!("{record:?}")),
+        };
+        stage.wait("the record to be dropped", is_dropped).await;
+        stage.stays("no record", is_dropped).await;
+        stage.delete("worker-1").await;
+        stage.stands("worker-1", "OutcomeUnknown").await;
+        assert_eq!(stage.changing_calls(), [""; 0]);
+        rename("other", "restoreDetection").await;
+        stage.gone("worker-1").await;
+    });
+}

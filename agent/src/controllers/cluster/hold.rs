@@ -1,5 +1,7 @@
 //! Lists the work that an etcd restore holds, and reacts when a hold starts or ends.
 
+use std::sync::atomic::Ordering;
+
 use ichor_api::restore::{HeldWork, HeldWorkKind};
 use ichor_api::{TalosCluster, TalosClusterStatus, TalosConfigPatch, TalosMachine, TalosOperation};
 use ichor_rules::reader::ReadError;
@@ -41,6 +43,8 @@ impl RestoreCheck {
     }
 
     pub(super) async fn react(&self, ctx: &Context, before: &TalosCluster, after: &TalosCluster) {
+        ctx.outdated_crds
+            .store(after.restore_detection().is_none(), Ordering::Relaxed);
         if before.restore_hold() == after.restore_hold() {
             return;
         }

@@ -41,7 +41,7 @@ impl Advisor<'_> {
         let mut machines = self.group.machines.iter();
         let is_past_return = machines.any(|m| name_of(&m.metadata) == name && m.is_past_return());
         match work.kind {
-            HeldWorkKind::Removal if is_past_return => self.run(
+            HeldWorkKind::Removal if is_past_return || self.group.cluster.is_some_and(ichor_api::TalosCluster::is_torn_down) => self.run(
                 format!("The removal of {name} is held, and is too far along to cancel. To see its progress:"),
                 ichor("status", name),
             ),

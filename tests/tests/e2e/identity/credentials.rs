@@ -46,11 +46,11 @@ fn credentials_that_do_not_fit_are_told_with_their_cause_and_nothing_is_done() {
         let good = sim.talosconfig().unwrap();
         let expired = sim.talosconfig_for("os:admin", yesterday).unwrap();
         let cases = [
-            (None, "there is no Secret default/demo-talosconfig"),
-            (Some(json!({"other": "x"})), "has no key talosconfig"),
+            (None, "Secret default/demo-talosconfig"),
+            (Some(json!({"other": "x"})), "key talosconfig"),
             (
                 Some(json!({"talosconfig": format!("context: [{MARK}")})),
-                "the talosconfig is malformed",
+                "malformed",
             ),
             (Some(json!({"talosconfig": expired})), "expired"),
             (

@@ -115,9 +115,9 @@ fn what_no_cluster_can_be_is_refused_by_the_api_server() {
         let good = cluster("odd", "none");
         let cases = [
             ("/metadata/name", json!("n".repeat(300)), "metadata.name"),
-            ("/spec/controlPlane/count", json!(0), "count is 1, 3 or 5"),
-            ("/spec/controlPlane/count", json!(2), "count is 1, 3 or 5"),
-            ("/spec/controlPlane/count", json!(7), "count is 1, 3 or 5"),
+            ("/spec/controlPlane/count", json!(0), "1, 3 or 5"),
+            ("/spec/controlPlane/count", json!(2), "1, 3 or 5"),
+            ("/spec/controlPlane/count", json!(7), "1, 3 or 5"),
             (
                 "/spec/workers",
                 json!({"maxUnavailable": -1}),

@@ -4,7 +4,7 @@ use ichor_api::names;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use kube::Api;
-use kube::api::PostParams;
+use kube::api::{Patch, PatchParams, PostParams};
 use serde_json::json;
 
 use super::BED;
@@ -88,6 +88,16 @@ fn the_only_copy_of_data_is_named_and_wiped_only_once_its_loss_is_accepted() {
             assert!(message.contains(word), "{word}: {message}");
         }
         stage.until_unlocked().await;
+        // The time counts, but accepting the loss is fresh consent however long the block lasted.
+        let removal = stage.machine("worker-1").await.status.unwrap().removal;
+        assert!(removal.unwrap().blocked_since.is_some());
+        let long_ago =
+            Patch::Merge(json!({"status": {"removal": {"blockedSince": "2026-01-01T00:00:00Z"}}}));
+        stage
+            .machines()
+            .patch_status("worker-1", &PatchParams::default(), &long_ago)
+            .await
+            .unwrap();
         // Another claim's name is no consent to this one.
         stage
             .annotate("worker-1", names::ACCEPT_DATA_LOSS, Some("work/other"))

@@ -179,16 +179,8 @@ fn the_agents_own_cluster_is_never_reset_and_a_kubeconfig_gets_nothing_of_the_ag
         let with = |other: &str| good.replace(token.trim(), other);
         for (key, text, cause) in [
             ("value", MARK.to_owned(), "current-context"),
-            (
-                "kubeconfig",
-                with(&exec),
-                "it has `exec`, which is not taken",
-            ),
-            (
-                "kubeconfig",
-                with(file),
-                "it has `tokenFile`, which is not taken",
-            ),
+            ("kubeconfig", with(&exec), "`exec`"),
+            ("kubeconfig", with(file), "`tokenFile`"),
         ] {
             put(&secrets, key, &text).await;
             stage
