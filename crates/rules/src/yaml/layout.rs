@@ -1,10 +1,12 @@
-//! Where the parts of a file stand in its text, by the parser's byte ranges.
+//! Parses YAML into a tree that records the byte range of every node.
 
 use std::ops::Range;
 
 use serde_json::Value;
 
 use granit_parser::{Event, Options, Parser, ScalarStyle, StructureStyle};
+
+use super::limits::{Meter, SIZE};
 
 /// A node and its place.
 #[derive(Debug)]
@@ -13,6 +15,9 @@ pub(super) struct Node {
     /// its last part; a block of text holds the blank lines that follow it.
     pub range: Range<usize>,
     pub kind: Kind,
+    /// The parser's ID of the node's anchor, or 0.
+    pub anchor: usize,
+    pub is_tagged: bool,
 }
 
 /// An entry of a map.
@@ -23,11 +28,18 @@ pub(super) struct Entry {
     pub value: Node,
 }
 
+impl Entry {
+    /// Whether the key is `<<` without quotes.
+    pub fn is_merge(&self) -> bool {
+        self.key == "<<" && self.place.len() == self.key.len()
+    }
+}
+
 #[derive(Debug)]
 pub(super) enum Kind {
     Scalar(String, ScalarStyle),
-    /// `*name`.
-    Alias,
+    /// `*name`, with the ID of its anchor.
+    Alias(usize),
     /// `flow`: in brackets.
     Map {
         flow: bool,
@@ -51,6 +63,28 @@ impl Node {
         }
     }
 
+    /// The value of a key, or the list item with that index.
+    pub fn child(&self, step: &str) -> Option<&Self> {
+        match &self.kind {
+            Kind::List { items, .. } => items.get(step.parse::<usize>().ok()?),
+            _ => self.get(step),
+        }
+    }
+
+    /// This node and all nodes below it.
+    pub fn descendants(&self) -> impl Iterator<Item = &Self> {
+        let mut pending = vec![self];
+        std::iter::from_fn(move || {
+            let node = pending.pop()?;
+            match &node.kind {
+                Kind::Map { entries, .. } => pending.extend(entries.iter().map(|e| &e.value)),
+                Kind::List { items, .. } => pending.extend(items),
+                Kind::Scalar(..) | Kind::Alias(_) => {}
+            }
+            Some(node)
+        })
+    }
+
     pub fn text(&self) -> Option<&str> {
         match &self.kind {
             Kind::Scalar(text, _) => Some(text),
@@ -63,7 +97,7 @@ impl Node {
         fn value(node: &Node) -> Value {
             match &node.kind {
                 Kind::Scalar(text, _) => text.as_str().into(),
-                Kind::Alias => Value::Null,
+                Kind::Alias(_) => Value::Null,
                 Kind::List { items, .. } => items.iter().map(value).collect(),
                 Kind::Map { entries, .. } => {
                     let each = entries.iter().map(|e| (e.key.clone(), value(&e.value)));
@@ -80,6 +114,8 @@ impl Node {
 
 struct Frame {
     start: usize,
+    anchor: usize,
+    is_tagged: bool,
     node: Kind,
     key: Option<(String, Range<usize>)>,
 }
@@ -87,6 +123,12 @@ struct Frame {
 /// The documents of a file that say something. `None`: it has parts that no manifest has, or
 /// cannot be parsed.
 pub(super) fn read(text: &str) -> Option<Vec<Node>> {
+    // Edits find line boundaries by `\n`, so a lone `\r` would hide a line from them.
+    let has_lone_return = text.split('\r').skip(1).any(|rest| !rest.starts_with('\n'));
+    if text.len() > SIZE || has_lone_return {
+        return None;
+    }
+    let mut meter = Meter::default();
     let mut options = Options::default();
     options.emit_anchor_events = true;
     options.set_emit_comments(true);
@@ -97,8 +139,10 @@ pub(super) fn read(text: &str) -> Option<Vec<Node>> {
     let mut events = Parser::new_from_str_with_options(text, options).peekable();
     while let Some(event) = events.next() {
         let (event, span) = event.ok()?;
+        meter.check(&event).ok()?;
         let range = span.byte_range()?;
         let tag = span.tag_start().and_then(|tag| tag.byte_offset());
+        let is_tagged = tag.is_some();
         let mut start = tag.unwrap_or(range.start);
         let begins = matches!(
             event,
@@ -112,28 +156,32 @@ pub(super) fn read(text: &str) -> Option<Vec<Node>> {
                 told = told.max(range.end);
                 continue;
             }
-            Event::MappingStart(style, ..) => {
+            Event::MappingStart(style, anchor, _) => {
                 let flow = style == StructureStyle::Flow;
                 let entries = Vec::new();
                 stack.push(Frame {
                     start,
+                    anchor,
+                    is_tagged,
                     node: Kind::Map { flow, entries },
                     key: None,
                 });
                 continue;
             }
-            Event::SequenceStart(style, ..) => {
+            Event::SequenceStart(style, anchor, _) => {
                 let flow = style == StructureStyle::Flow;
                 let items = Vec::new();
                 stack.push(Frame {
                     start,
+                    anchor,
+                    is_tagged,
                     node: Kind::List { flow, items },
                     key: None,
                 });
                 continue;
             }
             Event::MappingEnd | Event::SequenceEnd => close(stack.pop()?, range.end),
-            Event::Scalar(said, style, ..) => {
+            Event::Scalar(said, style, anchor, _) => {
                 let end = match style {
                     ScalarStyle::Literal | ScalarStyle::Folded => {
                         start = start.min(told + text.get(told..range.start)?.find(['|', '>'])?);
@@ -141,7 +189,7 @@ pub(super) fn read(text: &str) -> Option<Vec<Node>> {
                         start + text.get(start..range.end)?.trim_end_matches(' ').len()
                     }
                     // An absent value is told at the next token; it ends where it begins.
-                    _ => start + text.get(start..range.end)?.trim_end().len(),
+                    _ => start + text.get(start..range.end)?.trim_ascii_end().len(),
                 };
                 told = told.max(end);
                 if let Some(Frame {
@@ -156,11 +204,15 @@ pub(super) fn read(text: &str) -> Option<Vec<Node>> {
                 Node {
                     range: start..end,
                     kind: Kind::Scalar(said.into_owned(), style),
+                    anchor,
+                    is_tagged,
                 }
             }
-            Event::Alias(_) => Node {
+            Event::Alias(anchor) => Node {
                 range,
-                kind: Kind::Alias,
+                kind: Kind::Alias(anchor),
+                anchor: 0,
+                is_tagged,
             },
             _ => continue,
         };
@@ -188,7 +240,20 @@ pub(super) fn read(text: &str) -> Option<Vec<Node>> {
         }
     }
     roots.retain(|root| !root.range.is_empty());
+    // An indented document parses on its own only with the indentation of its first line.
+    for root in &mut roots {
+        let line = line_start(text, root.range.start);
+        if text[line..root.range.start].trim_ascii().is_empty() {
+            root.range.start = line;
+        }
+    }
     Some(roots)
+}
+
+/// The start of the line that contains `at`, after any byte order mark.
+pub(super) fn line_start(text: &str, at: usize) -> usize {
+    let line = text[..at].rsplit('\n').next().unwrap_or_default();
+    at - line.trim_start_matches('\u{feff}').len()
 }
 
 fn close(frame: Frame, end: usize) -> Node {
@@ -203,5 +268,7 @@ fn close(frame: Frame, end: usize) -> Node {
     Node {
         range: frame.start..last.unwrap_or(frame.start).max(frame.start),
         kind: frame.node,
+        anchor: frame.anchor,
+        is_tagged: frame.is_tagged,
     }
 }

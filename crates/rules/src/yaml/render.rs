@@ -1,4 +1,4 @@
-//! Values as YAML that every reader takes for the same thing, and new manifests.
+//! Writes values and manifests so that YAML 1.1 and 1.2 parsers read them alike.
 
 use std::fmt::Write as _;
 
@@ -24,31 +24,38 @@ fn is_plain(text: &str) -> bool {
 pub(super) fn inline(value: &Value) -> String {
     match value {
         Value::String(text) if is_plain(text) => text.clone(),
-        // What JSON leaves as it is and YAML does not take: a line's end to some readers.
-        Value::String(_) => value
-            .to_string()
-            .chars()
-            .map(|c| match c {
-                '\u{7f}'..='\u{9f}' | '\u{2028}' | '\u{2029}' | '\u{feff}' => {
-                    format!("\\u{:04x}", c as u32)
-                }
-                c => c.to_string(),
-            })
-            .collect(),
-        other => other.to_string(),
+        other => json(other),
     }
+}
+
+/// Whether some YAML parser rejects the character or reads it as a line break.
+pub(super) fn needs_escape(c: char) -> bool {
+    c.is_control()
+        || matches!(
+            c,
+            '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}'
+        )
+}
+
+/// A value as JSON that is also valid YAML.
+pub(super) fn json(value: &Value) -> String {
+    let mut out = String::new();
+    for c in value.to_string().chars() {
+        if needs_escape(c) {
+            let _ = write!(out, "\\u{:04x}", u32::from(c));
+        } else {
+            out.push(c);
+        }
+    }
+    out
 }
 
 /// The lines of a text as a block (`|`), `indent` in front of each, behind its header. `None`:
 /// it cannot be one.
 pub(super) fn block(text: &str, indent: &str, end: &str) -> Option<(&'static str, String)> {
     let first = text.trim_start_matches('\n').chars().next()?;
-    let printable = |c: char| {
-        c == '\n'
-            || c == '\t'
-            || !(c.is_control() || matches!(c, '\u{2028}' | '\u{2029}' | '\u{feff}'))
-    };
-    if first == ' ' || first == '\t' || !text.contains('\n') || !text.chars().all(printable) {
+    let printable = |c: char| c == '\n' || c == '\t' || !needs_escape(c);
+    if first == ' ' || first == '\t' || !text.chars().all(printable) {
         return None;
     }
     let mark = match text.len() - text.trim_end_matches('\n').len() {
@@ -113,7 +120,10 @@ fn entries(map: &Map<String, Value>, indent: usize, out: &mut String) {
                 }
             }
             _ => {
-                let text = value.as_str().unwrap_or_default();
+                let text = value
+                    .as_str()
+                    .filter(|text| text.contains('\n'))
+                    .unwrap_or_default();
                 let _ = match block(text, &format!("{pad}  "), "\n") {
                     Some((mark, lines)) => write!(out, " {mark}\n{lines}"),
                     None => writeln!(out, " {}", inline(value)),
