@@ -1,7 +1,7 @@
-//! A Git host on loopback: bare repositories behind git's own program for HTTP, over TLS with
-//! an authority of its own, and beside them the pull requests of GitHub, GitLab or Gitea.
+//! A mock Git host for tests. It serves a bare repository over HTTPS on the loopback address,
+//! with the pull request API of GitHub, GitLab or Gitea.
 //!
-//! Where git itself fails here, so does the test: by a panic.
+//! If `git` itself fails, the mock panics.
 
 mod repository;
 mod requests;
@@ -33,7 +33,7 @@ pub fn kubectl() -> &'static str {
             Ok(built) if built.status.success() => {
                 String::from_utf8_lossy(&built.stdout).trim().to_owned()
             }
-            other => panic!("there is no kubectl: {other:?}"),
+            other => panic!("cannot build kubectl: {other:?}"),
         }
     })
 }

@@ -1,4 +1,4 @@
-//! A bare repository, and what people do with it.
+//! The mock host's bare repository, with helpers to commit, inspect and merge.
 
 use std::fmt::Write as _;
 use std::io::Write as _;
@@ -44,7 +44,7 @@ impl Repository {
             pulls: Vec::new(),
         };
         if let Err(error) = std::fs::create_dir_all(&this.folder) {
-            panic!("no folder for a repository: {error}");
+            panic!("cannot create the repository directory: {error}");
         }
         this.git(&["init", "--quiet", "--bare", "--initial-branch=main"], b"");
         this.git(&["config", "http.receivepack", "true"], b"");
@@ -135,6 +135,11 @@ impl Repository {
         Some(String::from_utf8_lossy(&said).trim().to_owned())
     }
 
+    /// The message of the latest commit on a branch.
+    pub fn message(&self, branch: &str) -> String {
+        self.git(&["log", "-1", "--format=%B", branch, "--"], b"")
+    }
+
     /// The files of a branch.
     pub fn files(&self, branch: &str) -> Vec<String> {
         let all = self.git(&["ls-tree", "-r", "--name-only", branch], b"");
@@ -214,7 +219,7 @@ impl Repository {
     pub fn merge(&mut self, number: u64) -> Result<(), String> {
         let at = self.pulls.iter().position(|pull| pull.number == number);
         let Some(at) = at else {
-            return Err(format!("there is no pull request {number}"));
+            return Err(format!("pull request {number} not found"));
         };
         let Pull {
             branch,
@@ -223,7 +228,7 @@ impl Repository {
             ..
         } = self.pulls[at].clone();
         if state != "open" {
-            return Err(format!("pull request {number} is {state} already"));
+            return Err(format!("pull request {number} is already {state}"));
         }
         let tree = self.try_git(&["merge-tree", "--write-tree", &base, &branch], b"");
         let tree = tree.ok_or_else(|| format!("pull request {number} conflicts with {base}"))?;

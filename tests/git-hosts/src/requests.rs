@@ -1,4 +1,4 @@
-//! The pull requests, in each host's own fields.
+//! The repository and pull request endpoints, in the format of each kind of host.
 
 use serde_json::{Value, json};
 
@@ -6,15 +6,12 @@ use crate::repository::{NAME, Pull, Repository};
 use crate::{Asked, Kind, Reply};
 
 impl Kind {
-    /// Where its requests are.
+    /// The API path of the repository.
     fn path(self) -> String {
         match self {
-            Self::GitHub => format!("/api/v3/repos/{NAME}/pulls"),
-            Self::GitLab => format!(
-                "/api/v4/projects/{}/merge_requests",
-                NAME.replace('/', "%2F")
-            ),
-            Self::Gitea => format!("/api/v1/repos/{NAME}/pulls"),
+            Self::GitHub => format!("/api/v3/repos/{NAME}"),
+            Self::GitLab => format!("/api/v4/projects/{}", NAME.replace('/', "%2F")),
+            Self::Gitea => format!("/api/v1/repos/{NAME}"),
         }
     }
 
@@ -57,6 +54,14 @@ impl Kind {
         web: &str,
     ) -> Option<Reply> {
         let rest = asked.path.strip_prefix(&self.path())?;
+        let (name, requests) = match self {
+            Self::GitLab => ("path_with_namespace", "/merge_requests"),
+            _ => ("full_name", "/pulls"),
+        };
+        if rest.is_empty() {
+            return Some(Reply::json(200, &json!({name: NAME})));
+        }
+        let rest = rest.strip_prefix(requests)?;
         let (bodies, branch, base) = match self {
             Self::GitLab => ("description", "source_branch", "target_branch"),
             _ => ("body", "head", "base"),
@@ -67,10 +72,11 @@ impl Kind {
             ("GET", None) => {
                 // Gitea does not choose by the branch.
                 let wanted = match self {
-                    Self::GitHub => asked
-                        .asks("head")
-                        .split_once(':')
-                        .map(|(_, b)| b.to_owned()),
+                    Self::GitHub => asked.asks("head").split_once(':').map(|(owner, branch)| {
+                        // A previous owner's name matches nothing.
+                        let is_owner = NAME.split('/').next() == Some(owner);
+                        if is_owner { branch } else { "" }.to_owned()
+                    }),
                     Self::GitLab => Some(asked.asks("source_branch")),
                     Self::Gitea => None,
                 };
@@ -80,7 +86,7 @@ impl Kind {
                 Reply::json(200, &ours.map(|pull| self.shown(pull, web)).collect())
             }
             ("POST", None) if repository.head(&text(branch)).is_none() => {
-                Reply::message(422, "there is no such branch")
+                Reply::message(422, "branch not found")
             }
             ("POST", None) => {
                 let (branch, base) = (text(branch), text(base));

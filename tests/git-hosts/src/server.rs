@@ -1,4 +1,4 @@
-//! The host itself: remembers what it was asked, and can be told to misbehave.
+//! The mock host's HTTPS server, which records requests and can inject faults.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -77,6 +77,13 @@ impl Reply {
         }
     }
 
+    /// Adds a header.
+    #[must_use]
+    pub fn header(mut self, name: &str, value: &str) -> Self {
+        self.headers.push((name.to_owned(), value.to_owned()));
+        self
+    }
+
     /// An error as all three hosts say it.
     pub fn message(status: u16, message: &str) -> Self {
         Self::json(status, &json!({"message": message}))
@@ -96,6 +103,10 @@ pub struct State {
     pub faults: Vec<Fault>,
     /// What every request must carry; `None`: nothing is checked.
     pub token: Option<String>,
+    /// The path under which the host is installed, such as `/gitlab`. Other paths return 404.
+    pub prefix: &'static str,
+    /// Whether the API carries out writes but answers them with 502.
+    pub loses_responses: bool,
 }
 
 /// A host on loopback. Dropping it ends it.
@@ -120,7 +131,13 @@ impl Drop for Server {
 pub fn certificates() -> Result<[String; 3], rcgen::Error> {
     let mut authority = CertificateParams::default();
     authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate()?)?;
+    let key = KeyPair::generate()?;
+    // Distinct names let one CA bundle serve several mock hosts.
+    let name = format!("Test CA {:02x?}", &key.public_key_raw()[1..9]);
+    authority
+        .distinguished_name
+        .push(rcgen::DnType::CommonName, name);
+    let authority = CertifiedIssuer::self_signed(authority, key)?;
     let key = KeyPair::generate()?;
     let own = CertificateParams::new(vec!["127.0.0.1".to_owned()])?.signed_by(&key, &authority)?;
     Ok([authority.pem(), own.pem(), key.serialize_pem()])
@@ -158,6 +175,8 @@ impl Server {
             asked: Vec::new(),
             faults: Vec::new(),
             token: None,
+            prefix: "",
+            loses_responses: false,
         }));
         let acceptor = acceptor(&certificate, &key)?;
         let (shared, root) = (Arc::clone(&state), folder.path().to_owned());
@@ -278,9 +297,16 @@ async fn handle(
             value.to_str().unwrap_or_default().to_owned(),
         )
     });
+    let prefix = locked(&state).prefix;
+    let Some(path) = parts.uri.path().strip_prefix(prefix) else {
+        return Response::builder()
+            .status(404)
+            .body(Body::empty())
+            .unwrap_or_default();
+    };
     let asked = Asked {
         method: parts.method.to_string(),
-        path: parts.uri.path().to_owned(),
+        path: path.to_owned(),
         query: url::form_urlencoded::parse(query.as_bytes())
             .into_owned()
             .collect(),
@@ -289,7 +315,7 @@ async fn handle(
     };
     let reply = answer(
         kind,
-        &format!("https://127.0.0.1:{port}"),
+        &format!("https://127.0.0.1:{port}{prefix}"),
         &mut locked(&state),
         &asked,
     );
@@ -326,7 +352,11 @@ fn answer(kind: Kind, web: &str, state: &mut State, asked: &Asked) -> Option<Rep
             .push(("www-authenticate".into(), "Basic realm=\"git\"".into()));
         return Some(reply);
     }
-    kind.answer(asked, &mut state.repository, web)
+    let reply = kind.answer(asked, &mut state.repository, web)?;
+    if state.loses_responses && asked.is_write() {
+        return Some(Reply::message(502, "Bad Gateway"));
+    }
+    Some(reply)
 }
 
 /// The page of a pull request, for whoever follows its link.
