@@ -1,4 +1,4 @@
-//! What is put into the address of a request.
+//! Percent-encodes values for use in URLs.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 

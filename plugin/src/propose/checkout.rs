@@ -1,17 +1,19 @@
-//! A branch of the repository, checked out into a folder that is gone afterwards, with the
-//! person's own Git: their credentials, keys, proxies, authorities, hooks and signatures.
+//! Clones a branch into a temporary directory, and commits and pushes from it.
 //!
-//! What is checked out is somebody else's. Links in it are written as plain files, filters
-//! that fetch do not, and hooks run only from where the person's configuration has them.
+//! The user's Git configuration applies: credentials, keys, proxies, CAs, hooks and signing.
+//! The content is untrusted, so symbolic links become plain files, LFS objects are not fetched,
+//! and hooks inside the repository do not run.
 
 use std::path::{Path, PathBuf};
 
+use ichor_rules::shell;
+use ichor_rules::text::printable;
 use tempfile::TempDir;
 use tokio::process::Command;
 
 use super::process::{command, ended, said};
-use super::remote::{Remote, names_host};
-use super::request::Credential;
+use super::remote::{Remote, names_host, redirected};
+use super::request::{Credential, REDIRECTS};
 use super::{Access, Error};
 
 /// Git, as it is run here.
@@ -153,11 +155,7 @@ impl Checkout {
         let temporary = crate::write::patch_file::temporary(&access.env);
         let folder = tempfile::Builder::new()
             .prefix("ichor-")
-            .tempdir_in(temporary);
-        let folder = folder.map_err(|error| Error::Failed {
-            what: format!("there is no folder for a checkout: {error}"),
-            next: "Set TMPDIR to a folder that can be written to.".to_owned(),
-        })?;
+            .tempdir_in(temporary)?;
         let git = Git::new(access, folder.path().to_owned()).await?;
         remote.check_known(&git.hosts)?;
         let credential = if remote.is_https() {
@@ -172,22 +170,11 @@ impl Checkout {
             credential,
             _folder: folder,
         };
-        let address = checkout.remote.address();
-        let mut args = vec![
-            "clone",
-            "--quiet",
-            "--depth=1",
-            "--single-branch",
-            "--no-tags",
-        ];
-        let branch = branch.map(|branch| format!("--branch={branch}"));
-        args.extend(branch.as_deref());
-        args.extend(["--", &address, "checkout"]);
-        checkout.run(&args).await?;
+        checkout.download(branch).await?;
         checkout.git.folder.push("checkout");
         let head = checkout.run(&["symbolic-ref", "--short", "HEAD"]).await;
         let head = head.map_err(|_| {
-            Error::Impossible("its source is a tag, which no merge moves".to_owned())
+            Error::Impossible("the source is a tag, which a pull request cannot change".to_owned())
         })?;
         head.trim().clone_into(&mut checkout.branch);
         Ok(checkout)
@@ -198,13 +185,75 @@ impl Checkout {
         &self.git.folder
     }
 
-    async fn run(&self, args: &[&str]) -> Result<String, Error> {
+    pub(super) async fn run(&self, args: &[&str]) -> Result<String, Error> {
         self.run_both(args).await.map(|(out, _)| out)
     }
 
-    /// What git said on either stream.
-    async fn run_both(&self, args: &[&str]) -> Result<(String, String), Error> {
-        let git = match &self.credential {
+    /// Clones the branch, following a renamed repository on the same host.
+    async fn download(&mut self, branch: Option<&str>) -> Result<(), Error> {
+        let branch = branch.map(|branch| format!("--branch={branch}"));
+        let mut redirects = 0;
+        loop {
+            let address = self.remote.address();
+            let mut args = vec![
+                "clone",
+                "--quiet",
+                "--depth=1",
+                "--single-branch",
+                "--no-tags",
+            ];
+            args.extend(branch.as_deref());
+            args.extend(["--", &address, "checkout"]);
+            let output = ended(self.command(&args), "").await?;
+            if output.status.success() {
+                return Ok(());
+            }
+            let message = said(&output.stderr);
+            let location = match http_status(&message) {
+                Some(300..400) if redirects < REDIRECTS => self.location().await,
+                _ => None,
+            };
+            let location = location.ok_or_else(|| self.failure("clone", &message))?;
+            let moved = location
+                .as_str()
+                .split_once("/info/refs")
+                .and_then(|(url, _)| Remote::parse(url).ok());
+            let moved = moved.filter(|to| to.is_https() && to.web_host() == self.remote.web_host());
+            self.remote = moved.ok_or_else(|| redirected(&self.remote.page(), &location))?;
+            redirects += 1;
+        }
+    }
+
+    /// Where the host redirects to. Git reports an unfollowed redirect only in its trace.
+    async fn location(&self) -> Option<url::Url> {
+        let address = self.remote.address();
+        let mut git = self.command(&["ls-remote", "--", &address, "HEAD"]);
+        git.env("GIT_TRACE_CURL", "1")
+            .env("GIT_TRACE_CURL_NO_DATA", "1");
+        let output = ended(git, "").await.ok()?;
+        let trace = String::from_utf8_lossy(&output.stderr);
+        let mut headers = trace
+            .lines()
+            .filter_map(|line| line.split_once("<= Recv header: ")?.1.split_once(':'));
+        let (_, location) = headers.rfind(|(name, _)| name.eq_ignore_ascii_case("location"))?;
+        url::Url::parse(&format!("{address}/info/refs"))
+            .ok()?
+            .join(location.trim())
+            .ok()
+    }
+
+    /// Git with the credentials for the repository.
+    fn command(&self, args: &[&str]) -> Command {
+        // After a redirect, git would send `http.extraHeader` and the answer of a catch-all
+        // credential helper to the new host. The second setting outranks the user's own for a URL.
+        let for_url = format!("http.{}.followRedirects=false", self.remote.address());
+        let args = [
+            &["-c", "http.followRedirects=false", "-c", for_url.as_str()][..],
+            args,
+        ]
+        .concat();
+        let args = args.as_slice();
+        match &self.credential {
             None => self.git.command(args),
             // As a helper, which git asks for this host alone: a header goes along to wherever
             // the host redirects. By the environment, since everybody sees arguments.
@@ -218,64 +267,87 @@ impl Checkout {
                 credential.give(&mut git);
                 git
             }
-        };
-        let ended = ended(git, "").await?;
-        if ended.status.success() {
+        }
+    }
+
+    /// Runs git, and returns its standard output and standard error.
+    async fn run_both(&self, args: &[&str]) -> Result<(String, String), Error> {
+        let output = Box::pin(ended(self.command(args), "")).await?;
+        if output.status.success() {
             let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-            return Ok((text(&ended.stdout), text(&ended.stderr)));
+            return Ok((text(&output.stdout), text(&output.stderr)));
         }
         let verb = args.iter().find(|arg| !arg.starts_with('-'));
-        let (verb, page) = (verb.copied().unwrap_or_default(), self.remote.page());
-        let mut what = format!("git {verb} failed for {page}: {}", said(&ended.stderr));
-        match &self.git.access.secret {
-            Err(why) if !why.is_empty() => what = format!("{what} ({why})"),
-            Ok(secret) if !names_host(&secret.host, &self.remote.web_host()) => {
-                what = format!("{what} (its Secret is for {})", secret.host);
+        Err(self.failure(verb.copied().unwrap_or_default(), &said(&output.stderr)))
+    }
+
+    fn failure(&self, verb: &str, message: &str) -> Error {
+        let message = self
+            .credential
+            .as_ref()
+            .map_or_else(|| message.to_owned(), |own| own.redact(message));
+        let failed = format!("git {verb} failed for {}", self.remote.page());
+        let mut what = format!("{failed}: {message}");
+        match (http_status(&message), &self.git.access.secret) {
+            (Some(429), _) => {
+                return Error::Unavailable {
+                    what: format!("{failed}: the rate limit was exceeded (HTTP 429)"),
+                    next: "Wait a few minutes, then run the command again.".to_owned(),
+                };
+            }
+            (Some(500..), _) => return Error::unavailable(what),
+            _ if UNREACHABLE.iter().any(|sign| message.contains(sign)) => {
+                return Error::unavailable(what);
+            }
+            (Some(status @ 300..400), _) => {
+                return Error::Failed {
+                    what: format!("{failed}: the host sent a redirect (HTTP {status}) that Ichor does not follow"),
+                    next: "Use the repository's current URL in spec.gitops.repository and in the Argo CD or Flux source.".to_owned(),
+                };
+            }
+            (_, Err(why)) if !why.is_empty() => what = format!("{what} ({why})"),
+            (_, Ok(secret)) if !names_host(&secret.host, &self.remote.web_host()) => {
+                what = format!(
+                    "{what} (the Secret in spec.gitops.credentialsSecretRef was not used because it is for {})",
+                    secret.host
+                );
             }
             _ => {}
         }
-        Err(Error::Failed {
-            what,
-            next: match verb {
-                "commit" | "push" => {
-                    "Mend what git says, and run the same command again.".to_owned()
-                }
-                _ => format!(
-                    "See what git needs:\n  git ls-remote {}",
-                    self.remote.address()
-                ),
-            },
-        })
-    }
-
-    /// The files that git's patterns choose and that hold all of `words`.
-    pub(super) async fn files(&self, patterns: &[String], words: &[&str]) -> Vec<String> {
-        let mut args = match words {
-            [] => vec!["ls-files", "-z"],
-            _ => vec![
-                "grep",
-                "--no-color",
-                "--cached",
-                "-z",
-                "-l",
-                "-F",
-                "--all-match",
-            ],
+        let next = match verb {
+            "clone" | "fetch" | "ls-remote" => format!(
+                "Check your access to the repository, then run the command again:\n  {}",
+                shell::Command::new("git ls-remote").arg(self.remote.address())
+            ),
+            _ => "Fix the error that git reports, then run the command again.".to_owned(),
         };
-        args.extend(words.iter().flat_map(|word| ["-e", word]));
-        args.push("--");
-        args.extend(patterns.iter().map(String::as_str));
-        // grep fails where it finds nothing.
-        let found = self.run(&args).await.unwrap_or_default();
-        let found = found.split('\0').filter(|path| !path.is_empty());
-        found.map(str::to_owned).collect()
+        Error::Failed { what, next }
     }
 
-    /// Stages `files`; the change as a patch that `git apply` takes.
-    pub(super) async fn stage(&self, files: &[String]) -> Result<String, Error> {
-        let mut args = vec!["--literal-pathspecs", "add", "--all", "--force", "--"];
-        args.extend(files.iter().map(String::as_str));
-        self.run(&args).await?;
+    /// Whether Git still has a file in `directory`. The root always exists.
+    pub(super) async fn has_files(&self, directory: &str) -> Result<bool, Error> {
+        let list = ["--literal-pathspecs", "ls-files", "--", directory];
+        Ok(directory.is_empty() || !self.run(&list).await?.is_empty())
+    }
+
+    /// Whether the checked-out branch already contains `patch`.
+    pub(super) async fn contains(&self, patch: &str) -> bool {
+        let git = self
+            .git
+            .command(&["apply", "--cached", "--check", "--reverse"]);
+        ended(git, patch)
+            .await
+            .is_ok_and(|output| output.status.success())
+    }
+
+    pub(super) async fn stage(&self, file: &str) -> Result<(), Error> {
+        self.run(&["--literal-pathspecs", "add", "--all", "--force", "--", file])
+            .await
+            .map(drop)
+    }
+
+    /// The staged change, in the format of `git apply`.
+    pub(super) async fn staged(&self) -> Result<String, Error> {
         let plain = ["--no-ext-diff", "--no-textconv", "--no-color"];
         let prefixes = ["--src-prefix=a/", "--dst-prefix=b/"];
         self.run(&[&["diff", "--cached"], &plain[..], &prefixes].concat())
@@ -336,6 +408,23 @@ impl Checkout {
         let mut words = said.flat_map(str::split_whitespace);
         Ok(words
             .find(|word| word.starts_with(&page))
-            .map(str::to_owned))
+            .map(|link| printable(link).into_owned()))
     }
+}
+
+/// How curl and ssh report network failures. Git does not translate their messages.
+const UNREACHABLE: [&str; 6] = [
+    "Could not resolve",
+    "Failed to connect",
+    "Connection refused",
+    "Connection reset",
+    "timed out",
+    "Empty reply",
+];
+
+/// The HTTP status in an error message of git.
+fn http_status(message: &str) -> Option<u16> {
+    ["returned error: ", "HTTP "]
+        .into_iter()
+        .find_map(|mark| message.rsplit_once(mark)?.1.get(..3)?.parse().ok())
 }

@@ -1,10 +1,11 @@
-//! Programs of the person's own, run with fixed arguments and no shell.
+//! Runs `git` and `kubectl` without a shell, with limits on time and output.
 
 use std::path::Path;
 use std::process::{Output, Stdio};
 use std::time::Duration;
 
-use tokio::io::AsyncWriteExt as _;
+use ichor_rules::text::is_unprintable;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::Command;
 
 use super::Error;
@@ -12,6 +13,9 @@ use crate::io::Env;
 
 /// A host that says nothing, or a build that does not end.
 const LIMIT: Duration = Duration::from_mins(3);
+
+/// The most output that is read, in MiB.
+const OUTPUT: u64 = 128;
 
 /// The longest message of theirs that is shown.
 const LONGEST: usize = 600;
@@ -42,25 +46,52 @@ pub(super) async fn ended(mut command: Command, input: &str) -> Result<Output, E
         .into_owned();
     let failed = |what: String| Error::Failed {
         what,
-        next: format!("See that {program} runs here, and run the command again."),
+        next: format!("Check that {program} is installed and works, then run the command again."),
     };
     if !input.is_empty() {
         command.stdin(Stdio::piped());
     }
     let mut child = command
         .spawn()
-        .map_err(|error| failed(format!("{program} cannot be run: {error}")))?;
+        .map_err(|error| failed(format!("cannot run {program}: {error}")))?;
     if let Some(mut stdin) = child.stdin.take() {
         // One that ended early reads nothing; its exit says why.
         let _ = stdin.write_all(input.as_bytes()).await;
     }
-    match tokio::time::timeout(LIMIT, child.wait_with_output()).await {
+    let finished = async {
+        let (stdout, stderr) =
+            tokio::try_join!(read(child.stdout.take()), read(child.stderr.take()))?;
+        let status = child.wait().await?;
+        Ok::<_, std::io::Error>(Output {
+            status,
+            stdout,
+            stderr,
+        })
+    };
+    match tokio::time::timeout(LIMIT, finished).await {
+        Ok(Err(error)) if error.kind() == std::io::ErrorKind::FileTooLarge => {
+            Err(Error::CannotTell(format!(
+                "cannot tell what the repository deploys: the output of {program} exceeds {OUTPUT} MiB"
+            )))
+        }
         Ok(output) => output.map_err(|error| failed(format!("{program} failed: {error}"))),
-        Err(_) => Err(failed(format!(
-            "{program} gave no answer within {} s",
-            LIMIT.as_secs()
-        ))),
+        Err(_) => Err(Error::Unavailable {
+            what: format!("{program} timed out after {}s", LIMIT.as_secs()),
+            next: "Run the command again, or make the change in Git manually.".to_owned(),
+        }),
     }
+}
+
+async fn read(stream: Option<impl AsyncRead + Unpin>) -> std::io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    if let Some(stream) = stream {
+        let mut stream = stream.take((OUTPUT << 20) + 1);
+        stream.read_to_end(&mut bytes).await?;
+        if stream.limit() == 0 {
+            return Err(std::io::ErrorKind::FileTooLarge.into());
+        }
+    }
+    Ok(bytes)
 }
 
 /// What a program said of its failure, fit to be shown: others may have written it.
@@ -68,7 +99,7 @@ pub(super) fn said(stderr: &[u8]) -> String {
     let text = String::from_utf8_lossy(stderr);
     let text: String = text
         .chars()
-        .map(|c| if c.is_control() { ' ' } else { c })
+        .map(|c| if is_unprintable(c) { ' ' } else { c })
         .collect();
     let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
     match text.char_indices().nth(LONGEST) {

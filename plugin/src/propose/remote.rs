@@ -1,7 +1,9 @@
-//! The address of a repository, and whether the person knows its host.
+//! Parses repository URLs, and checks that the user trusts the host.
 //!
-//! It comes from a custom resource, and going there offers credentials: whoever writes that
-//! resource must not choose who gets them.
+//! The URL comes from a custom resource, whose author must not be able to choose who receives
+//! the user's credentials.
+
+use ichor_rules::shell::Command;
 
 use super::Error;
 
@@ -34,7 +36,7 @@ impl Remote {
     pub fn parse(url: &str) -> Result<Self, Error> {
         let refuse = |why: &str| {
             Error::Impossible(format!(
-                "{:?} is no repository that can be proposed to: {why}",
+                "cannot use the repository URL {:?}: {why}",
                 ichor_rules::write_plan::shown(url)
             ))
         };
@@ -42,12 +44,13 @@ impl Remote {
             (false, Some((host, path))) if !host.contains('/') => format!("ssh://{host}/{path}"),
             _ => url.to_owned(),
         };
-        let parsed = url::Url::parse(full.trim()).map_err(|_| refuse("it names no host"))?;
+        let parsed =
+            url::Url::parse(full.trim()).map_err(|_| refuse("the host is missing or invalid"))?;
         let user = match parsed.scheme() {
             "https" => None,
             "ssh" if parsed.username().is_empty() => Some("git".to_owned()),
             "ssh" => Some(parsed.username().to_owned()),
-            _ => return Err(refuse("only https and ssh are used")),
+            _ => return Err(refuse("only HTTPS and SSH are supported")),
         };
         let host = parsed.host_str().unwrap_or_default().to_ascii_lowercase();
         let path = parsed.path().trim_matches('/').to_owned();
@@ -63,7 +66,9 @@ impl Remote {
             || !plain(&path, "-._~+/")
             || path.split('/').any(|part| part == "..")
         {
-            return Err(refuse("it has characters that no repository's address has"));
+            return Err(refuse(
+                "the user, host or path is empty or contains unsupported characters",
+            ));
         }
         Ok(Self {
             user,
@@ -124,10 +129,11 @@ impl Remote {
         }
         Err(Error::Failed {
             what: format!(
-                "{host} is only named by an object in the cluster, and would be given your Git credentials"
+                "the Git host {host} is not trusted yet, so your credentials were not sent"
             ),
             next: format!(
-                "If it is your Git host, say so once, and run the command again:\n  git config --global --add ichor.host {host}"
+                "The host name comes from an object in the cluster. If you trust this host, add it and run the command again:\n  {}",
+                Command::new("git config --global --add ichor.host").arg(&host)
             ),
         })
     }
@@ -135,8 +141,27 @@ impl Remote {
 
 /// Whether a variable's value (a host, with a port or not, or a URL) names `host`.
 pub(super) fn names_host(value: &str, host: &str) -> bool {
+    path_on(value, host).is_some()
+}
+
+/// The path in a variable's value, such as `gitlab` in `https://HOST/gitlab`, if it names `host`.
+pub(super) fn path_on<'v>(value: &'v str, host: &str) -> Option<&'v str> {
     let value = value.trim().trim_start_matches("https://");
-    value.trim_end_matches('/').eq_ignore_ascii_case(host)
+    let (own, path) = value.split_once('/').unwrap_or((value, ""));
+    own.eq_ignore_ascii_case(host)
+        .then(|| path.trim_matches('/'))
+}
+
+/// The error for a redirect that is not followed. The query is omitted: it can hold a token.
+pub(super) fn redirected(from: &str, to: &url::Url) -> Error {
+    let (origin, path) = (
+        to.origin().ascii_serialization(),
+        to.path().trim_end_matches("/info/refs"),
+    );
+    Error::Failed {
+        what: format!("{from} redirects to {origin}{path}, and Ichor does not send credentials there"),
+        next: "If the repository has moved, update its URL in spec.gitops.repository and in the Argo CD or Flux source. If the redirect leads to a login page, check your credentials.".to_owned(),
+    }
 }
 
 #[cfg(test)]

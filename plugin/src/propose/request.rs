@@ -1,20 +1,22 @@
-//! The pull request: found, opened, and given another title. Everything else is git's.
+//! Finds, opens and updates pull requests through the API of GitHub, GitLab or Gitea.
 
+mod client;
 mod gitea;
 mod github;
 mod gitlab;
 
-use std::time::Duration;
-
-use http::{Method, StatusCode, header};
+use http::Method;
 use ichor_api::cluster::GitProvider;
+use ichor_rules::text::printable;
 use serde_json::Value;
 
+use self::client::Client;
 use super::checkout::Git;
-use super::process::said;
-use super::remote::{Remote, names_host};
-use super::{Access, Error};
-use crate::proxy;
+use super::remote::{Remote, names_host, path_on};
+use super::{Access, Error, items};
+
+/// How many redirects on the same host are followed.
+pub(super) const REDIRECTS: usize = 5;
 
 /// Pages of a list that are read at most.
 const PAGES: usize = 10;
@@ -38,12 +40,32 @@ pub struct PullRequest {
     pub body: String,
 }
 
+impl PullRequest {
+    pub(super) fn is_open_for(&self, base: &str) -> bool {
+        self.state == "open" && self.base == base
+    }
+}
+
 /// What differs between the hosts.
 trait Api: Send + Sync {
-    /// The address of its API for a repository on `host`.
-    fn root(&self, host: &str, path: &str) -> String;
-    /// The repository's requests, below that.
-    fn requests(&self, path: &str) -> String;
+    /// The API URL of an installation, given as `HOST` or `HOST/PATH`.
+    fn root(&self, installation: &str) -> String;
+    /// Whether a repository's name can have more than two parts.
+    fn has_subgroups(&self) -> bool {
+        false
+    }
+    /// The path of a repository below the API URL.
+    fn repository(&self, name: &str) -> String {
+        format!("/repos/{name}")
+    }
+    /// The field of a repository that holds its current name.
+    fn name_field(&self) -> &'static str {
+        "full_name"
+    }
+    /// The path of the pull requests below a repository.
+    fn requests(&self) -> &'static str {
+        "/pulls"
+    }
     /// The query for those that bring `branch`, the newest first.
     fn query(&self, path: &str, branch: &str) -> String;
     /// One of them; `None` for what is no request of this very repository's.
@@ -71,6 +93,7 @@ fn public(host: &str) -> Option<GitProvider> {
         "github.com" => Some(GitProvider::Github),
         "gitlab.com" => Some(GitProvider::Gitlab),
         "codeberg.org" | "gitea.com" => Some(GitProvider::Gitea),
+        host if github::is_tenant(host) => Some(GitProvider::Github),
         _ => None,
     }
 }
@@ -147,6 +170,14 @@ impl Credential {
         Some(Self { user, token })
     }
 
+    /// Hides the token in a message, because a host can echo what it received.
+    pub fn redact(&self, message: &str) -> String {
+        match self.token.as_str() {
+            "" => message.to_owned(),
+            token => message.replace(token, "***"),
+        }
+    }
+
     /// Puts it where git's helper finds it.
     pub fn give(&self, git: &mut tokio::process::Command) {
         git.env("ICHOR_USER", &self.user)
@@ -157,16 +188,16 @@ impl Credential {
 /// The requests of one repository.
 pub struct Host {
     api: &'static dyn Api,
-    client: reqwest::Client,
-    root: String,
+    client: Client,
+    /// The API URL of the pull requests.
+    url: String,
+    /// The repository's current name.
     path: String,
-    token: String,
-    authorization: String,
 }
 
 impl std::fmt::Debug for Host {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Host({})", self.root)
+        write!(f, "Host({})", self.url)
     }
 }
 
@@ -184,16 +215,44 @@ impl Host {
                 None => return Ok(None),
             },
         };
-        let root = api.root(&host, remote.path());
-        let authorization = api.header(&credential.user, &credential.token);
-        Ok(Some(Self {
-            client: client(git, &root).await?,
-            api,
-            root,
-            path: remote.path().to_owned(),
-            token: credential.token,
-            authorization,
+        let locations = locations(api, &git.access, remote);
+        let client = Client {
+            http: client::connect(git, &locations[0].0).await?,
+            authorization: api.header(&credential.user, &credential.token),
+            credential,
+        };
+        // A renamed repository redirects reads, but filters and writes need its current name.
+        let mut failure = None;
+        for (root, name) in &locations {
+            let url = format!("{root}{}", api.repository(name));
+            match client.send(Method::GET, &url, None).await {
+                Ok(answer) => {
+                    if let Some(path) = answer.unwrap_or_default()[api.name_field()].as_str() {
+                        let url = format!("{root}{}{}", api.repository(path), api.requests());
+                        return Ok(Some(Self {
+                            api,
+                            client,
+                            url,
+                            path: path.to_owned(),
+                        }));
+                    }
+                }
+                Err(error) => failure = failure.or(Some(error)),
+            }
+        }
+        Err(failure.unwrap_or_else(|| Error::Failed {
+            what: format!(
+                "the repository {} was not found through the API at {}",
+                locations[0].1, locations[0].0
+            ),
+            next: CHECK_ACCESS.to_owned(),
         }))
+    }
+
+    fn read(&self, request: &Value) -> Option<PullRequest> {
+        let mut request = self.api.read(request)?;
+        request.url = printable(&request.url).into_owned();
+        Some(request)
     }
 
     /// The requests that bring `branch`, the newest first.
@@ -203,14 +262,10 @@ impl Host {
     pub async fn find(&self, branch: &str) -> Result<Vec<PullRequest>, Error> {
         let mut found = Vec::new();
         for page in 1..=PAGES {
-            let at = format!(
-                "{}?{}&page={page}",
-                self.api.requests(&self.path),
-                self.api.query(&self.path, branch)
-            );
+            let at = format!("?{}&page={page}", self.api.query(&self.path, branch));
             let answer = self.ask(Method::GET, &at, None).await?;
-            let all = answer.as_array().map(Vec::as_slice).unwrap_or_default();
-            let ours = all.iter().filter_map(|request| self.api.read(request));
+            let all = items(&answer);
+            let ours = all.iter().filter_map(|request| self.read(request));
             found.extend(ours.filter(|request| request.branch == branch));
             if all.is_empty() || !found.is_empty() {
                 break;
@@ -231,11 +286,14 @@ impl Host {
         body: &str,
     ) -> Result<PullRequest, Error> {
         let new = self.api.fields(branch, base, title, body);
-        let at = self.api.requests(&self.path);
-        let answer = self.ask(Method::POST, &at, Some(new)).await?;
-        self.api
-            .read(&answer)
-            .ok_or_else(|| self.failed("an answer that is no pull request"))
+        match self.ask(Method::POST, "", Some(new)).await {
+            Ok(answer) => self.read(&answer).ok_or_else(|| self.unexpected()),
+            // The host may have opened the pull request although its response was lost.
+            Err(error) => {
+                let mut all = self.find(branch).await.unwrap_or_default().into_iter();
+                all.find(|request| request.is_open_for(base)).ok_or(error)
+            }
+        }
     }
 
     /// Gives one another title and description.
@@ -251,85 +309,121 @@ impl Host {
         let new = self.api.fields(&request.branch, &request.base, title, body);
         let mut changed = new.as_object().cloned().unwrap_or_default();
         changed.retain(|key, _| matches!(key.as_str(), "title" | "body" | "description"));
-        let at = format!("{}/{}", self.api.requests(&self.path), request.number);
+        let at = format!("/{}", request.number);
         self.ask(self.api.change(), &at, Some(changed.into()))
             .await
             .map(drop)
     }
 
-    fn failed(&self, why: &str) -> Error {
-        // A host may say back what it was sent.
-        let why = said(why.replace(&self.token, "***").as_bytes());
+    fn unexpected(&self) -> Error {
         Error::Failed {
-            what: format!("{} answered: {why}", self.root),
-            next: "See that your token for it may write pull requests, and run the command again."
-                .to_owned(),
+            what: format!(
+                "{} was not found or returned an unexpected response",
+                self.url
+            ),
+            next: CHECK_ACCESS.to_owned(),
         }
     }
 
     async fn ask(&self, method: Method, at: &str, body: Option<Value>) -> Result<Value, Error> {
-        let mut request = self
-            .client
-            .request(method, format!("{}{at}", self.root))
-            .header(header::AUTHORIZATION, &self.authorization)
-            .header(header::ACCEPT, "application/json");
-        if let Some(body) = body {
-            request = request.json(&body);
-        }
-        let told = |error: reqwest::Error| self.failed(&crate::error::chain(&error.without_url()));
-        let answer = request.send().await.map_err(told)?;
-        let status = answer.status();
-        let text = answer.text().await.map_err(told)?;
-        if matches!(status, StatusCode::OK | StatusCode::CREATED) {
-            return serde_json::from_str(&text).map_err(|_| self.failed("no JSON"));
-        }
-        Err(self.failed(&format!("{status} {text}")))
+        let url = format!("{}{at}", self.url);
+        let answer = self.client.send(method, &url, body.as_ref()).await?;
+        answer.ok_or_else(|| self.unexpected())
     }
 }
 
-/// Trusts and goes through what git does. It follows nobody elsewhere: the token is for this
-/// host.
-async fn client(git: &Git, root: &str) -> Result<reqwest::Client, Error> {
-    let problem = |what: String| Error::Failed {
-        what,
-        next: "Mend git's settings: git config --list --show-origin".to_owned(),
-    };
-    // reqwest takes the process's provider; the first one to be installed serves.
-    let _ = rustls::crypto::ring::default_provider().install_default();
-    let mut builder = reqwest::Client::builder()
-        .user_agent(concat!("kubectl-ichor/", env!("CARGO_PKG_VERSION")))
-        .redirect(reqwest::redirect::Policy::none())
-        .timeout(Duration::from_secs(20))
-        .no_proxy();
-    let authority = match git.access.env.get("GIT_SSL_CAINFO") {
-        Some(file) => Some(file.to_owned()),
-        None => git.setting("http.sslCAInfo", root).await,
-    };
-    if let Some(file) = authority {
-        let pem = std::fs::read(&file)
-            .map_err(|e| problem(format!("{file}, git's http.sslCAInfo, cannot be read: {e}")))?;
-        let certificates = reqwest::Certificate::from_pem_bundle(&pem);
-        let certificates = certificates.map_err(|_| {
-            problem(format!(
-                "{file}, git's http.sslCAInfo, holds no certificates"
-            ))
-        })?;
-        builder = builder.tls_certs_merge(certificates);
+/// Hosts answer 404 for a private repository that the token cannot see.
+const CHECK_ACCESS: &str = "Check that the token can access the repository's pull requests and that spec.gitops.provider is correct, then run the command again.";
+
+/// The API URLs and repository names that a repository URL can stand for. Never empty.
+///
+/// In `HOST/a/b/c`, `a` is either a GitLab group or the path under which the host is installed.
+fn locations(api: &dyn Api, access: &Access, remote: &Remote) -> Vec<(String, String)> {
+    let (host, path) = (remote.web_host(), remote.path());
+    let under = |prefix: &str, name: &str| (api.root(&format!("{host}/{prefix}")), name.to_owned());
+    let configured = access
+        .env
+        .get(api.variables(&host).1)
+        .and_then(|value| path_on(value, &host));
+    if let Some(prefix) = configured.filter(|prefix| !prefix.is_empty()) {
+        // An SSH URL does not contain the installation's path.
+        let name = super::files::below(path, prefix).filter(|_| remote.is_https());
+        return vec![under(prefix, name.unwrap_or(path))];
     }
-    let configured = git.setting("http.proxy", root).await;
-    let uri = root.parse::<http::Uri>().unwrap_or_default();
-    if let Some(address) = proxy::choose(configured.as_deref(), &uri, &git.access.env) {
-        let proxy = reqwest::Proxy::all(address);
-        builder =
-            builder.proxy(proxy.map_err(|_| problem("the proxy's address is none".to_owned()))?);
+    let mut all = vec![(api.root(&host), path.to_owned())];
+    if remote.is_https() && public(&host).is_none() {
+        let splits = path
+            .match_indices('/')
+            .map(|(at, _)| under(&path[..at], &path[at + 1..]));
+        all.extend(splits.filter(|(_, name)| name.contains('/')));
     }
-    builder
-        .build()
-        .map_err(|_| problem("no connection can be made".to_owned()))
+    if api.has_subgroups() {
+        all
+    } else {
+        all.split_off(all.len() - 1)
+    }
 }
 
-/// A text of an answer.
 fn text(value: &Value, pointer: &str) -> String {
-    let found = value.pointer(pointer).and_then(Value::as_str);
-    found.unwrap_or_default().to_owned()
+    super::text(value, pointer).to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::io::Env;
+
+    /// Only reads settings. No host is contacted.
+    #[tokio::test]
+    async fn each_host_gets_its_own_api_and_token() {
+        let home = tempfile::tempdir().unwrap();
+        let path = std::env::var("PATH").unwrap();
+        let vars = [
+            ("PATH", path.as_str()),
+            ("GH_TOKEN", "cloud"),
+            ("GH_ENTERPRISE_TOKEN", "server"),
+            ("GH_HOST", "ghe.com.example"),
+            ("GITLAB_TOKEN", "gitlab"),
+            ("GITLAB_HOST", "https://lab.example/tools/"),
+        ];
+        let env = Env {
+            vars: vars.map(|(k, v)| (k.to_owned(), v.to_owned())).into(),
+        };
+        let access = Access {
+            env,
+            interactive: false,
+            provider: None,
+            secret: Err(String::new()),
+        };
+        let git = Git::new(access, home.path().to_owned()).await.unwrap();
+        for (url, root, token) in [
+            ("https://acme.ghe.com/o/r", "api.acme.ghe.com", "cloud"),
+            ("acme@acme.ghe.com:o/r.git", "api.acme.ghe.com", "cloud"),
+            (
+                "https://ghe.com.example/o/r",
+                "ghe.com.example/api/v3",
+                "server",
+            ),
+            (
+                "https://lab.example/tools/o/r",
+                "lab.example/tools/api/v4",
+                "gitlab",
+            ),
+            ("git@lab.example:o/r", "lab.example/tools/api/v4", "gitlab"),
+        ] {
+            let remote = Remote::parse(url).unwrap();
+            let api = api_of(&git.access, &remote.web_host()).unwrap();
+            let expected = (format!("https://{root}"), "o/r".to_owned());
+            assert_eq!(locations(api, &git.access, &remote), [expected]);
+            assert_eq!(
+                Credential::beside_helper(&git, &remote)
+                    .await
+                    .unwrap()
+                    .token,
+                token
+            );
+            // Other organizations have ghe.com hosts too.
+            assert!(remote.check_known(&[]).is_err());
+        }
+    }
 }

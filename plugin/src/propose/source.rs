@@ -1,7 +1,13 @@
-//! From the object that deploys to repository, branch and folder.
+//! Reads the repository, branch and directory from an Argo CD Application or Flux Kustomization.
 
-use ichor_rules::write_plan::{Source as Plan, shown};
+use std::collections::BTreeMap;
+
+use ichor_rules::text::printable;
+use ichor_rules::write_plan::{Source as Plan, same_repository, shown};
 use serde_json::{Map, Value, json};
+
+pub use super::variables::{VariableSource, Variables, variable_sources};
+use super::{items, text};
 
 /// A folder of a branch that documents are deployed from.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -16,10 +22,28 @@ pub struct Source {
     pub files: Files,
     /// What the deploying object adds to the folder's kustomization, as fields of one.
     pub overlay: Map<String, Value>,
-    /// `${name}` in a document is filled in.
-    pub substitutes: bool,
+    /// The variables that Flux substitutes, if `spec.postBuild` is set.
+    pub variables: Option<Variables>,
     /// Namespace of documents that name none.
     pub default_namespace: String,
+    /// The GitRepository's `spec.ignore`.
+    pub ignore: String,
+    /// The directories that the GitRepository's `spec.include` fills from other repositories.
+    pub included: Vec<String>,
+    /// Descriptions of the Application's other sources that are not rendered.
+    pub unrendered: Vec<String>,
+    /// The kind and name of the Application or Kustomization.
+    pub manager: (&'static str, String),
+}
+
+impl Source {
+    /// Names the directory in a message.
+    pub(super) fn directory(&self) -> String {
+        match self.path.as_str() {
+            "" => "the root directory".to_owned(),
+            path => format!("the directory {path}"),
+        }
+    }
 }
 
 /// Which files of a folder without a kustomization are deployed.
@@ -48,27 +72,56 @@ impl Default for Files {
     }
 }
 
-/// Where an object may come from: folders in the order of their object, the last that has it
-/// counts. Or why no folder can be proposed to, in words that go behind "no pull request can
-/// be opened: ".
+/// The directories that an object can come from, or why a pull request cannot change any source.
 pub type Origin = Result<Vec<Source>, String>;
 
-/// The same for the plan of a write.
-pub fn for_plan(origin: &Origin) -> Plan {
-    match origin.as_ref().map(|sources| sources.last()) {
+/// The source for the write plan: the last one in the `declared` repository, or else the last one.
+pub fn for_plan(origin: &Origin, declared: Option<&str>) -> Plan {
+    let is_declared =
+        |source: &&Source| declared.is_some_and(|url| same_repository(&source.repository, url));
+    match origin
+        .as_ref()
+        .map(|all| all.iter().rfind(is_declared).or(all.last()))
+    {
         Ok(Some(source)) => Plan::Documents {
             repository: source.repository.clone(),
             branch: source.branch.clone(),
             path: source.path.clone(),
         },
-        Ok(None) => Plan::Unsuitable("it has no source".to_owned()),
-        Err(why) => Plan::Unsuitable(why.clone()),
+        Ok(None) => {
+            Plan::Unsuitable("the Application has no source that renders manifests".to_owned())
+        }
+        Err(why) => Plan::Unsuitable(printable(why).into_owned()),
     }
 }
 
-fn text<'v>(value: &'v Value, pointer: &str) -> &'v str {
-    let found = value.pointer(pointer).and_then(Value::as_str);
-    found.unwrap_or_default()
+/// The sources in one repository and branch. The others are recorded as unrendered.
+pub fn select(sources: &[Source], repository: &str, branch: Option<&str>) -> Vec<Source> {
+    let (mut selected, others): (Vec<Source>, Vec<Source>) =
+        sources.iter().cloned().partition(|source| {
+            source.branch.as_deref() == branch && same_repository(&source.repository, repository)
+        });
+    let describe =
+        |other: &Source| format!("{} of another repository or branch", other.directory());
+    for source in &mut selected {
+        source.unrendered.extend(others.iter().map(describe));
+    }
+    selected
+}
+
+/// Completes sources that are known only from `spec.gitops`: cleans their paths, and treats
+/// their Flux variables as unknown.
+pub(super) fn normalized(sources: &[Source]) -> Vec<Source> {
+    let mut sources = sources.to_vec();
+    for source in &mut sources {
+        if let Ok(path) = folder(&source.path) {
+            source.path = path;
+        }
+        if source.files == Files::Generated && source.manager.0.is_empty() {
+            source.variables.get_or_insert_with(Variables::unknown);
+        }
+    }
+    sources
 }
 
 fn is_filled(value: Option<&Value>) -> bool {
@@ -110,12 +163,29 @@ pub fn argocd(application: &Value) -> Origin {
             && !is_filled(source.get("path"))
             && !is_filled(source.get("chart"))
     };
-    let (mut found, mut unsuitable) = (Vec::new(), None);
-    for source in sources.iter().filter(|source| !lends(source)) {
+    let (mut found, mut unrendered, mut unsuitable) = (Vec::new(), Vec::new(), None);
+    for (index, source) in sources
+        .iter()
+        .enumerate()
+        .filter(|(_, source)| !lends(source))
+    {
         match argocd_source(source, text(spec, "/destination/namespace")) {
             Ok(source) => found.push(source),
-            Err(why) => unsuitable = unsuitable.or(Some(why)),
+            Err(why) => {
+                unsuitable = unsuitable.or(Some(why));
+                unrendered.push(match text(source, "/chart") {
+                    "" => format!("spec.sources[{index}] of the Application"),
+                    chart => format!("the Helm chart {chart}"),
+                });
+            }
         }
+    }
+    for source in &mut found {
+        source.unrendered.clone_from(&unrendered);
+        source.manager = (
+            "Application",
+            text(application, "/metadata/name").to_owned(),
+        );
     }
     match unsuitable {
         Some(why) if found.is_empty() => Err(why),
@@ -125,31 +195,35 @@ pub fn argocd(application: &Value) -> Origin {
 
 fn argocd_source(source: &Value, namespace: &str) -> Result<Source, String> {
     let (url, path) = (text(source, "/repoURL"), text(source, "/path"));
-    let made_by = "and which value makes this field cannot be told from the object";
+    let generated = |what: String| Err(format!("the source is {what}, which Ichor cannot edit"));
     if is_filled(source.get("chart")) {
-        let chart = text(source, "/chart");
-        let from = shown(url);
-        return Err(format!(
-            "its source is the Helm chart {chart} of {from}, {made_by}"
+        return generated(format!(
+            "the Helm chart {} from {}",
+            text(source, "/chart"),
+            shown(url)
         ));
     }
     if url.is_empty() {
-        return Err("its source has no repoURL".to_owned());
+        return Err("the source has no repoURL".to_owned());
     }
     if url.starts_with("oci://") {
-        return Err(format!("its source is {}, which is not Git", shown(url)));
-    }
-    if is_filled(source.get("helm")) {
-        return Err(format!("its source {path:?} is a Helm chart, {made_by}"));
-    }
-    if let Some(plugin) = source.get("plugin").filter(|p| is_filled(Some(p))) {
-        let name = text(plugin, "/name");
         return Err(format!(
-            "its source {path:?} is rendered by a plugin {name}"
+            "the source is {}, which is not a Git repository",
+            shown(url)
         ));
     }
+    if is_filled(source.get("helm")) {
+        return generated(format!("the Helm chart in {path:?}"));
+    }
+    // An empty `plugin` lets Argo CD discover the plugin.
+    if source["plugin"].is_object() {
+        return generated(match text(source, "/plugin/name") {
+            "" => "the output of an Argo CD plugin".to_owned(),
+            name => format!("the output of the Argo CD plugin {name}"),
+        });
+    }
     if is_filled(source.pointer("/directory/jsonnet")) {
-        return Err(format!("its source {path:?} is a Jsonnet program"));
+        return generated(format!("the Jsonnet program in {path:?}"));
     }
     let mut overlay = overlay(
         source,
@@ -176,13 +250,13 @@ fn argocd_source(source: &Value, namespace: &str) -> Result<Source, String> {
             exclude: text(directory, "/exclude").to_owned(),
         },
         overlay,
-        substitutes: false,
         default_namespace: if namespace.is_empty() {
             "default"
         } else {
             namespace
         }
         .to_owned(),
+        ..Source::default()
     })
 }
 
@@ -194,7 +268,7 @@ pub(super) fn folder(path: &str) -> Result<String, String> {
         .collect();
     if parts.contains(&"..") {
         return Err(format!(
-            "its source's path {path:?} leads out of the repository"
+            "the source path {path:?} is outside the repository"
         ));
     }
     Ok(parts.join("/"))
@@ -204,7 +278,11 @@ pub(super) fn folder(path: &str) -> Result<String, String> {
 /// tag's as well is taken for a branch's: git says whether there is one.
 fn revision(revision: &str) -> Result<Option<String>, String> {
     let revision = revision.trim();
-    let fixed = |what: &str| Err(format!("its source is {what}, which no merge moves"));
+    let fixed = |what: &str| {
+        Err(format!(
+            "the source is {what}, which a pull request cannot change"
+        ))
+    };
     if revision.is_empty() || revision == "HEAD" {
         return Ok(None);
     }
@@ -224,17 +302,22 @@ fn revision(revision: &str) -> Result<Option<String>, String> {
     if revision.contains(['*', '^', '~', '<', '>', '=', '|', ',', ' '])
         || revision.split('.').any(|part| part == "x" || part == "X")
     {
-        return fixed(&format!("whatever tag matches {revision:?}"));
+        return fixed(&format!("the version range {revision:?}"));
     }
     Ok(Some(revision.to_owned()))
 }
 
 /// Where a Flux Kustomization takes its objects from. `repository`: the GitRepository that
-/// its `sourceRef` names, `None` if it is not there.
+/// its `sourceRef` names, `None` if it is not there. `variables`: the data of each of its
+/// [`variable_sources`], `None` if unreadable.
 ///
 /// # Errors
 /// Why that is no folder of a branch.
-pub fn flux(kustomization: &Value, repository: Option<&Value>) -> Origin {
+pub fn flux(
+    kustomization: &Value,
+    repository: Option<&Value>,
+    variables: &[Option<BTreeMap<String, String>>],
+) -> Origin {
     let spec = &kustomization["spec"];
     let kind = text(spec, "/sourceRef/kind");
     let name = format!(
@@ -246,9 +329,11 @@ pub fn flux(kustomization: &Value, repository: Option<&Value>) -> Origin {
         text(spec, "/sourceRef/name")
     );
     if kind != "GitRepository" {
-        return Err(format!("its source is the {kind} {name}, which is not Git"));
+        return Err(format!(
+            "the source is the {kind} {name}, which is not a Git repository"
+        ));
     }
-    let repository = repository.ok_or_else(|| format!("its GitRepository {name} is not there"))?;
+    let repository = repository.ok_or_else(|| format!("the GitRepository {name} was not found"))?;
     let of = |field: &str| text(repository, &format!("/spec/ref/{field}"));
     // In the order in which Flux lets one beat the other.
     let reference = match (
@@ -263,13 +348,13 @@ pub fn flux(kustomization: &Value, repository: Option<&Value>) -> Origin {
         ("", "", "", tag, _) => format!("refs/tags/{tag}"),
         ("", "", range, ..) => {
             return Err(format!(
-                "its source is whatever tag matches {range:?}, which no merge moves"
+                "the source is the version range {range:?}, which a pull request cannot change"
             ));
         }
         ("", name, ..) => name.to_owned(),
         (commit, ..) => {
             return Err(format!(
-                "its source is the commit {commit}, which no merge moves"
+                "the source is the commit {commit}, which a pull request cannot change"
             ));
         }
     };
@@ -287,13 +372,28 @@ pub fn flux(kustomization: &Value, repository: Option<&Value>) -> Origin {
     if let Some(pairs) = spec.pointer("/commonMetadata/labels") {
         overlay.insert("labels".to_owned(), json!([{"pairs": pairs}]));
     }
+    let destination = |include: &Value| match text(include, "/toPath") {
+        "" => folder(text(include, "/repository/name")),
+        path => folder(path),
+    };
+    let included = items(&repository["spec"]["include"])
+        .iter()
+        .map(destination);
     Ok(vec![Source {
         repository: text(repository, "/spec/url").to_owned(),
         branch: revision(&reference)?,
         path: folder(text(spec, "/path"))?,
         files: Files::Generated,
         overlay,
-        substitutes: is_filled(spec.get("postBuild")),
+        variables: is_filled(spec.get("postBuild"))
+            .then(|| Variables::new(kustomization, variables)),
+        ignore: text(repository, "/spec/ignore").to_owned(),
+        included: included.collect::<Result<_, _>>()?,
+        unrendered: Vec::new(),
+        manager: (
+            "Kustomization",
+            text(kustomization, "/metadata/name").to_owned(),
+        ),
         default_namespace: "default".to_owned(),
     }])
 }
@@ -305,7 +405,7 @@ pub fn flux(kustomization: &Value, repository: Option<&Value>) -> Origin {
 pub fn helm_release(release: &Value) -> Origin {
     let of = |key: &str| text(release, key).to_owned();
     Err(format!(
-        "it is made by the HelmRelease {}/{}, and which value makes this field cannot be told from the object",
+        "the source is the chart of HelmRelease {}/{}, which Ichor cannot edit",
         of("/metadata/namespace"),
         of("/metadata/name")
     ))
@@ -345,28 +445,20 @@ mod tests {
     fn what_no_merge_moves_and_what_a_program_renders_is_refused_by_name() {
         let commit = "0123456789abcdef0123456789abcdef01234567";
         for (source, said) in [
-            (json!({"targetRevision": "refs/tags/v1"}), "the tag v1"),
+            (json!({"targetRevision": "refs/tags/v1"}), "v1"),
             (json!({"targetRevision": commit}), commit),
-            (
-                json!({"targetRevision": "1.x"}),
-                "whatever tag matches \"1.x\"",
-            ),
-            (json!({"targetRevision": ">=1 <2"}), "whatever tag"),
-            (
-                json!({"chart": "ichor"}),
-                "Helm chart ichor of charts.example/x",
-            ),
-            (
-                json!({"helm": {"releaseName": "x"}}),
-                "\"p\" is a Helm chart",
-            ),
-            (json!({"plugin": {"name": "cue"}}), "a plugin cue"),
+            (json!({"targetRevision": "1.x"}), "1.x"),
+            (json!({"targetRevision": ">=1 <2"}), ">=1 <2"),
+            (json!({"chart": "ichor"}), "charts.example/x"),
+            (json!({"helm": {"releaseName": "x"}}), "Helm"),
+            (json!({"plugin": {"name": "cue"}}), "cue"),
+            (json!({"plugin": {}}), "plugin"),
             (
                 json!({"directory": {"jsonnet": {"libs": ["x"]}}}),
                 "Jsonnet",
             ),
-            (json!({"repoURL": "oci://me:hunter2@x/y"}), "not Git"),
-            (json!({"path": "../x"}), "leads out"),
+            (json!({"repoURL": "oci://me:hunter2@x/y"}), "oci://x/y"),
+            (json!({"path": "../x"}), "../x"),
         ] {
             let mut whole = json!({"repoURL": "me:hunter2@charts.example/x", "path": "p"});
             for (key, value) in source.as_object().unwrap() {
@@ -402,7 +494,7 @@ mod tests {
         };
         let with = |reference: Value| {
             let repository = json!({"spec": {"url": "u", "ref": reference}});
-            flux(&kustomization("GitRepository"), Some(&repository))
+            flux(&kustomization("GitRepository"), Some(&repository), &[])
         };
         for (reference, branch) in [
             (json!({"branch": "main"}), "main"),
@@ -412,26 +504,20 @@ mod tests {
             let source = with(reference).unwrap().remove(0);
             assert_eq!(source.branch.as_deref(), Some(branch));
             assert_eq!(
-                (&source.overlay["namespace"], source.substitutes),
+                (&source.overlay["namespace"], source.variables.is_some()),
                 (&json!("talos"), true)
             );
         }
         for (reference, said) in [
-            (json!({"branch": "main", "commit": "abc"}), "commit abc"),
-            (json!({"branch": "main", "tag": "v1"}), "tag v1"),
-            (json!({"semver": ">1", "tag": "v1"}), "matches \">1\""),
-            (
-                json!({"name": "refs/pull/1/head"}),
-                "reference refs/pull/1/head",
-            ),
+            (json!({"branch": "main", "commit": "abc"}), "abc"),
+            (json!({"branch": "main", "tag": "v1"}), "v1"),
+            (json!({"semver": ">1", "tag": "v1"}), ">1"),
+            (json!({"name": "refs/pull/1/head"}), "refs/pull/1/head"),
         ] {
             let why = with(reference).unwrap_err();
             assert!(why.contains(said), "{why}");
         }
-        let why = flux(&kustomization("Bucket"), None).unwrap_err();
-        assert_eq!(
-            why,
-            "its source is the Bucket flux-system/fleet, which is not Git"
-        );
+        let why = flux(&kustomization("Bucket"), None, &[]).unwrap_err();
+        assert!(why.contains("Bucket flux-system/fleet"), "{why}");
     }
 }

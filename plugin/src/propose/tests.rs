@@ -1,12 +1,14 @@
-//! Changes to repositories as people lay them out, on a Git host of its own.
+//! Tests of proposals against a mock Git host, with the real `git` and `kubectl`.
 
+mod hosts;
+mod layouts;
 mod random;
 
 use ichor_api::cluster::GitProvider;
 use ichor_git_hosts::{Kind, Server};
 use serde_json::{Value, json};
 
-use super::source::{Files, Source};
+use super::source::{Files, Source, Variables};
 use super::*;
 
 /// A host, and a person who gets there.
@@ -94,6 +96,14 @@ fn source(path: &str, files: Files) -> Source {
     }
 }
 
+/// The type of an error and the file that it names, without its wording.
+fn reason(error: &Error) -> String {
+    match error {
+        Error::Manual { file, cause } => format!("{file}: {cause:?}"),
+        other => format!("{other:?}"),
+    }
+}
+
 /// What comes of approving `name`: the lines that change, or why none do.
 async fn outcome(
     bed: &Bed,
@@ -108,7 +118,7 @@ async fn outcome(
     let prepared = checkout
         .prepare(std::slice::from_ref(source), &object(name), work)
         .await;
-    let prepared = prepared.map_err(|error| error.to_string())?;
+    let prepared = prepared.map_err(|error| reason(&error))?;
     let lines = prepared.patch.lines().filter(|line| {
         line.starts_with(['+', '-']) && !line.starts_with("+++") && !line.starts_with("---")
             || line.starts_with("+++ b/")
@@ -153,7 +163,7 @@ async fn one_machine_is_approved_where_one_is_meant_and_else_nothing() {
     let chart = [
         (
             "apps/kustomization.yaml",
-            "resources: [m]\nhelmCharts: [{name: x, repo: 'https://charts.example'}]\n",
+            "resources: [m]\nhelmCharts: [{name: x, version: 1.0.0}]\n",
         ),
         ("apps/m/kustomization.yaml", "resources: [m.yaml]\n"),
         ("apps/m/m.yaml", m1.as_str()),
@@ -168,7 +178,7 @@ async fn one_machine_is_approved_where_one_is_meant_and_else_nothing() {
             .concat(),
         )
     };
-    let outside = "base/m.yaml is outside of apps: whatever else is built from it changes too.";
+    let remote = format!("resources: [m.yaml, '{}/base?ref=v1']\n", bed.url());
     for (files, name, expected) in [
         (
             &[("apps/m.yaml", both.as_str())][..],
@@ -179,42 +189,36 @@ async fn one_machine_is_approved_where_one_is_meant_and_else_nothing() {
         (
             &[("apps/m.yaml", &m1), ("apps/n.yaml", &m1)],
             "m1",
-            Err("already registered id"),
+            Err("CannotTell"),
         ),
+        (&[("apps/m.yaml", &m1)], "m3", Err("NotInGit")),
         (
-            &[("apps/m.yaml", &m1)],
-            "m3",
-            Err("deploys no TalosMachine default/m3"),
+            &[("apps/m.yaml", &sops)],
+            "m1",
+            Err("apps/m.yaml: Encrypted"),
         ),
-        (&[("apps/m.yaml", &sops)], "m1", Err("encrypted with SOPS")),
         (
             &[("apps/Chart.yaml", "name: x\n"), ("apps/m.yaml", &m1)],
             "m1",
-            Err("is a Helm chart"),
+            Err("Impossible"),
         ),
         (
             &[("apps/kustomization.yaml", &own), ("apps/m.yaml", &both)],
             "m1",
-            Err("a patch or a component sets it"),
+            Err(r#"apps/kustomization.yaml: OtherObjects(["TalosMachine m2"])"#),
         ),
-        (&component, "m1", Err("a patch or a component sets it")),
+        (&component, "m1", Err("c/kustomization.yaml: BroadPatch")),
         (
             &shared,
             "a-m1",
-            Err("would change TalosMachine b-m1 as well"),
+            Err(r#"base/m.yaml: OtherObjects(["TalosMachine b-m1"])"#),
         ),
-        (&shared[1..], "a-m1", Err("deploys no")),
+        (&shared[1..], "a-m1", Err("NotInGit")),
         (&chart, "m1", one("apps/m/m.yaml")),
         (
-            &[
-                (
-                    "apps/kustomization.yaml",
-                    "resources: [m.yaml, 'https://github.com/a/b?ref=v1']\n",
-                ),
-                ("apps/m.yaml", &m1),
-            ],
+            &[("apps/kustomization.yaml", &remote), ("apps/m.yaml", &m1)],
             "m1",
-            Err("does not build"),
+            one("apps/m.yaml"),
         ),
     ] {
         let told = outcome(&bed, files, &docs(), name, &approved()).await;
@@ -235,7 +239,8 @@ async fn one_machine_is_approved_where_one_is_meant_and_else_nothing() {
     let lines = outcome(&bed, &overlay, &docs(), "a-m1", &approved())
         .await
         .unwrap();
-    assert_eq!(lines[1..], [APPROVED[0], APPROVED[1], outside]);
+    assert_eq!(lines[1..3], APPROVED);
+    assert!(lines[3].contains("base/m.yaml"), "{lines:?}");
 }
 
 #[tokio::test]
@@ -268,10 +273,10 @@ async fn what_the_managers_object_adds_counts() {
     let why = outcome(&bed, &files, &component, "m1", &approved())
         .await
         .unwrap_err();
-    assert!(why.contains("a patch or a component sets it"), "{why}");
+    assert!(why.contains("c/kustomization.yaml: BroadPatch"), "{why}");
     let filled = m1.replace("false", "${approved}");
     let mut source = flux(json!({}));
-    source.substitutes = true;
+    source.variables = Some(Variables::default());
     let why = outcome(
         &bed,
         &[("apps/m.yaml", &filled)],
@@ -280,7 +285,7 @@ async fn what_the_managers_object_adds_counts() {
         &approved(),
     )
     .await;
-    assert!(why.unwrap_err().contains("which Flux fills in"));
+    assert!(why.unwrap_err().contains("apps/m.yaml: Variable"));
 }
 
 #[tokio::test]
@@ -306,14 +311,14 @@ async fn a_document_goes_with_its_file_and_its_line_or_not_at_all() {
         ("apps/kustomization.yaml", "resources: [m1.yaml]\n"),
         files[1],
     ];
-    let why = outcome(&bed, &alone, &docs(), "m1", &Work::Remove)
+    let lines = outcome(&bed, &alone, &docs(), "m1", &Work::Remove)
         .await
-        .unwrap_err();
-    assert!(why.contains("does not build"), "{why}");
+        .unwrap();
+    assert!(lines.contains(&"+resources: []".to_owned()), "{lines:?}");
     let why = outcome(&bed, &files[1..2], &docs(), "m1", &Work::Remove)
         .await
         .unwrap_err();
-    assert!(why.contains("nothing else is in \"apps\""), "{why}");
+    assert_eq!(why, "apps/m1.yaml: LastFile");
     assert_eq!(
         outcome(&bed, &files, &docs(), "m9", &Work::Remove)
             .await

@@ -1,4 +1,4 @@
-//! Gitea and Forgejo, codeberg.org among them.
+//! The pull request API of Gitea and Forgejo, including codeberg.org.
 
 use base64::Engine as _;
 use http::Method;
@@ -8,22 +8,9 @@ use super::{Api, PullRequest, text};
 
 pub(super) struct Gitea;
 
-/// Owner and name; what stands before them is the installation's own path.
-fn split(path: &str) -> (&str, &str) {
-    let at = path.rmatch_indices('/').nth(1);
-    at.map_or(("", path), |(at, _)| (&path[..at], &path[at + 1..]))
-}
-
 impl Api for Gitea {
-    fn root(&self, host: &str, path: &str) -> String {
-        match split(path).0 {
-            "" => format!("https://{host}/api/v1"),
-            below => format!("https://{host}/{below}/api/v1"),
-        }
-    }
-
-    fn requests(&self, path: &str) -> String {
-        format!("/repos/{}/pulls", split(path).1)
+    fn root(&self, installation: &str) -> String {
+        format!("https://{installation}/api/v1")
     }
 
     fn query(&self, _: &str, _: &str) -> String {

@@ -1,4 +1,4 @@
-//! GitHub: github.com and Enterprise.
+//! The pull request API of github.com, GitHub Enterprise Cloud and GitHub Enterprise Server.
 
 use http::Method;
 use serde_json::{Value, json};
@@ -8,16 +8,19 @@ use crate::percent::encode;
 
 pub(super) struct GitHub;
 
-impl Api for GitHub {
-    fn root(&self, host: &str, _: &str) -> String {
-        match host {
-            "github.com" => "https://api.github.com".to_owned(),
-            host => format!("https://{host}/api/v3"),
-        }
-    }
+/// Whether `host` is `NAME.ghe.com`: GitHub Enterprise Cloud with data residency.
+pub(super) fn is_tenant(host: &str) -> bool {
+    host.strip_suffix(".ghe.com")
+        .is_some_and(|name| !name.contains(['.', '/']))
+}
 
-    fn requests(&self, path: &str) -> String {
-        format!("/repos/{path}/pulls")
+impl Api for GitHub {
+    fn root(&self, installation: &str) -> String {
+        if installation == "github.com" || is_tenant(installation) {
+            format!("https://api.{installation}")
+        } else {
+            format!("https://{installation}/api/v3")
+        }
     }
 
     fn query(&self, path: &str, branch: &str) -> String {
@@ -53,10 +56,10 @@ impl Api for GitHub {
         Method::PATCH
     }
 
-    // As GitHub's own gh has them: github.com's token never goes to another host.
+    // As in the gh CLI, GH_TOKEN goes only to hosts that GitHub operates.
     fn variables(&self, host: &str) -> (&'static [&'static str], &'static str) {
         match host {
-            "github.com" => (&["GH_TOKEN", "GITHUB_TOKEN"], ""),
+            host if host == "github.com" || is_tenant(host) => (&["GH_TOKEN", "GITHUB_TOKEN"], ""),
             _ => (
                 &["GH_ENTERPRISE_TOKEN", "GITHUB_ENTERPRISE_TOKEN"],
                 "GH_HOST",

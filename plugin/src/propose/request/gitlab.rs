@@ -1,4 +1,4 @@
-//! GitLab: gitlab.com and self-managed.
+//! The merge request API of gitlab.com and self-managed GitLab.
 
 use http::Method;
 use serde_json::{Value, json};
@@ -9,12 +9,24 @@ use crate::percent::encode;
 pub(super) struct GitLab;
 
 impl Api for GitLab {
-    fn root(&self, host: &str, _: &str) -> String {
-        format!("https://{host}/api/v4")
+    fn root(&self, installation: &str) -> String {
+        format!("https://{installation}/api/v4")
     }
 
-    fn requests(&self, path: &str) -> String {
-        format!("/projects/{}/merge_requests", encode(path))
+    fn has_subgroups(&self) -> bool {
+        true
+    }
+
+    fn repository(&self, name: &str) -> String {
+        format!("/projects/{}", encode(name))
+    }
+
+    fn name_field(&self) -> &'static str {
+        "path_with_namespace"
+    }
+
+    fn requests(&self) -> &'static str {
+        "/merge_requests"
     }
 
     fn query(&self, _: &str, branch: &str) -> String {

@@ -1,6 +1,5 @@
-//! Random repositories. After each proposal all that is deployed is built from the branch
-//! before and after, by other means: it differs in the intended field alone, or nothing was
-//! proposed.
+//! Proposes changes to random repositories, and checks with an independent build that only the
+//! intended field changes.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -39,6 +38,8 @@ fn document(random: &mut StdRng, name: &str) -> String {
         "approved: 'false'",
         "approved: ${APPROVED}",
         "role: worker",
+        "approved: &no false\n  paused: *no",
+        "paused: &no false\n  approved: *no",
     ];
     let patch = [
         "patch: |\n    machine:\n      a: 1\n\n",
@@ -89,7 +90,8 @@ fn repository(random: &mut StdRng) -> Repository {
             text.truncate(text.trim_end().len());
         }
         files.insert(format!("{base}/f{file}.yaml"), text);
-        let _ = writeln!(listed, "- f{file}.yaml");
+        let dot = ["", "./"].choose(random).unwrap();
+        let _ = writeln!(listed, "- {dot}f{file}.yaml");
     }
     let has_layers = base == "base" || random.random_bool(0.5);
     let mut prefix = String::new();
@@ -141,7 +143,7 @@ fn repository(random: &mut StdRng) -> Repository {
         names: names.iter().map(|name| format!("{prefix}{name}")).collect(),
         source: Source {
             overlay,
-            substitutes: is_flux && random.random_bool(0.5),
+            variables: (is_flux && random.random_bool(0.5)).then(Variables::default),
             ..source(
                 "apps",
                 if is_flux {
@@ -232,15 +234,20 @@ async fn one(bed: &Bed, seed: u64) -> bool {
         .map(|(path, text)| (path.as_str(), text.as_str()))
         .collect();
     let checkout = bed.checkout(&format!("random-{seed}"), &files).await;
-    let Ok(prepared) = checkout
+    let prepared = match checkout
         .prepare(std::slice::from_ref(&source), &object(name), &work)
         .await
-    else {
-        return false;
+    {
+        Ok(prepared) => prepared,
+        Err(Error::Manual { file, .. }) if files.iter().any(|(path, _)| *path == file) => {
+            return false;
+        }
+        Err(error) => panic!("seed {seed}, {name}: {error}"),
     };
-    if prepared.patch.is_empty() {
-        return false;
-    }
+    assert!(
+        !prepared.patch.is_empty(),
+        "seed {seed}: {name} is in Git and needs the change"
+    );
     let folder = tempfile::tempdir().unwrap();
     let git = |args: &[&str]| {
         let mut git = std::process::Command::new("git");
