@@ -98,6 +98,7 @@ async fn until_unpatched(stage: &Stage, name: &str) {
 /// Serves each release's schemas under a separate API group, so that the API server validates.
 #[test]
 fn every_fixture_is_valid_under_the_schema_of_its_release() {
+    let placeholder = regex::Regex::new(r"\$\{([A-Za-z.]+)\}").unwrap();
     let directory = |path: &std::path::Path| {
         fs::read_dir(path)
             .unwrap()
@@ -135,7 +136,6 @@ fn every_fixture_is_valid_under_the_schema_of_its_release() {
             )
             .await;
 
-            let placeholder = regex::Regex::new(r"\$\{([A-Za-z.]+)\}").unwrap();
             let name = |found: &regex::Captures<'_>| found[1].to_lowercase();
             let mut objects = Vec::new();
             for file in directory(release)
