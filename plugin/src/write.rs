@@ -7,6 +7,7 @@
 pub mod admission;
 pub mod audit;
 pub mod content;
+mod diff;
 pub mod failure;
 pub mod flow;
 pub mod gather;
@@ -34,6 +35,15 @@ pub enum Write {
 }
 
 impl Write {
+    /// The new `spec.patch`, if the write sets it.
+    fn patch_text(&self) -> Option<&str> {
+        let change = self
+            .changes()
+            .iter()
+            .find(|change| change.path == ["spec", "patch"]);
+        change?.value.as_str()
+    }
+
     /// The fields that change; none of a deletion.
     pub fn changes(&self) -> &[Change] {
         match self {

@@ -174,7 +174,6 @@ async fn find(
         Ok::<_, propose::Error>((checkout.remote.page(), checkout.branch, place))
     };
     let (page, branch, place) = look.await.map_err(|why| {
-        let why = git::qualify(why, &gathered, &request);
         no(
             why.to_string(),
             if why.is_permanent() {

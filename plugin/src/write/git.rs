@@ -11,12 +11,12 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::api::Api;
 use serde_json::{Map, Value, json};
 
-use super::Write;
 use super::gather::Gathered;
+use super::{Write, content, diff};
 use crate::error::Request;
 use crate::io::Env;
 use crate::propose::source::{self, Files, Source};
-use crate::propose::{self, Access, Change, Checkout, Error, Object, Work};
+use crate::propose::{self, Access, Change, Checkout, Error, Object, Prepared, Work};
 use crate::session::Session;
 
 /// Keys of the Secret that `spec.gitops.credentialsSecretRef` names: the first that is there.
@@ -134,25 +134,41 @@ pub fn sources(gathered: &Gathered, request: &PullRequest) -> Vec<Source> {
             Files::default()
         },
         default_namespace: gathered.namespace.clone(),
+        unrendered: source_is_assumed(gathered, request)
+            .then(|| "the source settings of the unreadable Argo CD or Flux object".to_owned())
+            .into_iter()
+            .collect(),
         ..Source::default()
     }]
 }
 
-/// Withdraws the claim that Git lacks the object if the owner's own source was not searched.
-pub fn qualify(error: Error, gathered: &Gathered, request: &PullRequest) -> Error {
-    match error {
-        Error::NotInGit(_) if request.declared => outside_declared_path(gathered, request),
-        error => error,
-    }
+/// Whether `spec.gitops` stands in for the source of an owner that could not be read.
+fn source_is_assumed(gathered: &Gathered, request: &PullRequest) -> bool {
+    request.declared && matches!(&gathered.tracking, TrackingDecision::Known(by) if by.is_managed())
 }
 
-/// The object is missing from `spec.gitops.path`, which may differ from the owner's source.
-pub fn outside_declared_path(gathered: &Gathered, request: &PullRequest) -> Error {
-    Error::CannotTell(format!(
-        "cannot tell whether Git contains {}: no manifest was found in spec.gitops.path ({:?}), and the Argo CD or Flux object that specifies the actual source could not be read",
-        object(gathered),
-        request.path
-    ))
+/// Rejects results that depend on the patches and variables of an owner that could not be read.
+pub fn check_assumed_source(
+    gathered: &Gathered,
+    request: &PullRequest,
+    write: &Write,
+    prepared: &Prepared,
+) -> Result<(), Error> {
+    if !source_is_assumed(gathered, request) {
+        return Ok(());
+    }
+    let in_git = prepared.before.as_ref().map(content::text_of);
+    let question = if prepared.patch.is_empty() {
+        "the manifest in spec.gitops.path, which already has this change, is deployed unmodified"
+    } else if write.patch_text().is_some() && in_git != Some(content::text_of(&gathered.object)) {
+        "spec.patch differs from Git because secrets were substituted into it"
+    } else {
+        return Ok(());
+    };
+    Err(Error::CannotTell(format!(
+        "cannot tell whether {question}: the Argo CD or Flux object that deploys {} could not be read",
+        object(gathered)
+    )))
 }
 
 /// What `write` is in Git, where `edit` is due there.
@@ -202,13 +218,32 @@ fn declared(live: &Value) -> Value {
     Value::Object(manifest)
 }
 
-/// The change as a kustomize patch, for when no diff against a file is available.
+/// Lists only the edited lines of `spec.patch`. The other lines of the live text may hold values
+/// that were substituted or decrypted on the way from the source, and must not be committed.
+fn changed_lines(object: &Object, live: &str, new: &str) -> String {
+    let instruction = if live == new {
+        "The cluster already has the change. Make the same change to"
+    } else {
+        "Remove (-) and add (+) these lines in"
+    };
+    format!(
+        "# {instruction} spec.patch in the manifest of {object}.\n\
+         # Warning: text from the cluster may contain substituted or decrypted secrets.\n\
+         # Keep the manifest's variables and encryption, and do not commit those values.\n{}",
+        diff::without_context(live, new)
+    )
+}
+
+/// Describes the change for a manual edit, when no diff against a file is available.
 pub fn by_hand(gathered: &Gathered, write: &Write, edit: Option<Edit>) -> String {
     let (object, live) = (object(gathered), &gathered.object);
     let edit = edit.unwrap_or(match write {
         Write::Fields(_) => Edit::SetFields,
         Write::Deletion => Edit::RemoveDocument,
     });
+    if let Some(text) = write.patch_text() {
+        return changed_lines(&object, content::text_of(live), text);
+    }
     let mut patch = json!({
         "apiVersion": live["apiVersion"], "kind": object.kind,
         "metadata": {"name": object.name, "namespace": object.namespace},

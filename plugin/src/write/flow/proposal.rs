@@ -83,11 +83,11 @@ impl Run<'_> {
         let (sources, object) = (git::sources(gathered, request), git::object(gathered));
         let work = git::work(gathered, &self.wanted.write, request.edit);
         let prepared = checkout.prepare(&sources, &object, &work).await;
-        let prepared = prepared.map_err(|error| (git::qualify(error, gathered, request), None))?;
+        let prepared = prepared.map_err(|error| (error, None))?;
+        git::check_assumed_source(gathered, request, &self.wanted.write, &prepared)
+            .map_err(|error| (error, None))?;
         let is_gone = work == Work::Remove && prepared.before.is_none();
-        if is_gone && request.declared {
-            return Err((git::outside_declared_path(gathered, request), None));
-        }
+
         let forecast = (!is_gone).then(|| self.forecast(in_git(&prepared, &work)));
         let mut notes = prepared.notes.clone();
         notes.extend(self.drifted(&prepared, &work));
@@ -172,7 +172,7 @@ impl Run<'_> {
         ))
     }
 
-    /// The change as a kustomize patch.
+    /// Describes the change for a manual edit.
     pub(super) fn by_hand(&self, edit: Option<Edit>) -> String {
         git::by_hand(&self.gathered, &self.wanted.write, edit)
     }

@@ -186,7 +186,7 @@ fn a_folder_that_is_only_declared_does_not_tell_that_git_has_none() {
     });
     let ran = bed.ichor("delete-patch p1");
     assert_eq!(ran.code, 1, "{ran:?}");
-    assert!(ran.err.contains("spec.gitops.path"), "{ran:?}");
+    assert!(there(&bed) && bed.requests() == 0);
     assert_eq!(bed.patches().len(), 1);
 }
 

@@ -198,6 +198,10 @@ fn a_partly_rendered_source_fails_and_saves_the_change() {
             assert_eq!(record["git"], "cannotTell");
             assert_reverts(&record);
             let saved = std::fs::read_to_string(record["savedChange"].as_str().unwrap()).unwrap();
+            if record["action"] == "update-override" {
+                assert!(saved.ends_with("+    fs.file-max: \"2\"\n"), "{saved}");
+                continue;
+            }
             let saved: Value = serde_saphyr::from_str(&saved).unwrap();
             assert_eq!(saved["metadata"]["name"], record["object"]["name"]);
             assert_eq!(
@@ -291,4 +295,55 @@ fn a_source_that_does_not_build_does_not_prevent_the_write() {
     assert_eq!((ran.code, bed.approved("m1")), (1, true), "{ran:?}");
     assert_eq!(json_of(&ran)["git"], "cannotTell");
     assert_reverts(&json_of(&ran));
+}
+
+fn unreadable(bed: Bed, path: &'static str) -> Bed {
+    bed.stand(move |asked| (asked.uri == path).then(|| (403, status(403, "Forbidden", "no"))));
+    bed
+}
+
+#[test]
+fn substituted_values_in_the_live_patch_are_not_printed_saved_or_proposed() {
+    for bed in [flux(), unreadable(flux(), GIT_REPOSITORY), oci()] {
+        let bed = bed.spec(
+            KUSTOMIZATION,
+            "postBuild",
+            json!({"substitute": {"P": "hunter2"}}),
+        );
+        bed.commit(PATCHES_FILE, &PATCHES.replace("more of them", "${P}"));
+        let live = TEXT.replace("more of them", "hunter2");
+        bed.with(|world| world.patches.get_mut("p1").unwrap()["spec"]["patch"] = json!(live));
+        let new = live.replace("1000", "2000");
+        for flags in ["", "--override", "--override"] {
+            let ran = bed.piped(&format!("update-patch p1 -f - {flags}"), &new);
+            assert!(!format!("{ran:?}").contains("hunter2"), "{ran:?}");
+            assert_eq!(bed.requests(), 0, "{ran:?}");
+        }
+        assert_eq!(bed.text("p1"), new);
+        let saved: String = bed
+            .patches()
+            .iter()
+            .map(|path| std::fs::read_to_string(path).unwrap())
+            .collect();
+        assert!(
+            saved.contains("+    fs.file-max: \"2000\"") && !saved.contains("hunter2"),
+            "{saved}"
+        );
+    }
+}
+
+#[test]
+fn an_unreadable_owner_leaves_it_unknown_whether_git_has_the_change() {
+    let bed = unreadable(argocd(), APPLICATION);
+    bed.commit(
+        FILE,
+        &MACHINES.replacen("approved: false", "approved: true", 1),
+    );
+    let ran = bed.ichor("approve m1");
+    assert_eq!((ran.code, bed.patches().len()), (1, 1), "{ran:?}");
+    let ran = bed.ichor("approve m1 --override -o json");
+    assert_eq!(json_of(&ran)["git"], "cannotTell");
+    // An actual edit is still proposed.
+    let ran = bed.ichor("approve m2 -o json");
+    assert_eq!(json_of(&ran)["git"], "proposed");
 }

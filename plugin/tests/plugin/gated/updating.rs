@@ -328,7 +328,7 @@ fn without_a_repository_it_is_refused_and_the_text_is_printed_as_a_block() {
     let ran = bed.ichor(&update(&bed, &new_text()));
     assert_eq!(ran.code, 3, "{ran:?}");
     assert!(bed.steps().is_empty() && !bed.asked_git());
-    let block = "spec:\n  patch: |\n    machine:\n      sysctls:\n        # more of them\n        fs.file-max: \"2000\"\n";
+    let block = "@@ line 4 @@\n-    fs.file-max: \"1000\"\n+    fs.file-max: \"2000\"\n";
     assert!(ran.out.contains(block), "{}", ran.out);
 }
 
