@@ -126,7 +126,7 @@ crds:
 	UPDATE=1 $(TESTS) --test crds
 
 generate: crds
-	UPDATE=1 $(TESTS) $(UNIT) -- reference
+	UPDATE=1 $(TESTS) $(UNIT) -- reference_is_current
 
 install:
 	$(CARGO) install --locked --path plugin
