@@ -1,6 +1,8 @@
 //! The TalosConfigPatch controller: caches parsed patches, triggers the machines that a change affects,
 //! and reports each patch's rollout in its status.
 
+pub(super) mod parser;
+
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, PoisonError};
 
@@ -23,6 +25,7 @@ use kube::core::DeserializeGuard;
 use kube::runtime::{WatchStreamExt, watcher};
 use tokio::time::MissedTickBehavior;
 
+use self::parser::Parser;
 use super::readable;
 use crate::configure::{refusal, reverted};
 use crate::context::Context;
@@ -44,6 +47,7 @@ pub async fn run(ctx: &Context) {
     let mut found: HashMap<String, TalosConfigPatch> = HashMap::new();
     let mut listed = HashMap::new();
     let mut told = None;
+    let mut parser = Parser::default();
     let mut look = tokio::time::interval(ctx.settings.observe / 6);
     look.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut again = tokio::time::interval(ctx.settings.observe);
@@ -55,7 +59,7 @@ pub async fn run(ctx: &Context) {
             () = ctx.stopping.cancelled() => return,
             events = events.next() => events,
             _ = again.tick() => {
-                read_again(ctx).await;
+                read_again(ctx, &mut parser).await;
                 told = None;
                 tell_all(ctx, &mut found, &mut told, true).await;
                 continue;
@@ -121,7 +125,7 @@ pub async fn run(ctx: &Context) {
                 }
                 patch
             });
-            keep(ctx, ctx.said(all.collect()).await, changed);
+            keep(ctx, parser.parse(ctx, all.collect()).await, changed);
         }
     }
 }
@@ -146,14 +150,14 @@ fn keep(ctx: &Context, all: Vec<Said>, clusters: BTreeSet<(String, String)>) {
 }
 
 /// Reads anew what stands in Secrets.
-async fn read_again(ctx: &Context) {
+async fn read_again(ctx: &Context, parser: &mut Parser) {
     let patches = ctx.patches().unwrap_or_default();
     let stands_in_one = |said: &Said| said.patch.spec.patch_from.is_some();
     if !patches.iter().any(stands_in_one) {
         return;
     }
     let all = patches.iter().map(|said| said.patch.clone()).collect();
-    let all = ctx.said(all).await;
+    let all = parser.parse(ctx, all).await;
     let both = all.iter().zip(patches.iter());
     let changed = both.filter(|(new, old)| new.entries != old.entries);
     let changed = changed.map(|(new, _)| cluster(&new.patch)).collect();

@@ -8,7 +8,7 @@ use ichor_api::common::one_line;
 use serde_json::{Map, Value};
 use serde_saphyr::Spanned;
 
-use self::limits::{DEPTH, Limit};
+use self::limits::{DEPTH, Limit, VALUES};
 use crate::text::printable;
 
 /// What Talos' v1alpha1 document has at its top.
@@ -55,6 +55,9 @@ pub enum PatchError {
         "the patch is inactive because an earlier release of Ichor stored it without applying it"
     )]
     Dormant,
+    /// The parser panicked.
+    #[error("internal error while parsing the patch. Check the agent's log")]
+    Internal,
 }
 
 /// Shortens and escapes text from a patch for use in a message.
@@ -72,7 +75,13 @@ pub fn documents(text: &str) -> Result<Vec<(u64, Value)>, PatchError> {
         // A message that quotes the patch could quote a key.
         with_snippet: false,
         duplicate_keys: serde_saphyr::DuplicateKeyPolicy::Error,
-        budget: serde_saphyr::budget! { max_depth: DEPTH },
+        // The parser must not reject what the documented limits allow.
+        budget: serde_saphyr::budget! {
+            max_depth: DEPTH,
+            max_documents: VALUES,
+            max_merge_keys: VALUES,
+            enforce_alias_anchor_ratio: false,
+        },
     };
     let documents: Vec<Spanned<Value>> = serde_saphyr::from_multiple_with_options(text, options)
         .map_err(|error| PatchError::NotYaml {
@@ -108,7 +117,8 @@ fn first_line(text: &str) -> String {
     if line.contains("finite") {
         return "an unquoted value is not a finite number. Put the value in quotes".to_owned();
     }
-    excerpt(line)
+    // This advice is for programmers who use the parser.
+    excerpt(&line.replace(", set DuplicateKeyPolicy in Options if acceptable", ""))
 }
 
 /// One document of a strategic merge.
@@ -220,6 +230,11 @@ mod tests {
         insta::with_settings!({snapshot_path => "patch_text/snapshots"}, {
             insta::assert_snapshot!(messages.join("\n"));
         });
+    }
+
+    #[test]
+    fn the_documented_number_of_aliases_is_accepted() {
+        check(&format!("machine: {{a: [&a x, {}]}}", "*a, ".repeat(1000))).unwrap();
     }
 
     #[test]

@@ -7,7 +7,7 @@ use ichor_api::config_patch::PATCH_LIMIT;
 
 /// Deeper than any machine configuration, and shallow enough for every parser's stack.
 pub(super) const DEPTH: usize = 100;
-const VALUES: usize = 50_000;
+pub(super) const VALUES: usize = 50_000;
 const ALIASES: usize = 1_000;
 /// The parser copies a collection once for each anchor or merge key that encloses it.
 const NESTING: usize = 5;
