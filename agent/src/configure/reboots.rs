@@ -16,8 +16,8 @@ use kube::ResourceExt as _;
 use kube::api::{Api, PostParams};
 use sha2::{Digest as _, Sha256};
 
-use super::report::{reverted, titles};
-use super::schedule::lacks;
+use super::report::{command, reverted, titles};
+use super::schedule::{lacks, lock_of};
 use super::state::{State, Timer};
 use super::turn::told;
 use crate::context::Context;
@@ -45,7 +45,7 @@ pub enum BootOutcome {
 
 /// What the reboot of `machine` waits for so that the boot applies its pending changes. The caller
 /// must not hold the lock meanwhile. The wait is bounded, because the reboot may be the very thing
-/// that unblocks the configuration.
+/// that unblocks the configuration, unless the machine would boot with a value that has failed.
 pub(crate) fn before_reboot(
     ctx: &Context,
     state: &mut State,
@@ -54,29 +54,37 @@ pub(crate) fn before_reboot(
     machines: &[TalosMachine],
 ) -> Option<String> {
     let all: Vec<&TalosMachine> = machines.iter().collect();
-    let awaited = awaited(ctx, operation, machine, &all);
-    let waited = state
-        .timers
-        .note(&Timer::Staging, awaited.is_some(), ctx.clock.now())?;
-    let (awaited, message) = awaited.filter(|_| waited < ctx.settings.configuration_boot)?;
+    let would_fail = match ctx.patches() {
+        Some(patches) => boot::has_staged_failure(&patches, machine, &all),
+        None => machine.waits_for_boot() && all.iter().any(|m| m.boot_failure().is_some()),
+    };
+    if would_fail {
+        ctx.wake(machine);
+        return Some(format!(
+            "waiting until a configuration change that has failed is no longer staged. For details: {}",
+            command("kubectl ichor why", machine)
+        ));
+    }
+    let awaited = awaited(operation, machine, &all);
+    // Nothing can be staged while another operation holds the lock.
+    let holder = ctx.locks.live(&lock_of(machine));
+    let is_locked_out = holder.is_some_and(|holder| Some(holder.uid) != operation.uid());
+    let waited = state.timers.note(
+        &Timer::Staging,
+        awaited.is_some() && !is_locked_out,
+        ctx.clock.now(),
+    );
+    let (awaited, message) =
+        awaited.filter(|_| waited.unwrap_or_default() < ctx.settings.configuration_boot)?;
     ctx.wake(awaited);
     Some(message)
 }
 
 fn awaited<'m>(
-    ctx: &Context,
     operation: &TalosOperation,
     machine: &'m TalosMachine,
     all: &[&'m TalosMachine],
 ) -> Option<(&'m TalosMachine, String)> {
-    let has_staged_failure =
-        boot::has_staged_failure(&ctx.patches().unwrap_or_default(), machine, all);
-    if has_staged_failure {
-        return Some((
-            machine,
-            "removing a configuration change that has failed, before the reboot".to_owned(),
-        ));
-    }
     if !boot::is_ready(machine) || boot::is_reverting(machine) {
         return None;
     }
@@ -106,7 +114,7 @@ fn awaited<'m>(
             };
             Some((canary, message))
         }
-        Some(Hold::NoRedundancy | Hold::RebootsFirst(_)) => None,
+        Some(Hold::SoleControlPlane | Hold::NoRedundancy | Hold::RebootsFirst(_)) => None,
     })
 }
 

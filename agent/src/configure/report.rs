@@ -35,7 +35,7 @@ pub(super) fn titles(changes: &[BootChange]) -> String {
     )
 }
 
-fn command(words: &'static str, machine: &TalosMachine) -> Command {
+pub(super) fn command(words: &'static str, machine: &TalosMachine) -> Command {
     Command::new(words)
         .arg(machine.name_any())
         .namespace(machine.namespace().unwrap_or_default())
@@ -107,8 +107,9 @@ pub(super) fn verdict(
             Hold::Canary(first) | Hold::RebootsFirst(first) => {
                 format!("after {first} has rebooted and is healthy")
             }
-            Hold::NoRedundancy => format!(
-                "only during an authorized reboot, because etcd has no quorum without this control plane: {}",
+            Hold::NoRedundancy => "once the cluster has three control planes, because etcd would not survive a failed boot. Add a control plane".to_owned(),
+Hold::SoleControlPlane => format!(
+                "only during an authorized reboot, because this is the only control plane: {}",
                 command("kubectl ichor reboot", machine).words("--override")
             ),
         };

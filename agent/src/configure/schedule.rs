@@ -123,7 +123,7 @@ pub(super) fn is_in_progress(machine: &TalosMachine) -> bool {
         || intent.is_some_and(|intent| intent.step == STEP)
 }
 
-fn lock_of(machine: &TalosMachine) -> LeaseKey {
+pub(super) fn lock_of(machine: &TalosMachine) -> LeaseKey {
     let namespace = machine.metadata.namespace.clone().unwrap_or_default();
     LeaseKey::new(namespace, names::lease_name(&machine.spec.cluster_ref.name))
 }

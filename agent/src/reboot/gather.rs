@@ -250,7 +250,10 @@ pub(super) async fn gather(
                 vec![Box::pin(last_worker::check(ctx, of, &machines, found, waived)).await];
         }
         snapshot.checks.extend(duplicate_cluster(of));
-        if !snapshot.shutdown && snapshot.checks.iter().all(Check::passes) {
+        if !snapshot.shutdown
+            && of.restore_hold().is_none()
+            && snapshot.checks.iter().all(Check::passes)
+        {
             snapshot.staging =
                 configure::before_reboot(ctx, &mut memory.configure, &operation, found, &machines);
         }

@@ -1,4 +1,4 @@
-//! `kubectl ichor resume MACHINE|OPERATION`: resumes a paused TalosOperation, and retries a
+//! `kubectl ichor resume MACHINE|OPERATION`: resumes a paused TalosOperation, or retries a
 //! configuration change that was reverted after a failed boot.
 
 use std::fmt::Debug;
@@ -37,16 +37,20 @@ pub async fn run(
         Err(error) if error.is_not_found() || named.is_some() => None,
         machine => Some(machine?),
     };
-    let mut resumed = false;
     if let Some(machine) = &machine
         && let Some(failure) = machine.boot_failure()
     {
         acknowledge(session, MACHINES, machine, &failure.boot_id).await?;
+        // Resuming the reboot too would boot the next machine with the value that has just failed.
+        let reboot = match paused_at_machine {
+            Some(paused) => session.suggest("kubectl ichor resume", name_of(&paused.metadata), ""),
+            None => format!("kubectl ichor reboot --pending{here}"),
+        };
         let line = format!(
-            "The reverted configuration of {name} will be staged again. To apply the change:\n  kubectl ichor reboot --pending{here}"
+            "The reverted configuration of {name} will be staged again. To reboot machines with it:\n  {reboot}"
         );
         output::changed(session, output, "resume", machine, &line, io).await?;
-        resumed = true;
+        return Ok(exit::DONE);
     }
     if let Some(operation) = paused_at_machine.or(named)
         && let Some(hold) = operation.status.as_ref().and_then(|s| s.hold.as_ref())
@@ -58,9 +62,7 @@ pub async fn run(
             name_of(&operation.metadata)
         );
         output::changed(session, output, "resume", operation, &line, io).await?;
-        resumed = true;
-    }
-    if resumed {
+
         return Ok(exit::DONE);
     }
     let what = match (named.map(TalosOperation::phase), machine) {

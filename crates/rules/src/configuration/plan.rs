@@ -37,7 +37,7 @@ impl Plan {
                     new.previous = old.previous.clone().filter(|_| boot::is_verifying(old));
                 }
                 None if old.patch.is_empty() && old.state != EntryState::Tried => {
-                    self.entries.push(old.clone())
+                    self.entries.push(old.clone());
                 }
                 _ => {}
             }

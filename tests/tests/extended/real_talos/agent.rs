@@ -1,4 +1,4 @@
-//! The agent itself with real control planes, a real API server and the manifests as shipped.
+//! Tests the agent with real Talos control planes, a real API server and the shipped manifests.
 
 use ichor_api::conditions::{CONFIG_APPLIED, HEALTHY, JOINED, READY, REMOVAL};
 use ichor_api::machine::ConfigurationEntry;
@@ -203,9 +203,11 @@ async fn patched(stage: &Stage, real: &RealTalos) {
     };
     until(
         "the patch on three machines",
-        [(3, 3), (3, 3), (0, 3), (3, 3)],
+        [(3, 3), (3, 3), (0, 1), (3, 3)],
     )
     .await;
+    let (_, persistent) = real.client(2).unwrap().configurations().await.unwrap();
+    let is_canary = usize::from(persistent.unwrap().contains("heartbeat-interval"));
     // What somebody else changes of it stays until a person has it overwritten.
     write_by_hand(real, 2, "swappiness: \"10\"", "swappiness: \"30\"").await;
     let theirs = |machine: &TalosMachine| {
@@ -218,7 +220,7 @@ async fn patched(stage: &Stage, real: &RealTalos) {
     let ran = stage.kubectl(&["ichor", "config", "apply", "cp-2"]).await;
     assert_eq!(ran.code, 0, "{ran:?}");
     // What somebody applies at once takes on what was staged there.
-    until("ours again", [(3, 3), (3, 3), (1, 3), (3, 3)]).await;
+    until("ours again", [(3, 3), (3, 3), (is_canary, 1), (3, 3)]).await;
     println!("ours is back");
 
     let deleted = patches.delete("real", &DeleteParams::default()).await;
@@ -226,8 +228,8 @@ async fn patched(stage: &Stage, real: &RealTalos) {
     // While the agent writes to one after the other, somebody else does too.
     let certain = "machine:\n    env:\n        THEIRS: \"1\"\n";
     write_by_hand(real, 3, "machine:\n", certain).await;
-    // With what went live they took on what was staged, and are without it after their next boot.
-    until("all to be as before", [(0, 0), (0, 0), (3, 0), (0, 0)]).await;
+    // No machine has booted with the etcd argument, so it is removed without a reboot.
+    until("all to be as before", [(0, 0); 4]).await;
     assert_eq!(has("THEIRS").await, Ok((1, 1)));
     println!("theirs stays");
 }

@@ -11,7 +11,7 @@ use ichor_api::operation::{NodeAction, OperationPhase};
 use ichor_api::{ConditionStatus, TalosMachine, TalosOperation};
 use kube::ResourceExt as _;
 
-use super::{entry_of, in_flight, is_reverting, last_working, withhold};
+use super::{entry_of, in_flight, is_reverting, is_superseded, last_working, withhold};
 use crate::configuration::{Wanted, on_record, read_record};
 use crate::count::{counts_as_approved, recorded_as_no_voter};
 
@@ -54,7 +54,9 @@ impl Reboots {
 /// Why a boot-time change is not staged on a machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Hold {
-    /// etcd has no quorum without this control plane, so only an authorized reboot stages changes.
+    /// The machine is the only control plane, so only an authorized reboot stages changes.
+    SoleControlPlane,
+    /// Fewer than three control planes remain, so etcd would not survive a failed boot.
     NoRedundancy,
     /// The named machine holds an unproven change.
     Canary(String),
@@ -119,8 +121,13 @@ pub fn hold(
     let voters = all
         .iter()
         .filter(|m| counts_as_approved(m) && !recorded_as_no_voter(m));
-    if machine.is_control_plane() && voters.count() < 3 {
-        return (!reboots.overridden.contains(&name)).then_some(Hold::NoRedundancy);
+    if machine.is_control_plane() {
+        if voters.clone().count() == 1 {
+            return (!reboots.overridden.contains(&name)).then_some(Hold::SoleControlPlane);
+        }
+        if voters.filter(|m| !m.is_being_deleted()).count() < 3 {
+            return Some(Hold::NoRedundancy);
+        }
     }
     if is_proven(group, machine, all) {
         return None;
@@ -131,13 +138,21 @@ pub fn hold(
             .chunk_by(|a, b| a.map == b.map)
             .any(|group| !is_proven(group, peer, all))
     };
-    if !is_staged {
-        let canary = peers(machine, all)
-            .find(|peer| is_reverting(peer) || has_unproven(peer, &in_flight(on_record(peer))));
-        if let Some(canary) = canary {
-            return Some(Hold::Canary(canary.name_any()));
-        }
-    } else if !reboots.queue.contains(&name) {
+    // Several machines hold a change if an earlier release staged it. The lowest rank keeps it.
+    let rank = |m: &TalosMachine| {
+        let name = m.name_any();
+        let position = reboots.queue.iter().position(|queued| *queued == name);
+        let may_have_booted = !is_ready(m) || on_record(m).iter().any(is_superseded);
+        (!may_have_booted, position.unwrap_or(usize::MAX), name)
+    };
+    // A canary that is being removed still counts, because the change may be what broke it.
+    let canary = peers(machine, all)
+        .filter(|peer| !is_staged || rank(peer) < rank(machine))
+        .find(|peer| is_reverting(peer) || has_unproven(peer, &in_flight(on_record(peer))));
+    if let Some(canary) = canary {
+        return Some(Hold::Canary(canary.name_any()));
+    }
+    if is_staged && !reboots.queue.contains(&name) {
         return None;
     }
     let earlier = reboots.queue.iter().take_while(|queued| **queued != name);
@@ -149,11 +164,12 @@ pub fn hold(
         .map(|first| Hold::RebootsFirst(first.name_any()))
 }
 
-/// Whether the last probe found `machine` healthy.
+/// Whether the last probe found `machine` healthy, and it is not being removed.
 pub fn is_ready(machine: &TalosMachine) -> bool {
-    machine
-        .condition(READY)
-        .is_some_and(|ready| ready.status == ConditionStatus::True)
+    !machine.is_being_deleted()
+        && machine
+            .condition(READY)
+            .is_some_and(|ready| ready.status == ConditionStatus::True)
 }
 
 fn is_staged(group: &[BootChange], staged: &[BootChange]) -> bool {
@@ -169,9 +185,7 @@ fn peers<'m>(
     all: &[&'m TalosMachine],
 ) -> impl Iterator<Item = &'m TalosMachine> {
     all.iter().copied().filter(move |other| {
-        other.spec.role == machine.spec.role
-            && other.metadata.name != machine.metadata.name
-            && !other.is_being_deleted()
+        other.spec.role == machine.spec.role && other.metadata.name != machine.metadata.name
     })
 }
 

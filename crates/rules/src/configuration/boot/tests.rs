@@ -230,6 +230,40 @@ fn a_change_that_an_earlier_release_staged_can_be_reverted() {
     assert_eq!(cluster.has("77"), [true; 3]);
 }
 
+#[test]
+fn two_control_planes_stage_nothing_even_with_override() {
+    let mut cluster = Cluster::new(2);
+    cluster.reboots.overridden = vec!["cp-0".to_owned(), "cp-1".to_owned()];
+    cluster.apply(&etcd("max-wals: 77"));
+    assert_eq!((cluster.waiting(), cluster.has("77")), (2, vec![false; 2]));
+}
+
+#[test]
+fn a_canary_that_is_being_removed_still_holds_the_change_back() {
+    let mut cluster = Cluster::new(5);
+    cluster.apply(&etcd("max-wals: 77"));
+    cluster.machines[0].metadata.deletion_timestamp =
+        serde_json::from_value(json!("2026-01-01T00:00:00Z")).unwrap();
+    cluster.converge();
+    assert_eq!(cluster.has("77")[1..], [false; 4]);
+}
+
+#[test]
+fn a_change_that_an_earlier_release_staged_everywhere_stays_on_one_machine() {
+    let mut cluster = Cluster::new(3);
+    cluster.apply(&etcd("max-wals: 77"));
+    cluster.status(0).configuration[0].previous = None;
+    for index in 1..3 {
+        cluster.machines[index].status = Some(cluster.status(0).clone());
+    }
+    cluster.configs = vec![cluster.configs[0].clone(); 3];
+    cluster.converge();
+    assert_eq!(
+        (cluster.waiting(), cluster.has("77")),
+        (3, vec![true, false, false])
+    );
+}
+
 proptest::proptest! {
     #[test]
     fn at_most_one_machine_would_boot_with_an_untested_value(
