@@ -5,7 +5,7 @@ use std::path::{Component, Path};
 
 use serde_json::Value;
 
-use super::files::{child, join};
+use super::files::{below, child, join};
 use super::pattern::wildcard;
 use super::process::{command, ended, said};
 use super::source::{Source, Variables};
@@ -20,6 +20,8 @@ const ORIGIN: &str = "config.kubernetes.io/origin";
 pub(super) struct Rendered<'s> {
     pub source: &'s Source,
     pub tree: Tree,
+    /// Whether the directory is absent or wholly ignored, which makes the sync fail.
+    pub is_missing: bool,
     /// The object, before variable substitution.
     object: Option<Value>,
     /// The text of every other document.
@@ -81,10 +83,15 @@ impl<'s> Build<'s> {
             let mut rendered = Rendered {
                 source,
                 tree,
+                is_missing: !source.path.is_empty()
+                    && index
+                        .files
+                        .iter()
+                        .all(|file| below(file, &source.path).is_none()),
                 object: None,
                 others: BTreeSet::new(),
             };
-            if !rendered.tree.manifests.is_empty() {
+            if !rendered.is_missing && !rendered.tree.rewritten.is_empty() {
                 rendered.render(checkout, object).await?;
             }
             all.push(rendered);
@@ -98,6 +105,13 @@ impl<'s> Build<'s> {
             .iter()
             .rev()
             .find_map(|source| Some((source, source.object.as_ref()?)))
+    }
+
+    pub fn missing(&self) -> impl Iterator<Item = &Source> {
+        self.sources
+            .iter()
+            .filter(|own| own.is_missing)
+            .map(|own| own.source)
     }
 
     pub fn gaps(&self) -> Vec<Gap> {

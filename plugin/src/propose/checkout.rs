@@ -324,12 +324,6 @@ impl Checkout {
         Error::Failed { what, next }
     }
 
-    /// Whether Git still has a file in `directory`. The root always exists.
-    pub(super) async fn has_files(&self, directory: &str) -> Result<bool, Error> {
-        let list = ["--literal-pathspecs", "ls-files", "--", directory];
-        Ok(directory.is_empty() || !self.run(&list).await?.is_empty())
-    }
-
     /// Whether the checked-out branch already contains `patch`.
     pub(super) async fn contains(&self, patch: &str) -> bool {
         let git = self

@@ -74,7 +74,8 @@ impl<'e> Editor<'e> {
             }
             (Ok(()), Work::Remove) => self.remove(&build).await?,
             (Err(Error::NotInGit(_)), Work::Remove) => {}
-            (Err(Error::NotInGit(_)), Work::Set(_, Some(manifest))) => {
+            // The first manifest can create a missing directory.
+            (Err(_), Work::Set(_, Some(manifest))) if build.gaps().is_empty() => {
                 self.add(&build, manifest).await?;
             }
             (Err(error), _) => return Err(error),
@@ -231,10 +232,10 @@ impl<'e> Editor<'e> {
         let mut refusal = None;
         for manifest in self.checkout.manifests(rendered, old)?.iter().take(TRIES) {
             self.delete(before, manifest).await?;
-            if !self.checkout.has_files(&rendered.source.path).await? {
+            let after = self.build(Some(before)).await?;
+            if after.missing().count() > before.missing().count() {
                 return Err(Cause::LastFile.at(&manifest.file));
             }
-            let after = self.build(Some(before)).await?;
             // Kustomize fails on a patch that names a missing object.
             let orphan = rendered
                 .tree

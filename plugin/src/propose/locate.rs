@@ -60,6 +60,11 @@ impl Checkout {
     pub(super) fn not_found(&self, build: &Build<'_>, object: &Object) -> Error {
         let page = self.remote.page();
         let mut gaps: Vec<String> = build.gaps().iter().map(ToString::to_string).collect();
+        gaps.extend(
+            build
+                .missing()
+                .map(|source| format!("{} is missing or ignored", source.directory())),
+        );
         if build.sources.is_empty() {
             gaps.push("no source uses this repository and branch".to_owned());
         }

@@ -169,7 +169,11 @@ pub fn argocd(application: &Value) -> Origin {
         .enumerate()
         .filter(|(_, source)| !lends(source))
     {
-        match argocd_source(source, text(spec, "/destination/namespace")) {
+        let detected = match text(application, &format!("/status/sourceTypes/{index}")) {
+            "" => text(application, "/status/sourceType"),
+            own => own,
+        };
+        match argocd_source(source, detected, text(spec, "/destination/namespace")) {
             Ok(source) => found.push(source),
             Err(why) => {
                 unsuitable = unsuitable.or(Some(why));
@@ -193,7 +197,7 @@ pub fn argocd(application: &Value) -> Origin {
     }
 }
 
-fn argocd_source(source: &Value, namespace: &str) -> Result<Source, String> {
+fn argocd_source(source: &Value, detected: &str, namespace: &str) -> Result<Source, String> {
     let (url, path) = (text(source, "/repoURL"), text(source, "/path"));
     let generated = |what: String| Err(format!("the source is {what}, which Ichor cannot edit"));
     if is_filled(source.get("chart")) {
@@ -215,8 +219,8 @@ fn argocd_source(source: &Value, namespace: &str) -> Result<Source, String> {
     if is_filled(source.get("helm")) {
         return generated(format!("the Helm chart in {path:?}"));
     }
-    // An empty `plugin` lets Argo CD discover the plugin.
-    if source["plugin"].is_object() {
+    // A plugin that Argo CD discovers can appear in the Application's status only.
+    if source["plugin"].is_object() || detected == "Plugin" {
         return generated(match text(source, "/plugin/name") {
             "" => "the output of an Argo CD plugin".to_owned(),
             name => format!("the output of the Argo CD plugin {name}"),
@@ -470,6 +474,17 @@ mod tests {
                 "{said}: {why}"
             );
         }
+    }
+
+    #[test]
+    fn a_discovered_plugin_is_not_rendered() {
+        let [a, b] = ["a", "b"].map(|path| json!({"repoURL": "u", "path": path}));
+        let one = json!({"spec": {"source": a}, "status": {"sourceType": "Plugin"}});
+        assert!(argocd(&one).is_err());
+        let types = ["Directory", "Plugin"];
+        let two = json!({"spec": {"sources": [a, b]}, "status": {"sourceTypes": types}});
+        let found = argocd(&two).unwrap();
+        assert!(matches!(&found[..], [only] if only.path == "a" && only.unrendered.len() == 1));
     }
 
     #[test]

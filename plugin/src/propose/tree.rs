@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::files::{Index, KUSTOMIZATIONS, Unreadable, check_aliases, child, join};
 use super::patch::Patch;
-use super::source::Source;
+use super::source::{Files, Source};
 use super::{Checkout, Object, items, text};
 
 /// How deeply kustomizations may include each other.
@@ -113,6 +113,7 @@ impl Tree {
             visited: BTreeSet::new(),
             tree: Self::default(),
         };
+        walk.check_parameters()?;
         let (file, mut fields) = match &root {
             Some(file) => (file.clone(), walk.parse(file)?),
             None => (
@@ -131,13 +132,6 @@ impl Tree {
             tree.listings
                 .retain(|listing| listing.kustomization != file);
         }
-        let parameters = child(&source.path, ".argocd-source");
-        let parameters = index
-            .files
-            .iter()
-            .filter(|file| file.starts_with(&parameters));
-        tree.gaps
-            .extend(parameters.map(|file| Gap::new(format!("the parameter overrides in {file}"))));
         tree.rewritten.insert(file, fields);
         Ok(tree)
     }
@@ -160,6 +154,26 @@ impl Walk<'_> {
             let limits = format!("{YAML_VALUES} keys and values or {YAML_DEPTH} levels");
             Gap::because(file, format!("the file is invalid, or exceeds {limits}"))
         })
+    }
+
+    /// Argo CD's parameter files can rename or patch any object. Image updates cannot.
+    fn check_parameters(&self) -> Result<(), Gap> {
+        if self.source.files == Files::Generated {
+            return Ok(());
+        }
+        let prefix = child(&self.source.path, ".argocd-source");
+        for file in self
+            .index
+            .files
+            .iter()
+            .filter(|file| file.starts_with(&prefix))
+        {
+            let fields = self.parse(file)?;
+            if fields != json!({"kustomize": {"images": fields["kustomize"]["images"]}}) {
+                return Err(Gap::new(format!("the parameter overrides in {file}")));
+            }
+        }
+        Ok(())
     }
 
     /// The file, or the kustomization of the directory, that an entry of `file` refers to.

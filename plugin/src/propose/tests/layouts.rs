@@ -515,3 +515,46 @@ async fn a_refusal_names_the_file_to_edit() {
         .await;
     insta::assert_snapshot!(messages.join("\n"));
 }
+
+#[tokio::test]
+async fn deleting_the_only_resource_is_still_checked_by_a_build() {
+    let m1 = machine("m1");
+    let root = "resources: [m.yaml]\npatches: [{path: p.yaml}]\n";
+    let case = Case::new(&[(ROOT, root), (MANIFEST, &m1), ("apps/p.yaml", &m1)]).await;
+    case.refuses("m1", Work::Remove, "apps/p.yaml: StillReferenced")
+        .await;
+    let root = "resources: [m.yaml]\nsecretGenerator: [{name: s, literals: [a=b]}]\n";
+    let case = Case::new(&[(ROOT, root), (MANIFEST, &m1)]).await;
+    case.edits(Work::Remove, &[(ROOT, "m.yaml", ""), (MANIFEST, &m1, "")])
+        .await;
+}
+
+#[tokio::test]
+async fn a_missing_directory_proves_nothing_but_can_be_created() {
+    let m1 = machine("m1");
+    let mut case = Case::new(&[(MANIFEST, &m1)]).await;
+    case.flux(json!({}), json!({"ignore": "/apps"}), &[]);
+    case.refuses("m1", Work::Remove, "CannotTell").await;
+    case.sources = vec![source("new", Files::default())];
+    case.refuses("m1", Work::Remove, "CannotTell").await;
+    let add = Work::Set(Vec::new(), serde_saphyr::from_str(&m1).unwrap());
+    let prepared = case
+        .checkout
+        .prepare(&case.sources, &object("m1"), &add)
+        .await;
+    assert!(
+        prepared
+            .unwrap()
+            .patch
+            .contains("+++ b/new/talosmachine-m1.yaml")
+    );
+}
+
+#[tokio::test]
+async fn argo_cd_parameter_files_prevent_edits_unless_they_only_set_images() {
+    let (m1, file) = (machine("m1"), "apps/.argocd-source-talos.yaml");
+    let case = Case::new(&[(MANIFEST, &m1), (file, "kustomize: {namespace: x}\n")]).await;
+    case.cannot_tell("m1", file).await;
+    let case = Case::new(&[(MANIFEST, &m1), (file, "kustomize: {images: [a]}\n")]).await;
+    assert!(case.approves_in(MANIFEST).await.is_empty());
+}
