@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use futures::future::join_all;
 use ichor_api::cluster::{OverrideRecord, TalosClusterStatus};
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, TalosOperation};
-use ichor_rules::forecast::{agrees, look_up};
+use ichor_gitops::forecast::{agrees, look_up};
+use ichor_gitops::tracking::{Subject, track};
 use ichor_rules::reader::ReadError;
-use ichor_rules::tracking::{Subject, track};
 use jiff::Timestamp;
 
 use crate::context::Context;

@@ -4,11 +4,11 @@
 use futures::future::join_all;
 use ichor_api::machine::MachineIdentity;
 use ichor_api::{TalosCluster, TalosMachine};
-use ichor_rules::TrackingDecision;
+use ichor_gitops::TrackingDecision;
+use ichor_gitops::tracking::{ArgoCdMark, Subject, Tracking, track};
 use ichor_rules::reader::ReadError;
 use ichor_rules::shell::Command;
 use ichor_rules::taken_back::with_taken_back;
-use ichor_rules::tracking::{ArgoCdMark, Subject, Tracking, track};
 use ichor_rules::unique::{Same, is_of_one_cluster, older, recorded_by};
 use ichor_talos::TalosClient;
 

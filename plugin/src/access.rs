@@ -3,7 +3,6 @@
 use ichor_api::names;
 use ichor_rules::shell::Command;
 use ichor_rules::text::printable;
-use ichor_rules::write_plan::AccessReview;
 use k8s_openapi::api::authentication::v1::SelfSubjectReview;
 use k8s_openapi::api::authorization::v1::{
     ResourceAttributes, SelfSubjectAccessReview, SelfSubjectAccessReviewSpec,
@@ -15,6 +14,7 @@ use kube::api::{Api, PostParams};
 use crate::error::{Error, Request};
 use crate::format::Given;
 use crate::session::Session;
+use crate::write::plan::AccessReview;
 
 /// The actor where the API server does not say who the caller is.
 pub const UNKNOWN: &str = "unknown";

@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use anstyle::AnsiColor;
-use ichor_rules::forecast::Forecast;
+use ichor_gitops::forecast::Forecast;
 use ichor_rules::shell::Command;
 use ichor_rules::text::printable;
 

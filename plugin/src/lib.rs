@@ -34,12 +34,11 @@ use std::path::Path;
 use clap::CommandFactory as _;
 use ichor_api::MachineRole;
 use ichor_api::operation::NodeAction;
-use ichor_rules::write_plan::Action;
 
 use crate::cli::{Cli, Command, ConfigAction, DrainAction, PlanAction, ResumeTarget};
-use crate::commands::operate::Selection;
+use crate::commands::operate::{self, Selection};
 use crate::commands::{
-    approve, completion, config, doctor, drain, history, import, init, operate, override_,
+    approve, completion, config, doctor, drain, history, import, init, override_,
     plan as plan_command, removal, remove, replace, resume, resume_cluster, status, update_patch,
     version, where_, why,
 };
@@ -47,6 +46,7 @@ use crate::error::{Error, exit};
 use crate::format::Given;
 use crate::io::{Env, Io};
 use crate::session::Session;
+use crate::write::plan::Action;
 
 /// Runs the program. `args`: the words of the command line, the program's own name first.
 pub fn run(args: Vec<OsString>, env: &Env, io: &mut Io<'_>) -> u8 {

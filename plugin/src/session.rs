@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
+use ichor_api::names::OVERRIDE_RECEIPT;
 use ichor_rules::DirectReader;
 use ichor_rules::shell::Command;
 use ichor_rules::text::printable;
-use ichor_rules::write_plan::OVERRIDE_RECEIPT;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::Client;

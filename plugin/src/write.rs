@@ -14,16 +14,17 @@ pub mod gather;
 pub mod git;
 mod markdown;
 pub mod patch_file;
+pub mod plan;
 mod variables;
 pub mod words;
 
 use ichor_rules::shell::Command;
-use ichor_rules::write_plan::Action;
 use serde_json::{Value, json};
 
 use self::content::Content;
 use crate::error::Error;
 use crate::propose::Change;
+use crate::write::plan::Action;
 
 /// What is done to the object.
 #[derive(Clone, Debug, PartialEq)]

@@ -1,8 +1,8 @@
 //! Determines GitOps ownership during a review, and warns when a sync will revert an override.
 
 use ichor_api::names;
-use ichor_rules::forecast::{self, Change, InGit};
-use ichor_rules::tracking::{CannotTell, Subject, TrackingDecision, track};
+use ichor_gitops::forecast::{self, Change, InGit};
+use ichor_gitops::tracking::{CannotTell, Subject, TrackingDecision, track};
 use k8s_openapi::jiff::Timestamp;
 use serde_json::Value;
 use tokio::task::{JoinError, JoinHandle};

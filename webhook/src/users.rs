@@ -37,7 +37,7 @@ impl Users {
         Self {
             exempt: exempt.map(str::to_owned).collect(),
             argocd_namespace: match argocd_namespace.trim() {
-                "" => ichor_rules::tracking::ARGOCD_NAMESPACE.to_owned(),
+                "" => ichor_gitops::tracking::ARGOCD_NAMESPACE.to_owned(),
                 namespace => namespace.to_owned(),
             },
             agent,

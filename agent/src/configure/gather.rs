@@ -7,10 +7,8 @@ use std::time::Duration;
 use ichor_api::conditions::ConfigurationReason;
 use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine};
-use ichor_rules::configuration::boot::{self, Reboots};
-use ichor_rules::configuration::{
-    self, Effect, Plan, Said, Trial, Wanted, is_sealed, is_secret, on_record,
-};
+use ichor_machine_config::boot::{self, Reboots};
+use ichor_machine_config::{Effect, Plan, Said, Trial, Wanted, is_sealed, is_secret, on_record};
 use ichor_rules::reader::ReadError;
 use ichor_rules::taken_back::with_taken_back;
 use ichor_talos::TalosClient;
@@ -89,7 +87,7 @@ pub(super) async fn gather(
     kind?;
     let patches = ctx.patches().ok_or(GatherError::Gone)?;
     let others: Vec<&TalosMachine> = machines.iter().collect();
-    let wanted = configuration::due(&patches, &machine, &others);
+    let wanted = ichor_machine_config::due(&patches, &machine, &others);
 
     let recorded = without_waived_conflicts(&machine, &wanted);
     let changes = outstanding(&wanted, &recorded, &machine);
@@ -316,7 +314,7 @@ pub(super) async fn gather(
         withheld: Withheld {
             hold,
             reverted: boot::rejected_by(&patches, &machine, &others).and_then(reverted),
-            by_trial: !is_verifying && wanted != configuration::wanted(&patches, &machine),
+            by_trial: !is_verifying && wanted != ichor_machine_config::wanted(&patches, &machine),
         },
         record,
         warning,

@@ -2,7 +2,7 @@
 
 use ichor_api::TalosMachine;
 use ichor_api::machine::{ConfigurationEntry, EntryState};
-use ichor_rules::configuration::{Plan, Trial, boot, on_record};
+use ichor_machine_config::{Plan, Trial, boot, on_record};
 use ichor_rules::etcd::{Member, why_unhealthy};
 use ichor_rules::text::printable;
 use ichor_talos::TalosClient;

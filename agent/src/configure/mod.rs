@@ -20,7 +20,7 @@ use ichor_api::TalosMachine;
 use ichor_api::conditions::{BlockedReason, ConfigurationReason as Reason};
 use ichor_api::machine::EntryState;
 use ichor_lock::{DisruptiveLock, Operation};
-use ichor_rules::configuration::{Effect, Trial};
+use ichor_machine_config::{Effect, Trial};
 
 use self::gather::Gathered;
 use self::next::Step;

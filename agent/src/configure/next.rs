@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ichor_api::conditions::ConfigurationReason as Reason;
 use ichor_api::machine::{ConfigurationEntry, EntryState};
-use ichor_rules::configuration::{Effect, Plan, Trial, title};
+use ichor_machine_config::{Effect, Plan, Trial, title};
 use ichor_rules::deletion::list;
 
 use crate::operation::facts::IntentFacts;

@@ -6,7 +6,7 @@
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use ichor_api::TalosMachine;
-use ichor_rules::configuration::Seal as _;
+use ichor_machine_config::Seal as _;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 

@@ -1,10 +1,9 @@
 //! Reads a machine's configuration from Talos, and plans the change that it may receive now.
 
-use ichor_api::TalosMachine;
 use ichor_api::machine::{ConfigurationEntry, EntryState};
-use ichor_api::names;
-use ichor_rules::configuration::boot::{self, Hold, Reboots};
-use ichor_rules::configuration::{
+use ichor_api::{TalosMachine, names};
+use ichor_machine_config::boot::{self, Hold, Reboots};
+use ichor_machine_config::{
     Effect, Plan, Trial, Wanted, hidden, is_in_between, is_of, is_sealed, is_secret, on_record,
     plan, title, undecryptable,
 };

@@ -10,8 +10,8 @@ use ichor_api::operation::{
 };
 use ichor_api::target::MachineTarget;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
-use ichor_rules::configuration::boot::{self, Hold, Reboots};
-use ichor_rules::configuration::on_record;
+use ichor_machine_config::boot::{self, Hold, Reboots};
+use ichor_machine_config::on_record;
 use kube::ResourceExt as _;
 use kube::api::{Api, PostParams};
 use sha2::{Digest as _, Sha256};

@@ -3,7 +3,7 @@
 
 use ichor_api::machine::{BootChange, BootFailure, ConfigurationEntry, TalosMachineStatus};
 use ichor_api::{TalosMachine, names};
-use ichor_rules::configuration::boot;
+use ichor_machine_config::boot;
 use ichor_rules::text::printable;
 
 use super::report::titles;

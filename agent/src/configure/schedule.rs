@@ -4,8 +4,8 @@ use ichor_api::conditions::{CONFIG_APPLIED, JOINING};
 use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::{ConditionStatus, TalosMachine, names};
 use ichor_lock::LeaseKey;
-use ichor_rules::configuration::boot::{self, Reboots};
-use ichor_rules::configuration::{Change, Said, Wanted, changes, due, is_of, on_record};
+use ichor_machine_config::boot::{self, Reboots};
+use ichor_machine_config::{Change, Said, Wanted, changes, due, is_of, on_record};
 use ichor_rules::unique::is_of_one_cluster;
 
 use super::record::is_resumed;

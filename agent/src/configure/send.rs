@@ -4,7 +4,7 @@ use ichor_api::TalosMachine;
 use ichor_api::conditions::BlockedReason;
 use ichor_api::machine::{Intent, TalosMachineStatus};
 use ichor_lock::{DisruptiveLock, Operation, Permit};
-use ichor_rules::configuration::{Effect, revealed};
+use ichor_machine_config::{Effect, revealed};
 use ichor_talos::{ApplyMode, CallError, TalosClient};
 
 use super::gather::{Gathered, gather};

@@ -3,7 +3,7 @@
 use ichor_api::TalosMachine;
 use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason as Reason};
 use ichor_api::machine::{ConfigurationEntry, EntryState};
-use ichor_rules::configuration::{self, Change, Said, is_of, on_record as entries};
+use ichor_machine_config::{Change, Said, is_of, on_record as entries};
 
 /// So many workers are given at a time what another machine runs with already.
 const AT_ONCE: usize = 5;
@@ -64,7 +64,7 @@ pub(super) fn ahead<'m>(
     };
     let refuses = |other: &&TalosMachine| {
         let shares = || {
-            let all = configuration::wanted(patches, other);
+            let all = ichor_machine_config::wanted(patches, other);
             changes.iter().any(|(entry, _)| all.contains_key(entry))
         };
         // Where it is told of a trial, only what was tried matters to others.

@@ -13,8 +13,8 @@ use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason, PatchReason, RE
 use ichor_api::config_patch::{PatchState, PatchedMachine, TalosConfigPatchStatus};
 use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::{TalosConfigPatch, TalosMachine};
-use ichor_rules::configuration::{Said, Wanted, boot, is_dormant, is_of, wanted};
-use ichor_rules::patch_text::PatchError;
+use ichor_machine_config::patch_text::PatchError;
+use ichor_machine_config::{Said, Wanted, boot, is_dormant, is_of, wanted};
 use ichor_rules::shell::Command;
 use ichor_rules::text;
 use ichor_rules::unique::is_of_one_cluster;

@@ -11,11 +11,11 @@ use std::collections::BTreeSet;
 
 use futures::future::try_join_all;
 use ichor_api::TalosMachine;
+use ichor_machine_config::patch_text::documents;
 use ichor_rules::etcd::Members;
-use ichor_rules::patch_text::documents;
-use ichor_rules::yaml::File;
 use ichor_talos::config::TalosConfig;
 use ichor_talos::{CallError, TalosClient};
+use ichor_yaml_edit::File;
 use serde_json::{Value, json};
 
 use crate::context::Context;

@@ -5,8 +5,8 @@ use std::fmt;
 
 use ichor_api::MachineRole;
 use ichor_rules::text::printable;
-use ichor_rules::yaml::File;
 use ichor_talos::model::Disk;
+use ichor_yaml_edit::File;
 use serde_json::Value;
 
 /// Where each component's image stands: in Talos' first document, or (from 1.14) in one of its own.

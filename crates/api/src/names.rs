@@ -140,6 +140,12 @@ pub fn parse_etcd_id(text: &str) -> Option<u64> {
     u64::from_str_radix(text, 16).ok()
 }
 
+/// The admission warning that tells the plugin that an agent received its override.
+///
+/// The webhook fails open for users with the verb `override`, so a response without this warning
+/// means that no agent saw the write. Plugins of other versions compare the exact text.
+pub const OVERRIDE_RECEIPT: &str = "the Ichor agent received this override";
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,36 +1,29 @@
-//! The safety rules and other decisions that the webhook, the agent and the plugin share.
+//! The safety rules that the webhook, the agent and the plugin share.
 //!
 //! Rules are pure functions. Only [`reader`], [`connect`] and the functions that take a
 //! [`DirectReader`] perform I/O. The quorum rule accepts only a count from [`mod@count`], so a cached
 //! number cannot reach it.
 
 pub mod belonging;
-pub mod configuration;
 pub mod connect;
 pub mod count;
 pub mod credentials;
 pub mod deletion;
 pub mod drain;
 pub mod etcd;
-pub mod forecast;
 pub mod local_data;
 pub mod owners;
-pub mod patch_text;
 pub mod reader;
 pub mod shell;
 pub mod taken_back;
 #[cfg(test)]
 pub(crate) mod testing;
 pub mod text;
-pub mod tracking;
 pub mod transition;
 pub mod unique;
 pub mod verdict;
 pub mod workers;
-pub mod write_plan;
-pub mod yaml;
 
 pub use count::{ApprovedControlPlanes, count_approved};
 pub use reader::DirectReader;
-pub use tracking::{Tracking, TrackingDecision};
 pub use verdict::{Check, Rule, Verdict};

@@ -1,17 +1,15 @@
 //! The `approve`, `reject` and `delete-patch` commands.
 
-use ichor_rules::write_plan::Action;
-
 use crate::cli::{DryRun, GatedArgs, Output};
 use crate::commands::join;
 use crate::commands::outcome::Shown;
 use crate::error::{Error, exit};
-use crate::interrupt;
 use crate::io::{Env, Io};
-use crate::output;
 use crate::session::Session;
 use crate::write::flow::{Call, Interrupt};
+use crate::write::plan::Action;
 use crate::write::words::words;
+use crate::{interrupt, output};
 
 /// Runs it for each name in turn. The exit code is that of the first that failed.
 pub async fn run(

@@ -1,7 +1,7 @@
 //! `kubectl ichor config diff` and `config apply`: report and overwrite configuration drift.
 
 use ichor_api::{TalosConfigPatch, TalosMachine, names};
-use ichor_rules::configuration::{Said, differences};
+use ichor_machine_config::{Said, differences};
 use ichor_rules::shell::Command;
 use kube::api::{Api, ListParams, Patch, PatchParams};
 use serde_json::json;

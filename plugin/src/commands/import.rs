@@ -6,11 +6,10 @@ use std::path::Path;
 
 use ichor_api::MachineRole::{self, ControlPlane, Worker};
 use ichor_api::config_patch::PATCH_LIMIT;
-use ichor_rules::configuration::{Entries, patch, read};
-use ichor_rules::patch_text::limits::{self, Limit};
-use ichor_rules::patch_text::{PatchError, documents};
+use ichor_machine_config::patch_text::limits::{self, Limit};
+use ichor_machine_config::patch_text::{PatchError, documents};
+use ichor_machine_config::{Entries, patch, read};
 use ichor_rules::text::{count, is_unprintable, printable};
-use ichor_rules::yaml;
 use serde_json::{Value, json};
 
 use crate::cli::{ImportArgs, Output};
@@ -136,7 +135,7 @@ fn print(manifests: &[&Value], format: Option<Output>, io: &mut Io<'_>) -> Resul
     }
     for manifest in manifests {
         // This layout suits a file in Git, but does not escape every unprintable character.
-        let text = yaml::manifest(manifest);
+        let text = ichor_yaml_edit::manifest(manifest);
         if text.contains(|c| c != '\n' && is_unprintable(c)) {
             output::document(io, Output::Yaml, manifest)?;
         } else {

@@ -1,20 +1,19 @@
 //! Prints the result of a change and, on a terminal, offers to repeat it as an override.
 
 use ichor_api::names;
-use ichor_rules::write_plan::{Action, Edit};
 use serde::Serialize;
 
-use crate::access;
 use crate::cli::Output;
 use crate::error::Error;
 use crate::io::Io;
-use crate::output;
 use crate::propose::Outcome;
 use crate::session::Session;
 use crate::write::audit::{AuditRecord, GitOpsReport};
 use crate::write::failure;
 use crate::write::flow::{self, Call, Failed, Finished, Interrupt, Offer, Written};
+use crate::write::plan::{Action, Edit};
 use crate::write::words::words;
+use crate::{access, output};
 
 /// How one write is asked for and shown.
 #[derive(Clone, Copy, Debug)]

@@ -3,13 +3,12 @@
 mod check;
 mod list;
 
-use ichor_rules::write_plan::Action;
-
 use crate::cli::{GatedArgs, Output, OverrideAction};
 use crate::commands::{approve, remove, update_patch};
 use crate::error::Error;
 use crate::io::{Env, Io};
 use crate::session::Session;
+use crate::write::plan::Action;
 
 /// Runs it.
 pub async fn run(

@@ -8,10 +8,9 @@ use std::collections::BTreeSet;
 
 use ichor_api::conditions::{BlockedReason, REMOVAL as REMOVAL_CONDITION};
 use ichor_api::{ConditionStatus, TalosMachine, names};
+use ichor_gitops::tracking::{ARGOCD_NAMESPACE, Subject, TrackingDecision, track};
 use ichor_rules::shell::Command;
 use ichor_rules::text::printable;
-use ichor_rules::tracking::{ARGOCD_NAMESPACE, Subject, TrackingDecision, track};
-use ichor_rules::write_plan::Action;
 use ichor_rules::{Rule, Verdict};
 
 pub(super) use self::writes::admitted;
@@ -26,6 +25,7 @@ use crate::session::Session;
 use crate::view::advice::Advice;
 use crate::view::removal;
 use crate::write::gather::ARGOCD_VARIABLE;
+use crate::write::plan::Action;
 
 /// The audit action of a cancellation.
 const CANCEL: &str = "cancel-removal";

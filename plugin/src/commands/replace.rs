@@ -365,7 +365,7 @@ async fn join(
         },
         override_: false,
     };
-    let action = ichor_rules::write_plan::Action::Approve;
+    let action = crate::write::plan::Action::Approve;
     Box::pin(approve::run(session, action, &args, None, env, io)).await
 }
 

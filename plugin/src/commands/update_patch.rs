@@ -5,21 +5,20 @@ mod editor;
 use std::path::Path;
 
 use ichor_api::TalosConfigPatch;
-use ichor_rules::configuration::{Said, wait_for_boot};
-use ichor_rules::write_plan::Action;
+use ichor_machine_config::{Said, wait_for_boot};
 use serde_json::Value;
 
 use self::editor::{Draft, opened_with};
 use crate::cli::{DryRun, Output, UpdatePatchWriteArgs};
 use crate::commands::outcome::{Ended, Shown};
 use crate::error::{Error, exit};
-use crate::interrupt;
 use crate::io::{Env, Io};
-use crate::output;
 use crate::resources::{self, name_of};
 use crate::session::Session;
 use crate::write::content::{self, Content};
 use crate::write::flow::Call;
+use crate::write::plan::Action;
+use crate::{interrupt, output};
 
 const ACTION: Action = Action::UpdatePatch;
 

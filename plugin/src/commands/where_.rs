@@ -1,19 +1,17 @@
 //! The `where` command: finds the repository, branch and file that an object is deployed from.
 
-use ichor_rules::tracking::TrackingDecision;
-use ichor_rules::write_plan::{Edit, PullRequest, Source};
+use ichor_gitops::tracking::TrackingDecision;
 use serde::Serialize;
 
 use crate::cli::{Object, Output, WhereArgs};
 use crate::error::{Error, exit};
 use crate::io::{Env, Io};
-use crate::output;
-use crate::propose;
-use crate::resources;
 use crate::session::Session;
 use crate::table::Table;
 use crate::write::gather::Gathered;
 use crate::write::git;
+use crate::write::plan::{Edit, PullRequest, Source};
+use crate::{output, propose, resources};
 
 const SEARCH_MANUALLY: &str = "Search the source for the manifest manually.";
 

@@ -254,7 +254,7 @@ impl Rendered<'_> {
     /// The manifest that a rendered object comes from, unless a patch replaced its annotations.
     pub fn origin(&self, object: &Value) -> Option<String> {
         let origin = object["metadata"]["annotations"][ORIGIN].as_str()?;
-        let origin = ichor_rules::yaml::File::read(origin)?;
+        let origin = ichor_yaml_edit::File::read(origin)?;
         join(&self.source.path, origin.text(0, &["path"])?)
             .filter(|file| self.tree.manifests.contains(file))
     }

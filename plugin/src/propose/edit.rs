@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use ichor_rules::text::printable;
-use ichor_rules::yaml::{self, File};
+use ichor_yaml_edit::File;
 use serde_json::Value;
 
 use super::build::{Build, Rendered};
@@ -318,7 +318,8 @@ impl<'e> Editor<'e> {
             return Err(Cause::Exists.at(&file));
         }
         std::fs::create_dir_all(checkout.folder().join(&rendered.source.path))?;
-        self.save(&file, Some(&yaml::manifest(manifest))).await?;
+        self.save(&file, Some(&ichor_yaml_edit::manifest(manifest)))
+            .await?;
         if let Some(root) = &rendered.tree.root {
             self.rewrite(root, |file| file.listed(0, &["resources"], &name, true))
                 .await?;

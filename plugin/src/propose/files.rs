@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::io::Read as _;
 
-use ichor_rules::yaml::limits;
+use ichor_yaml_edit::limits;
 
 use super::pattern::Ignore;
 use super::source::{Files, Source};

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use ichor_rules::yaml::File;
+use ichor_yaml_edit::File;
 use serde_json::Value;
 
 use super::build::{Build, Rendered};

@@ -2,7 +2,7 @@
 //!
 //! The results are only candidates. The second build decides whether an edit is right.
 
-use ichor_rules::yaml::File;
+use ichor_yaml_edit::File;
 use serde_json::Value;
 
 use super::{Change, items, text};

@@ -37,7 +37,7 @@ impl Remote {
         let refuse = |why: &str| {
             Error::Impossible(format!(
                 "cannot use the repository URL {:?}: {why}",
-                ichor_rules::write_plan::shown(url)
+                ichor_gitops::repository::shown(url)
             ))
         };
         let full = match (url.contains("://"), url.split_once(':')) {

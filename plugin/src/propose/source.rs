@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use ichor_gitops::repository::{same_repository, shown};
 use ichor_rules::text::printable;
-use ichor_rules::write_plan::{Source as Plan, same_repository, shown};
 use serde_json::{Map, Value, json};
 
 pub use super::variables::{VariableSource, Variables, variable_sources};
 use super::{items, text};
+use crate::write::plan::Source as Plan;
 
 /// A folder of a branch that documents are deployed from.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -7,8 +7,8 @@ mod directory;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ichor_rules::write_plan::shown;
-use ichor_rules::yaml::File;
+use ichor_gitops::repository::shown;
+use ichor_yaml_edit::File;
 use serde_json::{Value, json};
 
 use super::files::{Index, KUSTOMIZATIONS, Unreadable, check_aliases, child, join};

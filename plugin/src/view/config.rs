@@ -1,7 +1,7 @@
 //! Renders `config diff`: the settings in which machines differ from their patches.
 
 use ichor_api::machine::EntryState;
-use ichor_rules::configuration::{Difference, is_sealed};
+use ichor_machine_config::{Difference, is_sealed};
 use serde::Serialize;
 
 use crate::format::escaped;

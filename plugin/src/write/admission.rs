@@ -2,16 +2,15 @@
 //! Argo CD and Flux objects themselves.
 
 use ichor_api::names;
-use ichor_rules::tracking::{CannotTell, Tracking, TrackingDecision};
-use ichor_rules::write_plan::Action;
+use ichor_gitops::tracking::{CannotTell, Tracking, TrackingDecision};
 use kube::api::{Api, ApiResource, DynamicObject, GroupVersionKind, Patch, PatchParams};
 use serde_json::{Value, json};
 
 use super::failure;
-use crate::access;
 use crate::error::{Error, Request};
-use crate::resources;
 use crate::session::Session;
+use crate::write::plan::Action;
+use crate::{access, resources};
 
 /// Set in a dry run and so never stored: something has to change, or nothing is judged.
 const ASKED: &str = "ichor.maesh.dev/asked-at-admission";

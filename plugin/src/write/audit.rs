@@ -1,6 +1,6 @@
 //! The record that commands print with `-o json` or `-o yaml` after a change.
 
-use ichor_rules::forecast::Forecast;
+use ichor_gitops::forecast::Forecast;
 use k8s_openapi::jiff::Timestamp;
 use serde::Serialize;
 

@@ -7,8 +7,7 @@ use std::collections::BTreeSet;
 
 use ichor_api::config_patch::PATCH_LIMIT;
 use ichor_api::names;
-use ichor_rules::configuration;
-use ichor_rules::patch_text::{self, PatchError};
+use ichor_machine_config::patch_text::{self, PatchError};
 use ichor_rules::text::printable;
 use serde_json::{Value, json};
 
@@ -87,7 +86,7 @@ impl Content {
         let Some((line, object)) = documents.iter().find(|(_, value)| is_of_kubernetes(value))
         else {
             within_limit(&text)?;
-            configuration::entries(&text)?;
+            ichor_machine_config::entries(&text)?;
             return Ok(Self {
                 text,
                 object: None,
@@ -116,7 +115,7 @@ impl Content {
             ));
         };
         within_limit(patch)?;
-        configuration::entries(patch).map_err(Wrong::InObject)?;
+        ichor_machine_config::entries(patch).map_err(Wrong::InObject)?;
         Ok(Self {
             text: patch.to_owned(),
             object: Some(object.clone()),
@@ -170,7 +169,7 @@ impl Content {
 
 /// The object as a person edits it: what they may change, and what that is about.
 pub fn editable(object: &Value) -> String {
-    ichor_rules::yaml::manifest(&json!({
+    ichor_yaml_edit::manifest(&json!({
         "apiVersion": object["apiVersion"], "kind": object["kind"],
         "metadata": {"name": object["metadata"]["name"], "namespace": object["metadata"]["namespace"]},
         "spec": object["spec"],

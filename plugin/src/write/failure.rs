@@ -2,12 +2,12 @@
 
 use ichor_api::names;
 use ichor_rules::shell::Command;
-use ichor_rules::write_plan::Action;
 
 use super::words::words;
 use crate::access;
 use crate::error::Error;
 use crate::session::Session;
+use crate::write::plan::Action;
 
 /// Tells `error`, the answer to writing (or deleting) `name` for `action`.
 pub async fn told(session: &Session, error: Error, action: Action, name: &str) -> Error {

@@ -7,9 +7,7 @@ mod write;
 
 use std::pin::Pin;
 
-use ichor_rules::forecast::InGit;
-use ichor_rules::write_plan::{self, Action, Edit, WritePlan, plan_write};
-
+use ichor_gitops::forecast::InGit;
 use serde_json::Value;
 
 use super::audit::{AuditRecord, GitOpsReport, GitResult, ObjectReference, stamp};
@@ -22,6 +20,7 @@ use crate::error::{Error, exit};
 use crate::io::Env;
 use crate::propose::{Checkout, Error as GitError, Outcome};
 use crate::session::Session;
+use crate::write::plan::{self, Action, Edit, WritePlan, plan_write};
 
 /// Ends when the person breaks off. It is looked at only from an override's write on:
 /// before, nothing is left behind, and Ctrl-C ends the program as it ends any.
@@ -344,10 +343,7 @@ impl<'a> Run<'a> {
     ///
     /// # Errors
     /// If no pull request could be opened.
-    pub async fn through_git(
-        &self,
-        request: &write_plan::PullRequest,
-    ) -> Result<Finished, Box<Failed>> {
+    pub async fn through_git(&self, request: &plan::PullRequest) -> Result<Finished, Box<Failed>> {
         let proposed = match self.propose(request, false).await {
             Ok(proposed) => proposed,
             Err((why, patch)) => return Err(self.not_proposed(request.edit, &why, patch)),

@@ -3,12 +3,11 @@
 
 use ichor_api::cluster::GitOpsSpec;
 use ichor_api::{TalosCluster, names};
-use ichor_rules::forecast::{self, Owner};
-use ichor_rules::reader::{Foreign, ForeignKind, ReadError};
-use ichor_rules::tracking::{
+use ichor_gitops::forecast::{self, Owner};
+use ichor_gitops::tracking::{
     ARGOCD_NAMESPACE, Answer, CannotTell, FluxKind, Subject, TrackingDecision, track,
 };
-use ichor_rules::write_plan::{Action, AllowDelete, Policy, Snapshot, Source};
+use ichor_rules::reader::{Foreign, ForeignKind, ReadError};
 use serde_json::Value;
 
 use super::{admission, variables};
@@ -17,6 +16,7 @@ use crate::io::Env;
 use crate::propose::source::{self, Origin};
 use crate::resources;
 use crate::session::Session;
+use crate::write::plan::{Action, AllowDelete, Policy, Snapshot, Source};
 
 /// Where Argo CD's own ConfigMaps are, unless [`ARGOCD_NAMESPACE`]; the webhook's variable.
 pub const ARGOCD_VARIABLE: &str = "ICHOR_ARGOCD_NAMESPACE";

@@ -2,11 +2,10 @@
 
 use ichor_api::cluster::GitOpsSpec;
 use ichor_api::names;
+use ichor_gitops::tracking::{Tracking, TrackingDecision};
 use ichor_rules::credentials::{Purpose, is_for};
 use ichor_rules::shell::Command;
 use ichor_rules::text::printable;
-use ichor_rules::tracking::{Tracking, TrackingDecision};
-use ichor_rules::write_plan::{self, Edit, PullRequest};
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::Api;
 use serde_json::{Map, Value, json};
@@ -18,6 +17,7 @@ use crate::io::Env;
 use crate::propose::source::{self, Files, Source};
 use crate::propose::{self, Access, Change, Checkout, Error, Object, Prepared, Work};
 use crate::session::Session;
+use crate::write::plan::{self, Edit, PullRequest};
 
 /// Keys of the Secret that `spec.gitops.credentialsSecretRef` names: the first that is there.
 const SECRET_KEYS: [&str; 2] = ["token", "password"];
@@ -50,7 +50,8 @@ pub async fn access(
     repository: &str,
 ) -> Access {
     // The declared kind is that of the declared host.
-    let declared = gitops.filter(|g| write_plan::same_repository(repository, &g.repository));
+    let declared =
+        gitops.filter(|g| ichor_gitops::repository::same_repository(repository, &g.repository));
     Access {
         env: env.clone(),
         interactive,
@@ -263,6 +264,6 @@ pub fn by_hand(gathered: &Gathered, write: &Write, edit: Option<Edit>) -> String
     };
     format!(
         "# {instruction} the manifest of {object}, or use this as a kustomize patch.\n{}",
-        ichor_rules::yaml::manifest(&patch)
+        ichor_yaml_edit::manifest(&patch)
     )
 }

@@ -1,6 +1,6 @@
 //! The command names and result words of each action.
 
-use ichor_rules::write_plan::Action;
+use crate::write::plan::Action;
 
 /// The words for one action.
 #[derive(Clone, Copy, Debug)]

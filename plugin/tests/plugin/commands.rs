@@ -2,8 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::support;
-use crate::support::{Server, ichor, ichor_asked, status};
+use crate::support::{self, Server, ichor, ichor_asked, status};
 
 const ALLOW: &str = "ichor.maesh.dev/allow-delete";
 
@@ -850,7 +849,7 @@ fn patches_of_talhelper_become_those_of_ichor_and_what_is_left_out_is_named() {
         "{}",
         ran.err
     );
-    let all = ichor_rules::patch_text::documents(&ran.out).unwrap();
+    let all = ichor_machine_config::patch_text::documents(&ran.out).unwrap();
     let names = all.iter().map(|(_, patch)| &patch["metadata"]["name"]);
     assert_eq!(
         names.collect::<Vec<_>>(),

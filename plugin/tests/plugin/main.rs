@@ -15,3 +15,4 @@ mod reference;
 mod released;
 mod replacing;
 mod untrusted_text;
+mod write_plan;

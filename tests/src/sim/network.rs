@@ -1,7 +1,7 @@
 //! Simulates the effect of network configuration. Addresses in 203.0.113.0/24 and `.invalid` names
 //! are unreachable.
 
-use ichor_rules::patch_text::documents;
+use ichor_machine_config::patch_text::documents;
 
 const NOWHERE: &str = "203.0.113.";
 

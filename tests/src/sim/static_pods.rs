@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Instant;
 
-use ichor_rules::patch_text::documents;
+use ichor_machine_config::patch_text::documents;
 
 use super::lock;
 use super::node::Node;

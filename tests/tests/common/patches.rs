@@ -1,7 +1,7 @@
 //! Creates TalosConfigPatches and waits for their results.
 
 use ichor_api::{TalosConfigPatch, names};
-use ichor_rules::configuration::on_record;
+use ichor_machine_config::on_record;
 use ichor_tests::bed::objects::{CLUSTER, NAMESPACE};
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams};

@@ -2,7 +2,7 @@
 #![cfg(target_os = "linux")]
 
 use ichor_api::config_patch::PATCH_LIMIT;
-use ichor_rules::patch_text::limits::Limit;
+use ichor_machine_config::patch_text::limits::Limit;
 use ichor_tests::shared::SharedBed;
 use kube::api::PostParams;
 use rustix::process::{Pid, Resource, Rlimit, prlimit};

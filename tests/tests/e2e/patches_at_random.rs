@@ -1,13 +1,15 @@
 //! Applies random patches, over a third of them harmful, to many machines while another client writes
 //! and the agent is killed. No machine may be lost, and each harmful setting must be named.
 
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
+use End::{Denied, GoesBack, Runs};
 use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::target::MachineTarget;
 use ichor_api::{TalosConfigPatch, TalosMachine};
-use ichor_rules::patch_text::documents;
+use ichor_machine_config::patch_text::documents;
 use ichor_talos::ApplyMode;
 use ichor_tests::bed::objects::NAMESPACE;
 use ichor_tests::shared::SharedBed;
@@ -18,11 +20,8 @@ use rand::prelude::*;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use End::{Denied, GoesBack, Runs};
-
-use crate::common;
 use crate::common::patches::{patch, patches};
-use crate::common::{Stage, denied, on_stage};
+use crate::common::{self, Stage, denied, on_stage};
 
 /// Two processors do it all.
 const LIMIT: Duration = Duration::from_secs(1500);

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::Stdio;
 
 use ichor_api::TalosMachine;
-use ichor_rules::configuration::{Said, Wanted, plan, wanted};
-use ichor_rules::yaml::item;
+use ichor_machine_config::{Said, Wanted, plan, wanted};
+use ichor_yaml_edit::item;
 use rand::prelude::*;
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;

@@ -3,9 +3,9 @@
 
 use ichor_api::TalosCluster;
 use ichor_api::cluster::DeletionPolicy;
+use ichor_gitops::tracking::{Subject, TrackingDecision, track_all};
 use ichor_rules::deletion::list;
 use ichor_rules::text::count;
-use ichor_rules::tracking::{Subject, TrackingDecision, track_all};
 use ichor_rules::workers;
 
 use crate::access::override_permission;

@@ -1,7 +1,6 @@
 //! Validates the content and the target of a TalosConfigPatch.
 
 use ichor_api::{TalosConfigPatch, TalosMachine};
-use ichor_rules::configuration;
 use ichor_rules::deletion::list;
 
 use crate::answer::{Admitted, Refusal};
@@ -26,7 +25,7 @@ pub async fn judge(judge: &Judge, request: &Request) -> Result<Admitted, Refusal
         old.as_ref().is_none_or(|old| differs(old, &new))
     };
     if new.spec.patch_from.is_none() && changes(|old, new| old.spec.patch != new.spec.patch) {
-        configuration::entries(&new.spec.patch).map_err(|error| {
+        ichor_machine_config::entries(&new.spec.patch).map_err(|error| {
             Refusal::rule(
                 PATCH,
                 format!(

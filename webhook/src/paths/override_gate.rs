@@ -1,8 +1,10 @@
 //! Refuses direct writes to GitOps-managed objects, unless the user is a GitOps service account
 //! or has the RBAC verb `override`.
 
+use ichor_gitops::tracking::{
+    CannotTell, INSTALLATION_ID, TRACKING_ID, Tracking, TrackingDecision,
+};
 use ichor_rules::shell::Command;
-use ichor_rules::tracking::{CannotTell, INSTALLATION_ID, TRACKING_ID, Tracking, TrackingDecision};
 use serde_json::Value;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;

@@ -1,6 +1,6 @@
 //! Every use of the verb `override` is recorded exactly once, even when API requests fail.
 
-use ichor_rules::write_plan::OVERRIDE_RECEIPT;
+use ichor_api::names::OVERRIDE_RECEIPT;
 use ichor_webhook::Limits;
 use ichor_webhook::paths::Entry;
 use serde_json::{Value, json};

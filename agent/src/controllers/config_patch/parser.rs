@@ -4,8 +4,8 @@
 use std::collections::HashMap;
 
 use ichor_api::TalosConfigPatch;
-use ichor_rules::configuration::{Entries, Said, entries, is_dormant, secrets};
-use ichor_rules::patch_text::PatchError;
+use ichor_machine_config::patch_text::PatchError;
+use ichor_machine_config::{Entries, Said, entries, is_dormant, secrets};
 use sha2::{Digest as _, Sha256};
 
 use crate::context::Context;

@@ -1,4 +1,4 @@
-//! Checks that code cannot bypass a fresh count or ignore unknown GitOps ownership.
+//! Checks that code cannot bypass a fresh count.
 //!
 //! Each program in `compile_fail/` has a twin in `compile_pass/` that is built as part of this
 //! test, so the program fails only for the intended reason. The `.stderr` files match the pinned
@@ -25,14 +25,11 @@ twins! {
     count_a_cached_list,
     declared_count_from_a_list,
     default_count,
-    default_tracking,
     direct_reader_from_a_store,
     forge_the_count,
     keep_a_copy_of_the_count,
     quorum_from_a_number,
     raise_the_count,
-    tracking_as_a_bool,
-    tracking_without_its_doubt,
     write_through_the_direct_reader,
 }
 
@@ -52,22 +49,6 @@ impl<T: serde::Serialize> Is<u64> for T {}
 fn a_count_is_neither_copied_nor_stored_nor_read_back() {
     <ichor_rules::ApprovedControlPlanes as Is<_>>::no_copy_and_no_stored_value();
     <ichor_rules::reader::FreshMachines as Is<_>>::no_copy_and_no_stored_value();
-}
-
-/// The same for what would let a doubt pass for "not tracked".
-trait Doubt<Way> {
-    fn no_default_and_no_bool() {}
-}
-impl<T> Doubt<()> for T {}
-impl<T: Default> Doubt<u8> for T {}
-impl<T: Into<bool>> Doubt<u16> for T {}
-impl<T: Into<Option<ichor_rules::Tracking>>> Doubt<u32> for T {}
-impl<T: std::ops::Not> Doubt<u64> for T {}
-impl<T: std::ops::Deref> Doubt<i8> for T {}
-
-#[test]
-fn a_doubt_about_tracking_has_no_default_and_turns_into_no_bool() {
-    <ichor_rules::TrackingDecision as Doubt<_>>::no_default_and_no_bool();
 }
 
 fn programs(folder: &str) -> BTreeSet<String> {

@@ -1,18 +1,17 @@
 //! The `override check` command: reports whether the user can override an object, who manages it
 //! and whether a sync would revert a change.
 
-use ichor_rules::forecast::{Change, Forecast, InGit, forecast};
-use ichor_rules::tracking::TrackingDecision;
-use ichor_rules::write_plan::AccessReview;
+use ichor_gitops::forecast::{Change, Forecast, InGit, forecast};
+use ichor_gitops::tracking::TrackingDecision;
 use serde::Serialize;
 
-use crate::access;
 use crate::cli::{Object, Output};
 use crate::commands::where_;
 use crate::error::{Error, exit};
 use crate::io::{Env, Io};
-use crate::output;
 use crate::session::Session;
+use crate::write::plan::AccessReview;
+use crate::{access, output};
 
 /// Who writes when no agent answers.
 const WHEN_THE_AGENT_IS_DOWN: &str = "If no Ichor agent is running, updates with override still work but are recorded only in the API server's audit log, and deletions are rejected.";

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ichor_api::cluster::{Approval, OverrideRecord};
 use ichor_api::{TalosCluster, names};
-use ichor_rules::write_plan::{Action, shown};
+use ichor_gitops::repository::shown;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::Serialize;
 
@@ -17,6 +17,7 @@ use crate::resources::{self, name_of, namespace_of};
 use crate::session::Session;
 use crate::table::Table;
 use crate::write::git;
+use crate::write::plan::Action;
 
 /// Where the state of a request is not known.
 const UNKNOWN: &str = "unknown";

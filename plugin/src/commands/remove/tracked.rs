@@ -3,7 +3,6 @@
 
 use ichor_api::TalosMachine;
 use ichor_api::machine::MachineRole;
-use ichor_rules::write_plan::{Action, Edit, WritePlan};
 
 use super::{Remove, replaced};
 use crate::cli::DryRun;
@@ -13,6 +12,7 @@ use crate::interrupt;
 use crate::io::Io;
 use crate::write::failure;
 use crate::write::flow::{Call, Failed, Finished, Run, Written};
+use crate::write::plan::{Action, Edit, WritePlan};
 
 const ACTION: Action = Action::DeleteMachine;
 

@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use ichor_rules::write_plan;
-
 use super::*;
+use crate::write::plan;
 
 const ROOT: &str = "apps/kustomization.yaml";
 const MANIFEST: &str = "apps/m.yaml";
@@ -158,9 +157,7 @@ async fn a_multi_source_application_uses_the_declared_repository() {
         let origin =
             source::argocd(&json!({"spec": {"sources": [{"repoURL": url, "path": "apps"}, last]}}));
         let plan = source::for_plan(&origin, Some(&url));
-        assert!(
-            matches!(plan, write_plan::Source::Documents { repository, .. } if repository == url)
-        );
+        assert!(matches!(plan, plan::Source::Documents { repository, .. } if repository == url));
         case.sources = source::select(&origin.unwrap(), &url, None);
         assert!(case.approves_in(MANIFEST).await[0].contains(part));
         case.cannot_tell("m9", part).await;

@@ -5,15 +5,15 @@
 
 use std::fmt::Write as _;
 
-use ichor_rules::forecast::{Forecast, Outcome};
+use ichor_gitops::forecast::{Forecast, Outcome};
 use ichor_rules::shell::Command;
-use ichor_rules::write_plan::{Action, Edit};
 use serde_json::Value;
 
 use super::Run;
 use crate::propose::{Change, Description, Work};
 use crate::write::git;
 use crate::write::markdown::escape;
+use crate::write::plan::{Action, Edit};
 
 impl Run<'_> {
     pub(super) fn description(

@@ -2,8 +2,7 @@
 //!
 //! Whatever happens in Git, the user is told whether a sync will revert the write.
 
-use ichor_rules::forecast::{Forecast, InGit};
-use ichor_rules::write_plan::{AccessReview, AfterWrite, Edit};
+use ichor_gitops::forecast::{Forecast, InGit};
 
 use super::{Failed, Finished, Interrupt, Run, Written};
 use crate::access;
@@ -11,6 +10,7 @@ use crate::error::Error;
 use crate::interrupt::Listening;
 use crate::write::audit::GitResult;
 use crate::write::failure;
+use crate::write::plan::{AccessReview, AfterWrite, Edit};
 use crate::write::words::is_deletion;
 
 impl Run<'_> {

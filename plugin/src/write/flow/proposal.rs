@@ -1,15 +1,15 @@
 //! Opens the pull request for a change, or saves the change to a file.
 
-use ichor_rules::forecast::{self, Forecast, InGit, Owner, forecast};
+use ichor_gitops::forecast::{self, Forecast, InGit, Owner, forecast};
+use ichor_gitops::tracking::Answer;
 use ichor_rules::text::printable;
-use ichor_rules::tracking::Answer;
-use ichor_rules::write_plan::{self, Edit};
 use serde_json::{Value, json};
 
 use super::{Finished, Run};
 use crate::propose::{Change, Error, Outcome, Prepared, Work};
 use crate::write::audit::{GitResult, PullRequestReference};
 use crate::write::gather::Gathered;
+use crate::write::plan::{self, Edit};
 use crate::write::{Write, git, patch_file};
 
 /// A change that passed the build check.
@@ -67,7 +67,7 @@ impl Run<'_> {
     /// Why there is none, and the patch where one was made.
     pub(super) async fn propose(
         &self,
-        request: &write_plan::PullRequest,
+        request: &plan::PullRequest,
         overridden: bool,
     ) -> Result<Proposed, (Error, Option<String>)> {
         let (call, gathered) = (self.call, &self.gathered);
@@ -158,7 +158,7 @@ impl Run<'_> {
             Owner::Flux {
                 object: Answer::Found(object),
                 owner,
-            } if owner.kind == ichor_rules::tracking::FluxKind::Kustomization => {
+            } if owner.kind == ichor_gitops::tracking::FluxKind::Kustomization => {
                 annotation("kustomize.toolkit.fluxcd.io/prune", "disabled").or_else(|| {
                     (!on(object, "/spec/prune"))
                         .then(|| "the Kustomization does not enable spec.prune".to_owned())

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
+use ichor_api::names::OVERRIDE_RECEIPT;
 use ichor_git_hosts::{Kind, Reply, Server as GitServer};
-use ichor_rules::write_plan::OVERRIDE_RECEIPT;
 use kubectl_ichor::io::{Env, Io};
 use serde_json::{Value, json};
 

@@ -254,7 +254,7 @@ fn broken_off(bed: &Bed, interrupt: impl Future<Output = ()>) -> (u8, String) {
         let session = Session::connect(resolved, Timeout::default(), 0).unwrap();
         let mut io = Io::new(&mut out, &mut err, std::io::empty());
         let mut interrupt = std::pin::pin!(interrupt);
-        let action = ichor_rules::write_plan::Action::Approve;
+        let action = kubectl_ichor::write::plan::Action::Approve;
         approve::run_until(
             &session,
             action,

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use ichor_api::{TalosConfigPatch, TalosMachine};
-use ichor_rules::configuration::{Said, plan, wanted};
+use ichor_machine_config::{Said, plan, wanted};
 use ichor_tests::error::{BedError, Result};
 use serde_json::json;
 

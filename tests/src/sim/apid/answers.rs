@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use ichor_talos::ApplyMode;
 use ichor_talos::proto::common::Data;
+use ichor_talos::proto::machine::apply_configuration_request::Mode;
+use ichor_talos::proto::machine::etcd_member_alarm::AlarmType;
+use ichor_talos::proto::machine::reset_request::WipeMode;
 use ichor_talos::proto::machine::{
     ApplyConfiguration, ApplyConfigurationRequest, ApplyConfigurationResponse, EtcdMember,
     EtcdMemberAlarm, EtcdMemberStatus, ResetRequest, ServiceEvent, ServiceEvents, ServiceHealth,
-    ServiceInfo, apply_configuration_request::Mode, etcd_member_alarm::AlarmType,
-    reset_request::WipeMode,
+    ServiceInfo,
 };
 use ichor_talos::proto::specs::VolumeType;
 use tonic::Status;
@@ -151,7 +153,7 @@ pub(super) fn apply(
         return Err(Status::invalid_argument("the configuration is empty"));
     }
     let config = String::from_utf8_lossy(&wanted.data).into_owned();
-    let file = ichor_rules::yaml::File::read(&config);
+    let file = ichor_yaml_edit::File::read(&config);
     let machine_type = file
         .as_ref()
         .and_then(|f| f.text(f.find(None)?, &["machine", "type"]));

@@ -1,7 +1,7 @@
 //! Talos' resources on a simulated machine.
 
 use futures::StreamExt as _;
-use ichor_rules::patch_text::documents;
+use ichor_machine_config::patch_text::documents;
 use ichor_talos::proto::cosi::state_server::State;
 use ichor_talos::proto::cosi::{
     Event, GetRequest, GetResponse, ListRequest, ListResponse, Metadata, Resource, Spec,

@@ -1,0 +1,322 @@
+//! Predicts reverts by Argo CD from an Application's sync policy, status and ignored differences.
+
+use std::time::Duration;
+
+use jiff::Timestamp;
+use serde_json::Value;
+
+use super::{
+    Caveat, Change, Followed, Hold, InGit, Outcome, StaysUntil, Verdict, after, annotation, covers,
+    items, strings, text, time,
+};
+use crate::repository::shown;
+use crate::tracking::{Answer, Subject};
+
+/// Longest pause between two self-heals of one revision.
+const BACK_OFF_CAP: Duration = Duration::from_secs(300);
+
+pub(super) fn verdict(
+    subject: &Subject,
+    change: &Change,
+    application: &Value,
+    project: &Answer,
+    now: Timestamp,
+) -> Verdict {
+    if go_true(annotation(application, "argocd.argoproj.io/skip-reconcile")) {
+        return held(Hold::SkipReconcile).into();
+    }
+    let mut caveats = Vec::new();
+    if application.pointer("/metadata/deletionTimestamp").is_some() {
+        return Outcome::CannotTell {
+            cause: "the Application is being deleted, which may also delete its resources"
+                .to_owned(),
+        }
+        .into();
+    }
+    let absent_from_git = matches!(
+        change,
+        Change::Fields {
+            in_git: InGit::No,
+            ..
+        }
+    );
+    // Replaced as a whole, an object loses what Git does not say.
+    if absent_from_git && !replaces(subject, application) {
+        return stays(StaysUntil::GitSetsIt).into();
+    }
+    let covered = ignored(subject, change, application, &mut caveats);
+    // Neither puts the Application out of sync; a sync for another reason writes both.
+    let ignored = covered || absent_from_git;
+    if covered && has_sync_option(application, "RespectIgnoreDifferences=true") {
+        return Verdict {
+            outcome: stays(StaysUntil::NoLongerIgnored),
+            caveats,
+        };
+    }
+    let automated = application
+        .pointer("/spec/syncPolicy/automated")
+        .filter(|automated| !automated.is_null());
+    let off = match automated {
+        None => Some(stays(StaysUntil::ManualSync)),
+        Some(automated) if automated["enabled"] == false => Some(held(Hold::AutomationOff)),
+        Some(_) => None,
+    };
+    let running = running(application);
+    if let Some(outcome) = off {
+        return if running {
+            Outcome::CannotTell {
+                cause: "the Application is syncing now and may not have applied this object yet"
+                    .to_owned(),
+            }
+            .into()
+        } else {
+            Verdict { outcome, caveats }
+        };
+    }
+    if let Answer::Found(project) = project
+        && items(project, "/spec/syncWindows").next().is_some()
+    {
+        caveats.push(Caveat::SyncWindows);
+    }
+    if running {
+        caveats.push(Caveat::SyncRunning);
+    }
+    let self_heal = automated.is_some_and(|automated| automated["selfHeal"] == true);
+    let outcome = match attempt(application) {
+        // What is out of sync at a revision that was not synced yet is synced whole,
+        // also with selfHeal off. An ignored difference does not put it out of sync.
+        Attempt::None if !ignored => Outcome::RevertedNow { not_before: None },
+        Attempt::Failed => {
+            caveats.push(Caveat::LastSyncFailed);
+            at_next_commit(application)
+        }
+        Attempt::Succeeded if self_heal && !ignored => Outcome::RevertedNow {
+            not_before: back_off(application).filter(|at| *at > now),
+        },
+        Attempt::None | Attempt::Succeeded => at_next_commit(application),
+    };
+    Verdict { outcome, caveats }
+}
+
+/// Whether it has compared the object with Git since `written`, and found them alike.
+pub(super) fn agrees(subject: &Subject, application: &Value, written: Timestamp) -> bool {
+    let compared = time(application, "/status/reconciledAt");
+    compared.is_some_and(|at| at > written)
+        && items(application, "/status/resources").any(|resource| {
+            text(resource, "/kind") == subject.kind
+                && text(resource, "/namespace") == subject.namespace
+                && text(resource, "/name") == subject.name
+                && text(resource, "/status") == "Synced"
+        })
+}
+
+/// What Go's `strconv.ParseBool`, by which Argo CD reads this annotation, takes for true.
+fn go_true(text: &str) -> bool {
+    matches!(text, "1" | "t" | "T" | "true" | "TRUE" | "True")
+}
+
+fn held(hold: Hold) -> Outcome {
+    Outcome::Held { hold }
+}
+
+fn stays(until: StaysUntil) -> Outcome {
+    Outcome::Stays { until }
+}
+
+/// Whether an operation is under way or asked for.
+fn running(application: &Value) -> bool {
+    application.get("operation").is_some_and(|o| !o.is_null())
+        || matches!(
+            text(application, "/status/operationState/phase"),
+            "Running" | "Terminating"
+        )
+}
+
+/// How the last sync stands to the revision that is wanted now.
+enum Attempt {
+    /// It was of another revision, or there was none.
+    None,
+    Failed,
+    Succeeded,
+}
+
+fn attempt(application: &Value) -> Attempt {
+    let Some(state) = application
+        .pointer("/status/operationState")
+        .filter(|state| !state.is_null())
+    else {
+        return Attempt::None;
+    };
+    let phase = || match text(state, "/phase") {
+        "Failed" | "Error" => Attempt::Failed,
+        _ => Attempt::Succeeded,
+    };
+    let Some(result) = state.get("syncResult").filter(|r| !r.is_null()) else {
+        return phase();
+    };
+    // With this annotation a new commit that touches none of the paths counts as the
+    // same revision; which it was cannot be seen from here.
+    if !generate_paths(application).is_empty() {
+        return phase();
+    }
+    let revisions = |of: &Value| {
+        let many: Vec<String> = strings(of, "/revisions").map(str::to_owned).collect();
+        if many.is_empty() {
+            vec![text(of, "/revision").to_owned()]
+        } else {
+            many
+        }
+    };
+    let wanted = application
+        .pointer("/status/sync")
+        .map(revisions)
+        .unwrap_or_default();
+    if wanted.iter().all(String::is_empty) || wanted == revisions(result) {
+        phase()
+    } else {
+        Attempt::None
+    }
+}
+
+/// When the next self-heal may start: 0 s, then 2, 6, 18 … s after the last one's end.
+fn back_off(application: &Value) -> Option<Timestamp> {
+    let attempts = application
+        .pointer("/status/operationState/operation/sync/autoHealAttemptsCount")
+        .and_then(Value::as_u64)
+        .and_then(|n| u32::try_from(n).ok())
+        .filter(|n| *n > 0)?;
+    let finished = time(application, "/status/operationState/finishedAt")?;
+    let seconds = 2_u64.saturating_mul(3_u64.saturating_pow(attempts - 1));
+    after(finished, Duration::from_secs(seconds).min(BACK_OFF_CAP))
+}
+
+fn generate_paths(application: &Value) -> &str {
+    annotation(application, "argocd.argoproj.io/manifest-generate-paths")
+}
+
+fn at_next_commit(application: &Value) -> Outcome {
+    let paths = generate_paths(application);
+    Outcome::AtNextCommit {
+        sources: followed(application),
+        paths: (!paths.is_empty()).then(|| paths.to_owned()),
+    }
+}
+
+/// Where a new commit makes Argo CD sync: `sources` before `source`; of a hydrated
+/// Application the branch that people write to.
+fn followed(application: &Value) -> Vec<Followed> {
+    let one = |source: &Value| {
+        let repository = text(source, "/repoURL");
+        (!repository.is_empty()).then(|| Followed {
+            repository: shown(repository),
+            revision: match text(source, "/targetRevision") {
+                "" => "HEAD".to_owned(),
+                revision => revision.to_owned(),
+            },
+        })
+    };
+    let many: Vec<Followed> = items(application, "/spec/sources")
+        .filter_map(one)
+        .collect();
+    if !many.is_empty() {
+        return many;
+    }
+    application
+        .pointer("/spec/sourceHydrator/drySource")
+        .or_else(|| application.pointer("/spec/source"))
+        .and_then(one)
+        .into_iter()
+        .collect()
+}
+
+fn has_sync_option(application: &Value, wanted: &str) -> bool {
+    strings(application, "/spec/syncPolicy/syncOptions").any(|option| option == wanted)
+}
+
+fn replaces(subject: &Subject, application: &Value) -> bool {
+    has_sync_option(application, "Replace=true")
+        || subject
+            .annotations
+            .get("argocd.argoproj.io/sync-options")
+            .is_some_and(|options| options.split(',').any(|o| o.trim() == "Replace=true"))
+}
+
+/// Whether `spec.ignoreDifferences` covers every field that was written. A deletion is
+/// never a difference that is ignored.
+fn ignored(
+    subject: &Subject,
+    change: &Change,
+    application: &Value,
+    caveats: &mut Vec<Caveat>,
+) -> bool {
+    let Change::Fields { paths, .. } = change else {
+        return false;
+    };
+    let mut uncertain = None;
+    let mut pointers = Vec::new();
+    for entry in items(application, "/spec/ignoreDifferences") {
+        let unset_or = |field: &str, value: &str| {
+            let wanted = text(entry, field);
+            wanted.is_empty() || wanted == value
+        };
+        if !glob(text(entry, "/group"), &subject.group)
+            || !glob(text(entry, "/kind"), &subject.kind)
+            || !unset_or("/name", &subject.name)
+            || !unset_or("/namespace", &subject.namespace)
+        {
+            continue;
+        }
+        if strings(entry, "/managedFieldsManagers")
+            .any(|manager| manager == ichor_api::names::FIELD_MANAGER)
+        {
+            return !paths.is_empty();
+        }
+        pointers.extend(strings(entry, "/jsonPointers").map(str::to_owned));
+        for expression in strings(entry, "/jqPathExpressions") {
+            match plain_jq(expression) {
+                Some(pointer) => pointers.push(pointer),
+                None => uncertain = Some(expression),
+            }
+        }
+    }
+    let all = !paths.is_empty()
+        && paths
+            .iter()
+            .all(|path| pointers.iter().any(|pointer| covers(pointer, path)));
+    if let (false, Some(expression)) = (all, uncertain) {
+        caveats.push(Caveat::IgnoreExpression(expression.to_owned()));
+    }
+    all
+}
+
+/// The JSON pointer of a jq path that is nothing but names: `.spec.approved`.
+fn plain_jq(expression: &str) -> Option<String> {
+    let names = expression.trim().strip_prefix('.')?.split('.');
+    let mut pointer = String::new();
+    for name in names {
+        let word = |c: char| c.is_ascii_alphanumeric() || c == '_';
+        if name.is_empty() || !name.chars().all(word) {
+            return None;
+        }
+        pointer.push('/');
+        pointer.push_str(name);
+    }
+    Some(pointer)
+}
+
+/// `*` for any text, `?` for one character.
+fn glob(pattern: &str, text: &str) -> bool {
+    match pattern.chars().next() {
+        None => text.is_empty(),
+        Some('*') => {
+            let rest = &pattern[1..];
+            let mut ends = text.char_indices().map(|(at, _)| at).chain([text.len()]);
+            ends.any(|at| glob(rest, &text[at..]))
+        }
+        Some(c) => {
+            let mut left = text.chars();
+            left.next().is_some_and(|t| c == '?' || c == t)
+                && glob(&pattern[c.len_utf8()..], left.as_str())
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! Compares Git repository URLs and removes credentials from them.
+
+/// Host with its port, where that tells Git hosts apart, and the path.
+#[derive(PartialEq, Eq)]
+struct Place {
+    scheme: String,
+    host: String,
+    port: Option<String>,
+    path: String,
+}
+
+/// Whether two URLs name one repository: `https`, `ssh` and `git@host:path` forms alike,
+/// with or without `.git`, user or final slash, in any case.
+///
+/// Two ports tell hosts apart only within one scheme: a host's SSH port is never its
+/// HTTPS one.
+///
+/// ```
+/// use ichor_gitops::repository::same_repository;
+/// assert!(same_repository("https://git.example.com/Ops/fleet.git", "git@git.example.com:ops/fleet"));
+/// assert!(!same_repository("https://git.example.com/ops/fleet", "https://git.example.com/ops/other"));
+/// ```
+pub fn same_repository(one: &str, other: &str) -> bool {
+    match (place(one), place(other)) {
+        (Some(one), Some(other)) => {
+            one.host == other.host
+                && one.path == other.path
+                && (one.scheme != other.scheme || one.port == other.port)
+        }
+        _ => one.trim() == other.trim(),
+    }
+}
+
+/// A URL as it may be shown and kept: a user and a password in it are nobody's business.
+///
+/// Rather too much is taken away than too little: a password that was not escaped may hold
+/// any character, so that it cannot be told for certain where it ends.
+///
+/// ```
+/// use ichor_gitops::repository::shown;
+/// assert_eq!(shown("https://otto:secret@charts.example.com/stable"), "https://charts.example.com/stable");
+/// assert_eq!(shown("ssh://git@git.example.com/ops/fleet"), "ssh://git@git.example.com/ops/fleet");
+/// ```
+pub fn shown(url: &str) -> String {
+    let (scheme, rest) = match url.split_once("://") {
+        Some((scheme, rest)) => (Some(scheme), rest),
+        None => (None, url),
+    };
+    let (authority, _) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    // `otto:s/3cret@host`: no port has such letters, so this is no host's colon.
+    let is_cut_short = || {
+        authority
+            .split_once(':')
+            .is_some_and(|(_, port)| port.is_empty() || !port.bytes().all(|c| c.is_ascii_digit()))
+    };
+    let end = match authority.rfind('@') {
+        Some(at) => at,
+        None if scheme.is_some() && is_cut_short() => match rest.rfind('@') {
+            Some(at) => at,
+            None => return url.to_owned(),
+        },
+        None => return url.to_owned(),
+    };
+    // SSH says who logs in; that is no secret, and part of the address.
+    let is_ssh = scheme.is_none_or(|scheme| scheme.ends_with("ssh"));
+    if is_ssh && !rest[..end].contains(':') {
+        return url.to_owned();
+    }
+    let host = &rest[end + 1..];
+    scheme.map_or_else(|| host.to_owned(), |scheme| format!("{scheme}://{host}"))
+}
+
+fn place(url: &str) -> Option<Place> {
+    let url = url.trim().to_ascii_lowercase();
+    let (scheme, rest) = match url.split_once("://") {
+        Some((scheme, rest)) => (scheme.strip_prefix("git+").unwrap_or(scheme), rest),
+        None => ("ssh", url.as_str()),
+    };
+    let has_scheme = url.contains("://");
+    // The short form of SSH: the first colon ends the host.
+    let (authority, path) = if has_scheme {
+        rest.split_once('/')?
+    } else {
+        rest.split_once(':')?
+    };
+    let host_and_port = authority
+        .rsplit_once('@')
+        .map_or(authority, |(_, host)| host);
+    let (host, port) = match host_and_port.rsplit_once(':') {
+        Some((host, port)) if port.bytes().all(|c| c.is_ascii_digit()) => (host, Some(port)),
+        _ => (host_and_port, None),
+    };
+    let usual = match scheme {
+        "https" => "443",
+        "http" => "80",
+        "ssh" => "22",
+        _ => "",
+    };
+    let path = path.trim_matches('/');
+    let path = path.strip_suffix(".git").unwrap_or(path).trim_matches('/');
+    if host.is_empty() || path.is_empty() {
+        return None;
+    }
+    Some(Place {
+        scheme: scheme.to_owned(),
+        host: host.to_owned(),
+        port: port.filter(|port| *port != usual).map(str::to_owned),
+        path: path.to_owned(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{same_repository, shown};
+
+    #[test]
+    fn one_repository_is_the_same_in_every_form_of_its_url() {
+        let forms = [
+            "https://git.example.com/ops/fleet",
+            "https://git.example.com/ops/fleet.git",
+            "https://git.example.com/ops/fleet/",
+            "https://otto:secret@git.example.com/ops/fleet.git",
+            "https://GIT.example.com:443/Ops/Fleet",
+            "git@git.example.com:ops/fleet.git",
+            "ssh://git@git.example.com/ops/fleet.git",
+            "ssh://git@git.example.com:2222/ops/fleet",
+        ];
+        for form in forms {
+            assert!(same_repository(form, forms[0]), "{form}");
+            assert!(same_repository(forms[0], form), "{form}");
+        }
+    }
+
+    #[test]
+    fn another_host_port_or_path_is_another_repository() {
+        let ours = "https://git.example.com/ops/fleet";
+        for other in [
+            "https://git.example.org/ops/fleet",
+            "https://git.example.com:8443/ops/fleet",
+            "https://git.example.com/ops/fleet2",
+            "https://git.example.com/fleet",
+            "https://git.example.com/ops",
+            "https://git.example.com/",
+            "git.example.com/ops/fleet",
+            "",
+        ] {
+            assert!(!same_repository(ours, other), "{other}");
+        }
+        assert!(!same_repository("ssh://h:22/a/b", "ssh://h:2222/a/b"));
+        assert!(same_repository("ssh://h:22/a/b", "h:a/b"));
+    }
+
+    #[test]
+    fn no_credentials_of_a_url_are_shown() {
+        for (url, without) in [
+            ("https://otto:s3cret@h/a/b.git", "https://h/a/b.git"),
+            ("https://s3cret@h/a", "https://h/a"),
+            ("https://s3cret@h", "https://h"),
+            ("https://o:s3@cret@h/a", "https://h/a"),
+            ("ssh://o:s3cret@h/a", "ssh://h/a"),
+            ("ssh://git@h:22/a", "ssh://git@h:22/a"),
+            ("https://h/a@b", "https://h/a@b"),
+            ("git@h:a/b", "git@h:a/b"),
+            ("oci://t@h/x", "oci://h/x"),
+            ("https://bob:p/w@h.example/x", "https://h.example/x"),
+            ("https://h:8443/x@y", "https://h:8443/x@y"),
+            ("bob:s3cret@h/charts", "h/charts"),
+            ("charts", "charts"),
+        ] {
+            assert_eq!(shown(url), without);
+        }
+    }
+}

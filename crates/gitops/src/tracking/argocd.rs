@@ -1,0 +1,199 @@
+//! Finds the Argo CD Application that owns an object, from its tracking annotation or label.
+
+use ichor_rules::reader::is_object_name;
+use serde_json::Value;
+
+use super::{
+    Answer, Answers, ArgoCdMark, ArgoCdOwner, CannotTell, Finding, Question, Subject, Tracking,
+};
+
+/// Annotation: which Application tracks which object.
+pub const TRACKING_ID: &str = "argocd.argoproj.io/tracking-id";
+/// Annotation: which of several Argo CDs wrote the tracking-id.
+pub const INSTALLATION_ID: &str = "argocd.argoproj.io/installation-id";
+
+const DEFAULT_LABEL: &str = "app.kubernetes.io/instance";
+
+/// How Argo CD matches objects to Applications.
+enum Method {
+    Label,
+    /// Also `annotation+label`, where the label is decoration.
+    Annotation,
+    /// The running release decides, which cannot be seen from here: both marks count.
+    NotConfigured,
+    /// A word that no release is known to have.
+    Strange(String),
+}
+
+struct Config {
+    method: Method,
+    label: String,
+    installation: String,
+}
+
+impl Config {
+    fn of(config_map: &Value) -> Result<Self, String> {
+        let data = match config_map.get("data") {
+            None | Some(Value::Null) => None,
+            Some(Value::Object(data)) => Some(data),
+            Some(_) => return Err("data must be a map".to_owned()),
+        };
+        let text = |key: &str| match data.and_then(|data| data.get(key)) {
+            None | Some(Value::Null) => Ok(""),
+            Some(Value::String(text)) => Ok(text.as_str()),
+            Some(_) => Err(format!("the value of {key} must be a string")),
+        };
+        let method = match text("application.resourceTrackingMethod")? {
+            "" => Method::NotConfigured,
+            "label" => Method::Label,
+            "annotation" | "annotation+label" => Method::Annotation,
+            other => Method::Strange(other.to_owned()),
+        };
+        let label = match text("application.instanceLabelKey")? {
+            "" => DEFAULT_LABEL,
+            key => key,
+        };
+        Ok(Self {
+            method,
+            label: label.to_owned(),
+            installation: text("installationID")?.to_owned(),
+        })
+    }
+}
+
+/// What Argo CD's marks on `subject` come to.
+pub(super) fn finding(subject: &Subject, namespace: &str, answers: &Answers) -> Finding {
+    let question = Question::ArgoCdConfig {
+        namespace: namespace.to_owned(),
+    };
+    let unknown = |cause: String| {
+        Finding::Unknown(CannotTell {
+            read: question.to_string(),
+            cause,
+        })
+    };
+    let config = match answers.get(&question) {
+        None => return Finding::Ask(question),
+        Some(Answer::Failed(cause)) => return unknown(cause.clone()),
+        // An Argo CD in another cluster, or in another namespace. Its annotation names the
+        // object; its label is Helm's too.
+        Some(Answer::Absent | Answer::NoKind) => Config {
+            method: Method::Annotation,
+            label: DEFAULT_LABEL.to_owned(),
+            installation: String::new(),
+        },
+        Some(Answer::Found(config_map)) => match Config::of(config_map) {
+            Ok(config) => config,
+            Err(cause) => return unknown(cause),
+        },
+    };
+    let by = |application: (String, String), mark: ArgoCdMark| {
+        Finding::Owner(Tracking::ArgoCd(ArgoCdOwner {
+            namespace: application.0,
+            name: application.1,
+            mark,
+        }))
+    };
+    let annotated = annotated(subject, namespace);
+    let labelled = subject
+        .label(&config.label)
+        .and_then(|value| application(value, namespace));
+    let mark = ArgoCdMark::Label {
+        key: config.label.clone(),
+    };
+    match (&config.method, annotated, labelled) {
+        (Method::Label, _, Some(owner)) => by(owner, mark),
+        (Method::Annotation | Method::NotConfigured, Some(owner), _) => {
+            let id = subject.annotation(INSTALLATION_ID).unwrap_or_default();
+            let own = config.installation.is_empty() || config.installation == id;
+            by(
+                owner,
+                if own {
+                    ArgoCdMark::Annotation
+                } else {
+                    ArgoCdMark::Elsewhere
+                },
+            )
+        }
+        (Method::NotConfigured, None, Some(owner)) => named_by_label(owner, mark, answers),
+        (Method::Strange(_) | Method::NotConfigured, None, None)
+        | (Method::Label, _, None)
+        | (Method::Annotation, None, _) => Finding::Nobody,
+        (Method::Strange(word), _, _) => unknown(format!(
+            "application.resourceTrackingMethod is {word:?}; expected label, annotation or annotation+label"
+        )),
+    }
+}
+
+/// Without a method a label counts where an Application of that name exists: the key is
+/// Helm's too, and much else carries it.
+fn named_by_label(owner: (String, String), mark: ArgoCdMark, answers: &Answers) -> Finding {
+    let (namespace, name) = owner;
+    let question = Question::Application {
+        namespace: namespace.clone(),
+        name: name.clone(),
+    };
+    match answers.get(&question) {
+        None => Finding::Ask(question),
+        Some(Answer::Absent | Answer::NoKind) => Finding::Nobody,
+        Some(Answer::Failed(cause)) => Finding::Unknown(CannotTell {
+            read: question.to_string(),
+            cause: cause.clone(),
+        }),
+        Some(Answer::Found(_)) => Finding::Owner(Tracking::ArgoCd(ArgoCdOwner {
+            namespace,
+            name,
+            mark,
+        })),
+    }
+}
+
+/// The Application that the tracking-id names, where it names this very object. A copied
+/// annotation names another one.
+fn annotated(subject: &Subject, namespace: &str) -> Option<(String, String)> {
+    let id = TrackingId::parse(subject.annotation(TRACKING_ID)?)?;
+    let same_place = subject.namespace.is_empty() || subject.namespace == id.namespace;
+    let this_very_object = same_place
+        && id.name == subject.name
+        && id.group == subject.group
+        && id.kind == subject.kind;
+    this_very_object
+        .then(|| application(id.application, namespace))
+        .flatten()
+}
+
+/// `<application>:<group>/<Kind>:<namespace>/<name>`.
+struct TrackingId<'t> {
+    application: &'t str,
+    group: &'t str,
+    kind: &'t str,
+    namespace: &'t str,
+    name: &'t str,
+}
+
+impl<'t> TrackingId<'t> {
+    fn parse(text: &'t str) -> Option<Self> {
+        // Only the last part may hold further colons, as names of RBAC objects do.
+        let mut parts = text.splitn(3, ':');
+        let application = parts.next().filter(|name| !name.is_empty())?;
+        // A second slash stays in the kind or the name, which then are nobody's.
+        let (group, kind) = parts.next()?.split_once('/')?;
+        let (namespace, name) = parts.next()?.split_once('/')?;
+        Some(Self {
+            application,
+            group,
+            kind,
+            namespace,
+            name,
+        })
+    }
+}
+
+/// Namespace and name of the Application that a mark's value names: `<namespace>_<name>`
+/// where it lives outside Argo CD's own namespace. Anybody can write a mark: one that no Application
+/// can have is nobody's, and its text gets into no command that a person pastes.
+fn application(value: &str, argocd_namespace: &str) -> Option<(String, String)> {
+    let (namespace, name) = value.split_once('_').unwrap_or((argocd_namespace, value));
+    let is_one = is_object_name(namespace) && is_object_name(name);
+    is_one.then(|| (namespace.to_owned(), name.to_owned()))
+}

@@ -1,0 +1,91 @@
+//! Finds the Flux object that owns an object, from its labels and the owner's inventory.
+
+use ichor_rules::reader::is_object_name;
+use serde_json::Value;
+
+use super::{
+    Answer, Answers, CannotTell, Finding, FluxKind, FluxMark, FluxOwner, Question, Subject,
+    Tracking,
+};
+
+/// What the owner labels of `kind` on `subject` come to: a live owner of that name, whose
+/// inventory, where it has one, decides. Labels are copied by much that makes children;
+/// an inventory is not.
+///
+/// An owner that is suspended, or being deleted, is an owner still. One that is not here may
+/// have left the object behind, or apply it from another cluster: that cannot be told apart.
+pub(super) fn finding(kind: FluxKind, subject: &Subject, answers: &Answers) -> Finding {
+    let prefix = kind.label_prefix();
+    let (Some(name), Some(namespace)) = (
+        subject.label(&format!("{prefix}/name")),
+        subject.label(&format!("{prefix}/namespace")),
+    ) else {
+        return Finding::Nobody;
+    };
+    if !is_object_name(name) || !is_object_name(namespace) {
+        return Finding::Nobody;
+    }
+    let question = Question::Flux {
+        kind,
+        namespace: namespace.to_owned(),
+        name: name.to_owned(),
+    };
+    let named = |mark| FluxOwner {
+        kind,
+        namespace: namespace.to_owned(),
+        name: name.to_owned(),
+        mark,
+    };
+    let owner = |mark| Finding::Owner(Tracking::Flux(named(mark)));
+    let unknown = |cause: String| {
+        Finding::Unknown(CannotTell {
+            read: question.to_string(),
+            cause,
+        })
+    };
+    match answers.get(&question) {
+        None => Finding::Ask(question),
+        Some(Answer::Absent | Answer::NoKind) => owner(FluxMark::Elsewhere),
+        Some(Answer::Failed(cause)) => unknown(cause.clone()),
+        Some(Answer::Found(object)) => match listed(object, subject) {
+            Ok(None) => owner(FluxMark::Labels),
+            Ok(Some(true)) => owner(FluxMark::Inventory),
+            Ok(Some(false)) => Finding::Dropped(named(FluxMark::NotListed)),
+            Err(cause) => unknown(cause),
+        },
+    }
+}
+
+/// Whether the inventory lists the object; `None` where there is no inventory.
+fn listed(owner: &Value, subject: &Subject) -> Result<Option<bool>, String> {
+    let inventory = match owner.pointer("/status/inventory") {
+        None | Some(Value::Null) => return Ok(None),
+        Some(inventory) => inventory,
+    };
+    let entries = match inventory.get("entries") {
+        None | Some(Value::Null) if inventory.is_object() => return Ok(Some(false)),
+        Some(Value::Array(entries)) => entries,
+        _ => return Err("status.inventory has an unexpected format".to_owned()),
+    };
+    let wanted = inventory_id(subject);
+    let mut found = false;
+    for entry in entries {
+        let id = entry
+            .get("id")
+            .and_then(Value::as_str)
+            .ok_or("an entry in status.inventory has no id")?;
+        found |= id == wanted;
+    }
+    Ok(Some(found))
+}
+
+/// `<namespace>_<name>_<group>_<Kind>`; a colon in a name (RBAC) is stored as `__`.
+fn inventory_id(subject: &Subject) -> String {
+    format!(
+        "{}_{}_{}_{}",
+        subject.namespace,
+        subject.name.replace(':', "__"),
+        subject.group,
+        subject.kind
+    )
+}

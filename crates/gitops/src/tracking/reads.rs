@@ -1,0 +1,182 @@
+//! Reads Argo CD and Flux objects, uncached, for ownership checks and revert forecasts.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::future::join_all;
+use ichor_rules::reader::{DirectReader, Foreign, ForeignKind};
+use serde_json::Value;
+
+use super::{CannotTell, FluxKind, Next, Subject, TrackingDecision, decide};
+
+/// One object to be read.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Question {
+    /// ConfigMap `argocd-cm`: how Argo CD tracks.
+    ArgoCdConfig {
+        /// Argo CD's namespace.
+        namespace: String,
+    },
+    /// An Application of Argo CD.
+    Application {
+        /// Its namespace.
+        namespace: String,
+        /// Its name.
+        name: String,
+    },
+    /// An AppProject of Argo CD: its sync windows.
+    Project {
+        /// Argo CD's namespace.
+        namespace: String,
+        /// Its name.
+        name: String,
+    },
+    /// A Kustomization, HelmRelease or ResourceSet.
+    Flux {
+        /// Its kind.
+        kind: FluxKind,
+        /// Its namespace.
+        namespace: String,
+        /// Its name.
+        name: String,
+    },
+}
+
+impl Question {
+    fn target(&self) -> (ForeignKind, &str, &str) {
+        let argo = |plural, kind| ForeignKind {
+            group: "argoproj.io",
+            version: "v1alpha1",
+            plural,
+            kind,
+        };
+        match self {
+            Self::ArgoCdConfig { namespace } => (
+                ForeignKind {
+                    group: "",
+                    version: "v1",
+                    plural: "configmaps",
+                    kind: "ConfigMap",
+                },
+                namespace,
+                "argocd-cm",
+            ),
+            Self::Application { namespace, name } => {
+                (argo("applications", "Application"), namespace, name)
+            }
+            Self::Project { namespace, name } => {
+                (argo("appprojects", "AppProject"), namespace, name)
+            }
+            Self::Flux {
+                kind,
+                namespace,
+                name,
+            } => (
+                ForeignKind {
+                    group: kind.group(),
+                    version: match kind {
+                        FluxKind::Kustomization | FluxKind::ResourceSet => "v1",
+                        FluxKind::HelmRelease => "v2",
+                    },
+                    plural: kind.plural(),
+                    kind: kind.as_str(),
+                },
+                namespace,
+                name,
+            ),
+        }
+    }
+}
+
+impl std::fmt::Display for Question {
+    /// What is read, as in `ConfigMap argocd/argocd-cm`.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (kind, namespace, name) = self.target();
+        write!(f, "{} {namespace}/{name}", kind.kind)
+    }
+}
+
+/// What a read came to.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Answer {
+    /// There is no such object.
+    Absent,
+    /// There is no such kind here.
+    NoKind,
+    /// The object.
+    Found(Value),
+    /// It could not be read, and why.
+    Failed(String),
+}
+
+/// What has been read.
+pub type Answers = BTreeMap<Question, Answer>;
+
+/// Reads one object. A failure is an answer: the caller decides what it means.
+pub async fn ask(reader: &DirectReader, question: &Question) -> Answer {
+    let (kind, namespace, name) = question.target();
+    match reader.get_foreign(&kind, namespace, name).await {
+        Ok(Foreign::NoObject) => Answer::Absent,
+        Ok(Foreign::NoKind) => Answer::NoKind,
+        Err(error) => Answer::Failed(error.cause()),
+        Ok(Foreign::Found(object)) => {
+            let is = |pointer: &str| object.pointer(pointer).and_then(Value::as_str);
+            if is("/metadata/name") == Some(name) && is("/kind").is_none_or(|k| k == kind.kind) {
+                Answer::Found(object)
+            } else {
+                Answer::Failed("the response has an unexpected kind or metadata.name".to_owned())
+            }
+        }
+    }
+}
+
+/// Who manages `subject`, by as few reads as its marks make necessary, each with the
+/// reader's own deadline; those that do not depend on each other run at once.
+///
+/// `argocd_namespace`: where Argo CD's own ConfigMaps are ([`super::ARGOCD_NAMESPACE`]).
+pub async fn track(
+    reader: &DirectReader,
+    subject: &Subject,
+    argocd_namespace: &str,
+) -> TrackingDecision {
+    let decided = track_all(reader, std::slice::from_ref(subject), argocd_namespace).await;
+    decided
+        .into_iter()
+        .next()
+        .unwrap_or_else(|| led_nowhere(""))
+}
+
+/// As [`track`], for each of `subjects`; what several hang on is read once.
+pub async fn track_all(
+    reader: &DirectReader,
+    subjects: &[Subject],
+    argocd_namespace: &str,
+) -> Vec<TrackingDecision> {
+    let mut answers = Answers::new();
+    loop {
+        let mut decided = Vec::with_capacity(subjects.len());
+        let mut questions = BTreeSet::new();
+        for subject in subjects {
+            match decide(subject, argocd_namespace, &answers) {
+                Next::Decided(decision) => decided.push(decision),
+                Next::Ask(more) => questions.extend(more),
+            }
+        }
+        if questions.is_empty() {
+            return decided;
+        }
+        // Each round answers what it asked, so it ends; were that ever wrong, nothing
+        // would be known.
+        if let Some(again) = questions.iter().find(|q| answers.contains_key(q)) {
+            return vec![led_nowhere(&again.to_string()); subjects.len()];
+        }
+        let read = join_all(questions.iter().map(|question| ask(reader, question))).await;
+        answers.extend(questions.into_iter().zip(read));
+    }
+}
+
+fn led_nowhere(question: &str) -> TrackingDecision {
+    TrackingDecision::CannotTell(CannotTell {
+        read: question.to_owned(),
+        cause: "internal error: the ownership check did not reach a decision".to_owned(),
+    })
+}

@@ -1,0 +1,7 @@
+use ichor_gitops::TrackingDecision;
+
+fn unread() -> TrackingDecision {
+    TrackingDecision::default()
+}
+
+fn main() {}

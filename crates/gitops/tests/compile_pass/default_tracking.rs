@@ -1,0 +1,7 @@
+use ichor_gitops::TrackingDecision;
+
+fn unread() -> Option<TrackingDecision> {
+    Option::default()
+}
+
+fn main() {}

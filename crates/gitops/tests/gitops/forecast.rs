@@ -1,0 +1,426 @@
+//! Tests revert forecasts for Argo CD, unmanaged objects and unknown owners.
+
+use ichor_gitops::forecast::{
+    Caveat, Change, Hold, InGit, Outcome, Owner, StaysUntil, agrees, forecast,
+};
+use ichor_gitops::tracking::{Answer, FluxKind};
+use serde_json::{Value, json};
+
+use crate::forecasts::*;
+
+#[test]
+fn self_heal_reverts_at_once_and_the_notice_says_how_to_hold_it() {
+    let forecast = argocd(&[(SELF_HEAL, json!(true))]);
+    assert_eq!(forecast.outcome, AT_ONCE);
+    says(
+        &forecast,
+        &[
+            "Argo CD (Application argocd/infra)",
+            "kubectl -n argocd patch applications.argoproj.io infra",
+            r#""enabled":false"#,
+        ],
+    );
+}
+
+#[test]
+fn self_heal_backs_off_between_attempts() {
+    let count = "/status/operationState/operation/sync/autoHealAttemptsCount";
+    let finished = "/status/operationState/finishedAt";
+    for (attempts, ended, expected) in [
+        (1, "2026-06-17T09:59:59Z", Some("2026-06-17T10:00:01Z")),
+        (3, "2026-06-17T09:59:50Z", Some("2026-06-17T10:00:08Z")),
+        (9, "2026-06-17T09:59:00Z", Some("2026-06-17T10:04:00Z")),
+        (64, "2026-06-17T09:59:00Z", Some("2026-06-17T10:04:00Z")),
+        (3, "2026-06-17T09:59:00Z", None),
+        (0, "2026-06-17T09:59:59Z", None),
+    ] {
+        let forecast = argocd(&[
+            (SELF_HEAL, json!(true)),
+            (count, json!(attempts)),
+            (finished, json!(ended)),
+        ]);
+        let not_before = expected.map(at);
+        assert_eq!(
+            forecast.outcome,
+            Outcome::RevertedNow { not_before },
+            "{attempts}"
+        );
+    }
+}
+
+#[test]
+fn without_self_heal_any_next_commit_reverts_also_an_unrelated_one() {
+    // R1.
+    let forecast = argocd(&[]);
+    assert_eq!(forecast.outcome, next_commit());
+    says(
+        &forecast,
+        &[
+            "https://git.example.com/ops/fleet.git@main",
+            "3 minutes",
+            r#""enabled":false"#,
+        ],
+    );
+}
+
+#[test]
+fn a_commit_that_was_seen_and_not_synced_reverts_at_once() {
+    let forecast = argocd(&[("/status/sync/revision", json!("beef"))]);
+    assert_eq!(forecast.outcome, AT_ONCE);
+    let never = argocd(&[("/status/operationState", Value::Null)]);
+    assert_eq!(never.outcome, AT_ONCE);
+    let several = [
+        ("/status/sync/revisions", json!(["a", "b"])),
+        (
+            "/status/operationState/syncResult/revisions",
+            json!(["a", "b"]),
+        ),
+    ];
+    assert_eq!(argocd(&several).outcome, next_commit());
+    let one_is_new = [
+        several[0].clone(),
+        (
+            "/status/operationState/syncResult/revisions",
+            json!(["a", "c"]),
+        ),
+    ];
+    assert_eq!(argocd(&one_is_new).outcome, AT_ONCE);
+}
+
+#[test]
+fn with_generate_paths_only_commits_that_touch_them_count() {
+    let paths = "/metadata/annotations/argocd.argoproj.io~1manifest-generate-paths";
+    let forecast = argocd(&[
+        (paths, json!(".")),
+        ("/status/sync/revision", json!("beef")),
+    ]);
+    let Outcome::AtNextCommit { paths, .. } = &forecast.outcome else {
+        panic!("{forecast:?}");
+    };
+    assert_eq!(paths.as_deref(), Some("."));
+    says(&forecast, &["\".\""]);
+}
+
+#[test]
+fn after_a_failed_sync_self_heal_waits_for_another_commit_and_that_is_said() {
+    // R10.
+    for phase in ["Failed", "Error"] {
+        let forecast = argocd(&[
+            (SELF_HEAL, json!(true)),
+            ("/status/operationState/phase", json!(phase)),
+        ]);
+        assert_eq!(forecast.outcome, next_commit());
+        assert_eq!(forecast.caveats, [Caveat::LastSyncFailed]);
+    }
+}
+
+#[test]
+fn automation_that_is_switched_off_holds_even_with_self_heal() {
+    // R11.
+    let forecast = argocd(&[
+        (SELF_HEAL, json!(true)),
+        ("/spec/syncPolicy/automated/enabled", json!(false)),
+    ]);
+    assert_eq!(forecast.outcome, held(Hold::AutomationOff));
+    says(&forecast, &["enabled: false"]);
+    assert!(!forecast.ends_with_command);
+    let on = argocd(&[
+        (SELF_HEAL, json!(true)),
+        ("/spec/syncPolicy/automated/enabled", json!(true)),
+    ]);
+    assert_eq!(on.outcome, AT_ONCE);
+}
+
+#[test]
+fn without_automation_it_stays_until_somebody_syncs() {
+    for policy in [Value::Null, json!({}), json!({"automated": null})] {
+        let forecast = argocd(&[("/spec/syncPolicy", policy)]);
+        assert_eq!(forecast.outcome, stays(StaysUntil::ManualSync));
+        assert!(!forecast.ends_with_command);
+    }
+}
+
+#[test]
+fn skip_reconcile_holds_everything() {
+    let skip = "/metadata/annotations/argocd.argoproj.io~1skip-reconcile";
+    let with = |value: &str| argocd(&[(SELF_HEAL, json!(true)), (skip, json!(value))]);
+    // As Argo CD reads it, which is as Go reads a bool.
+    for value in ["1", "t", "T", "true", "TRUE", "True"] {
+        assert_eq!(with(value).outcome, held(Hold::SkipReconcile), "{value}");
+    }
+    for value in ["false", "0", "tRUE", "yes", ""] {
+        assert_eq!(with(value).outcome, AT_ONCE, "{value}");
+    }
+}
+
+#[test]
+fn a_sync_that_runs_now_makes_it_uncertain_where_nothing_else_would_revert() {
+    for running in [
+        ("/operation", json!({"sync": {}})),
+        ("/status/operationState/phase", json!("Running")),
+    ] {
+        let manual = argocd(&[("/spec/syncPolicy/automated", Value::Null), running.clone()]);
+        assert!(
+            matches!(manual.outcome, Outcome::CannotTell { .. }),
+            "{manual:?}"
+        );
+        let automated = argocd(&[running]);
+        assert_eq!(automated.outcome, next_commit());
+        assert_eq!(automated.caveats, [Caveat::SyncRunning]);
+    }
+}
+
+#[test]
+fn an_application_that_is_being_deleted_is_uncertain() {
+    let forecast = argocd(&[
+        (SELF_HEAL, json!(true)),
+        ("/metadata/deletionTimestamp", json!("2026-06-17T09:00:00Z")),
+    ]);
+    assert!(matches!(forecast.outcome, Outcome::CannotTell { .. }));
+}
+
+#[test]
+fn the_notice_names_the_application_set_that_would_take_the_hold_back() {
+    let forecast = argocd(&[
+        (SELF_HEAL, json!(true)),
+        (
+            "/metadata/ownerReferences",
+            json!([{"kind": "ApplicationSet", "name": "fleet"}]),
+        ),
+    ]);
+    says(&forecast, &["ApplicationSet argocd/fleet"]);
+}
+
+#[test]
+fn ignored_differences_stay_only_where_the_sync_respects_them() {
+    let respect = (
+        "/spec/syncPolicy/syncOptions",
+        json!(["RespectIgnoreDifferences=true"]),
+    );
+    let covering = [
+        json!({"group": "ichor.maesh.dev", "kind": "TalosMachine", "jsonPointers": ["/spec/approved"]}),
+        json!({"group": "*", "kind": "*", "jsonPointers": ["/spec"]}),
+        json!({"group": "ichor.maesh.dev", "kind": "Talos*", "jqPathExpressions": [".spec.approved"]}),
+        json!({"group": "ichor.maesh.dev", "kind": "TalosMachine", "name": "m1", "managedFieldsManagers": ["ichor"]}),
+    ];
+    for entry in covering {
+        let ignore = ("/spec/ignoreDifferences", json!([entry]));
+        let heal = (SELF_HEAL, json!(true));
+        let forecast = argocd(&[heal.clone(), ignore.clone(), respect.clone()]);
+        assert_eq!(
+            forecast.outcome,
+            stays(StaysUntil::NoLongerIgnored),
+            "{ignore:?}"
+        );
+        // Not respected: nothing heals it, and any sync overwrites it.
+        assert_eq!(
+            argocd(&[heal.clone(), ignore.clone()]).outcome,
+            next_commit()
+        );
+        // Nor does it put the Application out of sync with a commit that was seen.
+        let seen = ("/status/sync/revision", json!("beef"));
+        assert_eq!(argocd(&[ignore.clone(), seen]).outcome, next_commit());
+        // And a deletion is no difference of a field.
+        let deletion = argocd_with(
+            &machine(),
+            &Change::Deletion,
+            &[heal, ignore, respect.clone()],
+        );
+        assert_eq!(deletion.outcome, AT_ONCE);
+    }
+    for entry in [
+        json!({"kind": "TalosMachine", "jsonPointers": ["/spec/approved"]}),
+        json!({"group": "ichor.maesh.dev", "kind": "TalosCluster", "jsonPointers": ["/spec/approved"]}),
+        json!({"group": "ichor.maesh.dev", "kind": "TalosMachine", "name": "m2", "jsonPointers": ["/spec"]}),
+        json!({"group": "ichor.maesh.dev", "kind": "TalosMachine", "namespace": "other", "jsonPointers": ["/spec"]}),
+        json!({"group": "ichor.maesh.dev", "kind": "TalosMachine", "jsonPointers": ["/spec/app"]}),
+        json!({"group": "ichor.maesh.dev", "kind": "TalosMachine", "managedFieldsManagers": ["kubectl"]}),
+    ] {
+        let ignore = ("/spec/ignoreDifferences", json!([entry]));
+        let forecast = argocd(&[(SELF_HEAL, json!(true)), ignore, respect.clone()]);
+        assert_eq!(forecast.outcome, AT_ONCE, "{entry}");
+    }
+}
+
+#[test]
+fn a_jq_expression_that_is_no_plain_path_is_said_to_be_uncertain() {
+    let entry = json!({"group": "*", "kind": "*", "jqPathExpressions": [".spec | .approved"]});
+    let forecast = argocd(&[
+        (SELF_HEAL, json!(true)),
+        ("/spec/ignoreDifferences", json!([entry])),
+    ]);
+    assert_eq!(forecast.outcome, AT_ONCE);
+    says(&forecast, &[".spec | .approved"]);
+    assert!(matches!(
+        forecast.caveats[..],
+        [Caveat::IgnoreExpression(_)]
+    ));
+}
+
+#[test]
+fn what_git_does_not_say_stays_unless_objects_are_replaced_whole() {
+    let change = approved(InGit::No);
+    let heal = (SELF_HEAL, json!(true));
+    let forecast = argocd_with(&machine(), &change, std::slice::from_ref(&heal));
+    assert_eq!(forecast.outcome, stays(StaysUntil::GitSetsIt));
+    let replace = ("/spec/syncPolicy/syncOptions", json!(["Replace=true"]));
+    let forecast = argocd_with(&machine(), &change, &[heal.clone(), replace]);
+    assert_eq!(forecast.outcome, next_commit());
+    let both = (
+        "/spec/syncPolicy/syncOptions",
+        json!(["Replace=true", "RespectIgnoreDifferences=true"]),
+    );
+    let forecast = argocd_with(&machine(), &change, &[heal.clone(), both]);
+    assert_eq!(forecast.outcome, next_commit(), "nothing is ignored here");
+    let subject = annotated(
+        "argocd.argoproj.io/sync-options",
+        "Prune=false, Replace=true",
+    );
+    assert_eq!(
+        argocd_with(&subject, &change, &[heal]).outcome,
+        next_commit()
+    );
+}
+
+#[test]
+fn a_deletion_is_forecast_as_made_again_from_git() {
+    let change = Change::Deletion;
+    let forecast = argocd_with(&machine(), &change, &[(SELF_HEAL, json!(true))]);
+    assert_eq!(forecast.outcome, AT_ONCE);
+    assert_ne!(forecast.notice, argocd(&[(SELF_HEAL, json!(true))]).notice);
+    let forecast = argocd_with(&machine(), &change, &[]);
+    assert_eq!(forecast.outcome, next_commit());
+    let forecast = argocd_with(
+        &machine(),
+        &change,
+        &[("/spec/syncPolicy/automated", Value::Null)],
+    );
+    assert_eq!(forecast.outcome, stays(StaysUntil::ManualSync));
+    let flux = flux_with(FluxKind::Kustomization, &machine(), &change, &[]);
+    assert_eq!(flux.outcome, kustomization(&[]).outcome);
+}
+
+#[test]
+fn all_sources_count_and_a_hydrated_application_follows_its_dry_source() {
+    let other = "https://git.example.com/ops/values";
+    let sources = json!([
+        {"repoURL": REPOSITORY, "path": "a"},
+        {"repoURL": other, "targetRevision": "v1", "ref": "values"},
+    ]);
+    let Outcome::AtNextCommit { sources, .. } = argocd(&[("/spec/sources", sources)]).outcome
+    else {
+        panic!();
+    };
+    let named: Vec<_> = sources
+        .iter()
+        .map(|s| (s.repository.as_str(), s.revision.as_str()))
+        .collect();
+    assert_eq!(named, [(REPOSITORY, "HEAD"), (other, "v1")]);
+
+    let dry = json!({"drySource": {"repoURL": other, "targetRevision": "main"}});
+    let Outcome::AtNextCommit { sources, .. } = argocd(&[("/spec/sourceHydrator", dry)]).outcome
+    else {
+        panic!();
+    };
+    assert_eq!(sources[0].repository, other);
+}
+
+#[test]
+fn credentials_in_a_source_do_not_reach_the_notice() {
+    let url = json!("https://otto:s3cret@git.example.com/ops/fleet");
+    let forecast = argocd(&[("/spec/source/repoURL", url)]);
+    says(&forecast, &["https://git.example.com/ops/fleet@main"]);
+    assert!(!format!("{forecast:?}").contains("s3cret"));
+}
+
+#[test]
+fn an_owner_that_cannot_be_read_is_a_forecast_that_cannot_be_told() {
+    for answer in [Answer::Absent, Answer::Failed("no (403 Forbidden)".into())] {
+        let owner = argocd_owner(answer.clone(), Answer::Absent);
+        let forecast = forecast(&machine(), &approved(InGit::Unknown), &owner, now());
+        assert!(matches!(forecast.outcome, Outcome::CannotTell { .. }));
+        says(
+            &forecast,
+            &[
+                "Application argocd/infra",
+                "patch applications.argoproj.io infra",
+            ],
+        );
+    }
+    let owner = Owner::CannotTell("failed to read ConfigMap argocd/argocd-cm: no".into());
+    let told = forecast(&machine(), &approved(InGit::Unknown), &owner, now());
+    assert!(matches!(told.outcome, Outcome::CannotTell { .. }));
+    says(&told, &["argocd-cm"]);
+}
+
+#[test]
+fn what_nothing_tracks_stays() {
+    let told = forecast(&machine(), &approved(InGit::Unknown), &Owner::Nobody, now());
+    assert_eq!(told.outcome, stays(StaysUntil::NothingTracks));
+    assert!(!told.ends_with_command);
+}
+
+#[test]
+fn a_write_is_settled_once_its_manager_has_found_the_object_as_git_has_it() {
+    let argocd = |compared: &str, status: &str| {
+        let resource = json!([{"kind": "TalosMachine", "namespace": "default", "name": "m1", "status": status}]);
+        let found = application(&[
+            ("/status/reconciledAt", json!(compared)),
+            ("/status/resources", resource),
+        ]);
+        argocd_owner(Answer::Found(found), Answer::Absent)
+    };
+    let flux = |ended: &str, suspend: bool| {
+        let changes = [
+            ("/spec/suspend", json!(suspend)),
+            (
+                "/status/conditions",
+                json!([{"type": "Ready", "status": "True"}]),
+            ),
+            ("/status/history", json!([{"lastReconciled": ended}])),
+        ];
+        flux_owner(FluxKind::Kustomization, &changes)
+    };
+    let (before, after) = ("2026-06-17T09:59:00Z", "2026-06-17T10:01:00Z");
+    for (case, owner, settled) in [
+        ("alike", argocd(after, "Synced"), true),
+        ("different", argocd(after, "OutOfSync"), false),
+        ("not compared since", argocd(before, "Synced"), false),
+        ("applied", flux(after, false), true),
+        ("suspended", flux(after, true), false),
+        ("no round since", flux(before, false), false),
+        ("nobody tracks it", Owner::Nobody, true),
+        ("cannot tell", Owner::CannotTell("why".into()), false),
+        (
+            "owner unread",
+            argocd_owner(Answer::Failed("why".into()), Answer::Absent),
+            false,
+        ),
+    ] {
+        assert_eq!(agrees(&machine(), &owner, now()), settled, "{case}");
+    }
+    let skipped = annotated("kustomize.toolkit.fluxcd.io/reconcile", "disabled");
+    assert!(!agrees(&skipped, &flux(after, false), now()));
+}
+
+#[test]
+fn sync_windows_are_told_of_and_not_worked_out() {
+    assert_eq!(
+        windowed(json!([{"kind": "deny"}])).caveats,
+        [Caveat::SyncWindows]
+    );
+    assert_eq!(windowed(json!([])).caveats, []);
+}
+
+#[test]
+fn text_from_the_application_cannot_add_lines_to_the_notice() {
+    let forecast = argocd(&[(
+        "/spec/source/targetRevision",
+        json!("a\n  kubectl b\u{1b}[2J"),
+    )]);
+    assert_eq!(
+        forecast.notice.lines().count(),
+        argocd(&[]).notice.lines().count()
+    );
+    assert!(!forecast.notice.contains('\u{1b}'));
+}

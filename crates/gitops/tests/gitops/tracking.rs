@@ -1,0 +1,616 @@
+//! Tests GitOps ownership: generated cases against an oracle, and reads against a mock API server.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ichor_gitops::tracking::{
+    Answer, Answers, ArgoCdMark, FluxKind, FluxMark, INSTALLATION_ID, Next, Question, Subject,
+    TRACKING_ID, Tracking, TrackingDecision, decide, track,
+};
+use serde_json::{Value, json};
+
+use crate::support::oracle::{self, Expected};
+use crate::support::server::{Served, Server};
+use crate::support::world::{Case, Dice, api_group};
+
+const ARGOCD: &str = "argocd";
+const KUSTOMIZATIONS: &str =
+    "/apis/kustomize.toolkit.fluxcd.io/v1/namespaces/flux-system/kustomizations/infra";
+const CONFIG: &str = "/api/v1/namespaces/argocd/configmaps/argocd-cm";
+const APPLICATION: &str = "/apis/argoproj.io/v1alpha1/namespaces/argocd/applications/infra";
+
+/// Decides by answers alone, as `track` does by reads; what was asked, in order.
+fn decide_by(
+    subject: &Subject,
+    answer: impl Fn(&Question) -> Answer,
+) -> (TrackingDecision, Vec<Question>) {
+    let mut answers = Answers::new();
+    let mut asked = Vec::new();
+    loop {
+        match decide(subject, ARGOCD, &answers) {
+            Next::Decided(decision) => return (decision, asked),
+            Next::Ask(questions) => {
+                assert!(!questions.is_empty(), "nothing asked and nothing decided");
+                for question in questions {
+                    assert!(!asked.contains(&question), "{question} is asked twice");
+                    answers.insert(question.clone(), answer(&question));
+                    asked.push(question);
+                }
+            }
+        }
+    }
+}
+
+/// Every word that an outcome is counted under, so that no kind of case goes missing.
+fn word(expected: &Expected) -> String {
+    match expected {
+        Expected::NotTracked => "not tracked".to_owned(),
+        Expected::CannotTell { .. } => "cannot tell".to_owned(),
+        Expected::OneOf(owners) => format!("{:?}", owners[0])
+            .split([' ', '('])
+            .next()
+            .unwrap()
+            .to_owned(),
+    }
+}
+
+#[test]
+fn a_hundred_thousand_objects_are_decided_as_the_oracle_says() {
+    let mut dice = Dice::new(0x1c40_2026);
+    let mut seen: BTreeMap<String, usize> = BTreeMap::new();
+    for number in 0..100_000 {
+        let case = Case::roll(&mut dice);
+        let (decision, asked) = decide_by(&case.subject(), |question| case.answer(question));
+        let expected = oracle::decide(&case);
+        expected.check(&decision, || format!("case {number}: {case:#?}"));
+        oracle::check_cost(&case, &asked, || format!("case {number}: {case:#?}"));
+        *seen.entry(word(&expected)).or_default() += 1;
+    }
+    for kind in [
+        "not tracked",
+        "cannot tell",
+        "Argo",
+        "Kustomization",
+        "HelmRelease",
+    ] {
+        let count = seen.get(kind).copied().unwrap_or_default();
+        assert!(count > 2000, "only {count} cases of {kind}: {seen:?}");
+    }
+}
+
+#[tokio::test]
+async fn over_the_wire_it_is_decided_as_from_the_answers() {
+    let mut dice = Dice::new(7);
+    for number in 0..2000 {
+        let case = Case::roll(&mut dice);
+        let server = Server::of(&case);
+        let decision = track(&server.reader(), &case.subject(), ARGOCD).await;
+        oracle::decide(&case).check(&decision, || format!("case {number}: {case:#?}"));
+    }
+}
+
+// ---- by hand, one fact each ----
+
+fn machine() -> Subject {
+    Subject {
+        group: "ichor.maesh.dev".into(),
+        kind: "TalosMachine".into(),
+        namespace: "default".into(),
+        name: "m1".into(),
+        ..Subject::default()
+    }
+}
+
+fn annotated(id: &str) -> Subject {
+    let mut subject = machine();
+    subject.annotations.insert(TRACKING_ID.into(), id.into());
+    subject
+}
+
+fn labelled(labels: &[(&str, &str)]) -> Subject {
+    let mut subject = machine();
+    for (key, value) in labels {
+        subject.labels.insert((*key).into(), (*value).into());
+    }
+    subject
+}
+
+const OWN_ID: &str = "infra:ichor.maesh.dev/TalosMachine:default/m1";
+const INSTANCE: &str = "app.kubernetes.io/instance";
+const KUSTOMIZE: [(&str, &str); 2] = [
+    ("kustomize.toolkit.fluxcd.io/name", "infra"),
+    ("kustomize.toolkit.fluxcd.io/namespace", "flux-system"),
+];
+
+fn config(data: Value) -> Served {
+    Served::Object(json!({
+        "apiVersion": "v1", "kind": "ConfigMap",
+        "metadata": {"name": "argocd-cm", "namespace": "argocd"}, "data": data,
+    }))
+}
+
+fn application() -> Served {
+    Served::Object(json!({
+        "apiVersion": "argoproj.io/v1alpha1", "kind": "Application",
+        "metadata": {"name": "infra", "namespace": "argocd"},
+    }))
+}
+
+fn kustomization(more: Value) -> Served {
+    let mut object = json!({
+        "apiVersion": "kustomize.toolkit.fluxcd.io/v1", "kind": "Kustomization",
+        "metadata": {"name": "infra", "namespace": "flux-system"}, "spec": {"interval": "5m"},
+    });
+    for (key, value) in more.as_object().unwrap() {
+        object[key] = value.clone();
+    }
+    Served::Object(object)
+}
+
+fn inventory(ids: &[&str]) -> Value {
+    let entries: Vec<Value> = ids
+        .iter()
+        .map(|id| json!({"id": id, "v": "v1alpha1"}))
+        .collect();
+    json!({"status": {"inventory": {"entries": entries}}})
+}
+
+async fn tracked(subject: &Subject, served: &[(&str, Served)]) -> (TrackingDecision, Vec<String>) {
+    let server = Server::new(served);
+    let decision = track(&server.reader(), subject, ARGOCD).await;
+    (decision, server.calls())
+}
+
+fn argocd(decision: &TrackingDecision) -> (String, ArgoCdMark) {
+    match decision {
+        TrackingDecision::Known(Tracking::ArgoCd(owner)) => (
+            format!("{}/{}", owner.namespace, owner.name),
+            owner.mark.clone(),
+        ),
+        other => panic!("not Argo CD's: {other:?}"),
+    }
+}
+
+fn flux(decision: &TrackingDecision) -> (FluxKind, String, FluxMark) {
+    match decision {
+        TrackingDecision::Known(Tracking::Flux(owner)) => (
+            owner.kind,
+            format!("{}/{}", owner.namespace, owner.name),
+            owner.mark,
+        ),
+        other => panic!("not Flux's: {other:?}"),
+    }
+}
+
+fn not_tracked(decision: &TrackingDecision) {
+    let nobody = matches!(decision, TrackingDecision::Known(by) if !by.is_managed());
+    assert!(nobody, "{decision:?}");
+}
+
+fn doubt(decision: &TrackingDecision, words: &[&str]) {
+    let TrackingDecision::CannotTell(why) = decision else {
+        panic!("it could be told: {decision:?}");
+    };
+    for word in words {
+        assert!(why.to_string().contains(word), "{word:?} is not in: {why}");
+    }
+}
+
+#[tokio::test]
+async fn an_object_without_marks_costs_argocd_cm_and_nothing_else() {
+    for served in [vec![], vec![(CONFIG, config(json!({})))]] {
+        let (decision, calls) = tracked(&machine(), &served).await;
+        not_tracked(&decision);
+        assert_eq!(calls, [CONFIG]);
+    }
+}
+
+#[tokio::test]
+async fn the_annotation_costs_one_read_and_flux_is_not_asked() {
+    let served = [(CONFIG, config(json!({})))];
+    let (decision, calls) = tracked(&annotated(OWN_ID), &served).await;
+    assert_eq!(
+        argocd(&decision),
+        ("argocd/infra".to_owned(), ArgoCdMark::Annotation)
+    );
+    assert_eq!(calls, [CONFIG]);
+}
+
+#[tokio::test]
+async fn an_annotation_that_was_copied_from_another_object_tracks_nothing() {
+    // R2, R9.
+    for id in [
+        "infra:ichor.maesh.dev/TalosMachine:default/m2",
+        "infra:ichor.maesh.dev/TalosMachine:other/m1",
+        "infra:ichor.maesh.dev/TalosCluster:default/m1",
+        "infra:apps/TalosMachine:default/m1",
+        "infra:/TalosMachine:default/m1",
+        "infra:ichor.maesh.dev/TalosMachine/x:default/m1",
+        "infra:ichor.maesh.dev/TalosMachine:m1",
+        "infra:ichor.maesh.dev/TalosMachine",
+        ":ichor.maesh.dev/TalosMachine:default/m1",
+        // No Application can have that name; a person would paste it.
+        "x;reboot;:ichor.maesh.dev/TalosMachine:default/m1",
+        "x\u{1b}[2J_infra:ichor.maesh.dev/TalosMachine:default/m1",
+        "infra",
+        "",
+    ] {
+        let (decision, _) = tracked(&annotated(id), &[(CONFIG, config(json!({})))]).await;
+        not_tracked(&decision);
+    }
+}
+
+#[tokio::test]
+async fn without_argocd_cm_what_names_the_very_object_is_another_clusters_and_a_label_is_not() {
+    let (decision, calls) = tracked(&annotated(OWN_ID), &[]).await;
+    assert_eq!(argocd(&decision).1, ArgoCdMark::Annotation);
+    assert_eq!(calls, [CONFIG]);
+    let label = labelled(&[(INSTANCE, "infra")]);
+    let (decision, calls) = tracked(&label, &[(APPLICATION, application())]).await;
+    not_tracked(&decision);
+    assert_eq!(calls, [CONFIG]);
+}
+
+#[tokio::test]
+async fn the_method_says_which_mark_counts_and_is_read_anew_each_time() {
+    // R3, R7.
+    let label = labelled(&[(INSTANCE, "infra")]);
+    let both = {
+        let mut both = annotated(OWN_ID);
+        both.labels.insert(INSTANCE.into(), "other".into());
+        both
+    };
+    for (method, by_label) in [
+        ("label", true),
+        ("annotation", false),
+        ("annotation+label", false),
+    ] {
+        let served = [(
+            CONFIG,
+            config(json!({"application.resourceTrackingMethod": method})),
+        )];
+        let (decision, calls) = tracked(&label, &served).await;
+        if by_label {
+            let mark = ArgoCdMark::Label {
+                key: INSTANCE.into(),
+            };
+            assert_eq!(argocd(&decision), ("argocd/infra".to_owned(), mark));
+        } else {
+            not_tracked(&decision);
+        }
+        assert_eq!(calls, [CONFIG], "{method}");
+
+        let (decision, _) = tracked(&both, &served).await;
+        let name = if by_label {
+            "argocd/other"
+        } else {
+            "argocd/infra"
+        };
+        assert_eq!(argocd(&decision).0, name, "{method}");
+    }
+}
+
+#[tokio::test]
+async fn without_a_method_a_label_counts_where_its_application_exists() {
+    let label = labelled(&[(INSTANCE, "infra")]);
+    let none = [(CONFIG, config(json!({})))];
+    let (decision, calls) = tracked(&label, &none).await;
+    not_tracked(&decision);
+    assert_eq!(calls[..2], [CONFIG, APPLICATION]);
+    let there = [(CONFIG, config(json!({}))), (APPLICATION, application())];
+    let (decision, calls) = tracked(&label, &there).await;
+    assert_eq!(argocd(&decision).0, "argocd/infra");
+    assert_eq!(calls, [CONFIG, APPLICATION]);
+    // What Kubernetes takes for no name names no Application, and is never asked for.
+    for value in ["Infra", "a_B", "..", "x_y_z"] {
+        let (decision, calls) = tracked(&labelled(&[(INSTANCE, value)]), &there).await;
+        not_tracked(&decision);
+        assert_eq!(calls, [CONFIG], "{value}");
+    }
+}
+
+#[tokio::test]
+async fn a_custom_label_key_replaces_the_usual_one() {
+    let served = [(
+        CONFIG,
+        config(json!({
+            "application.resourceTrackingMethod": "label",
+            "application.instanceLabelKey": "example.com/app",
+        })),
+    )];
+    let (decision, _) = tracked(&labelled(&[("example.com/app", "infra")]), &served).await;
+    assert_eq!(argocd(&decision).0, "argocd/infra");
+    let (decision, _) = tracked(&labelled(&[(INSTANCE, "infra")]), &served).await;
+    not_tracked(&decision);
+}
+
+#[tokio::test]
+async fn an_application_outside_argo_cds_namespace_is_named_with_its_own() {
+    let id = "team-a_infra:ichor.maesh.dev/TalosMachine:default/m1";
+    let (decision, _) = tracked(&annotated(id), &[(CONFIG, config(json!({})))]).await;
+    assert_eq!(argocd(&decision).0, "team-a/infra");
+    let path = "/apis/argoproj.io/v1alpha1/namespaces/team-a/applications/infra";
+    let served = [(CONFIG, config(json!({}))), (path, application())];
+    let (decision, calls) = tracked(&labelled(&[(INSTANCE, "team-a_infra")]), &served).await;
+    assert_eq!(argocd(&decision).0, "team-a/infra");
+    assert_eq!(calls[1], path);
+}
+
+#[tokio::test]
+async fn what_an_argo_cd_with_another_installation_id_tracks_is_managed_by_that_one() {
+    let served = [(CONFIG, config(json!({"installationID": "blue"})))];
+    for (id, mark) in [
+        (None, ArgoCdMark::Elsewhere),
+        (Some("green"), ArgoCdMark::Elsewhere),
+        (Some("blue"), ArgoCdMark::Annotation),
+    ] {
+        let mut subject = annotated(OWN_ID);
+        if let Some(id) = id {
+            subject
+                .annotations
+                .insert(INSTALLATION_ID.into(), id.into());
+        }
+        let (decision, _) = tracked(&subject, &served).await;
+        assert_eq!(
+            argocd(&decision),
+            ("argocd/infra".to_owned(), mark),
+            "{id:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn argo_cd_is_looked_for_in_the_namespace_that_is_configured() {
+    let path = "/api/v1/namespaces/gitops/configmaps/argocd-cm";
+    let server = Server::new(&[(path, config(json!({})))]);
+    let decision = track(&server.reader(), &annotated(OWN_ID), "gitops").await;
+    assert_eq!(argocd(&decision).0, "gitops/infra");
+}
+
+#[tokio::test]
+async fn flux_owns_what_its_labels_and_a_live_owner_name() {
+    let (decision, calls) = tracked(
+        &labelled(&KUSTOMIZE),
+        &[(KUSTOMIZATIONS, kustomization(json!({})))],
+    )
+    .await;
+    let owner = "flux-system/infra".to_owned();
+    assert_eq!(
+        flux(&decision),
+        (FluxKind::Kustomization, owner, FluxMark::Labels)
+    );
+    assert_eq!(calls, [CONFIG, KUSTOMIZATIONS]);
+
+    // An owner that is not here applies it from another cluster, whether Flux is here or not.
+    let group = "/apis/kustomize.toolkit.fluxcd.io";
+    for served in [&[][..], &[(group, Served::Object(api_group("v1")))]] {
+        let (decision, _) = tracked(&labelled(&KUSTOMIZE), served).await;
+        assert_eq!(flux(&decision).2, FluxMark::Elsewhere);
+    }
+    for half in KUSTOMIZE {
+        let served = [(KUSTOMIZATIONS, kustomization(json!({})))];
+        let (decision, calls) = tracked(&labelled(&[half]), &served).await;
+        not_tracked(&decision);
+        assert_eq!(calls, [CONFIG]);
+    }
+}
+
+#[tokio::test]
+async fn an_inventory_decides_where_there_is_one() {
+    let own = "default_m1_ichor.maesh.dev_TalosMachine";
+    for (ids, counts) in [
+        (vec![own], true),
+        (vec!["default_m2_ichor.maesh.dev_TalosMachine", own], true),
+        (vec!["default_m2_ichor.maesh.dev_TalosMachine"], false),
+        (vec!["_m1_ichor.maesh.dev_TalosMachine"], false),
+        (vec!["default_m1__TalosMachine"], false),
+        (vec![], false),
+    ] {
+        let served = [(KUSTOMIZATIONS, kustomization(inventory(&ids)))];
+        let (decision, _) = tracked(&labelled(&KUSTOMIZE), &served).await;
+        if counts {
+            assert_eq!(flux(&decision).2, FluxMark::Inventory);
+        } else {
+            not_tracked(&decision);
+            assert!(
+                matches!(decision, TrackingDecision::Known(Tracking::Dropped(_))),
+                "{decision}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_inventory_without_entries_lists_nothing_and_none_at_all_leaves_it_to_the_labels() {
+    for (status, counts) in [
+        (json!({"inventory": {"entries": null}}), false),
+        (json!({"inventory": {}}), false),
+        (json!({"inventory": null}), true),
+        (json!({}), true),
+        (json!(null), true),
+    ] {
+        let served = [(KUSTOMIZATIONS, kustomization(json!({"status": status})))];
+        let (decision, _) = tracked(&labelled(&KUSTOMIZE), &served).await;
+        if counts {
+            assert_eq!(flux(&decision).2, FluxMark::Labels);
+        } else {
+            not_tracked(&decision);
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_owner_that_is_suspended_or_being_deleted_is_an_owner_still() {
+    for more in [
+        json!({"spec": {"suspend": true}}),
+        json!({"metadata": {"name": "infra", "deletionTimestamp": "2026-01-01T00:00:00Z"}}),
+    ] {
+        let served = [(KUSTOMIZATIONS, kustomization(more))];
+        let (decision, _) = tracked(&labelled(&KUSTOMIZE), &served).await;
+        assert_eq!(flux(&decision).0, FluxKind::Kustomization);
+    }
+}
+
+#[tokio::test]
+async fn an_owner_of_another_version_of_flux_is_found() {
+    let older = KUSTOMIZATIONS.replace("/v1/", "/v1beta2/");
+    let group = "/apis/kustomize.toolkit.fluxcd.io";
+    let versions = Served::Object(json!({
+        "kind": "APIGroup", "name": "kustomize.toolkit.fluxcd.io",
+        "versions": [{"version": "v1beta2"}], "preferredVersion": {"version": "v1beta2"},
+    }));
+    let served = [
+        (group, versions.clone()),
+        (older.as_str(), kustomization(json!({}))),
+    ];
+    let (decision, calls) = tracked(&labelled(&KUSTOMIZE), &served).await;
+    assert_eq!(flux(&decision).0, FluxKind::Kustomization);
+    assert_eq!(calls, [CONFIG, KUSTOMIZATIONS, group, older.as_str()]);
+
+    let (decision, _) = tracked(&labelled(&KUSTOMIZE), &[(group, versions)]).await;
+    assert_eq!(flux(&decision).2, FluxMark::Elsewhere);
+    let (decision, _) = tracked(&labelled(&KUSTOMIZE), &[(group, Served::Status(500))]).await;
+    doubt(&decision, &["Kustomization flux-system/infra", "500"]);
+}
+
+#[tokio::test]
+async fn what_cannot_be_read_is_a_doubt_that_names_the_read_and_the_cause() {
+    let faults = [
+        (Served::Status(403), vec!["(403 Forbidden)"]),
+        (Served::Status(500), vec!["(500 InternalError)"]),
+        (Served::Hang, vec!["50ms"]),
+        (Served::Text("<html>"), vec!["expected value"]),
+        (Served::Object(json!([1])), vec!["metadata.name"]),
+        (Served::Object(json!({})), vec!["metadata.name"]),
+    ];
+    for (fault, words) in faults {
+        let named = |read: &'static str| [vec![read], words.clone()].concat();
+        for subject in [
+            machine(),
+            annotated(OWN_ID),
+            labelled(&[(INSTANCE, "infra")]),
+        ] {
+            let (decision, _) = tracked(&subject, &[(CONFIG, fault.clone())]).await;
+            doubt(&decision, &named("ConfigMap argocd/argocd-cm"));
+        }
+        let served = [(CONFIG, config(json!({}))), (APPLICATION, fault.clone())];
+        let (decision, _) = tracked(&labelled(&[(INSTANCE, "infra")]), &served).await;
+        doubt(&decision, &named("Application argocd/infra"));
+        let (decision, _) = tracked(&labelled(&KUSTOMIZE), &[(KUSTOMIZATIONS, fault)]).await;
+        doubt(&decision, &named("Kustomization flux-system/infra"));
+    }
+}
+
+#[tokio::test]
+async fn an_object_of_the_right_shape_with_strange_content_is_a_doubt() {
+    for (data, word) in [
+        (json!("text"), "data"),
+        (json!({"installationID": 7}), "installationID"),
+        (
+            json!({"application.resourceTrackingMethod": "guess"}),
+            "\"guess\"",
+        ),
+    ] {
+        let (decision, _) = tracked(&annotated(OWN_ID), &[(CONFIG, config(data))]).await;
+        doubt(&decision, &["ConfigMap argocd/argocd-cm", word]);
+    }
+    for status in [
+        json!({"inventory": 7}),
+        json!({"inventory": {"entries": {}}}),
+        json!({"inventory": {"entries": [{"v": "v1"}]}}),
+    ] {
+        let served = [(KUSTOMIZATIONS, kustomization(json!({"status": status})))];
+        let (decision, _) = tracked(&labelled(&KUSTOMIZE), &served).await;
+        doubt(&decision, &["Kustomization flux-system/infra", "inventory"]);
+    }
+    // Under no method does a thing without marks belong to anybody.
+    let strange = config(json!({"application.resourceTrackingMethod": "guess"}));
+    let (decision, _) = tracked(&machine(), &[(CONFIG, strange)]).await;
+    not_tracked(&decision);
+}
+
+#[tokio::test]
+async fn one_manager_that_is_known_outranks_anothers_failed_read() {
+    let served = [
+        (CONFIG, Served::Status(403)),
+        (KUSTOMIZATIONS, kustomization(json!({}))),
+    ];
+    let (decision, _) = tracked(&labelled(&KUSTOMIZE), &served).await;
+    assert_eq!(flux(&decision).0, FluxKind::Kustomization);
+}
+
+#[tokio::test]
+async fn each_read_has_a_deadline_of_its_own_and_they_run_at_once() {
+    // All three hang: one after the other they would outlast the bound.
+    let mut subject = labelled(&KUSTOMIZE);
+    for (key, value) in [("name", "infra"), ("namespace", "flux-system")] {
+        let key = format!("helm.toolkit.fluxcd.io/{key}");
+        subject.labels.insert(key, value.into());
+    }
+    tokio::time::pause();
+    let before = tokio::time::Instant::now();
+    let server = Server::hanging();
+    let decision = track(&server.reader(), &subject, ARGOCD).await;
+    doubt(&decision, &["ConfigMap argocd/argocd-cm", "1s"]);
+    assert_eq!(server.calls().len(), 3);
+    assert_eq!(before.elapsed().as_secs(), Duration::from_secs(1).as_secs());
+}
+
+#[test]
+fn a_subject_reads_the_same_from_json_as_from_its_type() {
+    let object = json!({
+        "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosMachine",
+        "metadata": {"name": "m1", "namespace": "default",
+            "labels": {"a": "b"}, "annotations": {"c": "d"}},
+        "spec": {"clusterRef": {"name": "demo"}, "role": "worker", "address": "192.0.2.1"},
+    });
+    let typed: ichor_api::TalosMachine = serde_json::from_value(object.clone()).unwrap();
+    let read = Subject::from_json(&object).unwrap();
+    assert_eq!(read, Subject::of(&typed));
+    assert_eq!(read.labels["a"], "b");
+    let mut broken = object.clone();
+    broken["metadata"]["labels"] = json!({"a": 1});
+    assert!(
+        Subject::from_json(&broken).is_err(),
+        "a label that cannot be read is no absent label"
+    );
+    let core = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "x"}});
+    assert_eq!(Subject::from_json(&core).unwrap().group, "");
+}
+
+#[tokio::test]
+async fn a_resource_set_owns_the_objects_in_its_inventory() {
+    let path = "/apis/fluxcd.controlplane.io/v1/namespaces/flux-system/resourcesets/infra";
+    let subject = labelled(&[
+        ("resourceset.fluxcd.controlplane.io/name", "infra"),
+        (
+            "resourceset.fluxcd.controlplane.io/namespace",
+            "flux-system",
+        ),
+    ]);
+    let listing = |ids: &[&str]| {
+        let mut set = inventory(ids);
+        set["kind"] = json!("ResourceSet");
+        set["metadata"] = json!({"name": "infra"});
+        [(path, Served::Object(set))]
+    };
+    let served = listing(&["default_m1_ichor.maesh.dev_TalosMachine"]);
+    let (decision, calls) = tracked(&subject, &served).await;
+    let owner = "flux-system/infra".to_owned();
+    assert_eq!(
+        flux(&decision),
+        (FluxKind::ResourceSet, owner, FluxMark::Inventory)
+    );
+    assert_eq!(calls, [CONFIG, path]);
+
+    let (decision, _) = tracked(&subject, &listing(&[])).await;
+    not_tracked(&decision);
+    assert!(
+        decision
+            .to_string()
+            .contains("resourceset.fluxcd.controlplane.io/name")
+    );
+
+    let (decision, _) = tracked(&subject, &[(path, Served::Status(403))]).await;
+    doubt(&decision, &["ResourceSet flux-system/infra", "403"]);
+}

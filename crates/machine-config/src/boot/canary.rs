@@ -1,0 +1,226 @@
+//! Decides which machines may stage a boot-time change.
+//!
+//! At most one machine per role, the canary, holds changes that no machine has booted with. A power
+//! failure then cannot break the others.
+
+use std::collections::BTreeMap;
+
+use ichor_api::conditions::READY;
+use ichor_api::machine::{BootChange, ConfigurationEntry, EntryState};
+use ichor_api::operation::{NodeAction, OperationPhase};
+use ichor_api::{ConditionStatus, TalosMachine, TalosOperation};
+use ichor_rules::count::{counts_as_approved, recorded_as_no_voter};
+use kube::ResourceExt as _;
+
+use super::{entry_of, in_flight, is_reverting, is_superseded, last_working, withhold};
+use crate::{Wanted, on_record, read_record};
+
+/// The reboots that have been requested and not sent yet.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Reboots {
+    /// The remaining machines of the oldest rolling reboot, in order.
+    pub queue: Vec<String>,
+    /// The machines whose reboot was requested with `override`.
+    pub overridden: Vec<String>,
+}
+
+impl Reboots {
+    /// Collects the reboots from the operations of one cluster.
+    pub fn of<'o>(operations: impl IntoIterator<Item = &'o TalosOperation>) -> Self {
+        let mut active: Vec<_> = operations.into_iter().collect();
+        active.retain(|o| {
+            !o.phase().is_over() && o.phase() != OperationPhase::Paused && !o.is_being_deleted()
+        });
+        active.sort_by_key(|o| (o.creation_timestamp(), o.name_any()));
+        let mut reboots = Self::default();
+        for operation in active {
+            let mut machines = operation.status.iter().flat_map(|status| &status.machines);
+            if let Some(node) = &operation.spec.node {
+                if node.action == NodeAction::Reboot
+                    && node.is_override()
+                    && machines.all(|m| m.boot_id.is_none())
+                {
+                    reboots.overridden.push(node.machine_ref.name.clone());
+                }
+            } else if operation.spec.reboot.is_some() && reboots.queue.is_empty() {
+                let remaining = machines.filter(|m| !m.phase.is_over() && m.boot_id.is_none());
+                reboots.queue = remaining.map(|m| m.name.clone()).collect();
+            }
+        }
+        reboots
+    }
+}
+
+/// Why a boot-time change is not staged on a machine.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Hold {
+    /// The machine is the only control plane, so only an authorized reboot stages changes.
+    SoleControlPlane,
+    /// Fewer than three control planes remain, so etcd would not survive a failed boot.
+    NoRedundancy,
+    /// The named machine holds an unproven change.
+    Canary(String),
+    /// The named machine becomes the canary, because a rolling reboot reaches it first.
+    RebootsFirst(String),
+}
+
+/// What a machine may receive now.
+#[derive(Debug)]
+pub struct Gated {
+    /// The wanted values, with held changes replaced by the last working values.
+    pub wanted: Wanted,
+    /// The boot-time changes that are held or not staged yet.
+    pub pending: Vec<BootChange>,
+    /// Why changes are held.
+    pub hold: Option<Hold>,
+}
+
+/// Removes from `wanted` what `machine` may not stage yet. `planned` is the record that all of
+/// `wanted` would produce, and `all` are the machines of the cluster.
+pub fn gate(
+    wanted: &Wanted,
+    planned: &[ConfigurationEntry],
+    machine: &TalosMachine,
+    all: &[&TalosMachine],
+    reboots: &Reboots,
+) -> Gated {
+    let (changes, staged) = (in_flight(planned), in_flight(on_record(machine)));
+    let planned = read_record(planned);
+    let mut gated = Gated {
+        wanted: wanted.clone(),
+        pending: Vec::new(),
+        hold: None,
+    };
+    for group in changes.chunk_by(|a, b| a.map == b.map) {
+        let Some(hold) = hold(group, machine, all, reboots) else {
+            if !is_staged(group, &staged) {
+                gated.pending.extend_from_slice(group);
+            }
+            continue;
+        };
+        for entry in group.iter().filter_map(|c| entry_of(&c.map, &c.key)) {
+            withhold(&mut gated.wanted, &entry, planned.get(&entry).copied());
+        }
+        gated.pending.extend_from_slice(group);
+        gated.hold = Some(hold);
+    }
+    gated
+}
+
+/// Why `machine` may not stage `group`, which holds all its changes to one setting.
+pub fn hold(
+    group: &[BootChange],
+    machine: &TalosMachine,
+    all: &[&TalosMachine],
+    reboots: &Reboots,
+) -> Option<Hold> {
+    let name = machine.name_any();
+    if is_reverting(machine) {
+        return Some(Hold::Canary(name));
+    }
+    let voters = all
+        .iter()
+        .filter(|m| counts_as_approved(m) && !recorded_as_no_voter(m));
+    if machine.is_control_plane() {
+        if voters.clone().count() == 1 {
+            return (!reboots.overridden.contains(&name)).then_some(Hold::SoleControlPlane);
+        }
+        if voters.filter(|m| !m.is_being_deleted()).count() < 3 {
+            return Some(Hold::NoRedundancy);
+        }
+    }
+    if is_proven(group, machine, all) {
+        return None;
+    }
+    let is_staged = is_staged(group, &in_flight(on_record(machine)));
+    let has_unproven = |peer: &TalosMachine, changes: &[BootChange]| {
+        changes
+            .chunk_by(|a, b| a.map == b.map)
+            .any(|group| !is_proven(group, peer, all))
+    };
+    // Several machines hold a change if an earlier release staged it. The lowest rank keeps it.
+    let rank = |m: &TalosMachine| {
+        let name = m.name_any();
+        let position = reboots.queue.iter().position(|queued| *queued == name);
+        let may_have_booted = !is_ready(m) || on_record(m).iter().any(is_superseded);
+        (!may_have_booted, position.unwrap_or(usize::MAX), name)
+    };
+    // A canary that is being removed still counts, because the change may be what broke it.
+    let canary = peers(machine, all)
+        .filter(|peer| !is_staged || rank(peer) < rank(machine))
+        .find(|peer| is_reverting(peer) || has_unproven(peer, &in_flight(on_record(peer))));
+    if let Some(canary) = canary {
+        return Some(Hold::Canary(canary.name_any()));
+    }
+    if is_staged && !reboots.queue.contains(&name) {
+        return None;
+    }
+    let earlier = reboots.queue.iter().take_while(|queued| **queued != name);
+    earlier
+        .filter_map(|queued| {
+            peers(machine, all).find(|peer| peer.metadata.name.as_ref() == Some(queued))
+        })
+        .find(|peer| is_ready(peer) && has_unproven(peer, peer.pending_boot_changes()))
+        .map(|first| Hold::RebootsFirst(first.name_any()))
+}
+
+/// Whether the last probe found `machine` healthy, and it is not being removed.
+pub fn is_ready(machine: &TalosMachine) -> bool {
+    !machine.is_being_deleted()
+        && machine
+            .condition(READY)
+            .is_some_and(|ready| ready.status == ConditionStatus::True)
+}
+
+fn is_staged(group: &[BootChange], staged: &[BootChange]) -> bool {
+    let map = group.first().map(|change| &change.map);
+    staged
+        .iter()
+        .filter(|change| Some(&change.map) == map)
+        .eq(group)
+}
+
+fn peers<'m>(
+    machine: &TalosMachine,
+    all: &[&'m TalosMachine],
+) -> impl Iterator<Item = &'m TalosMachine> {
+    all.iter().copied().filter(move |other| {
+        other.spec.role == machine.spec.role && other.metadata.name != machine.metadata.name
+    })
+}
+
+/// Whether a healthy peer has run the values that `group` leads to. Whole settings are compared,
+/// because values such as etcd's timeouts are valid only in combination.
+fn is_proven(group: &[BootChange], machine: &TalosMachine, all: &[&TalosMachine]) -> bool {
+    let Some(map) = group.first().map(|change| &change.map) else {
+        return true;
+    };
+    let mut goal = working_values(machine, map);
+    for change in group {
+        match &change.value {
+            Some(value) => goal.insert(&change.key, value),
+            None => goal.remove(&change.key),
+        };
+    }
+    let is_evidence = |own: &ConfigurationEntry| {
+        // A value that Ichor found on the peer may have been written after the peer's last boot.
+        let was_found = own.before.is_some()
+            && group
+                .iter()
+                .any(|c| c.key == own.key && c.value == own.before);
+        own.map != *map
+            || (!was_found && (own.previous.is_some() || own.state == EntryState::Applied))
+    };
+    peers(machine, all).any(|peer| {
+        is_ready(peer)
+            && on_record(peer).iter().all(is_evidence)
+            && working_values(peer, map) == goal
+    })
+}
+
+fn working_values<'m>(machine: &'m TalosMachine, map: &str) -> BTreeMap<&'m String, &'m String> {
+    let entries = on_record(machine).iter().filter(|own| own.map == map);
+    entries
+        .filter_map(|own| Some((&own.key, last_working(own)?.0)))
+        .collect()
+}

@@ -1,0 +1,280 @@
+//! Checks the syntax and structure of a patch, for admission, the agent and the plugin.
+//!
+//! Messages name lines, keys and pointers, never values: a patch may hold a secret.
+
+pub mod limits;
+
+use ichor_api::common::one_line;
+use ichor_rules::text::printable;
+use serde_json::{Map, Value};
+use serde_saphyr::Spanned;
+
+use self::limits::{DEPTH, Limit, VALUES};
+
+/// What Talos' v1alpha1 document has at its top.
+const SECTIONS: [&str; 5] = ["version", "debug", "persist", "machine", "cluster"];
+
+/// What is wrong with a patch.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PatchError {
+    /// No YAML, and so no JSON either.
+    #[error("line {line}: invalid YAML: {cause}")]
+    NotYaml {
+        /// Where, counted from 1.
+        line: u64,
+        /// What the parser says.
+        cause: String,
+    },
+    /// The patch is too large to process.
+    #[error(transparent)]
+    Exceeds(#[from] Limit),
+    /// Nothing but blanks and comments.
+    #[error("the patch is empty")]
+    Empty,
+    /// A document that is no piece of configuration.
+    #[error("line {line}: {problem}")]
+    Document {
+        /// Where the document begins, counted from 1.
+        line: u64,
+        /// What is wrong with it.
+        problem: String,
+    },
+    /// It says what Ichor does not set.
+    #[error("{path}: {problem}")]
+    Unset {
+        /// Where.
+        path: String,
+        /// What to do instead.
+        problem: String,
+    },
+    /// The Secret that it stands in cannot be read.
+    #[error("{0}")]
+    Secret(String),
+    /// An earlier release stored the patch and promised not to apply it.
+    #[error(
+        "the patch is inactive because an earlier release of Ichor stored it without applying it"
+    )]
+    Dormant,
+    /// The parser panicked.
+    #[error("internal error while parsing the patch. Check the agent's log")]
+    Internal,
+}
+
+/// Shortens and escapes text from a patch for use in a message.
+pub(crate) fn excerpt(text: &str) -> String {
+    one_line(&printable(text), 300)
+}
+
+/// The documents of `text` that say something, each with the line that it begins on,
+/// counted from 1.
+///
+/// # Errors
+/// [`PatchError::NotYaml`], which no reader of YAML or JSON takes.
+pub fn documents(text: &str) -> Result<Vec<(u64, Value)>, PatchError> {
+    let options = serde_saphyr::options! {
+        // A message that quotes the patch could quote a key.
+        with_snippet: false,
+        duplicate_keys: serde_saphyr::DuplicateKeyPolicy::Error,
+        // The parser must not reject what the documented limits allow.
+        budget: serde_saphyr::budget! {
+            max_depth: DEPTH,
+            max_documents: VALUES,
+            max_merge_keys: VALUES,
+            enforce_alias_anchor_ratio: false,
+        },
+    };
+    let documents: Vec<Spanned<Value>> = serde_saphyr::from_multiple_with_options(text, options)
+        .map_err(|error| PatchError::NotYaml {
+            line: error.location().map_or(1, |place| place.line()),
+            cause: first_line(&error.to_string()),
+        })?;
+    Ok(documents
+        .into_iter()
+        .map(|document| (document.referenced.line().max(1), document.value))
+        .filter(|(_, value)| !value.is_null())
+        .collect())
+}
+
+/// Judges the text of a patch; answers its documents.
+///
+/// # Errors
+/// What is wrong with it first.
+pub fn check(text: &str) -> Result<Vec<(u64, Value)>, PatchError> {
+    limits::check(text)?;
+    let said = documents(text)?;
+    if said.is_empty() {
+        return Err(PatchError::Empty);
+    }
+    for (line, document) in &said {
+        strategic(*line, document)?;
+    }
+    Ok(said)
+}
+
+fn first_line(text: &str) -> String {
+    let line = text.lines().next().unwrap_or_default().trim();
+    // The parser quotes the number, which may be a password.
+    if line.contains("finite") {
+        return "an unquoted value is not a finite number. Put the value in quotes".to_owned();
+    }
+    // This advice is for programmers who use the parser.
+    excerpt(&line.replace(", set DuplicateKeyPolicy in Options if acceptable", ""))
+}
+
+/// One document of a strategic merge.
+fn strategic(line: u64, document: &Value) -> Result<(), PatchError> {
+    let wrong = |problem: String| Err(PatchError::Document { line, problem });
+    let Value::Object(document) = document else {
+        let why = "the document must be a mapping; RFC 6902 patches are not supported. Example: machine: {sysctls: {vm.swappiness: \"10\"}}";
+        return wrong(why.to_owned());
+    };
+    let named = |key: &str| match document.get(key) {
+        None => Ok(false),
+        Some(Value::String(text)) if !text.is_empty() => Ok(true),
+        Some(_) => Err(PatchError::Document {
+            line,
+            problem: format!("{key} must be a non-empty string"),
+        }),
+    };
+    match (named("apiVersion")?, named("kind")?) {
+        (true, true) => Ok(()),
+        (true, false) => wrong("the document has an apiVersion but no kind".to_owned()),
+        (false, true) => wrong("the document has a kind but no apiVersion".to_owned()),
+        (false, false) => machine_config(line, document),
+    }
+}
+
+/// The document without a kind: Talos' v1alpha1 configuration.
+fn machine_config(line: u64, document: &Map<String, Value>) -> Result<(), PatchError> {
+    if let Some(strange) = document
+        .keys()
+        .find(|key| !SECTIONS.contains(&key.as_str()))
+    {
+        return Err(PatchError::Document {
+            line,
+            problem: format!(
+                "unknown top-level field \"{}\". Expected one of {}, or apiVersion and kind",
+                excerpt(strange),
+                SECTIONS.join(", ")
+            ),
+        });
+    }
+    if document.is_empty() {
+        return Err(PatchError::Document {
+            line,
+            problem: "the document is empty".to_owned(),
+        });
+    }
+    for section in ["machine", "cluster"] {
+        if document
+            .get(section)
+            .is_some_and(|value| !value.is_object() && !value.is_null())
+        {
+            return Err(PatchError::Document {
+                line,
+                problem: format!("{section} must be a mapping"),
+            });
+        }
+    }
+    if document
+        .get("machine")
+        .is_some_and(|machine| machine.get("type").is_some())
+    {
+        let problem = "a patch cannot change /machine/type, which must match the immutable spec.role of the TalosMachine".to_owned();
+        return Err(PatchError::Document { line, problem });
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn said(text: &str) -> String {
+        check(text).map_or_else(|error| error.to_string(), |_| "ok".to_owned())
+    }
+
+    #[test]
+    fn what_talosctl_takes_is_taken() {
+        for text in [
+            "machine:\n  sysctls:\n    a: \"1\"\n",
+            "# one\n---\nmachine: {}\n---\napiVersion: v1alpha1\nkind: HostnameConfig\nhostname: a\n",
+            "cluster:\n  network:\n    $patch: delete\n",
+            "---\n---\nmachine:\n  network: {}\n---\n",
+            "apiVersion: v1alpha1\nkind: KubeSpanConfig\n$patch: delete\n",
+        ] {
+            assert_eq!(said(text), "ok", "{text}");
+        }
+    }
+
+    #[test]
+    fn what_is_wrong_is_told_with_its_line() {
+        let cases = [
+            "",
+            "# only\n---\n# comments\n",
+            "machine:\n  a: 1\n  a: 2\n",
+            "machine:\n  a: [1\ncluster: {}\n",
+            "machine: {}\n---\nhello\n",
+            "hello",
+            "machine: {}\n---\n- op: add\n",
+            "mashine: {}\n",
+            "\"\\e[2J\": {}\n",
+            "machine: {}\n---\nkind: HostnameConfig\n",
+            "apiVersion: v1alpha1\n",
+            "apiVersion: 1\nkind: X\n",
+            "machine: yes please\n",
+            "{}",
+            "machine:\n  type: worker\n",
+        ];
+        let messages = cases.map(|text| format!("{text:?}\n  {}", said(text)));
+        insta::with_settings!({snapshot_path => "patch_text/snapshots"}, {
+            insta::assert_snapshot!(messages.join("\n"));
+        });
+    }
+
+    #[test]
+    fn the_documented_number_of_aliases_is_accepted() {
+        check(&format!("machine: {{a: [&a x, {}]}}", "*a, ".repeat(1000))).unwrap();
+    }
+
+    #[test]
+    fn no_message_quotes_a_value() {
+        for text in [
+            "machine:\n  token: hunter2\n  token: hunter2\n",
+            "machine:\n  token: [hunter2\n",
+            "machine: hunter2\n",
+            "hunter2\n",
+            "machine:\n  type: hunter2\n",
+            "[{\"op\": \"add\", \"path\": \"/machine/type\", \"value\": \"hunter2\"}]",
+            "machine:\n  token: \"hunter2\n",
+            "machine:\n\ttoken: hunter2\n",
+            "machine:\n  token: *hunter2\n  key: !!int hunter2\n",
+        ] {
+            let said = said(text);
+            assert_ne!(said, "ok", "{text}");
+            assert!(
+                !said.contains("hunter2\"") && !said.contains(" hunter2"),
+                "{text}: {said}"
+            );
+        }
+        let said = said("machine:\n  token: 7e12345\n");
+        assert!(!said.contains("7e12345"), "{said}");
+    }
+
+    #[test]
+    fn a_patch_that_would_blow_up_is_refused() {
+        let mut bomb = "a0: &a0 [x, x, x, x, x, x, x, x, x, x]\n".to_owned();
+        for n in 1..9 {
+            use std::fmt::Write as _;
+            let previous = format!("*a{}", n - 1);
+            let list = vec![previous; 10].join(", ");
+            writeln!(bomb, "a{n}: &a{n} [{list}]").expect("a string");
+        }
+        assert_eq!(check(&bomb), Err(Limit::Values.into()));
+        assert_eq!(check(&"- ".repeat(10_000)), Err(Limit::Depth.into()));
+        assert!(matches!(
+            check(&"[".repeat(10_000)),
+            Err(PatchError::Exceeds(Limit::Depth))
+        ));
+    }
+}

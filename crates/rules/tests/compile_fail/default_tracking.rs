@@ -1,7 +1,0 @@
-use ichor_rules::TrackingDecision;
-
-fn unread() -> TrackingDecision {
-    TrackingDecision::default()
-}
-
-fn main() {}

@@ -1,7 +1,0 @@
-use ichor_rules::TrackingDecision;
-
-fn write_directly(tracked: TrackingDecision) -> &'static str {
-    if tracked { "through Git" } else { "directly" }
-}
-
-fn main() {}

@@ -1,0 +1,648 @@
+//! Tests every combination of write plan inputs against a decision table and an oracle.
+
+use std::collections::BTreeSet;
+
+use ichor_api::cluster::{Approval, GitOpsSpec};
+use ichor_gitops::tracking::{
+    ArgoCdMark, ArgoCdOwner, CannotTell, FluxKind, FluxMark, FluxOwner, Tracking, TrackingDecision,
+};
+use kubectl_ichor::write::plan::{
+    AccessReview, Action, AfterWrite, AllowDelete, Edit, Policy, PullRequest, Reason, Snapshot,
+    Source, WritePlan, plan_write,
+};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Tracked {
+    Nobody,
+    Argo,
+    Flux,
+    Doubt,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Cluster {
+    Relaxed,
+    Strict,
+    Missing,
+    Doubt,
+}
+
+/// `spec.gitops`, against the manager's repository.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Declared {
+    Nothing,
+    Empty,
+    Same,
+    SameWithoutPath,
+    Other,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum From {
+    Folder,
+    Tag,
+    Unreadable,
+    NotAsked,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Row {
+    action: Action,
+    tracked: Tracked,
+    cluster: Cluster,
+    declared: Declared,
+    from: From,
+    consent: AllowDelete,
+    flag: bool,
+}
+
+fn every_row() -> Vec<Row> {
+    let mut rows = Vec::new();
+    for action in Action::ALL {
+        for tracked in [
+            Tracked::Nobody,
+            Tracked::Argo,
+            Tracked::Flux,
+            Tracked::Doubt,
+        ] {
+            for cluster in [
+                Cluster::Relaxed,
+                Cluster::Strict,
+                Cluster::Missing,
+                Cluster::Doubt,
+            ] {
+                for declared in [
+                    Declared::Nothing,
+                    Declared::Empty,
+                    Declared::Same,
+                    Declared::SameWithoutPath,
+                    Declared::Other,
+                ] {
+                    for from in [From::Folder, From::Tag, From::Unreadable, From::NotAsked] {
+                        for live in [false, true] {
+                            for in_git in [None, Some(false), Some(true)] {
+                                for flag in [false, true] {
+                                    rows.push(Row {
+                                        action,
+                                        tracked,
+                                        cluster,
+                                        declared,
+                                        from,
+                                        consent: AllowDelete { live, in_git },
+                                        flag,
+                                    });
+                                }
+                            }
+                        }
+                    }
+                }
+            }
+        }
+    }
+    rows
+}
+
+const MANAGERS: &str = "https://git.example.com/ops/fleet.git";
+const FOLDER: &str = "clusters/demo";
+
+fn gitops(declared: Declared) -> Option<GitOpsSpec> {
+    let spec = |repository: &str, path: Option<&str>| GitOpsSpec {
+        repository: repository.into(),
+        branch: Some("trunk".into()),
+        path: path.map(str::to_owned),
+        provider: None,
+        credentials_secret_ref: None,
+    };
+    match declared {
+        Declared::Nothing => None,
+        Declared::Empty => Some(spec("", Some("declared"))),
+        Declared::Same => Some(spec("git@git.example.com:ops/fleet", Some("declared"))),
+        Declared::SameWithoutPath => Some(spec("https://git.example.com/ops/fleet", None)),
+        Declared::Other => Some(spec("https://git.example.com/ops/other", Some("declared"))),
+    }
+}
+
+fn doubt(read: &str) -> CannotTell {
+    CannotTell {
+        read: read.into(),
+        cause: "no (403 Forbidden)".into(),
+    }
+}
+
+fn decision(tracked: Tracked) -> TrackingDecision {
+    TrackingDecision::Known(match tracked {
+        Tracked::Nobody => Tracking::NotTracked,
+        Tracked::Argo => Tracking::ArgoCd(ArgoCdOwner {
+            namespace: "argocd".into(),
+            name: "infra".into(),
+            mark: ArgoCdMark::Annotation,
+        }),
+        Tracked::Flux => Tracking::Flux(FluxOwner {
+            kind: FluxKind::Kustomization,
+            namespace: "flux-system".into(),
+            name: "infra".into(),
+            mark: FluxMark::Inventory,
+        }),
+        Tracked::Doubt => {
+            return TrackingDecision::CannotTell(doubt("ConfigMap argocd/argocd-cm"));
+        }
+    })
+}
+
+fn source(from: From) -> Option<Source> {
+    match from {
+        From::Folder => Some(Source::Documents {
+            repository: MANAGERS.into(),
+            branch: Some("main".into()),
+            path: FOLDER.into(),
+        }),
+        From::Tag => Some(Source::Unsuitable("its source is the tag v1.2".into())),
+        From::Unreadable => Some(Source::Unreadable("no (403 Forbidden)".into())),
+        From::NotAsked => None,
+    }
+}
+
+fn plan(row: Row) -> WritePlan {
+    let gitops = gitops(row.declared);
+    let unread = doubt("TalosCluster default/demo");
+    let (tracking, source) = (decision(row.tracked), source(row.from));
+    plan_write(&Snapshot {
+        action: row.action,
+        namespace: "default",
+        name: "m1",
+        tracking: &tracking,
+        source: source.as_ref(),
+        policy: match row.cluster {
+            Cluster::Relaxed | Cluster::Strict => Policy::Known {
+                approval: if row.cluster == Cluster::Strict {
+                    Approval::Strict
+                } else {
+                    Approval::Relaxed
+                },
+                gitops: gitops.as_ref(),
+            },
+            Cluster::Missing => Policy::NoCluster,
+            Cluster::Doubt => Policy::CannotTell(&unread),
+        },
+        allow_delete: row.consent,
+        override_asked: row.flag,
+    })
+}
+
+/// A plan without its sentences, as both tables below speak of it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+enum Answer {
+    Direct,
+    Refused(&'static str),
+    /// What of Git is edited where, and whether it is written before.
+    Propose {
+        edit: &'static str,
+        to: &'static str,
+        written: bool,
+    },
+    WriteAndLeavePatch,
+}
+
+fn edit_word(edit: Edit) -> &'static str {
+    match edit {
+        Edit::SetFields => "fields",
+        Edit::SetFieldsOrAddDocument => "fields or document",
+        Edit::AddAllowDelete => "allow-delete",
+        Edit::RemoveDocument => "removal",
+    }
+}
+
+fn place_word(pull_request: &PullRequest) -> &'static str {
+    let PullRequest {
+        repository,
+        branch,
+        path,
+        declared,
+        ..
+    } = pull_request;
+    match (
+        repository.as_str(),
+        branch.as_deref(),
+        path.as_str(),
+        *declared,
+    ) {
+        (MANAGERS, Some("main"), FOLDER, false) => "its folder",
+        (_, Some("trunk"), "declared", true) => "declared folder",
+        (_, Some("trunk"), "", true) => "declared root",
+        other => panic!("a pull request to nowhere: {other:?}"),
+    }
+}
+
+fn reason_word(reason: &Reason) -> &'static str {
+    match reason {
+        Reason::NoRepository => "no repository",
+        Reason::Unsuitable => "unsuitable",
+        Reason::OtherRepository => "other repository",
+        Reason::StrictWithoutRepository => "strict without repository",
+        Reason::CannotTell => "cannot tell",
+    }
+}
+
+fn answer(plan: &WritePlan) -> Answer {
+    let propose = |pull_request: &PullRequest, written| Answer::Propose {
+        edit: edit_word(pull_request.edit),
+        to: place_word(pull_request),
+        written,
+    };
+    match plan {
+        WritePlan::Direct => Answer::Direct,
+        WritePlan::Refused { reason, .. } => Answer::Refused(reason_word(reason)),
+        WritePlan::PullRequest(pull_request) => propose(pull_request, false),
+        WritePlan::Override { then, .. } => match then {
+            AfterWrite::Propose(pull_request) => propose(pull_request, true),
+            AfterWrite::LeavePatch { .. } => Answer::WriteAndLeavePatch,
+        },
+    }
+}
+
+// ---- the table ----
+
+/// What a column may say; a dash is anything.
+fn column(cell: &str, word: &str) -> bool {
+    cell == "-" || cell.split('|').any(|option| option == word)
+}
+
+/// Each line is a rule of the whole table. Every combination meets exactly one.
+///
+/// manager, action, cluster, spec.gitops, source -> without the flag; with it
+const TABLE: &str = "
+doubt   -                     -                      -                           -                            -> refused: cannot tell               ; write, patch
+nobody  reject|update|patch|machine -                -                           -                            -> direct                             ; direct
+nobody  approve               relaxed|missing        -                           -                            -> direct                             ; direct
+nobody  approve               doubt                  -                           -                            -> refused: cannot tell               ; write, patch
+nobody  approve               strict                 nothing|empty               -                            -> refused: strict without repository ; write, patch
+nobody  approve               strict                 same|other                  -                            -> request: declared folder           ; write, request: declared folder
+nobody  approve               strict                 no-path                     -                            -> request: declared root             ; write, request: declared root
+argo|flux -                   doubt                  -                           -                            -> refused: cannot tell               ; write, patch
+argo|flux -                   relaxed|strict|missing -                           tag                          -> refused: unsuitable                ; write, patch
+argo|flux -                   missing                -                           folder|unreadable|not-asked  -> refused: no repository             ; write, patch
+argo|flux -                   relaxed|strict         nothing|empty               folder|unreadable|not-asked  -> refused: no repository             ; write, patch
+argo|flux -                   relaxed|strict         other                       folder                       -> refused: other repository          ; write, patch
+argo|flux -                   relaxed|strict         same|no-path                folder                       -> request: its folder                ; write, request: its folder
+argo|flux -                   relaxed|strict         same|other                  unreadable|not-asked         -> request: declared folder           ; write, request: declared folder
+argo|flux -                   relaxed|strict         no-path                     unreadable|not-asked         -> request: declared root             ; write, request: declared root
+";
+
+/// What the pull request edits: by action, tracked or not, allow-delete live, in Git.
+const EDITS: &str = "
+approve         nobody    -    -        -> fields or document ; fields or document
+approve|reject|update argo|flux - -     -> fields             ; fields
+patch           argo|flux -    -        -> removal            ; removal
+machine         argo|flux no   -        -> allow-delete       ; removal
+machine         argo|flux yes  no       -> allow-delete       ; removal
+machine         argo|flux yes  yes|unknown -> removal         ; removal
+";
+
+fn words(row: Row) -> ([&'static str; 5], [&'static str; 4]) {
+    let action = match row.action {
+        Action::Approve => "approve",
+        Action::Reject => "reject",
+        Action::UpdatePatch => "update",
+        Action::DeletePatch => "patch",
+        Action::DeleteMachine => "machine",
+    };
+    let tracked = match row.tracked {
+        Tracked::Nobody => "nobody",
+        Tracked::Argo => "argo",
+        Tracked::Flux => "flux",
+        Tracked::Doubt => "doubt",
+    };
+    let cluster = match row.cluster {
+        Cluster::Relaxed => "relaxed",
+        Cluster::Strict => "strict",
+        Cluster::Missing => "missing",
+        Cluster::Doubt => "doubt",
+    };
+    let declared = match row.declared {
+        Declared::Nothing => "nothing",
+        Declared::Empty => "empty",
+        Declared::Same => "same",
+        Declared::SameWithoutPath => "no-path",
+        Declared::Other => "other",
+    };
+    let from = match row.from {
+        From::Folder => "folder",
+        From::Tag => "tag",
+        From::Unreadable => "unreadable",
+        From::NotAsked => "not-asked",
+    };
+    let live = if row.consent.live { "yes" } else { "no" };
+    let in_git = match row.consent.in_git {
+        None => "unknown",
+        Some(true) => "yes",
+        Some(false) => "no",
+    };
+    (
+        [tracked, action, cluster, declared, from],
+        [action, tracked, live, in_git],
+    )
+}
+
+/// The one line of `table` that `words` meet, and its side of the arrow for `flag`.
+fn look_up<'t>(
+    table: &'t str,
+    words: &[&str],
+    flag: bool,
+    used: &mut BTreeSet<&'t str>,
+) -> &'t str {
+    let lines: Vec<&str> = table
+        .lines()
+        .filter(|line| !line.is_empty())
+        .filter(|line| {
+            let cells: Vec<&str> = line
+                .split("->")
+                .next()
+                .unwrap()
+                .split_whitespace()
+                .collect();
+            assert_eq!(cells.len(), words.len(), "{line}");
+            cells
+                .iter()
+                .zip(words)
+                .all(|(cell, word)| column(cell, word))
+        })
+        .collect();
+    assert_eq!(lines.len(), 1, "{words:?} meets {lines:#?}");
+    used.insert(lines[0]);
+    let sides: Vec<&str> = lines[0].split("->").nth(1).unwrap().split(';').collect();
+    sides[usize::from(flag)].trim()
+}
+
+#[test]
+fn every_combination_is_decided_by_one_line_of_the_table() {
+    let rows = every_row();
+    assert_eq!(rows.len(), 5 * 4 * 4 * 5 * 4 * 6 * 2);
+    let (mut lines, mut edits) = (BTreeSet::new(), BTreeSet::new());
+    for row in rows {
+        let (of_table, of_edits) = words(row);
+        let said = look_up(TABLE, &of_table, row.flag, &mut lines);
+        let mut edit = || look_up(EDITS, &of_edits, row.flag, &mut edits);
+        let expected = match said {
+            "direct" => Answer::Direct,
+            "write, patch" => Answer::WriteAndLeavePatch,
+            _ => match said.split_once(": ").unwrap() {
+                ("refused", reason) => Answer::Refused(reason),
+                ("request", to) => Answer::Propose {
+                    edit: edit(),
+                    to,
+                    written: false,
+                },
+                ("write, request", to) => Answer::Propose {
+                    edit: edit(),
+                    to,
+                    written: true,
+                },
+                other => panic!("the table says {other:?}"),
+            },
+        };
+        assert_eq!(answer(&plan(row)), expected, "{row:?}");
+    }
+    for (table, used) in [(TABLE, lines), (EDITS, edits)] {
+        let all: BTreeSet<&str> = table.lines().filter(|line| !line.is_empty()).collect();
+        assert_eq!(used, all, "a line that nothing meets");
+    }
+}
+
+// ---- the oracle ----
+
+/// Could a pull request be opened, and to where? `Err`: why not.
+fn connected(row: Row) -> Result<&'static str, &'static str> {
+    if row.from == From::Tag {
+        return Err("unsuitable");
+    }
+    let repository = match (row.cluster, row.declared) {
+        (Cluster::Missing, _) | (_, Declared::Nothing | Declared::Empty) => None,
+        (_, declared) => Some(declared),
+    };
+    match (repository, row.from) {
+        (None, _) => Err("no repository"),
+        (Some(Declared::Other), From::Folder) => Err("other repository"),
+        (Some(_), From::Folder) => Ok("its folder"),
+        (Some(Declared::SameWithoutPath), _) => Ok("declared root"),
+        (Some(_), _) => Ok("declared folder"),
+    }
+}
+
+fn oracle(row: Row) -> Answer {
+    let cannot_tell = if row.flag {
+        Answer::WriteAndLeavePatch
+    } else {
+        Answer::Refused("cannot tell")
+    };
+    let approval = row.action == Action::Approve;
+    let guarded = row.action == Action::DeleteMachine;
+    let possible = match row.tracked {
+        Tracked::Doubt => return cannot_tell,
+        // Direct: untracked, relaxed. Strict is about approvals alone.
+        Tracked::Nobody if !approval => return Answer::Direct,
+        Tracked::Nobody => match row.cluster {
+            Cluster::Doubt => return cannot_tell,
+            Cluster::Relaxed | Cluster::Missing => return Answer::Direct,
+            Cluster::Strict => match row.declared {
+                Declared::Nothing | Declared::Empty => Err("strict without repository"),
+                Declared::SameWithoutPath => Ok("declared root"),
+                Declared::Same | Declared::Other => Ok("declared folder"),
+            },
+        },
+        Tracked::Argo | Tracked::Flux if row.cluster == Cluster::Doubt => return cannot_tell,
+        Tracked::Argo | Tracked::Flux => connected(row),
+    };
+    let to = match possible {
+        Ok(to) => to,
+        Err(_) if row.flag => return Answer::WriteAndLeavePatch,
+        Err(reason) => return Answer::Refused(reason),
+    };
+    let edit = if row.tracked == Tracked::Nobody {
+        "fields or document"
+    } else if row.action == Action::DeletePatch || (guarded && row.flag) {
+        "removal"
+    } else if guarded {
+        // The second of the two merges is due once the first one's annotation is live.
+        let first_is_merged = row.consent.in_git != Some(false);
+        if row.consent.live && first_is_merged {
+            "removal"
+        } else {
+            "allow-delete"
+        }
+    } else {
+        "fields"
+    };
+    Answer::Propose {
+        edit,
+        to,
+        written: row.flag,
+    }
+}
+
+#[test]
+fn every_combination_is_decided_as_the_oracle_says() {
+    for row in every_row() {
+        assert_eq!(answer(&plan(row)), oracle(row), "{row:?}");
+    }
+}
+
+// ---- what holds beside the table ----
+
+#[test]
+fn under_override_the_review_asks_for_the_very_object_and_deletions_consent_live() {
+    for row in every_row().into_iter().filter(|row| row.flag) {
+        let WritePlan::Override {
+            review,
+            sets_allow_delete,
+            ..
+        } = plan(row)
+        else {
+            continue;
+        };
+        let resource = match row.action {
+            Action::Approve | Action::Reject | Action::DeleteMachine => "talosmachines",
+            Action::UpdatePatch | Action::DeletePatch => "talosconfigpatches",
+        };
+        let expected = AccessReview {
+            verb: "override",
+            group: "ichor.maesh.dev",
+            resource,
+            namespace: "default".into(),
+            name: "m1".into(),
+        };
+        assert_eq!(review, expected, "{row:?}");
+        let guarded = row.action == Action::DeleteMachine;
+        assert_eq!(sets_allow_delete, guarded && !row.consent.live, "{row:?}");
+    }
+}
+
+#[test]
+fn without_the_flag_nothing_is_written_to_what_a_gate_stands_before() {
+    for row in every_row().into_iter().filter(|row| !row.flag) {
+        assert!(!matches!(plan(row), WritePlan::Override { .. }), "{row:?}");
+        let with = plan(Row { flag: true, ..row });
+        if plan(row) == WritePlan::Direct {
+            assert_eq!(with, WritePlan::Direct, "the flag is ignored: {row:?}");
+        }
+    }
+}
+
+fn says(text: &str, words: &[&str]) {
+    for word in words {
+        assert!(text.contains(word), "{word:?} is not in: {text}");
+    }
+    assert!(!text.contains("  "), "clumsy: {text}");
+}
+
+#[test]
+fn every_refusal_says_what_why_and_what_to_do() {
+    let mut seen = BTreeSet::new();
+    for row in every_row() {
+        let WritePlan::Refused { reason, message } = plan(row) else {
+            continue;
+        };
+        seen.insert(reason_word(&reason));
+        says(&message, &[row.action.kind(), "default/m1"]);
+        if reason != Reason::CannotTell {
+            match row.tracked {
+                Tracked::Argo => says(&message, &["Argo CD (Application argocd/infra)"]),
+                Tracked::Flux => says(&message, &["Flux (Kustomization flux-system/infra)"]),
+                Tracked::Nobody | Tracked::Doubt => {}
+            }
+        }
+        match reason {
+            Reason::NoRepository => says(&message, &["spec.gitops.repository", "--override"]),
+            Reason::Unsuitable => says(&message, &["tag v1.2", "--override"]),
+            Reason::OtherRepository => says(
+                &message,
+                &[
+                    "ops/fleet",
+                    "ops/other",
+                    "spec.gitops.repository",
+                    "--override",
+                ],
+            ),
+            Reason::StrictWithoutRepository => {
+                says(
+                    &message,
+                    &["strict", "spec.gitops.repository", "--override"],
+                );
+            }
+            Reason::CannotTell => says(&message, &["403 Forbidden", "--override"]),
+        }
+    }
+    assert_eq!(seen.len(), 5);
+}
+
+#[test]
+fn a_pull_request_says_why_and_a_deletion_which_of_two_merges_it_is() {
+    for row in every_row().into_iter().filter(|row| !row.flag) {
+        let WritePlan::PullRequest(pull_request) = plan(row) else {
+            continue;
+        };
+        match (row.tracked, row.action, pull_request.edit) {
+            (Tracked::Nobody, ..) => says(&pull_request.why, &["spec.approval: strict"]),
+            (_, Action::DeleteMachine, Edit::AddAllowDelete) => {
+                says(
+                    &pull_request.why,
+                    &["1 of 2", "ichor.maesh.dev/allow-delete"],
+                );
+            }
+            (_, Action::DeleteMachine, _) => {
+                says(&pull_request.why, &["2 of 2", "WIPED"]);
+            }
+            _ => says(&pull_request.why, &["default/m1", "/infra)"]),
+        }
+    }
+}
+
+#[test]
+fn no_credentials_in_a_repositorys_url_reach_a_plan() {
+    let spec = GitOpsSpec {
+        repository: "https://otto:s3cret@git.example.com/ops/other".into(),
+        branch: None,
+        path: None,
+        provider: None,
+        credentials_secret_ref: None,
+    };
+    let documents = Source::Documents {
+        repository: "https://token-s3cret@git.example.com/ops/fleet".into(),
+        branch: None,
+        path: String::new(),
+    };
+    let tracking = decision(Tracked::Argo);
+    for source in [None, Some(&documents)] {
+        for flag in [false, true] {
+            let plan = plan_write(&Snapshot {
+                action: Action::Approve,
+                namespace: "default",
+                name: "m1",
+                tracking: &tracking,
+                source,
+                policy: Policy::Known {
+                    approval: Approval::Relaxed,
+                    gitops: Some(&spec),
+                },
+                allow_delete: AllowDelete {
+                    live: false,
+                    in_git: None,
+                },
+                override_asked: flag,
+            });
+            let text = format!("{plan:?} {}", serde_json::to_string(&plan).unwrap());
+            assert!(text.contains("git.example.com"), "{text}");
+            assert!(!text.contains("s3cret"), "{text}");
+        }
+    }
+}
+
+#[test]
+fn actions_are_named_in_records_as_the_specification_names_them() {
+    let names: Vec<(String, String)> = Action::ALL
+        .iter()
+        .map(|action| (action.audit(false), action.audit(true)))
+        .collect();
+    let expected = ["approve", "reject", "update", "delete", "delete"]
+        .map(|verb| (verb.to_owned(), format!("{verb}-override")));
+    assert_eq!(names, expected);
+}
