@@ -24,10 +24,10 @@ use kube::runtime::{PredicateConfig, WatchStreamExt, watcher};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
-use crate::context::Context;
-use crate::errors;
-use crate::lease::{self, LOCK_LABEL};
-use crate::operation::PassError;
+use crate::engine::PassError;
+use crate::runtime::context::Context;
+use crate::runtime::errors;
+use crate::runtime::lease::{self, LOCK_LABEL};
 
 /// What wakes the controllers besides their watches.
 pub struct Wakes {

@@ -11,13 +11,13 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use crate::context::Context;
 use crate::controllers::{self, Wakes};
-use crate::election::{self, Election};
-use crate::lease::KubeLease;
-use crate::metrics::Metrics;
 use crate::run::{RunArgs, RunError};
-use crate::settings::Settings;
+use crate::runtime::context::Context;
+use crate::runtime::election::{self, Election};
+use crate::runtime::lease::KubeLease;
+use crate::runtime::metrics::Metrics;
+use crate::runtime::settings::Settings;
 
 /// How long passes that run have to end when their term is over. Whatever is cut off then
 /// goes on from what is written, as after a crash.

@@ -17,11 +17,11 @@ use prometheus_client::registry::Registry;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-use crate::http::{self, Health};
-use crate::instance::Instance;
 use crate::leading::lead;
-use crate::metrics::Metrics;
-use crate::settings::Settings;
+use crate::runtime::http::{self, Health};
+use crate::runtime::instance::Instance;
+use crate::runtime::metrics::Metrics;
+use crate::runtime::settings::Settings;
 
 /// How long shutdown waits for the audit records of the last admitted writes.
 const RECORDS_WAIT: Duration = Duration::from_secs(3);
@@ -92,7 +92,7 @@ pub struct RunArgs {
     #[arg(long, hide = true)]
     pub no_election: bool,
     /// How long admission waits for the details of an override warning; for tests on busy hosts.
-    #[arg(long, env = "ICHOR_WARNING_TIMEOUT", value_parser = crate::settings::duration, hide = true)]
+    #[arg(long, env = "ICHOR_WARNING_TIMEOUT", value_parser = crate::runtime::settings::duration, hide = true)]
     pub warning_timeout: Option<std::time::Duration>,
 }
 

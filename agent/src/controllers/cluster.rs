@@ -1,9 +1,7 @@
 //! The TalosCluster controller: reports etcd's health, the lock holder and abandoned removals,
 //! detects restores, and handles the cluster's deletion.
 
-pub mod abandoned;
 mod hold;
-pub mod restore;
 pub mod teardown;
 
 use std::time::Duration;
@@ -25,17 +23,17 @@ use ichor_rules::transition::transitioning;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use self::abandoned::Abandoned;
 use self::hold::RestoreCheck;
-use self::restore::restore;
-use crate::commands::talosctl;
-use crate::context::Context;
-use crate::etcd::{self, Observation};
-use crate::operation::GatherError;
-use crate::operation::PassError;
-use crate::removal::gather::ever_listed;
-use crate::status::write;
-use crate::{configure, finalizers, overrides};
+use crate::cluster::abandoned::Abandoned;
+use crate::cluster::commands::talosctl;
+use crate::cluster::etcd::{self, Observation};
+use crate::cluster::recreate::restore;
+use crate::cluster::status::write;
+use crate::cluster::{finalizers, overrides};
+use crate::engine::{GatherError, PassError};
+use crate::procedures::configure;
+use crate::procedures::remove::observe::ever_listed;
+use crate::runtime::context::Context;
 
 /// One look at one cluster; answers when to look again.
 pub async fn reconcile(ctx: &Context, seen: &TalosCluster) -> Result<Option<Duration>, PassError> {

@@ -27,10 +27,10 @@ use tokio::time::MissedTickBehavior;
 
 use self::parser::Parser;
 use super::readable;
-use crate::configure::{refusal, reverted};
-use crate::context::Context;
-use crate::errors;
-use crate::status::write;
+use crate::cluster::status::write;
+use crate::procedures::configure::{refusal, reverted};
+use crate::runtime::context::Context;
+use crate::runtime::errors;
 
 /// How many machines a status names: those that need somebody come first.
 const TOLD: usize = 200;

@@ -19,19 +19,18 @@ use ichor_talos::model::Disk;
 use ichor_talos::{CallError, TalosClient};
 use jiff::Timestamp;
 
-use crate::context::Context;
-use crate::controllers::cluster::abandoned;
-use crate::etcd;
-use crate::node::{self, NodeSeen, is_down, node};
-use crate::operation::PassError;
-use crate::operation::facts::Answer;
-use crate::operation::intent::intent_facts;
-use crate::operation::probe::{NoAnswer, may_reconfigure, node_name, who};
-use crate::operation::{GatherError, Outcome};
-use crate::owner::{self, Owner};
-use crate::removal::{self, Key};
-use crate::status::{moving, write};
-use crate::{commands, configure, control_plane, drain, failpoint, finalizers, join};
+use crate::cluster::facts::Answer;
+use crate::cluster::node::{self, NodeSeen, is_down, node};
+use crate::cluster::owner::{self, Owner};
+use crate::cluster::probe::{NoAnswer, may_reconfigure, node_name, who};
+use crate::cluster::status::{moving, write};
+use crate::cluster::{abandoned, commands, control_plane, drain, etcd, finalizers};
+use crate::engine::intent::intent_facts;
+use crate::engine::{GatherError, Outcome, PassError};
+use crate::procedures::remove::{self, Key};
+use crate::procedures::{configure, join};
+use crate::runtime::context::Context;
+use crate::runtime::failpoint;
 
 /// One look at one machine; answers when to look again.
 pub async fn reconcile(
@@ -80,7 +79,7 @@ async fn remove(ctx: &Context, machine: &TalosMachine) -> Result<Option<Duration
         identify(ctx, &key, machine).await?;
         return Ok(Some(wait));
     }
-    Ok(match Box::pin(removal::run(ctx, &key)).await? {
+    Ok(match Box::pin(remove::run(ctx, &key)).await? {
         Outcome::Again => Some(Duration::ZERO),
         Outcome::After(wait) => Some(wait),
         Outcome::Gone => {

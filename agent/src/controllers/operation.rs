@@ -13,10 +13,11 @@ use kube::api::{Api, DeleteParams, Preconditions};
 use kube::runtime::controller::Controller;
 
 use super::{changed, drive, on_error, pass, watched};
-use crate::context::Context;
-use crate::operation::{Outcome, PassError};
-use crate::status::write;
-use crate::{finalizers, reboot};
+use crate::cluster::finalizers;
+use crate::cluster::status::write;
+use crate::engine::{Outcome, PassError};
+use crate::procedures::reboot;
+use crate::runtime::context::Context;
 
 /// Why the operation must never start, if it must not.
 fn why_declined(operation: &TalosOperation) -> Option<&'static str> {
@@ -53,7 +54,7 @@ async fn decline(
         status.finished_at = Some(Time(Timestamp::now()));
     });
     match written.await {
-        Err(error) if !crate::errors::is_not_found(&error) => Err(error.into()),
+        Err(error) if !crate::runtime::errors::is_not_found(&error) => Err(error.into()),
         _ => Ok(Some(ctx.settings.retry)),
     }
 }
@@ -123,7 +124,7 @@ async fn tidy(ctx: &Context, operation: &TalosOperation) -> Result<Option<Durati
     };
     let name = meta.name.as_deref().unwrap_or_default();
     match api.delete(name, &params).await {
-        Err(error) if !crate::errors::is_not_found(&error) => Err(error),
+        Err(error) if !crate::runtime::errors::is_not_found(&error) => Err(error),
         _ => Ok(None),
     }
 }

@@ -250,5 +250,5 @@ async fn the_process_ends_where_a_term_does_not() {
 async fn a_pass_that_panics_breaks_off_like_any_other() {
     let panics = async { panic!("a fault") };
     let ended = controllers::pass(panics).await;
-    assert!(matches!(ended, Err(crate::operation::PassError::Panicked)));
+    assert!(matches!(ended, Err(crate::engine::PassError::Panicked)));
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ichor_agent::removal::facts::{
+use ichor_agent::remove::facts::{
     Answer, ClusterState, Consent, DrainFact, IntentCall, IntentFacts, Limits, MachineFacts,
     NodeFact, Snapshot, TargetFact, Waits,
 };

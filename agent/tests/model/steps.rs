@@ -1,8 +1,8 @@
 //! The model's actions and their effects.
 
-use ichor_agent::removal::facts::{Call, Snapshot};
-use ichor_agent::removal::next::{Step, next};
-use ichor_agent::removal::send::same_boot;
+use ichor_agent::remove::decide::{Step, next};
+use ichor_agent::remove::facts::{Call, Snapshot};
+use ichor_agent::remove::send::same_boot;
 use ichor_api::conditions::BlockedReason;
 use ichor_lock::protocol::{self, Decision};
 use stateright::{Model, Property};
@@ -572,7 +572,7 @@ fn release(world: &mut World, agent: usize, object: usize) {
 
 /// `fenced`, its first write.
 fn intend(world: &mut World, agent: usize, object: usize, seen: &Snapshot, call: &Call) {
-    use ichor_agent::removal::facts::TargetFact;
+    use ichor_agent::remove::facts::TargetFact;
     let kind = kind(call);
     let boot = match &seen.target {
         TargetFact::Answers(answer) => boot_number(&answer.boot_id),

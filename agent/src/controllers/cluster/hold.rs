@@ -7,12 +7,13 @@ use ichor_api::{TalosCluster, TalosClusterStatus, TalosConfigPatch, TalosMachine
 use ichor_rules::reader::ReadError;
 use kube::ResourceExt as _;
 
-use crate::context::Context;
-use crate::operation::{GatherError, PassError};
-use crate::removal::drain_step::own_namespace;
-use crate::restore::{self, Assessment};
-use crate::status::write;
-use crate::{configure, events, join};
+use crate::cluster::events;
+use crate::cluster::restore::{self, Assessment};
+use crate::cluster::status::write;
+use crate::engine::{GatherError, PassError};
+use crate::procedures::remove::drain::own_namespace;
+use crate::procedures::{configure, join};
+use crate::runtime::context::Context;
 
 /// One restore check, ready to be written to the cluster's status.
 pub(super) struct RestoreCheck {

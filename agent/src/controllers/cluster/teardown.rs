@@ -14,11 +14,10 @@ use k8s_openapi::api::core::v1::{Namespace, Node};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kube::api::{Api, DeleteParams, Preconditions};
 
-use crate::context::Context;
-use crate::finalizers;
-use crate::operation::GatherError;
-use crate::operation::PassError;
-use crate::status::write;
+use crate::cluster::finalizers;
+use crate::cluster::status::write;
+use crate::engine::{GatherError, PassError};
+use crate::runtime::context::Context;
 
 /// One step of a teardown; answers when to look again.
 pub async fn reconcile(
@@ -105,7 +104,8 @@ pub async fn reconcile(
         match api.delete(machine_name, &params).await {
             Ok(_) => {}
             Err(error)
-                if crate::errors::is_not_found(&error) || crate::errors::is_conflict(&error) => {}
+                if crate::runtime::errors::is_not_found(&error)
+                    || crate::runtime::errors::is_conflict(&error) => {}
             Err(error) => refused = Some((machine_name, error)),
         }
     }
@@ -152,7 +152,7 @@ pub async fn reconcile(
 
 /// Whether the machine's removal has begun what cannot be taken back.
 fn past_leave(machine: &TalosMachine) -> bool {
-    machine.is_being_deleted() && crate::removal::gather::has_begun_for_good(machine)
+    machine.is_being_deleted() && crate::procedures::remove::observe::has_begun_for_good(machine)
 }
 
 /// `deletionPolicy` is read when the deletion is first seen; later only a change to

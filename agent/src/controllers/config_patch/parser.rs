@@ -8,8 +8,8 @@ use ichor_machine_config::patch_text::PatchError;
 use ichor_machine_config::{Entries, Said, entries, is_dormant, secrets};
 use sha2::{Digest as _, Sha256};
 
-use crate::context::Context;
-use crate::seal;
+use crate::runtime::context::Context;
+use crate::runtime::seal;
 
 /// The results of the last run, by the digest of the text and by whether it came from a Secret.
 #[derive(Default)]

@@ -1,0 +1,645 @@
+//! Tracks machines that were released without a wipe, and removals that were interrupted by a
+//! forced deletion. They stay in the TalosCluster's status until they are resolved or dismissed.
+
+use std::collections::BTreeSet;
+
+use ichor_api::cluster::{AbandonedRemoval, NotWiped, TalosClusterStatus};
+use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
+use ichor_lock::{Holder, LeaseRecord, Operation};
+use ichor_rules::shell::Command;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+
+use crate::cluster::etcd;
+use crate::cluster::status::write;
+use crate::engine::{GatherError, PassError};
+use crate::procedures::join;
+use crate::procedures::remove::observe::{Gathered, Key};
+use crate::runtime::context::Context;
+
+/// What one look at the cluster tells of them.
+pub struct Abandoned<'f> {
+    /// The cluster as just read.
+    pub cluster: &'f TalosCluster,
+    /// Its machines as just read.
+    pub machines: &'f [TalosMachine],
+    /// Removals whose object vanished.
+    pub vanished: &'f [AbandonedRemoval],
+    /// Machines that answer, by hardware UUID.
+    pub seen_machines: &'f [(String, SeenMachine)],
+}
+
+/// Keeps `notWiped` and `abandoned`: new entries in, done ones out.
+pub fn keep(status: &mut TalosClusterStatus, facts: &Abandoned<'_>, now: Timestamp) {
+    // By the machine, or by the object that it had: not every machine ever said which it is.
+    let forgotten = facts.cluster.annotation(names::FORGET);
+    // One that was there before the machine was let go is another board with the same UUID.
+    let adopted = |uuid: &str, since: &Option<Time>| {
+        facts.machines.iter().any(|m| {
+            !m.is_being_deleted()
+                && m.identity().hardware_uuid.as_deref() == Some(uuid)
+                && (since.is_none() || m.metadata.creation_timestamp >= *since)
+        })
+    };
+    for vanished in facts.vanished {
+        if !status.abandoned.iter().any(|a| a.uid == vanished.uid) {
+            status.abandoned.push(vanished.clone());
+        }
+    }
+    let in_maintenance = |uuid: &str| {
+        facts
+            .seen_machines
+            .iter()
+            .any(|(u, s)| u == uuid && *s == SeenMachine::Maintenance)
+    };
+    let gone = |uuid: &str, since: &Option<Time>| {
+        forgotten == Some(uuid) || adopted(uuid, since) || in_maintenance(uuid)
+    };
+    // A machine that never said which it is goes by where it was.
+    let adopted_at = |address: &str| {
+        facts.machines.iter().any(|m| {
+            !m.is_being_deleted()
+                && m.spec.address == address
+                && m.identity().hardware_uuid.is_some()
+        })
+    };
+    status.abandoned.retain(|a| {
+        let done = match (&a.hardware_uuid, &a.address) {
+            (Some(uuid), _) => gone(uuid, &a.since),
+            (None, Some(address)) => adopted_at(address),
+            (None, None) => false,
+        };
+        !done && forgotten != Some(a.uid.as_str())
+    });
+    status
+        .not_wiped
+        .retain(|n| !gone(&n.hardware_uuid, &n.since));
+    for entry in &mut status.not_wiped {
+        let answers = facts
+            .seen_machines
+            .iter()
+            .any(|(u, s)| *u == entry.hardware_uuid && *s == SeenMachine::Configured);
+        if answers && entry.seen_again_at.is_none() {
+            entry.seen_again_at = Some(Time(now));
+        } else if !answers {
+            entry.seen_again_at = None;
+        }
+    }
+}
+
+/// How a machine that was let go is seen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SeenMachine {
+    /// In maintenance mode: it is wiped.
+    Maintenance,
+    /// With the configuration that it had.
+    Configured,
+}
+
+/// Where machines were left, and which: those of `notWiped`, and those of `abandoned` of which
+/// both is known.
+fn left_at(status: &TalosClusterStatus) -> BTreeSet<(&str, &str)> {
+    let abandoned = status
+        .abandoned
+        .iter()
+        .filter_map(|a| Some((a.address.as_deref()?, a.hardware_uuid.as_deref()?)));
+    status
+        .not_wiped
+        .iter()
+        .map(|n| (n.address.as_str(), n.hardware_uuid.as_str()))
+        .chain(abandoned)
+        .collect()
+}
+
+/// Looks for the machines that were left behind at their old addresses.
+pub async fn machines_left(
+    ctx: &Context,
+    cluster: &TalosCluster,
+    machines: &[TalosMachine],
+) -> Vec<(String, SeenMachine)> {
+    let Some(status) = &cluster.status else {
+        return Vec::new();
+    };
+    let mut seen = Vec::new();
+    let config = ctx.credentials.talos(cluster).await.ok();
+    let deadline = ctx.settings.etcd_deadline;
+    for (address, hardware_uuid) in left_at(status) {
+        if machines.iter().any(|m| m.spec.address == address) {
+            continue;
+        }
+        if let Some(found) = in_maintenance(ctx, address).await {
+            if found == hardware_uuid {
+                seen.push((hardware_uuid.to_owned(), SeenMachine::Maintenance));
+            }
+            continue;
+        }
+        let Some(config) = &config else { continue };
+        if let Ok(client) =
+            ichor_talos::TalosClient::connect_with(config, address, etcd::options(deadline))
+            && let Ok(Some(uuid)) = client.hardware_uuid().await
+            && uuid == hardware_uuid
+        {
+            seen.push((uuid, SeenMachine::Configured));
+        }
+    }
+    seen
+}
+
+/// Which machine answers in maintenance mode at `address`, if one does; empty if it does not say.
+async fn in_maintenance(ctx: &Context, address: &str) -> Option<String> {
+    let probe = ichor_talos::maintenance::probe_within(address, ctx.settings.etcd_deadline);
+    let found = probe.await.ok()?;
+    Some(found.hardware_uuid.unwrap_or_default())
+}
+
+/// The removal that `lease` is held for, where its machine is gone.
+fn vanished_holder(
+    cluster: &TalosCluster,
+    machines: &[TalosMachine],
+    lease: &LeaseRecord,
+) -> Option<Holder> {
+    let namespace = cluster.metadata.namespace.as_deref().unwrap_or_default();
+    let holder = Holder::parse(lease.held_by()?, namespace)?;
+    let gone = holder.operation.kind == "TalosMachine"
+        && holder.operation.purpose == "removal"
+        && !machines
+            .iter()
+            .any(|m| m.metadata.uid.as_deref() == Some(holder.operation.uid.as_str()));
+    gone.then_some(holder)
+}
+
+/// Removals whose object vanished in the middle: somebody stripped the finalizer. One that came
+/// to its end, and whose agent was killed or could not write before it gave the Lease back, is
+/// none: this process remembers it, or its machine is in maintenance mode.
+pub async fn sweep(
+    ctx: &Context,
+    cluster: &TalosCluster,
+    machines: &[TalosMachine],
+    lease: Option<&LeaseRecord>,
+) -> Vec<AbandonedRemoval> {
+    let Some(lease) = lease else {
+        return Vec::new();
+    };
+    let Some(holder) = vanished_holder(cluster, machines, lease) else {
+        return Vec::new();
+    };
+    let step = lease.step_of(&holder.operation);
+    let detail = |key: &str| {
+        step.as_ref()
+            .and_then(|(_, details)| details.get(key))
+            .map(|v| (*v).to_owned())
+    };
+    let name = holder.operation.name.clone();
+    let uid = holder.operation.uid.clone();
+    let cluster_name = cluster.metadata.name.as_deref().unwrap_or_default();
+    if ctx.has_ended(&holder.operation.namespace, cluster_name, &uid) {
+        return Vec::new();
+    }
+    let node = detail("node").unwrap_or_else(|| name.clone());
+    let at = step.as_ref().map_or("Drain", |(step, _)| *step).to_owned();
+    let found = node_left(ctx, cluster, &node, &uid).await;
+    let cordoned = found.cordoned;
+    let hardware_uuid = detail("hardware").or(found.hardware_uuid);
+    let address = detail("address").or(found.address);
+    if let (None, Some(uuid), Some(address)) = (&cordoned, &hardware_uuid, &address)
+        && in_maintenance(ctx, address).await.as_ref() == Some(uuid)
+    {
+        return Vec::new();
+    }
+    let message = format!(
+        "TalosMachine {name} was force-deleted during step {at} of its removal. {}. Make sure that the machine has left etcd and is wiped, then dismiss this warning: {}",
+        match &cordoned {
+            Some(node) => format!("Node {node} is still cordoned"),
+            None => "No cordon from the removal was found".to_owned(),
+        },
+        // A machine that never said which it is goes by its object's UID.
+        dismiss(
+            &holder.operation.namespace,
+            cluster_name,
+            hardware_uuid.as_ref().unwrap_or(&uid)
+        )
+    );
+    vec![AbandonedRemoval {
+        machine: name,
+        uid,
+        node: cordoned,
+        hardware_uuid,
+        address,
+        step: at,
+        since: Some(Time(Timestamp::now())),
+        message,
+    }]
+}
+
+/// What the Nodes tell of a removal that was broken off.
+#[derive(Default)]
+struct NodeLeft {
+    /// Name of the Node that carries its cordon, whatever that name is.
+    cordoned: Option<String>,
+    hardware_uuid: Option<String>,
+    address: Option<String>,
+}
+
+/// Looks at the Node that carries the operation's cordon, else at the Node `name`.
+async fn node_left(
+    ctx: &Context,
+    cluster: &TalosCluster,
+    name: &str,
+    operation_uid: &str,
+) -> NodeLeft {
+    let Ok(client) = ctx.credentials.kubernetes(cluster).await else {
+        return NodeLeft::default();
+    };
+    let reader = ichor_rules::DirectReader::new(client);
+    let nodes: Vec<Node> = reader.list_all().await.unwrap_or_default();
+    let is_cordoned = |node: &&Node| {
+        let marks = node.metadata.annotations.as_ref();
+        marks
+            .and_then(|a| a.get(names::CORDONED_BY))
+            .is_some_and(|by| by == operation_uid)
+    };
+    let cordoned = nodes.iter().find(is_cordoned);
+    let named = || {
+        nodes
+            .iter()
+            .find(|n| n.metadata.name.as_deref() == Some(name))
+    };
+    let status = cordoned.or_else(named).and_then(|n| n.status.as_ref());
+    NodeLeft {
+        cordoned: cordoned.and_then(|node| node.metadata.name.clone()),
+        hardware_uuid: status
+            .and_then(|s| s.node_info.as_ref())
+            .map(|info| info.system_uuid.to_lowercase())
+            .filter(|uuid| !uuid.is_empty()),
+        address: status
+            .and_then(|s| {
+                s.addresses
+                    .iter()
+                    .flatten()
+                    .find(|a| a.type_ == "InternalIP")
+            })
+            .map(|a| a.address.clone()),
+    }
+}
+
+/// The same for a TalosOperation and for a join that is over, which leave nothing to be put on record.
+async fn vanished_operation(
+    ctx: &Context,
+    cluster: &TalosCluster,
+    lease: &LeaseRecord,
+) -> Option<Holder> {
+    let namespace = cluster.metadata.namespace.as_deref().unwrap_or_default();
+    let holder = Holder::parse(lease.held_by()?, namespace)?;
+    let of = &holder.operation;
+    let over = if of.kind == "TalosOperation" {
+        is_over(ctx, of).await
+    } else {
+        of.purpose == join::PURPOSE && is_joined(ctx, of).await
+    };
+    over.then_some(holder)
+}
+
+/// Whether the machine of a join has nothing more to come.
+async fn is_joined(ctx: &Context, join: &Operation) -> bool {
+    let found = ctx.reader.get::<TalosMachine>(&join.namespace, &join.name);
+    let is_due = |m: &TalosMachine| m.metadata.uid.as_ref() == Some(&join.uid) && join::is_due(m);
+    found
+        .await
+        .is_ok_and(|found| !found.as_ref().is_some_and(is_due))
+}
+
+/// Whether nobody works on a TalosOperation any more: somebody stripped its finalizer, or it came to its
+/// end under another agent than the one that had taken the lock.
+pub async fn is_over(ctx: &Context, operation: &Operation) -> bool {
+    let Operation {
+        namespace, name, ..
+    } = operation;
+    let found = ctx.reader.get::<TalosOperation>(namespace, name).await;
+    found.is_ok_and(|found| {
+        found
+            .filter(|found| found.metadata.uid.as_deref() == Some(&operation.uid))
+            .is_none_or(|found| found.phase().is_over())
+    })
+}
+
+/// Takes the lock from a removal whose machine is gone; its step is on record by now.
+pub async fn clear_vanished(
+    ctx: &Context,
+    cluster: &TalosCluster,
+    machines: &[TalosMachine],
+    lease: Option<&LeaseRecord>,
+) {
+    let Some(seen) = lease else { return };
+    let operation = vanished_operation(ctx, cluster, seen).await;
+    let Some(holder) = vanished_holder(cluster, machines, seen).or(operation) else {
+        return;
+    };
+    let memory = ctx.memory(&holder.operation.uid).await;
+    if let Ok(mut memory) = memory.try_lock()
+        && let Some(lock) = memory
+            .lock
+            .take_if(|lock| lock.operation().same(&holder.operation))
+    {
+        let _ = lock.release().await;
+    }
+    let namespace = cluster.metadata.namespace.as_deref().unwrap_or_default();
+    let name = cluster.metadata.name.as_deref().unwrap_or_default();
+    let store = ctx.lease(namespace, name);
+    let view = crate::engine::view::ClusterView::new(ctx, namespace, name);
+    match ichor_lock::clear_abandoned(&ctx.locks, &store, &view, seen, &holder.operation).await {
+        Ok(()) => {
+            ctx.forget(&holder.operation.uid).await;
+            ctx.wake_removals(namespace, name);
+        }
+        Err(error) => {
+            tracing::warn!(cluster = name, error = %error, "failed to release the cluster lock of a deleted TalosMachine");
+        }
+    }
+}
+
+/// The lock was taken over from a removal whose machine is gone: what it left is put on
+/// record before the first permit writes over it.
+pub async fn record_predecessor(
+    ctx: &Context,
+    cluster: &TalosCluster,
+    machines: &[TalosMachine],
+    lease: &LeaseRecord,
+) -> Result<(), kube::Error> {
+    let vanished = sweep(ctx, cluster, machines, Some(lease)).await;
+    if vanished.is_empty() {
+        return Ok(());
+    }
+    write(&ctx.client, cluster, |status| {
+        for entry in vanished {
+            if !status.abandoned.iter().any(|a| a.uid == entry.uid) {
+                status.abandoned.push(entry);
+            }
+        }
+    })
+    .await?;
+    Ok(())
+}
+
+/// Notes in the cluster's status that a machine is let go without being wiped.
+pub async fn record_not_wiped(ctx: &Context, gathered: &Gathered) -> Result<(), PassError> {
+    let Some(cluster) = &gathered.cluster else {
+        return Ok(());
+    };
+    let machine = &gathered.snapshot.machine;
+    let Some(uuid) = machine.identity.hardware_uuid.clone() else {
+        return Ok(());
+    };
+    let entry = NotWiped {
+        machine: machine.name.clone(),
+        hardware_uuid: uuid.clone(),
+        address: gathered.machine.spec.address.clone(),
+        since: Some(Time(Timestamp::now())),
+        seen_again_at: None,
+    };
+    write(&ctx.client, cluster, |status| {
+        if !status.not_wiped.iter().any(|n| n.hardware_uuid == uuid) {
+            status.not_wiped.push(entry);
+        }
+    })
+    .await?;
+    Ok(())
+}
+
+/// Records a machine that was given its configuration and is let go without having been seen since:
+/// it may run in the cluster, with its keys.
+pub async fn record_unseen(
+    ctx: &Context,
+    key: &Key,
+    machine: &TalosMachine,
+) -> Result<(), PassError> {
+    let cluster = ctx.reader.get::<TalosCluster>(&key.namespace, &key.cluster);
+    let Some(cluster) = cluster.await.map_err(GatherError::from)? else {
+        return Ok(());
+    };
+    let shown = machine.status.as_ref().and_then(|s| s.intent.as_ref());
+    let entry = AbandonedRemoval {
+        machine: key.name.clone(),
+        uid: key.uid.clone(),
+        node: None,
+        hardware_uuid: shown.and_then(|intent| intent.hardware_uuid.clone()),
+        address: Some(machine.spec.address.clone()),
+        step: "Join".to_owned(),
+        since: Some(Time(Timestamp::now())),
+        message: format!(
+            "{} was removed after its configuration was applied but before it responded at {}, so the machine may still be running in the cluster. Check its console and reset it, then dismiss this warning: {}",
+            key.name,
+            machine.spec.address,
+            dismiss(&key.namespace, &key.cluster, &key.uid)
+        ),
+    };
+    write(&ctx.client, &cluster, |status| {
+        if !status.abandoned.iter().any(|a| a.uid == entry.uid) {
+            status.abandoned.push(entry);
+        }
+    })
+    .await?;
+    Ok(())
+}
+
+/// The command that removes the entry `id` from the TalosCluster's status.
+fn dismiss(namespace: &str, cluster: &str, id: &str) -> Command {
+    Command::new("kubectl annotate")
+        .object("tcl", cluster)
+        .arg(format_args!("{}={id}", names::FORGET))
+        .words("--overwrite")
+        .namespace(namespace)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    const BOX: &str = "11111111-2222-3333-4444-555555555555";
+
+    fn cluster(forget: Option<&str>) -> TalosCluster {
+        serde_json::from_value(json!({
+            "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosCluster",
+            "metadata": {
+                "name": "demo",
+                "annotations": forget.map(|value| json!({names::FORGET: value})),
+            },
+            "spec": {
+                "controlPlane": {"count": 3},
+                "talos": {"credentialsSecretRef": {"name": "talos"}},
+            },
+        }))
+        .unwrap()
+    }
+
+    fn abandoned(uid: &str, hardware: Option<&str>) -> AbandonedRemoval {
+        AbandonedRemoval {
+            machine: format!("machine of {uid}"),
+            uid: uid.into(),
+            hardware_uuid: hardware.map(str::to_owned),
+            ..AbandonedRemoval::default()
+        }
+    }
+
+    /// UIDs of the abandoned removals that stay, and how many machines that were not wiped.
+    fn after(forget: Option<&str>) -> (Vec<String>, usize) {
+        let mut status = TalosClusterStatus {
+            abandoned: vec![abandoned("uid-a", None), abandoned("uid-b", Some(BOX))],
+            not_wiped: vec![NotWiped {
+                machine: "cp-9".into(),
+                hardware_uuid: BOX.into(),
+                address: "192.0.2.9".into(),
+                since: None,
+                seen_again_at: None,
+            }],
+            ..TalosClusterStatus::default()
+        };
+        let facts = Abandoned {
+            cluster: &cluster(forget),
+            machines: &[],
+            // The Lease may name it still: what is forgotten does not come back by that.
+            vanished: &[abandoned("uid-a", None)],
+            seen_machines: &[],
+        };
+        keep(&mut status, &facts, Timestamp::UNIX_EPOCH);
+        let left = status.abandoned.into_iter().map(|a| a.uid).collect();
+        (left, status.not_wiped.len())
+    }
+
+    #[test]
+    fn a_machine_of_a_removal_that_was_broken_off_is_looked_for_where_it_was() {
+        let status = TalosClusterStatus {
+            abandoned: vec![
+                AbandonedRemoval {
+                    address: Some("192.0.2.7".into()),
+                    ..abandoned("uid-a", Some(BOX))
+                },
+                // Nobody could tell whether what answers there is it.
+                AbandonedRemoval {
+                    address: Some("192.0.2.8".into()),
+                    ..abandoned("uid-b", None)
+                },
+            ],
+            ..TalosClusterStatus::default()
+        };
+        assert_eq!(left_at(&status), BTreeSet::from([("192.0.2.7", BOX)]));
+
+        let mut status = status;
+        keep(
+            &mut status,
+            &Abandoned {
+                cluster: &cluster(None),
+                machines: &[],
+                vanished: &[],
+                seen_machines: &[(BOX.into(), SeenMachine::Maintenance)],
+            },
+            Timestamp::UNIX_EPOCH,
+        );
+        let left: Vec<_> = status.abandoned.iter().map(|a| a.uid.as_str()).collect();
+        assert_eq!(left, ["uid-b"]);
+    }
+
+    #[test]
+    fn a_machine_that_adopts_a_machine_ends_what_was_left_there_known_by_hardware_or_by_address() {
+        let machine = |address: &str, hardware: Option<&str>| -> TalosMachine {
+            serde_json::from_value(json!({
+                "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosMachine",
+                "metadata": {"name": "worker-1"},
+                "spec": {
+                    "clusterRef": {"name": "demo"}, "role": "worker",
+                    "address": address, "approved": true,
+                },
+                "status": {"identity": hardware.map(|uuid| json!({"hardwareUUID": uuid}))},
+            }))
+            .unwrap()
+        };
+        let left_by = |machines: &[TalosMachine]| {
+            let at = |uid, hardware| AbandonedRemoval {
+                address: Some("192.0.2.7".into()),
+                ..abandoned(uid, hardware)
+            };
+            let mut status = TalosClusterStatus {
+                abandoned: vec![
+                    at("uid-a", None),
+                    at("uid-b", Some(BOX)),
+                    abandoned("uid-c", None),
+                ],
+                ..TalosClusterStatus::default()
+            };
+            let facts = Abandoned {
+                cluster: &cluster(None),
+                machines,
+                vanished: &[],
+                seen_machines: &[],
+            };
+            keep(&mut status, &facts, Timestamp::UNIX_EPOCH);
+            status
+                .abandoned
+                .into_iter()
+                .map(|a| a.uid)
+                .collect::<Vec<_>>()
+        };
+        let (there, elsewhere) = ("192.0.2.7", "192.0.2.8");
+        assert_eq!(
+            left_by(&[machine(there, Some("another machine"))]),
+            ["uid-b", "uid-c"]
+        );
+        assert_eq!(left_by(&[machine(there, Some(BOX))]), ["uid-c"]);
+        assert_eq!(
+            left_by(&[machine(elsewhere, Some(BOX))]),
+            ["uid-a", "uid-c"]
+        );
+        // It has not said yet which machine it is.
+        assert_eq!(
+            left_by(&[machine(there, None)]),
+            ["uid-a", "uid-b", "uid-c"]
+        );
+    }
+
+    #[test]
+    fn a_board_with_the_same_uuid_does_not_stand_for_the_machine_that_was_let_go() {
+        let at = |second| Time(Timestamp::from_second(second).unwrap());
+        let left_beside = |created: i64| {
+            let mut other: TalosMachine = serde_json::from_value(json!({
+                "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosMachine",
+                "metadata": {"name": "worker-2"},
+                "spec": {"clusterRef": {"name": "demo"}, "role": "worker", "address": "192.0.2.2"},
+                "status": {"identity": {"hardwareUUID": BOX}},
+            }))
+            .unwrap();
+            other.metadata.creation_timestamp = Some(at(created));
+            let mut status = TalosClusterStatus {
+                not_wiped: vec![NotWiped {
+                    machine: "worker-1".into(),
+                    hardware_uuid: BOX.into(),
+                    address: "192.0.2.1".into(),
+                    since: Some(at(100)),
+                    seen_again_at: None,
+                }],
+                ..TalosClusterStatus::default()
+            };
+            let facts = Abandoned {
+                cluster: &cluster(None),
+                machines: &[other],
+                vanished: &[],
+                seen_machines: &[],
+            };
+            keep(&mut status, &facts, Timestamp::UNIX_EPOCH);
+            status.not_wiped.len()
+        };
+        assert_eq!(left_beside(1), 1);
+        // Made for it afterwards.
+        assert_eq!(left_beside(200), 0);
+    }
+
+    #[test]
+    fn a_removal_that_was_broken_off_is_forgotten_by_its_machine_or_by_its_objects_uid() {
+        let both = vec!["uid-a".to_owned(), "uid-b".to_owned()];
+        assert_eq!(after(None), (both.clone(), 1));
+        assert_eq!(after(Some("uid-a")), (vec!["uid-b".to_owned()], 1));
+        assert_eq!(after(Some("uid-b")), (vec!["uid-a".to_owned()], 1));
+        assert_eq!(after(Some(BOX)), (vec!["uid-a".to_owned()], 0));
+        assert_eq!(after(Some("true")), (both, 1));
+    }
+}

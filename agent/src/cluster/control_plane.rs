@@ -1,0 +1,130 @@
+//! Readiness of a control plane's API server, controller manager and scheduler.
+
+use std::time::Duration;
+
+use ichor_api::ConditionStatus;
+use ichor_api::conditions::ControlPlaneReason;
+use k8s_openapi::api::core::v1::Pod;
+use kube::Client;
+use kube::api::{Api, ListParams};
+
+use crate::cluster::facts::Answer;
+use crate::runtime::errors::chain;
+
+/// Prefixes of the control plane pods among the unmet conditions that Talos reports.
+const COMPONENTS: [&str; 3] = [
+    "kube-system/kube-apiserver-",
+    "kube-system/kube-controller-manager-",
+    "kube-system/kube-scheduler-",
+];
+const DEADLINE: Duration = Duration::from_secs(10);
+
+/// Why a control plane is not known to be ready.
+#[derive(Debug, thiserror::Error)]
+pub enum NotReady {
+    /// Talos reports these static pods as not ready.
+    #[error("Talos reports {0}")]
+    StaticPods(String),
+    /// The Node has no ready API server pod.
+    #[error("pod kube-system/kube-apiserver-{0} has not started, or is not ready")]
+    ApiServer(String),
+    /// The pods could not be listed.
+    #[error("failed to list the API server pods: {}", chain(.0))]
+    List(Box<kube::Error>),
+    /// Listing the pods timed out.
+    #[error("failed to list the API server pods within {DEADLINE:?}")]
+    Timeout,
+}
+
+impl NotReady {
+    /// False if only the controller manager or the scheduler is failing.
+    pub fn may_affect_api_server(&self) -> bool {
+        !matches!(self, Self::StaticPods(pods) if !pods.contains(COMPONENTS[0]))
+    }
+}
+
+/// Checks the control plane on `node`, whose Talos API returned `answer`.
+pub async fn check(client: &Client, node: &str, answer: &Answer) -> Result<(), NotReady> {
+    static_pods(&answer.lacks)?;
+    let pods: Api<Pod> = Api::namespaced(client.clone(), "kube-system");
+    let params = ListParams::default().labels("k8s-app=kube-apiserver");
+    let listed = tokio::time::timeout(DEADLINE, pods.list(&params))
+        .await
+        .map_err(|_| NotReady::Timeout)?
+        .map_err(|error| NotReady::List(Box::new(error)))?;
+    api_server(&listed.items, node)
+}
+
+/// Status, reason and message of the `ControlPlaneReady` condition.
+pub fn condition(checked: &Result<(), NotReady>) -> (ConditionStatus, ControlPlaneReason, String) {
+    use ControlPlaneReason::{StaticPodNotReady, StaticPodsReady, StaticPodsUnknown};
+    match checked {
+        Ok(()) => (
+            ConditionStatus::True,
+            StaticPodsReady,
+            "the API server, controller manager and scheduler are ready".to_owned(),
+        ),
+        Err(error @ (NotReady::StaticPods(_) | NotReady::ApiServer(_))) => {
+            (ConditionStatus::False, StaticPodNotReady, error.to_string())
+        }
+        Err(error) => (
+            ConditionStatus::Unknown,
+            StaticPodsUnknown,
+            error.to_string(),
+        ),
+    }
+}
+
+fn static_pods(unmet: &str) -> Result<(), NotReady> {
+    let is_component = |problem: &&str| COMPONENTS.iter().any(|pod| problem.starts_with(pod));
+    let problems: Vec<&str> = unmet.split(", ").filter(is_component).collect();
+    if problems.is_empty() {
+        return Ok(());
+    }
+    Err(NotReady::StaticPods(problems.join(", ")))
+}
+
+/// Talos reports only the pods that the kubelet already knows, so a new control plane passes its
+/// check before the API server has started. The mirror pods show that, if the cluster has any.
+fn api_server(mirror_pods: &[Pod], node: &str) -> Result<(), NotReady> {
+    let serves = |pod: &Pod| {
+        let mut conditions = pod
+            .status
+            .iter()
+            .flat_map(|s| s.conditions.iter().flatten());
+        pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()) == Some(node)
+            && conditions.any(|c| c.type_ == "Ready" && c.status == "True")
+    };
+    if mirror_pods.is_empty() || mirror_pods.iter().any(serves) {
+        return Ok(());
+    }
+    Err(NotReady::ApiServer(node.to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_control_plane_components_count() {
+        let others = "time is not in sync, kube-system/kube-vip-cp-1 not ready";
+        static_pods(others).unwrap();
+        let crashing = "kube-system/kube-controller-manager-cp-1 not ready";
+        let (status, _, message) = condition(&static_pods(&format!("{others}, {crashing}")));
+        assert_eq!(status, ConditionStatus::False);
+        assert_eq!(message, format!("Talos reports {crashing}"));
+    }
+
+    #[test]
+    fn the_api_server_must_be_ready_on_that_node() {
+        let pods = [("cp-1", "True"), ("cp-2", "False")].map(|(node, ready)| {
+            serde_json::from_value(serde_json::json!({
+                "spec": {"nodeName": node, "containers": []},
+                "status": {"conditions": [{"type": "Ready", "status": ready}]},
+            }))
+            .unwrap()
+        });
+        let ready = ["cp-1", "cp-2", "cp-3"].map(|node| api_server(&pods, node).is_ok());
+        assert_eq!(ready, [true, false, false]);
+    }
+}

@@ -1,0 +1,443 @@
+//! Queries etcd through the control planes' Talos APIs, and tracks how long members have been unhealthy.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use ichor_api::TalosMachine;
+use ichor_api::cluster::AlarmKind;
+use ichor_rules::count::counts_as_approved;
+use ichor_rules::etcd::{Alarm, Health, ListedMember, LiveEtcd, Members, NodeReport};
+use ichor_rules::owners::{
+    Contested, add_joining, host, listens_at, member_id_of, owners_on_record,
+};
+use ichor_talos::client::{ClientOptions, TalosClient};
+use ichor_talos::config::TalosConfig;
+use ichor_talos::error::CallError;
+use ichor_talos::maintenance;
+use ichor_talos::model::{EtcdAlarm, EtcdMember};
+use tokio::sync::Mutex;
+
+use crate::cluster::commands::talosctl;
+use crate::runtime::timers::Watches;
+
+/// One look at a cluster's etcd.
+#[derive(Clone, Debug)]
+pub struct Observation {
+    /// The list with a leader, assessed, or why there is none.
+    pub live: LiveEtcd,
+    /// Members that two machines claim.
+    pub contested: Vec<Contested>,
+    /// Whether nodes answered and none found a member that has a leader. Where nobody answers,
+    /// nothing is known of one.
+    pub leaderless: bool,
+    /// Why no node accepts our credentials, where one says so and none does.
+    pub credentials_refused: Option<String>,
+}
+
+impl Observation {
+    /// The members, where they were listed.
+    pub fn members(&self) -> Option<&Members> {
+        match &self.live {
+            LiveEtcd::Listed(members) => Some(members),
+            LiveEtcd::NoList { .. } => None,
+        }
+    }
+}
+
+/// How long each voter has been unhealthy and how long no leader was seen, by this
+/// process's own watching.
+#[derive(Debug)]
+pub struct EtcdWatch {
+    unhealthy: Watches<u64>,
+    no_leader: Watches<()>,
+}
+
+impl EtcdWatch {
+    fn new(gap: Duration) -> Self {
+        Self {
+            unhealthy: Watches::new(gap),
+            no_leader: Watches::new(gap),
+        }
+    }
+
+    /// How long `member` had not been a healthy voter when last looked at.
+    pub fn unhealthy_for(&self, member: u64) -> Option<Duration> {
+        self.unhealthy.lasted(&member)
+    }
+}
+
+/// Watches of every cluster, by its UID.
+#[derive(Debug)]
+pub struct EtcdWatches {
+    by_cluster: Mutex<HashMap<String, EtcdWatch>>,
+    gap: Duration,
+    quorum_lost_after: Duration,
+}
+
+impl EtcdWatches {
+    /// `gap`: looks further apart than this say nothing about the time between.
+    pub fn new(gap: Duration, quorum_lost_after: Duration) -> Self {
+        Self {
+            by_cluster: Mutex::default(),
+            gap,
+            quorum_lost_after,
+        }
+    }
+
+    /// Notes an observation at `now`, and completes it with what only watching tells.
+    pub async fn note(&self, cluster_uid: &str, observation: &mut Observation, now: Duration) {
+        let mut all = self.by_cluster.lock().await;
+        let watch = all
+            .entry(cluster_uid.to_owned())
+            .or_insert_with(|| EtcdWatch::new(self.gap));
+        match &mut observation.live {
+            LiveEtcd::Listed(members) => {
+                watch.no_leader.note(&(), false, now);
+                for member in members.all.iter().filter(|m| m.health != Health::Unknown) {
+                    watch
+                        .unhealthy
+                        .note(&member.listed.id, !member.healthy_voter(), now);
+                }
+                watch
+                    .unhealthy
+                    .retain(|id| members.all.iter().any(|m| m.listed.id == *id));
+            }
+            LiveEtcd::NoList {
+                no_leader_for_long, ..
+            } => {
+                if observation.leaderless {
+                    let lasted = watch.no_leader.note(&(), true, now).unwrap_or_default();
+                    *no_leader_for_long = lasted >= self.quorum_lost_after;
+                }
+            }
+        }
+    }
+
+    /// How long `member` had not been a healthy voter when last looked at.
+    pub async fn unhealthy_for(&self, cluster_uid: &str, member: u64) -> Option<Duration> {
+        self.by_cluster
+            .lock()
+            .await
+            .get(cluster_uid)
+            .and_then(|watch| watch.unhealthy_for(member))
+    }
+
+    /// Forgets clusters that are gone.
+    pub async fn forget(&self, cluster_uid: &str) {
+        self.by_cluster.lock().await.remove(cluster_uid);
+    }
+}
+
+/// Machines whose etcd is asked: control planes that count as approved, and those that a
+/// member belongs to, be it by a person's word alone.
+pub fn asked(machines: &[TalosMachine]) -> Vec<&TalosMachine> {
+    let has_a_member = |m: &TalosMachine| m.is_control_plane() && member_id_of(m).is_some();
+    machines
+        .iter()
+        .filter(|m| counts_as_approved(m) || has_a_member(m))
+        .collect()
+}
+
+struct NodeAnswer {
+    machine: String,
+    address: String,
+    report: Result<NodeReport, NoReport>,
+    list: Option<Result<Vec<EtcdMember>, CallError>>,
+}
+
+/// Why there is no report of a node's etcd.
+#[derive(Clone, Debug)]
+enum NoReport {
+    /// Talos answers, and its etcd does not.
+    EtcdDown(String),
+    /// The node does not accept our credentials.
+    Credentials(String),
+    /// It does not answer, or has no configuration.
+    Nobody(String),
+}
+
+impl NodeAnswer {
+    /// Whether the node has answered, our credentials accepted.
+    fn accepted(&self) -> bool {
+        matches!(self.report, Ok(_) | Err(NoReport::EtcdDown(_)))
+            || matches!(self.list, Some(Ok(_) | Err(CallError::Refused { .. })))
+    }
+}
+
+/// Asks every control plane's own etcd about itself, and every one but `not_from` for
+/// the member list (with a leader required).
+///
+/// `ever_listed`: whether etcd members of this cluster were ever recorded.
+pub async fn observe(
+    config: &Arc<TalosConfig>,
+    machines: &[TalosMachine],
+    ever_listed: bool,
+    not_from: Option<&str>,
+    deadline: Duration,
+) -> Observation {
+    let nodes = asked(machines);
+    let bootstrapped = ever_listed || machines.iter().any(|m| member_id_of(m).is_some());
+    let mut asks = Vec::with_capacity(nodes.len());
+    for machine in nodes {
+        let name = machine.metadata.name.clone().unwrap_or_default();
+        let list_too = not_from != Some(name.as_str());
+        asks.push(ask(
+            config.clone(),
+            name,
+            machine.spec.address.clone(),
+            list_too,
+            deadline,
+        ));
+    }
+    let answers = join_all(asks).await;
+
+    // What one node says of our credentials is that node's affair: it may be of another cluster.
+    let answered = answers.iter().any(NodeAnswer::accepted);
+    let credentials_refused = answers.iter().find_map(|a| match &a.report {
+        Err(NoReport::Credentials(why)) if !answered => Some(why.clone()),
+        _ => None,
+    });
+    let mut reports: BTreeMap<String, Result<NodeReport, String>> = answers
+        .iter()
+        .map(|a| {
+            let report = a.report.clone().map_err(|no| match no {
+                NoReport::EtcdDown(why) | NoReport::Credentials(why) | NoReport::Nobody(why) => why,
+            });
+            (a.machine.clone(), report)
+        })
+        .collect();
+
+    let mut lists: Vec<(&NodeAnswer, Vec<ListedMember>)> = Vec::new();
+    for answer in &answers {
+        if let Some(Ok(list)) = &answer.list {
+            lists.push((answer, listed(list)));
+        }
+    }
+    let (mut owners, contested) = owners_on_record(machines);
+    // A machine may be declared at an address that is not its member's: that speaks for itself.
+    let list = lists.first().map_or(&[][..], |(_, list)| list);
+    let unheard = list.iter().filter_map(|member| {
+        let owner = owners.get(&member.id)?;
+        let is_owner = |m: &&TalosMachine| m.metadata.name.as_ref() == Some(owner);
+        let elsewhere = !listens_at(member, machines.iter().find(is_owner)?);
+        let at = host(member.peer_urls.first()?).to_owned();
+        let asked = || ask(config.clone(), owner.clone(), at, false, deadline / 3);
+        (elsewhere && reports.get(owner)?.is_err()).then(asked)
+    });
+    for answer in join_all(unheard).await {
+        if let Ok(report) = answer.report
+            && owners.get(&report.member_id) == Some(&answer.machine)
+        {
+            reports.insert(answer.machine, Ok(report));
+        }
+    }
+    let live = match lists.first() {
+        Some((_, list)) if lists.iter().all(|(_, other)| other == list) && !list.is_empty() => {
+            add_joining(&mut owners, list, machines, &reports);
+            LiveEtcd::Listed(Members::assess(list, &owners, &reports))
+        }
+        Some((_, list)) if list.is_empty() && !bootstrapped => LiveEtcd::Listed(Members::default()),
+        Some(_) => LiveEtcd::NoList {
+            endpoints: lists
+                .iter()
+                .map(|(answer, list)| {
+                    (
+                        answer.address.clone(),
+                        format!(
+                            "lists {}",
+                            list.iter()
+                                .map(ToString::to_string)
+                                .collect::<Vec<_>>()
+                                .join(", ")
+                        ),
+                    )
+                })
+                .collect(),
+            no_leader_for_long: false,
+        },
+        // Nobody ever had a member, so no bootstrap was begun: there is nothing to lose.
+        None if !bootstrapped && nobody_has_etcd(&answers) => LiveEtcd::Listed(Members::default()),
+        None => LiveEtcd::NoList {
+            endpoints: answers
+                .iter()
+                .filter_map(|a| match &a.list {
+                    Some(Err(error)) => Some((a.address.clone(), error.to_string())),
+                    _ => None,
+                })
+                .collect(),
+            no_leader_for_long: false,
+        },
+    };
+    Observation {
+        live,
+        contested,
+        leaderless: answered && lists.is_empty(),
+        credentials_refused,
+    }
+}
+
+fn nobody_has_etcd(answers: &[NodeAnswer]) -> bool {
+    answers
+        .iter()
+        .all(|a| matches!(a.report, Err(NoReport::EtcdDown(_) | NoReport::Nobody(_))))
+}
+
+fn listed(list: &[EtcdMember]) -> Vec<ListedMember> {
+    let mut members: Vec<ListedMember> = list
+        .iter()
+        .map(|m| ListedMember {
+            id: m.id.0,
+            name: m.name.clone(),
+            peer_urls: m.peer_urls.clone(),
+            learner: m.learner,
+        })
+        .collect();
+    members.sort_by_key(|m| m.id);
+    members
+}
+
+async fn ask(
+    config: Arc<TalosConfig>,
+    machine: String,
+    address: String,
+    list_too: bool,
+    deadline: Duration,
+) -> NodeAnswer {
+    let client = match TalosClient::connect_with(&config, &address, options(deadline)) {
+        Ok(client) => client,
+        Err(error) => {
+            return NodeAnswer {
+                machine,
+                address,
+                list: list_too.then(|| Err(error.clone())),
+                report: Err(NoReport::Nobody(error.to_string())),
+            };
+        }
+    };
+    let (report, list) = tokio::join!(report(&client, &address, deadline), async {
+        if list_too {
+            Some(client.etcd_members(false).await)
+        } else {
+            None
+        }
+    });
+    NodeAnswer {
+        machine,
+        address,
+        report,
+        list,
+    }
+}
+
+/// What a node's own etcd says.
+///
+/// While that is down, Talos leaves the question unanswered for as long as anybody waits, and answers
+/// all others at once: what it says of the service tells how long to wait. Alarms are told by a voter
+/// only, and each voter tells all of them.
+async fn report(
+    client: &TalosClient,
+    address: &str,
+    deadline: Duration,
+) -> Result<NodeReport, NoReport> {
+    let said = async { tokio::join!(client.etcd_status(), client.etcd_alarms()) };
+    let down = async {
+        match client.service("etcd").await {
+            // It has left, or the machine goes down.
+            Ok(Some(etcd)) if etcd.state == "Finished" => {}
+            Ok(Some(etcd)) if etcd.state != "Running" || etcd.healthy == Some(false) => {
+                tokio::time::sleep(deadline / 5).await;
+            }
+            _ => std::future::pending().await,
+        }
+    };
+    let (status, alarms) = tokio::select! {
+        said = said => said,
+        () = down => return Err(NoReport::EtcdDown(format!(
+            "etcd is not responding on this machine (to see why: {})",
+            talosctl(address, "service etcd")
+        ))),
+    };
+    // Only a voter that has a leader can list alarms.
+    if let (Ok(status), Err(error)) = (&status, &alarms)
+        && !status.learner
+        && status.leader.is_some()
+    {
+        return Err(NoReport::EtcdDown(format!(
+            "failed to read etcd's alarms: {error}"
+        )));
+    }
+    match status {
+        Ok(status) => Ok(NodeReport {
+            member_id: status.member_id.0,
+            leader: status.leader.map_or(0, |id| id.0),
+            term: status.term,
+            applied_index: status.applied_index,
+            learner: status.learner,
+            alarms: alarms.unwrap_or_default().into_iter().map(alarm).collect(),
+        }),
+        Err(CallError::Credentials(why)) => {
+            Err(match maintenance::probe_within(address, deadline).await {
+                Ok(_) => NoReport::Nobody(
+                    "the machine is in maintenance mode and has no configuration".into(),
+                ),
+                Err(_) => NoReport::Credentials(why),
+            })
+        }
+        Err(error) => Err(NoReport::Nobody(error.to_string())),
+    }
+}
+
+fn alarm(alarm: EtcdAlarm) -> Alarm {
+    Alarm {
+        member_id: alarm.member_id.0,
+        kind: match alarm.kind {
+            ichor_talos::model::AlarmKind::NoSpace => AlarmKind::NoSpace,
+            ichor_talos::model::AlarmKind::Corrupt => AlarmKind::Corrupt,
+            ichor_talos::model::AlarmKind::Other(_) => AlarmKind::Unknown,
+        },
+    }
+}
+
+/// Client options for a read that has to be answered within `deadline`.
+pub fn options(deadline: Duration) -> ClientOptions {
+    ClientOptions {
+        connect_timeout: deadline.mul_f64(0.8),
+        read_deadline: deadline,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn quorum_is_lost_where_nodes_answer_without_a_leader_and_not_where_nobody_answers() {
+        const S: fn(u64) -> Duration = Duration::from_secs;
+        for leaderless in [true, false] {
+            let watches = EtcdWatches::new(S(100), S(60));
+            let mut lost = false;
+            for now in [S(0), S(40), S(80)] {
+                let mut seen = Observation {
+                    live: LiveEtcd::NoList {
+                        endpoints: Vec::new(),
+                        no_leader_for_long: false,
+                    },
+                    contested: Vec::new(),
+                    leaderless,
+                    credentials_refused: None,
+                };
+                watches.note("demo", &mut seen, now).await;
+                lost = matches!(
+                    seen.live,
+                    LiveEtcd::NoList {
+                        no_leader_for_long: true,
+                        ..
+                    }
+                );
+            }
+            assert_eq!(lost, leaderless);
+        }
+    }
+}

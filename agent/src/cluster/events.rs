@@ -1,0 +1,324 @@
+//! Records the agent's Kubernetes Events (events.k8s.io/v1).
+
+use ichor_api::common::{NOTE, find_condition, one_line};
+use ichor_api::conditions::{REMOVAL, RESTORED, RemovalStep};
+use ichor_api::operation::OperationPhase;
+use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::ObjectReference;
+use k8s_openapi::api::events::v1::Event;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
+use kube::Resource as _;
+use kube::api::{Api, ObjectMeta, PostParams};
+
+use crate::cluster::history;
+use crate::procedures::remove::Key;
+use crate::procedures::remove::observe::Gathered;
+use crate::runtime::context::Context;
+
+/// One Warning Event in `default` regarding the Namespace: a terminating namespace takes
+/// its own Events along.
+pub async fn namespace_let_go(ctx: &Context, gathered: &Gathered) {
+    let machine = &gathered.machine;
+    let namespace = machine.metadata.namespace.clone().unwrap_or_default();
+    let names: Vec<String> = gathered
+        .machines
+        .iter()
+        .map(|m| {
+            let name = m.metadata.name.clone().unwrap_or_default();
+            left_behind(m).map_or_else(|| name.clone(), |how| format!("{name} ({how})"))
+        })
+        .collect();
+    let text = format!(
+        "namespace {namespace} is terminating, so Ichor stops managing these machines without draining or wiping them: {}",
+        names.join(", ")
+    );
+    let said = Said {
+        // One for the namespace's end, whichever machine says it first.
+        name: format!("{namespace}.ichor-let-go"),
+        type_: "Warning",
+        action: "LetGo",
+        reason: "NamespaceTerminating",
+        note: &text,
+    };
+    let regarding = ObjectReference {
+        api_version: Some("v1".into()),
+        kind: Some("Namespace".into()),
+        name: Some(namespace),
+        ..ObjectReference::default()
+    };
+    record(ctx, regarding, said).await;
+}
+
+/// What a removal that ends now leaves of `machine`, where that is not what it was: in words.
+fn left_behind(machine: &TalosMachine) -> Option<String> {
+    let status = machine.status.as_ref()?;
+    if machine.has_finished(RemovalStep::Confirm) {
+        return None;
+    }
+    let out = ichor_rules::count::leave_confirmed(machine);
+    match &status.intent {
+        Some(intent) if out => Some(format!(
+            "out of etcd, wipe not confirmed: {} was sent and its outcome is unknown",
+            intent.step
+        )),
+        Some(intent) => Some(format!(
+            "{} was sent and its outcome is unknown",
+            intent.step
+        )),
+        None if out => Some("out of etcd, not wiped".to_owned()),
+        None if machine.has_finished(RemovalStep::Reset) => {
+            Some("reset, wipe not confirmed".to_owned())
+        }
+        None => None,
+    }
+}
+
+/// One Warning Event about a machine that is let go in the middle of its removal: its object
+/// goes, and with it all that was written there.
+pub async fn let_go_unwiped(ctx: &Context, gathered: &Gathered) {
+    let machine = &gathered.machine;
+    let name = machine.metadata.name.clone().unwrap_or_default();
+    let uid = machine.metadata.uid.clone().unwrap_or_default();
+    let text = format!(
+        "Ichor stopped managing {name} at {} (hardware UUID {}) during its removal: {}. \
+         Check whether it is still an etcd member, and reset it with talosctl before you reuse it",
+        machine.spec.address,
+        machine
+            .identity()
+            .hardware_uuid
+            .as_deref()
+            .unwrap_or("unknown"),
+        left_behind(machine).as_deref().unwrap_or("not wiped"),
+    );
+    let said = Said {
+        name: format!("ichor-let-go.{uid}"),
+        type_: "Warning",
+        action: "LetGo",
+        reason: "NotWiped",
+        note: &text,
+    };
+    record(ctx, machine.object_ref(&()), said).await;
+}
+
+/// Tells of the step that `machine`'s removal has come to, in its condition's words.
+pub async fn step(ctx: &Context, machine: &TalosMachine, reason: &str) {
+    let Some(condition) = machine.condition(REMOVAL) else {
+        return;
+    };
+    let uid = machine.metadata.uid.as_deref().unwrap_or_default();
+    let said = Said {
+        name: format!("ichor-{}.{uid}", reason.to_lowercase()),
+        type_: "Normal",
+        action: &condition.reason,
+        reason,
+        note: &condition.message,
+    };
+    record(ctx, machine.object_ref(&()), said).await;
+}
+
+/// Tells that `machine` has joined.
+pub async fn joined(ctx: &Context, machine: &TalosMachine) {
+    let uid = machine.metadata.uid.as_deref().unwrap_or_default();
+    let said = Said {
+        name: format!("ichor-joined.{uid}"),
+        type_: "Normal",
+        action: "Join",
+        reason: "Joined",
+        note: "the machine received its configuration and joined the cluster",
+    };
+    record(ctx, machine.object_ref(&()), said).await;
+}
+
+/// Records a failed or reverted configuration change.
+pub async fn configuration_warning(
+    ctx: &Context,
+    machine: &TalosMachine,
+    reason: &str,
+    note: &str,
+) {
+    let uid = machine.metadata.uid.as_deref().unwrap_or_default();
+    let event = Said {
+        name: format!(
+            "ichor-{}.{uid}.{}",
+            reason.to_lowercase(),
+            Timestamp::now().as_second()
+        ),
+        type_: "Warning",
+        action: "Configure",
+        reason,
+        note,
+    };
+    record(ctx, machine.object_ref(&()), event).await;
+}
+
+/// Warns that `operation` is about to stop the API server that the agent depends on.
+pub async fn api_downtime(
+    ctx: &Context,
+    machine: &TalosMachine,
+    operation: &TalosOperation,
+    note: &str,
+) {
+    let uid = operation.metadata.uid.as_deref().unwrap_or_default();
+    let event = Said {
+        name: format!("ichor-downtime.{uid}"),
+        type_: "Warning",
+        action: operation.spec.operation().unwrap_or_default(),
+        reason: "APIDowntime",
+        note,
+    };
+    record(ctx, machine.object_ref(&()), event).await;
+}
+
+/// Warns that work is held after a possible etcd restore.
+pub async fn restore_hold(ctx: &Context, cluster: &TalosCluster, token: &str) {
+    let status = cluster.status.as_ref();
+    let Some(condition) = status.and_then(|s| find_condition(&s.conditions, RESTORED)) else {
+        return;
+    };
+    let event = Said {
+        name: format!("ichor-restored.{token}"),
+        type_: "Warning",
+        action: "Hold",
+        reason: &condition.reason,
+        note: &condition.message,
+    };
+    record(ctx, cluster.object_ref(&()), event).await;
+}
+
+/// Warns that the agent proceeds with an operation whose override waives safety rules.
+pub async fn override_used(ctx: &Context, operation: &TalosOperation, machine: &str) {
+    let uid = operation.metadata.uid.as_deref().unwrap_or_default();
+    let action = operation.spec.operation().unwrap_or_default();
+    let event = Said {
+        name: format!("ichor-override-used.{uid}"),
+        type_: "Warning",
+        action,
+        reason: "OverrideUsed",
+        note: &format!(
+            "{action} of {machine} proceeds with an override, which waives the protection of the last worker and of a sole control plane"
+        ),
+    };
+    record(ctx, operation.object_ref(&()), event).await;
+}
+
+/// Tells on `machine` how an operation on it ended.
+pub async fn operation_ended(
+    ctx: &Context,
+    machine: &TalosMachine,
+    operation: &TalosOperation,
+    phase: OperationPhase,
+    message: &str,
+) {
+    let uid = operation.metadata.uid.as_deref().unwrap_or_default();
+    let name = machine.metadata.name.as_deref().unwrap_or_default();
+    let word = operation.spec.operation().unwrap_or_default();
+    let well = phase == OperationPhase::Complete;
+    let said = Said {
+        name: format!("ichor-operation.{uid}.{name}"),
+        type_: if well || operation.is_being_deleted() {
+            "Normal"
+        } else {
+            "Warning"
+        },
+        action: word,
+        reason: &format!("{word}{}", phase.as_str()),
+        note: message,
+    };
+    record(ctx, machine.object_ref(&()), said).await;
+}
+
+/// Tells of a removal's end, on its cluster: the machine's object goes.
+pub async fn ended(ctx: &Context, cluster: &TalosCluster, key: &Key) {
+    let removals = cluster.status.as_ref().map(|s| &s.removals);
+    let Some(removal) = removals.and_then(|all| all.iter().find(|r| r.uid == key.uid)) else {
+        return;
+    };
+    let said = Said {
+        name: format!("ichor-removalfinished.{}", key.uid),
+        type_: "Normal",
+        action: RemovalStep::Finish.as_str(),
+        reason: "RemovalFinished",
+        note: &history::sentence(removal),
+    };
+    record(ctx, cluster.object_ref(&()), said).await;
+}
+
+/// What an Event says.
+struct Said<'s> {
+    /// There is one Event of a name, so what it says is said once.
+    name: String,
+    type_: &'s str,
+    action: &'s str,
+    reason: &'s str,
+    note: &'s str,
+}
+
+async fn record(ctx: &Context, regarding: ObjectReference, said: Said<'_>) {
+    // What has no namespace has its Events in `default`.
+    let namespace = regarding.namespace.clone().unwrap_or("default".into());
+    let event = Event {
+        metadata: ObjectMeta {
+            name: Some(said.name),
+            namespace: Some(namespace.clone()),
+            ..ObjectMeta::default()
+        },
+        event_time: Some(MicroTime(Timestamp::now())),
+        reporting_controller: Some("ichor.maesh.dev/agent".into()),
+        reporting_instance: Some(ctx.instance.pod_name.clone()),
+        type_: Some(said.type_.into()),
+        action: Some(said.action.into()),
+        reason: Some(said.reason.into()),
+        note: Some(one_line(said.note, NOTE)),
+        regarding: Some(regarding),
+        ..Event::default()
+    };
+    let api: Api<Event> = Api::namespaced(ctx.client.clone(), &namespace);
+    match api.create(&PostParams::default(), &event).await {
+        Ok(_) => {}
+        Err(kube::Error::Api(status)) if status.is_already_exists() => {}
+        Err(error) => tracing::warn!(error = %error, "failed to record an Event"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_was_sent_to_a_machine_is_said_when_it_is_let_go() {
+        let machine = |done: &[&str], intent: Option<&str>| -> TalosMachine {
+            let steps: Vec<_> = done
+                .iter()
+                .map(|step| serde_json::json!({"name": step, "startedAt": "2026-01-01T00:00:00Z", "finishedAt": "2026-01-01T00:00:00Z"}))
+                .collect();
+            let intent = intent.map(|step| {
+                serde_json::json!({
+                    "step": step, "operation": "o", "instance": "i",
+                    "deadline": "2026-01-01T00:00:00Z", "deadlineSeconds": 1, "leaseTransitions": 1,
+                })
+            });
+            serde_json::from_value(serde_json::json!({
+                "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosMachine",
+                "metadata": {"name": "cp-1", "deletionTimestamp": "2026-01-01T00:00:00Z"},
+                "spec": {"clusterRef": {"name": "demo"}, "role": "controlplane", "address": "192.0.2.1"},
+                "status": {"removal": {"steps": steps}, "intent": intent},
+            }))
+            .unwrap()
+        };
+        let said = |done: &[&str], intent| left_behind(&machine(done, intent)).unwrap_or_default();
+        assert_eq!(said(&["Drain"], None), "");
+        assert_eq!(
+            said(&["Drain", "LeaveEtcd"], None),
+            "out of etcd, not wiped"
+        );
+        assert!(said(&["Drain"], Some("LeaveEtcd")).starts_with("LeaveEtcd was sent"));
+        let both = said(&["Drain", "LeaveEtcd"], Some("Reset"));
+        assert!(
+            both.contains("out of etcd") && both.contains("Reset was sent"),
+            "{both}"
+        );
+        assert_eq!(said(&["Drain", "Reset"], None), "reset, wipe not confirmed");
+        assert_eq!(said(&["Drain", "LeaveEtcd", "Reset", "Confirm"], None), "");
+    }
+}

@@ -1,0 +1,45 @@
+//! Adds and removes Ichor's finalizers, conditional on the resourceVersion that was read.
+
+use ichor_api::names;
+use kube::api::{Api, Patch, PatchParams};
+use kube::core::NamespaceResourceScope;
+use kube::{Client, Resource};
+use serde::de::DeserializeOwned;
+use serde_json::json;
+
+/// Sets `finalizer` on `object`, or takes it off, and answers the object as stored; `None` where it
+/// is gone. Fails with 409 where somebody wrote since it was read.
+pub async fn set<K>(
+    client: &Client,
+    object: &K,
+    finalizer: &str,
+    on: bool,
+) -> Result<Option<K>, kube::Error>
+where
+    K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
+        + Clone
+        + std::fmt::Debug
+        + DeserializeOwned,
+{
+    let meta = object.meta();
+    let mut finalizers = meta.finalizers.clone().unwrap_or_default();
+    finalizers.retain(|other| other != finalizer);
+    finalizers.extend(on.then(|| finalizer.to_owned()));
+    let api: Api<K> = Api::namespaced(
+        client.clone(),
+        meta.namespace.as_deref().unwrap_or_default(),
+    );
+    let patch = Patch::Merge(json!({"metadata": {
+        "resourceVersion": meta.resource_version,
+        "finalizers": finalizers,
+    }}));
+    let params = PatchParams {
+        field_manager: Some(names::FIELD_MANAGER.into()),
+        ..PatchParams::default()
+    };
+    let name = meta.name.as_deref().unwrap_or_default();
+    match api.patch(name, &params, &patch).await {
+        Err(error) if crate::runtime::errors::is_not_found(&error) => Ok(None),
+        stored => stored.map(Some),
+    }
+}

@@ -1,0 +1,111 @@
+//! Reads a machine's join configuration from the Secret, and the facts that it must fit.
+
+use ichor_api::conditions::READY;
+use ichor_api::{ConditionStatus, TalosCluster, TalosMachine};
+use ichor_rules::text::printable;
+use ichor_talos::config::TalosConfig;
+use ichor_talos::maintenance::ProbeError;
+use ichor_talos::{CallError, TalosClient};
+use kube::ResourceExt as _;
+
+use crate::cluster::etcd;
+use crate::cluster::join_config::api_access;
+use crate::cluster::join_config::fit::{Fit, Minor, Misfit, fitted};
+use crate::cluster::probe::node_name;
+use crate::runtime::context::Context;
+use crate::runtime::credentials::CredentialsError;
+
+/// Why there is no usable join configuration for a machine.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Error {
+    #[error(transparent)]
+    Secret(#[from] CredentialsError),
+    #[error("the join configuration does not fit the machine: {cause}. Fix the configuration in Secret {}", printable(.secret))]
+    Misfit { secret: String, cause: Misfit },
+    #[error("cannot read the machine's disks: {0}")]
+    Disks(CallError),
+    #[error(transparent)]
+    Maintenance(#[from] ProbeError),
+    #[error("cannot compare the join configuration with that of {0}: {1}")]
+    Peer(String, CallError),
+    #[error(transparent)]
+    ApiAccess(#[from] api_access::Error),
+}
+
+/// The join configuration for `machine`, which `client` is connected to.
+pub(crate) async fn configuration(
+    ctx: &Context,
+    machine: &TalosMachine,
+    machines: &[TalosMachine],
+    cluster: &TalosCluster,
+    credentials: &TalosConfig,
+    client: &TalosClient,
+) -> Result<String, Error> {
+    let name = machine.name_any();
+    let keys = [
+        format!("{name}.yaml"),
+        format!("{}-{name}.yaml", machine.spec.cluster_ref.name),
+        format!("{}.yaml", machine.spec.role.as_str()),
+    ];
+    let text = ctx.credentials.configuration(cluster, &keys).await?;
+    let disks = match client.disks().await {
+        Err(CallError::NotSupported(_)) => Vec::new(),
+        disks => disks.map_err(Error::Disks)?,
+    };
+    let like = peer_configuration(ctx, machine, machines, credentials).await?;
+    let others = healthy(machines)
+        .filter(|other| other.metadata.uid != machine.metadata.uid && !other.is_being_deleted());
+    let versions = healthy(machines).filter_map(|m| m.status.as_ref()?.talos_version.as_deref());
+    let fit = Fit {
+        role: machine.spec.role,
+        host_name: machine.spec.node_name.as_deref(),
+        taken_names: others.filter_map(|other| node_name(other, None)).collect(),
+        disks: &disks,
+        versions: versions.filter_map(Minor::parse).collect(),
+        like: like.as_deref(),
+    };
+    fitted(&text, &fit).map_err(|cause| {
+        let secret = cluster.spec.talos.config_secret_ref.as_ref();
+        let secret = secret.map_or("", |secret| secret.name.as_str());
+        Error::Misfit {
+            secret: format!("{}/{secret}", cluster.namespace().unwrap_or_default()),
+            cause,
+        }
+    })
+}
+
+/// The configuration of another healthy machine, with the same role if possible. The first worker
+/// follows a control plane.
+async fn peer_configuration(
+    ctx: &Context,
+    machine: &TalosMachine,
+    machines: &[TalosMachine],
+    credentials: &TalosConfig,
+) -> Result<Option<String>, Error> {
+    let mut peers: Vec<_> = healthy(machines)
+        .filter(|peer| peer.metadata.uid != machine.metadata.uid)
+        // A worker must never choose the images of a control plane.
+        .filter(|peer| peer.is_control_plane() || !machine.is_control_plane())
+        .collect();
+    peers.sort_by_key(|peer| peer.spec.role != machine.spec.role);
+    let mut failure = None;
+    for peer in peers.into_iter().take(2) {
+        let options = etcd::options(ctx.settings.etcd_deadline);
+        let read = async {
+            let client = TalosClient::connect_with(credentials, &peer.spec.address, options)?;
+            client.configuration().await
+        };
+        match read.await {
+            Ok(text) => return Ok(Some(text)),
+            Err(error) => failure = Some(Error::Peer(peer.name_any(), error)),
+        }
+    }
+    failure.map_or(Ok(None), Err)
+}
+
+fn healthy(machines: &[TalosMachine]) -> impl Iterator<Item = &TalosMachine> {
+    machines.iter().filter(|machine| {
+        let ready = machine.condition(READY);
+        ready.is_some_and(|ready| ready.status == ConditionStatus::True)
+    })
+}

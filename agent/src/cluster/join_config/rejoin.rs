@@ -1,0 +1,113 @@
+//! Checks that a machine, or its replacement, can join before `kubectl ichor replace` removes it.
+//!
+//! The plugin requests the check with an annotation before it deletes the TalosMachine. The
+//! removal repeats the check until its first irreversible call, because the Secret can change.
+
+use ichor_api::common::{MESSAGE, one_line};
+use ichor_api::conditions::BlockedReason;
+use ichor_api::machine::RejoinCheck;
+use ichor_api::{TalosCluster, TalosMachine, names};
+use ichor_rules::{Check, Rule};
+use ichor_talos::TalosClient;
+use ichor_talos::maintenance::meet;
+use kube::ResourceExt as _;
+
+use crate::cluster::etcd;
+use crate::cluster::join_config::prepare::{self, Error};
+use crate::cluster::status::write;
+use crate::engine::{GatherError, PassError};
+use crate::procedures::remove::Key;
+use crate::runtime::context::Context;
+
+/// Blocks the removal of a machine that is meant to join again, but could not.
+pub async fn rule(
+    ctx: &Context,
+    machine: &TalosMachine,
+    cluster: &TalosCluster,
+    machines: &[TalosMachine],
+) -> Option<Check> {
+    if !machine.consents(names::JOIN_AGAIN) || machine.is_past_leave() {
+        return None;
+    }
+    let error = check(ctx, machine, cluster, machines).await.err()?;
+    let name = machine.name_any();
+    let message = format!("{name} is not wiped until it can rejoin the cluster: {error}");
+    Some(Check::wait(
+        Rule::Rejoin,
+        BlockedReason::CannotRejoin,
+        None,
+        message,
+    ))
+}
+
+/// Keeps `status.rejoinCheck` in step with its annotation, and returns the stored machine. Makes no
+/// request unless the annotation has changed.
+pub async fn answer(
+    ctx: &Context,
+    key: &Key,
+    machine: TalosMachine,
+) -> Result<TalosMachine, PassError> {
+    let requested = machine.annotation(names::CHECK_REJOIN);
+    let answered = machine
+        .status
+        .as_ref()
+        .and_then(|s| s.rejoin_check.as_ref());
+    if requested == answered.map(|check| check.token.as_str()) {
+        return Ok(machine);
+    }
+    let mut result = None;
+    if let Some(token) = requested {
+        let failure = why_not(ctx, key, &machine).await?;
+        result = Some(RejoinCheck {
+            token: token.to_owned(),
+            passed: failure.is_none(),
+            message: failure.unwrap_or_default(),
+        });
+    }
+    Ok(write(&ctx.client, &machine, |status| status.rejoin_check = result).await?)
+}
+
+async fn why_not(
+    ctx: &Context,
+    key: &Key,
+    machine: &TalosMachine,
+) -> Result<Option<String>, GatherError> {
+    let cluster = ctx
+        .reader
+        .get::<TalosCluster>(&key.namespace, &key.cluster)
+        .await?;
+    let Some(cluster) = cluster else {
+        return Ok(Some(refusal(machine, "its TalosCluster does not exist")));
+    };
+    let machines = ctx.reader.machines_of(&key.namespace, &key.cluster).await?;
+    let checked = check(ctx, machine, &cluster, &machines).await;
+    Ok(checked.err().map(|error| refusal(machine, error)))
+}
+
+async fn check(
+    ctx: &Context,
+    machine: &TalosMachine,
+    cluster: &TalosCluster,
+    machines: &[TalosMachine],
+) -> Result<(), Error> {
+    let credentials = ctx.credentials.talos(cluster).await?;
+    let (address, deadline) = (&machine.spec.address, ctx.settings.etcd_deadline);
+    let waits = machine
+        .status
+        .as_ref()
+        .is_some_and(|s| s.maintenance.is_some());
+    // The agent presents its Talos credentials only to machines that it has adopted.
+    let client = if machine.has_finalizer() && (!waits || machine.is_being_deleted()) {
+        TalosClient::connect_with(&credentials, address, etcd::options(deadline))
+            .map_err(Error::Disks)?
+    } else {
+        meet(address, deadline).await?.1
+    };
+    prepare::configuration(ctx, machine, machines, cluster, &credentials, &client).await?;
+    Ok(())
+}
+
+fn refusal(machine: &TalosMachine, cause: impl std::fmt::Display) -> String {
+    let name = machine.name_any();
+    one_line(&format!("{name} failed the join check: {cause}"), MESSAGE)
+}

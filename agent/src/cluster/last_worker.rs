@@ -1,0 +1,54 @@
+//! Evaluates the last-worker rule against live Nodes.
+//!
+//! A worker's conditions can be a minute old, which is long enough to shut down the next worker.
+
+use ichor_api::conditions::{BlockedReason, READY, SCHEDULABLE};
+use ichor_api::{ConditionStatus, TalosCluster, TalosMachine};
+use ichor_rules::{Check, Rule, workers};
+
+use crate::cluster::node::{self, node};
+use crate::runtime::context::Context;
+
+/// Reads the other machines' Nodes until one of them can run the pods of `target`.
+pub(crate) async fn check(
+    ctx: &Context,
+    cluster: &TalosCluster,
+    machines: &[TalosMachine],
+    target: &TalosMachine,
+    waived: bool,
+) -> Check {
+    let rule = |read: &[TalosMachine]| {
+        workers::last_worker(read, target, cluster.spec.schedulable, waived)
+    };
+    let is = |machine: &TalosMachine, type_| {
+        machine
+            .condition(type_)
+            .is_some_and(|c| c.status == ConditionStatus::True)
+    };
+    let mut others: Vec<&TalosMachine> = machines
+        .iter()
+        .filter(|m| m.metadata.name != target.metadata.name && is(m, READY))
+        .collect();
+    others.sort_by_key(|m| (!is(m, SCHEDULABLE), m.is_control_plane()));
+    let mut read = vec![target.clone()];
+    for other in others {
+        if rule(&read).passes() {
+            break;
+        }
+        let result = node(ctx, cluster, other.identity().node_name.as_deref()).await;
+        let seen = result.as_ref().ok().and_then(Option::as_ref);
+        let mut other = other.clone();
+        node::set_conditions(
+            &mut other.status.get_or_insert_default().conditions,
+            other.metadata.generation,
+            seen.map(|node| node.ready),
+            seen.map(|node| node.schedulable),
+        );
+        read.push(other);
+        if let Err(cause) = result {
+            let message = format!("cannot check whether another Node can run workloads: {cause}");
+            return Check::refuse(Rule::LastWorker, BlockedReason::NodeUnknown, None, message);
+        }
+    }
+    rule(&read)
+}

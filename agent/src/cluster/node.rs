@@ -1,0 +1,121 @@
+//! Reads a machine's Node and reports its state in the `NodeReady` and `Schedulable` conditions.
+
+use ichor_api::common::set_condition;
+use ichor_api::conditions::{NODE_READY, NodeReadyReason, SCHEDULABLE, SchedulableReason};
+use ichor_api::{Condition, TalosCluster, names};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Node, NodeSpec};
+
+use crate::runtime::context::Context;
+
+pub(crate) struct NodeSeen {
+    pub uid: String,
+    pub ready: bool,
+    pub kubelet_version: String,
+    /// The UID of the Ichor operation that cordoned the Node.
+    pub cordoned_by: Option<String>,
+    pub schedulable: SchedulableReason,
+}
+
+/// Whether a Node that was read is not Ready or missing; `None` where it could not be read.
+pub(crate) fn is_down(read: &Result<Option<NodeSeen>, String>) -> Option<bool> {
+    let node = read.as_ref().ok()?;
+    Some(!node.as_ref().is_some_and(|node| node.ready))
+}
+
+/// The Node of that name, or why it could not be read.
+pub(crate) async fn node(
+    ctx: &Context,
+    cluster: &TalosCluster,
+    name: Option<&str>,
+) -> Result<Option<NodeSeen>, String> {
+    let client = ctx.credentials.kubernetes(cluster).await;
+    let reader = ichor_rules::DirectReader::new(client.map_err(|error| error.to_string())?);
+    let Some(name) = name else { return Ok(None) };
+    let node = reader.get_cluster::<Node>(name).await;
+    let Some(node) = node.map_err(|error| crate::runtime::errors::chain(&error))? else {
+        return Ok(None);
+    };
+    let annotations = node.metadata.annotations.unwrap_or_default();
+    let status = node.status.unwrap_or_default();
+    Ok(Some(NodeSeen {
+        cordoned_by: annotations.get(names::CORDONED_BY).cloned(),
+        schedulable: schedulable(&node.spec.unwrap_or_default()),
+        uid: node.metadata.uid.unwrap_or_default(),
+        ready: status
+            .conditions
+            .unwrap_or_default()
+            .iter()
+            .any(|c| c.type_ == "Ready" && c.status == "True"),
+        kubelet_version: status
+            .node_info
+            .map(|i| i.kubelet_version)
+            .unwrap_or_default(),
+    }))
+}
+
+fn schedulable(spec: &NodeSpec) -> SchedulableReason {
+    // Kubernetes' own taints mirror the cordon and the Node's conditions, and lag behind them.
+    let is_tainted = spec.taints.iter().flatten().any(|taint| {
+        taint.effect != "PreferNoSchedule" && !taint.key.starts_with("node.kubernetes.io/")
+    });
+    if spec.unschedulable == Some(true) {
+        SchedulableReason::Cordoned
+    } else if is_tainted {
+        SchedulableReason::Tainted
+    } else {
+        SchedulableReason::AcceptsPods
+    }
+}
+
+/// Sets both conditions, or removes those that are unknown.
+pub(crate) fn set_conditions(
+    conditions: &mut Vec<Condition>,
+    generation: Option<i64>,
+    ready: Option<bool>,
+    schedulable: Option<SchedulableReason>,
+) {
+    let ready = ready.map(|ready| {
+        if ready {
+            (
+                true,
+                NodeReadyReason::KubeletReady.as_str(),
+                "the Node is Ready",
+            )
+        } else {
+            (
+                false,
+                NodeReadyReason::KubeletNotReady.as_str(),
+                "the Node is not Ready or does not exist",
+            )
+        }
+    });
+    let schedulable = schedulable.map(|reason| {
+        let message = match reason {
+            SchedulableReason::AcceptsPods => "the Node accepts pods",
+            SchedulableReason::Cordoned => "the Node is cordoned",
+            SchedulableReason::Tainted => "the Node has a NoSchedule or NoExecute taint",
+        };
+        (
+            reason == SchedulableReason::AcceptsPods,
+            reason.as_str(),
+            message,
+        )
+    });
+    let now = Timestamp::now();
+    for (type_, state) in [(NODE_READY, ready), (SCHEDULABLE, schedulable)] {
+        if let Some((status, reason, message)) = state {
+            set_condition(
+                conditions,
+                type_,
+                status.into(),
+                reason,
+                message,
+                generation,
+                now,
+            );
+        } else {
+            conditions.retain(|condition| condition.type_ != type_);
+        }
+    }
+}

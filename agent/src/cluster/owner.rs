@@ -1,0 +1,176 @@
+//! Decides which TalosMachine owns a machine that several objects refer to. Only the owner's
+//! operations may send requests to the machine.
+
+use futures::future::join_all;
+use ichor_api::machine::MachineIdentity;
+use ichor_api::{TalosCluster, TalosMachine};
+use ichor_gitops::TrackingDecision;
+use ichor_gitops::tracking::{ArgoCdMark, Subject, Tracking, track};
+use ichor_rules::reader::ReadError;
+use ichor_rules::shell::Command;
+use ichor_rules::taken_back::with_taken_back;
+use ichor_rules::unique::{Same, is_of_one_cluster, older, recorded_by};
+use ichor_talos::TalosClient;
+
+use crate::cluster::etcd;
+use crate::runtime::context::Context;
+
+/// Another TalosMachine that has the machine which this one names.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Owner {
+    /// Its name, and that of its cluster.
+    pub name: String,
+    /// How that is known.
+    pub same: Same,
+    /// What this one may keep of its own record beside it.
+    pub left: MachineIdentity,
+}
+
+/// What of `identity` tells a machine in the whole installation, and its Node's name.
+pub fn marks(identity: &MachineIdentity) -> MachineIdentity {
+    MachineIdentity {
+        hardware_uuid: identity.hardware_uuid.clone(),
+        node_id: identity.node_id.clone(),
+        node_uid: identity.node_uid.clone(),
+        node_name: identity.node_name.clone(),
+        ..MachineIdentity::default()
+    }
+}
+
+/// Whether another TalosMachine has the machine `seen` on record too, by what was last watched,
+/// which costs no call.
+pub fn is_doubtful(ctx: &Context, machine: &TalosMachine, seen: &MachineIdentity) -> bool {
+    let others = ctx.watched();
+    let records = recorded_by(machine, seen, others.iter().map(AsRef::as_ref));
+    records.iter().any(|record| record.same == Same::Machine)
+}
+
+/// Who has the machine `seen`, by direct reads. What Git manages comes first, then whoever
+/// recorded it first. Of a machine that nobody has approved nothing is recorded: it is asked.
+pub async fn read(
+    ctx: &Context,
+    machine: &TalosMachine,
+    seen: &MachineIdentity,
+) -> Result<Option<Owner>, ReadError> {
+    Ok(read_all(ctx, machine, seen).await?.0)
+}
+
+/// The same, and all clusters.
+pub async fn read_all(
+    ctx: &Context,
+    machine: &TalosMachine,
+    seen: &MachineIdentity,
+) -> Result<(Option<Owner>, Vec<TalosCluster>), ReadError> {
+    let mut others = ctx.reader.machines_recorded_as(seen).await?;
+    let clusters = ctx.reader.list_all::<TalosCluster>().await?;
+    // Those that have no object for a moment, but for this one's own. They are on record before it
+    // goes, so this is read last.
+    for cluster in &clusters {
+        others.extend(with_taken_back(cluster, std::slice::from_ref(machine)));
+    }
+    others.retain(|other| other.metadata.uid != machine.metadata.uid);
+    for record in recorded_by(machine, seen, &others) {
+        let keeps = match record.same {
+            Same::Machine => comes_first(ctx, record.of, machine, record.first).await,
+            Same::Hardware => {
+                let recorded = record.of.identity().node_id;
+                !answers_as(ctx, &clusters, record.of, recorded.as_ref()).await
+            }
+        };
+        if keeps {
+            let owner = owner(machine, record.of, record.same);
+            return Ok((Some(owner), clusters));
+        }
+    }
+    let mut unseen = ctx.watched();
+    unseen.retain(|other| {
+        other.identity().node_id.is_none() && other.metadata.uid != machine.metadata.uid
+    });
+    let asked = unseen.iter().map(async |other| {
+        let by_name = seen.node_name.is_some()
+            && other.spec.node_name == seen.node_name
+            && is_of_one_cluster(other, machine);
+        (by_name || answers_as(ctx, &clusters, other, seen.node_id.as_ref()).await)
+            && comes_first(ctx, other, machine, older(other, machine)).await
+    });
+    let first = join_all(asked).await.into_iter().position(|first| first);
+    let owner = first.map(|at| owner(machine, &unseen[at], Same::Machine));
+    Ok((owner, clusters))
+}
+
+/// Whether the machine that both name is `other`'s: Git's, where one of them is, else as `first`
+/// says.
+async fn comes_first(
+    ctx: &Context,
+    other: &TalosMachine,
+    machine: &TalosMachine,
+    first: bool,
+) -> bool {
+    let gits = async |machine: &TalosMachine| {
+        let argocd = &ctx.instance.argocd_namespace;
+        match track(&ctx.reader, &Subject::of(machine), argocd).await {
+            // A label may have been put on before there was an Application of that name.
+            TrackingDecision::Known(Tracking::ArgoCd(owner)) => {
+                Some(!matches!(owner.mark, ArgoCdMark::Label { .. }))
+            }
+            TrackingDecision::Known(by) => Some(by.is_managed()),
+            TrackingDecision::CannotTell(_) => None,
+        }
+    };
+    match (gits(other).await, gits(machine).await) {
+        (Some(theirs), Some(own)) if theirs != own => theirs,
+        _ => first,
+    }
+}
+
+fn owner(machine: &TalosMachine, other: &TalosMachine, same: Same) -> Owner {
+    let (mut left, theirs) = (machine.identity(), other.identity());
+    if left.node_id == theirs.node_id {
+        left = MachineIdentity::default();
+    } else if left.node_uid == theirs.node_uid {
+        left.node_uid = None;
+    }
+    Owner {
+        name: format!(
+            "{}/{} (TalosCluster {})",
+            other.metadata.namespace.as_deref().unwrap_or_default(),
+            other.metadata.name.as_deref().unwrap_or_default(),
+            other.spec.cluster_ref.name
+        ),
+        same,
+        left,
+    }
+}
+
+/// Whether the machine of that Talos node ID answers at `machine`'s address now.
+async fn answers_as(
+    ctx: &Context,
+    clusters: &[TalosCluster],
+    machine: &TalosMachine,
+    node_id: Option<&String>,
+) -> bool {
+    node_id.is_some() && answer(ctx, clusters, machine).await.as_ref() == node_id
+}
+
+async fn answer(
+    ctx: &Context,
+    clusters: &[TalosCluster],
+    machine: &TalosMachine,
+) -> Option<String> {
+    let cluster = clusters.iter().find(|cluster| {
+        cluster.metadata.namespace == machine.metadata.namespace
+            && cluster.metadata.name.as_ref() == Some(&machine.spec.cluster_ref.name)
+    })?;
+    let config = ctx.credentials.talos(cluster).await.ok()?;
+    let options = etcd::options(ctx.settings.etcd_deadline);
+    let client = TalosClient::connect_with(&config, &machine.spec.address, options).ok()?;
+    client.identity().await.ok()
+}
+
+/// How a machine gets a hardware UUID of its own, where its board has none or shares one.
+pub fn uuid_override(address: &str) -> String {
+    Command::new("talosctl")
+        .flag("-n", address)
+        .words("meta write 0x0f \"$(uuidgen)\"")
+        .into()
+}

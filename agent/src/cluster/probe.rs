@@ -1,0 +1,291 @@
+//! Identifies the machine at an address, and finds its Node.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use ichor_api::TalosMachine;
+use ichor_rules::DirectReader;
+use ichor_talos::config::TalosConfig;
+use ichor_talos::maintenance::{self, Maintenance, ProbeError};
+use ichor_talos::model::{Platform, PlatformConfig};
+use ichor_talos::{CallError, TalosClient};
+use k8s_openapi::api::core::v1::Node;
+use kube::{Client, ResourceExt as _};
+use tokio::time::timeout;
+
+use crate::cluster::commands::cancel_removal;
+use crate::cluster::etcd::{self, Observation};
+use crate::cluster::facts::{Answer, NodeFact, TargetFact};
+use crate::runtime::context::Context;
+use crate::runtime::credentials::CredentialsError;
+
+/// What answers at the machine's address, and the connection to it.
+pub(crate) async fn look(
+    ctx: &Context,
+    machine: &TalosMachine,
+    config: Option<&TalosConfig>,
+    credentials: Option<&CredentialsError>,
+    in_depth: bool,
+) -> (TargetFact, Option<TalosClient>) {
+    let address = &machine.spec.address;
+    let Some(config) = config else {
+        let why = credentials.map_or_else(
+            || "the machine's TalosCluster does not exist".to_owned(),
+            ToString::to_string,
+        );
+        return (TargetFact::Credentials { why }, None);
+    };
+    let deadline = ctx.settings.etcd_deadline;
+    let client = match TalosClient::connect_with(config, address, etcd::options(deadline)) {
+        Ok(client) => client,
+        Err(error) => {
+            let why = error.to_string();
+            return (TargetFact::Silent { why }, None);
+        }
+    };
+    let found = match who(&client, in_depth, deadline).await {
+        Ok(answer) => TargetFact::Answers(Box::new(answer)),
+        Err(NoAnswer::Maintenance(found, _)) => TargetFact::Maintenance {
+            hardware_uuid: found.hardware_uuid,
+        },
+        Err(NoAnswer::Failed(CallError::Credentials(why))) => TargetFact::Credentials { why },
+        Err(NoAnswer::Failed(other)) => TargetFact::Silent {
+            why: other.to_string(),
+        },
+    };
+    (found, Some(client))
+}
+
+/// Why no node answered that takes our credentials.
+pub enum NoAnswer {
+    /// A machine without configuration did.
+    Maintenance(Maintenance, TalosClient),
+    /// Nobody did, or one that refused.
+    Failed(CallError),
+}
+
+/// Asks who is at the client's address, within `deadline`; `in_depth` also what a reset needs to know.
+///
+/// A machine without configuration is looked for where no node answers soon, and beside it: where
+/// packets are dropped, each of the two would cost its whole deadline.
+pub async fn who(
+    client: &TalosClient,
+    in_depth: bool,
+    deadline: Duration,
+) -> Result<Answer, NoAnswer> {
+    let soon = deadline / 5;
+    let address = client.address().to_string();
+    let probe = maintenance::meet(&address, deadline.saturating_sub(soon));
+    let mut asked = pin!(answer(client, in_depth));
+    let (answered, probed) = match timeout(soon, &mut asked).await {
+        Ok(Ok(answer)) => return Ok(answer),
+        Ok(refused) => (refused, probe.await),
+        Err(_) => tokio::join!(asked, probe),
+    };
+    match (answered, probed) {
+        (Ok(answer), _) => Ok(answer),
+        (_, Ok((found, client))) => Err(NoAnswer::Maintenance(found, client)),
+        // A machine in maintenance mode takes no credentials either, and was not heard out.
+        (Err(CallError::Credentials(_)), Err(ProbeError::Unreachable(why))) => {
+            Err(NoAnswer::Failed(CallError::Unreachable(why)))
+        }
+        (Err(error), Err(_)) => Err(NoAnswer::Failed(error)),
+    }
+}
+
+async fn answer(client: &TalosClient, in_depth: bool) -> Result<Answer, CallError> {
+    let identity = Box::pin(client.snapshot()).await?;
+    let mut answer = Answer {
+        hardware_uuid: identity.hardware_uuid.unwrap_or_default(),
+        node_id: identity.node_id,
+        boot_id: identity.boot_id,
+        machine_type: match identity.machine_type {
+            ichor_talos::MachineType::ControlPlane => "controlplane",
+            ichor_talos::MachineType::Worker => "worker",
+            ichor_talos::MachineType::Unknown => "unknown",
+        }
+        .to_owned(),
+        node_name: identity.node_name,
+        member_id: identity.member_id.map(|id| id.0),
+        leads: false,
+        running: identity.status.stage == ichor_talos::Stage::Running,
+        stage: identity.status.stage.to_string(),
+        lacks: {
+            // Its Node is asked after by itself.
+            let unmet = identity.status.unmet.into_iter();
+            let unmet = unmet.filter(|(name, _)| name != "nodeReady");
+            unmet.map(|(_, why)| why).collect::<Vec<_>>().join(", ")
+        },
+        etcd_service: String::new(),
+        etcd_crash_loops: false,
+        partitions: Vec::new(),
+        platform_config: false,
+    };
+    if !in_depth {
+        return Ok(answer);
+    }
+    let (volumes, platform, service) = tokio::join!(
+        client.volume_statuses(),
+        client.platform(),
+        client.service("etcd")
+    );
+    let volumes = volumes?;
+    answer.partitions = ichor_talos::Partitions::for_maintenance(&volumes)
+        .map(|partitions| partitions.names().to_vec())
+        .unwrap_or_default();
+    answer.platform_config = may_reconfigure(&platform?);
+    if let Ok(Some(service)) = service {
+        answer.etcd_service = service.state;
+        answer.etcd_crash_loops = service.crash_loops;
+    }
+    Ok(answer)
+}
+
+/// Whether the platform could configure the machine again at its next boot.
+pub(crate) fn may_reconfigure(platform: &Platform) -> bool {
+    matches!(
+        platform.config,
+        PlatformConfig::Present(_) | PlatformConfig::Possible(_)
+    )
+}
+
+/// What only the others' list tells of the target.
+pub(crate) fn complete(target: TargetFact, observation: Option<&Observation>) -> TargetFact {
+    match (target, observation.and_then(Observation::members)) {
+        (TargetFact::Answers(mut answer), Some(members)) => {
+            answer.leads = answer.member_id.is_some() && members.leader == answer.member_id;
+            TargetFact::Answers(answer)
+        }
+        (target, _) => target,
+    }
+}
+
+/// The name of the machine's Node, as far as it can be told.
+pub fn node_name(machine: &TalosMachine, answered: Option<&str>) -> Option<String> {
+    machine
+        .spec
+        .node_name
+        .clone()
+        .or_else(|| machine.identity().node_name)
+        .or_else(|| answered.map(str::to_owned))
+}
+
+/// Why the Node `name` is not the machine's, where Talos says (`answered`), or the agent has
+/// recorded, that it is another one: a mistaken `spec.nodeName` must not have somebody
+/// else's Node drained and deleted.
+fn names_another(machine: &TalosMachine, name: &str, answered: Option<&str>) -> Option<String> {
+    let wrong = |said: String| {
+        format!(
+            "spec.nodeName is {name}, but {said}. Correct spec.nodeName. If the machine is being removed, cancel the removal first: {}",
+            cancel_removal(
+                &machine.name_any(),
+                &machine.namespace().unwrap_or_default()
+            )
+        )
+    };
+    match (answered, machine.identity().node_name) {
+        (Some(said), _) if said != name => {
+            Some(wrong(format!("Talos reports the Node name {said}")))
+        }
+        (None, Some(recorded)) if recorded != name => Some(wrong(format!(
+            "the machine's recorded Node name is {recorded}"
+        ))),
+        _ => None,
+    }
+}
+
+pub(crate) async fn node_fact(
+    client: &Client,
+    machine: &TalosMachine,
+    target: &TargetFact,
+) -> NodeFact {
+    let answered = match target {
+        TargetFact::Answers(answer) => answer.node_name.as_deref(),
+        _ => None,
+    };
+    let Some(name) = node_name(machine, answered) else {
+        return NodeFact::Unknown {
+            why: "the machine's Node is unknown: spec.nodeName is not set, and Talos has not reported a name".into(),
+        };
+    };
+    if let Some(why) = names_another(machine, &name, answered) {
+        return NodeFact::Unknown { why };
+    }
+    let reader = DirectReader::with_deadline(client.clone(), Duration::from_secs(10));
+    match reader.get_cluster::<Node>(&name).await {
+        Ok(None) => NodeFact::Missing { name },
+        Ok(Some(node)) => {
+            let uid = node.metadata.uid.unwrap_or_default();
+            let recorded = machine.identity().node_uid;
+            let system_uuid = node
+                .status
+                .as_ref()
+                .and_then(|s| s.node_info.as_ref())
+                .map(|i| i.system_uuid.to_lowercase());
+            let info = node.status.as_ref().and_then(|s| s.node_info.as_ref());
+            let boot_id = info.map(|i| i.boot_id.clone()).unwrap_or_default();
+            let ready = node
+                .status
+                .and_then(|s| s.conditions)
+                .unwrap_or_default()
+                .iter()
+                .any(|c| c.type_ == "Ready" && c.status == "True");
+            let own = machine.identity().hardware_uuid;
+            let other_machine = matches!((&system_uuid, &own),
+                (Some(node), Some(own)) if !node.is_empty() && *node != own.to_lowercase());
+            if other_machine && recorded.is_some_and(|recorded| recorded != uid) {
+                return NodeFact::Unknown {
+                    why: format!(
+                        "Node {name} belongs to a different machine: its systemUUID is {}, expected {}. Correct spec.nodeName",
+                        system_uuid.unwrap_or_default(),
+                        own.unwrap_or_default()
+                    ),
+                };
+            }
+            NodeFact::Present {
+                name,
+                uid,
+                ready,
+                boot_id,
+            }
+        }
+        Err(error) => {
+            tracing::warn!(node = name, error = %error, "failed to read the Node");
+            NodeFact::Unknown {
+                why: crate::runtime::errors::chain(&error),
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_node_that_is_not_the_machines_is_told_by_talos_or_by_the_record() {
+        let machine = |spec: Option<&str>, recorded: Option<&str>| -> TalosMachine {
+            serde_json::from_value(json!({
+                "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosMachine",
+                "metadata": {"name": "cp-2", "namespace": "default"},
+                "spec": {"clusterRef": {"name": "demo"}, "role": "controlplane", "address": "192.0.2.2", "nodeName": spec},
+                "status": {"identity": {"nodeName": recorded}},
+            }))
+            .unwrap()
+        };
+        for (recorded, answered, wrong) in [
+            (Some("cp-2"), Some("cp-2"), true),
+            (Some("cp-2"), None, true),
+            (None, Some("cp-2"), true),
+            (Some("worker-1"), None, false),
+            (None, None, false),
+            // What Talos says now outranks the record: the node was renamed.
+            (Some("cp-2"), Some("worker-1"), false),
+        ] {
+            let machine = machine(Some("worker-1"), recorded);
+            let why = names_another(&machine, "worker-1", answered);
+            assert_eq!(why.is_some(), wrong, "{recorded:?} {answered:?} {why:?}");
+        }
+    }
+}

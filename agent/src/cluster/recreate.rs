@@ -1,0 +1,264 @@
+//! Recreates a TalosMachine after its removal is canceled.
+//!
+//! Kubernetes cannot undo a deletion, so the object is deleted and a copy is created. The copy is
+//! first saved in the TalosCluster's status, so that any leader can finish the work.
+
+use ichor_api::cluster::{RemovalOutcome, TakenBack, TalosClusterStatus};
+use ichor_api::machine::MachineIdentity;
+use ichor_api::{TalosCluster, TalosMachine, names};
+use ichor_rules::taken_back::object;
+use ichor_rules::unique::{Same, recorded_by};
+use kube::api::{Api, PostParams};
+
+use crate::cluster::history;
+use crate::cluster::status::write;
+use crate::engine::{GatherError, PassError};
+use crate::procedures::remove::facts::{ClusterState, Snapshot, TargetFact};
+use crate::procedures::remove::observe::Gathered;
+use crate::runtime::context::Context;
+use crate::runtime::errors::is_conflict;
+use crate::runtime::failpoint;
+
+/// Whether an annotation goes with the removal that it was set for.
+fn is_of_the_removal(annotation: &str) -> bool {
+    annotation == names::ALLOW_LAST_WORKER || names::CONSENT_ANNOTATIONS.contains(&annotation)
+}
+
+/// Whether the machine was managed, and would be again under the same object. One that was never
+/// adopted, or whose role is not the declared one, is let go: that is the way out of a mistake.
+pub fn was_managed(s: &Snapshot) -> bool {
+    let identity = &s.machine.identity;
+    let other_role = matches!(&s.target, TargetFact::Answers(a)
+        if a.machine_type != s.machine.role.as_str()
+            && identity.hardware_uuid.as_ref() == Some(&a.hardware_uuid));
+    s.governing == ClusterState::Cluster && identity.node_id.is_some() && !other_role
+}
+
+/// What stands for `machine` until it has an object again.
+fn entry(machine: &TalosMachine) -> TakenBack {
+    let meta = &machine.metadata;
+    let mut annotations = meta.annotations.clone().unwrap_or_default();
+    annotations.retain(|key, _| !is_of_the_removal(key));
+    TakenBack {
+        name: meta.name.clone().unwrap_or_default(),
+        uid: meta.uid.clone().unwrap_or_default(),
+        labels: meta.labels.clone().unwrap_or_default(),
+        annotations,
+        spec: machine.spec.clone(),
+        identity: machine.identity(),
+        configuration: machine.status.clone().unwrap_or_default().configuration,
+    }
+}
+
+/// The same for one that goes on. During a removal anybody may write its address: where it does not
+/// answer there, it is where it ran before.
+fn taken_back(machine: &TalosMachine, target: &TargetFact) -> TakenBack {
+    let mut entry = entry(machine);
+    let answers = matches!(target, TargetFact::Answers(a)
+        if Some(&a.node_id) == entry.identity.node_id.as_ref());
+    if let Some(ran_at) = entry.identity.address.clone().filter(|_| !answers) {
+        entry.spec.address = ran_at;
+    }
+    entry
+}
+
+/// Notes what is created once the object of a removal that was taken back is gone.
+pub async fn record(ctx: &Context, gathered: &Gathered) -> Result<Option<TalosCluster>, PassError> {
+    let Some(cluster) = &gathered.cluster else {
+        return Ok(None);
+    };
+    let entry = taken_back(&gathered.machine, &gathered.snapshot.target);
+    let written = write(&ctx.client, cluster, |status| {
+        status.taken_back.retain(|other| other.name != entry.name);
+        status.taken_back.push(entry);
+        history::add(status, &gathered.machine, RemovalOutcome::TakenBack);
+    })
+    .await?;
+    failpoint::hit("taken-back-recorded");
+    Ok(Some(written))
+}
+
+/// The removal went to its end: nothing is created for the machine, unless it is to join again.
+pub fn removed(status: &mut TalosClusterStatus, machine: &TalosMachine) {
+    let mut entry = entry(machine);
+    status.taken_back.retain(|other| other.uid != entry.uid);
+    let wiped = history::outcome(machine) != RemovalOutcome::NotWiped;
+    if wiped && machine.consents(names::JOIN_AGAIN) {
+        entry.annotations.remove(names::ETCD_MEMBER_ID);
+        entry.spec.approved = false;
+        entry.spec.join = None;
+        entry.identity = MachineIdentity {
+            hardware_uuid: entry.identity.hardware_uuid,
+            ..MachineIdentity::default()
+        };
+        entry.configuration.clear();
+        status.taken_back.push(entry);
+    }
+}
+
+/// Gives each machine whose removal was taken back its object again.
+pub async fn restore(ctx: &Context, cluster: &TalosCluster) -> Result<TalosCluster, PassError> {
+    let status = cluster.status.as_ref();
+    let entries = status.map(|s| s.taken_back.clone()).unwrap_or_default();
+    let mut done = Vec::new();
+    for entry in entries {
+        if restore_one(ctx, cluster, &entry).await? {
+            done.push(entry.uid);
+        }
+    }
+    let written = write(&ctx.client, cluster, |status| {
+        status.taken_back.retain(|entry| !done.contains(&entry.uid));
+    });
+    Ok(written.await?)
+}
+
+/// Whether nothing is left to do for `entry`.
+async fn restore_one(
+    ctx: &Context,
+    cluster: &TalosCluster,
+    entry: &TakenBack,
+) -> Result<bool, PassError> {
+    let namespace = cluster.metadata.namespace.as_deref().unwrap_or_default();
+    let all = ctx.reader.list_all::<TalosMachine>().await;
+    let all = all.map_err(GatherError::from)?;
+    let there = all.iter().find(|m| {
+        m.metadata.namespace.as_deref() == Some(namespace)
+            && m.metadata.name.as_ref() == Some(&entry.name)
+    });
+    let machine = match there {
+        // It has not gone yet.
+        Some(machine) if machine.metadata.uid.as_ref() == Some(&entry.uid) => return Ok(false),
+        // Somebody else was faster, Git for one.
+        Some(machine) => machine.clone(),
+        None => {
+            let others = recorded_by(&object(None, entry), &entry.identity, &all);
+            if let Some(record) = others.iter().find(|record| record.same == Same::Machine) {
+                tracing::info!(
+                    machine = entry.name,
+                    other = record.of.metadata.name,
+                    "not recreating the TalosMachine because another one manages the same machine"
+                );
+                return Ok(true);
+            }
+            let api: Api<TalosMachine> = Api::namespaced(ctx.client.clone(), namespace);
+            let params = PostParams {
+                field_manager: Some(names::FIELD_MANAGER.into()),
+                ..PostParams::default()
+            };
+            match api.create(&params, &object(None, entry)).await {
+                Ok(created) => {
+                    tracing::info!(
+                        machine = entry.name,
+                        "recreated the TalosMachine after its removal was canceled"
+                    );
+                    failpoint::hit("taken-back-created");
+                    created
+                }
+                Err(kube::Error::Api(status)) if status.is_already_exists() => return Ok(false),
+                Err(error) => return Err(error.into()),
+            }
+        }
+    };
+    // A machine that is off cannot be asked who it is.
+    let written = write(&ctx.client, &machine, |status| {
+        if status.identity.is_none() {
+            status.identity = Some(entry.identity.clone());
+        }
+        let node_id = status.identity.as_ref().and_then(|i| i.node_id.as_ref());
+        if status.configuration.is_empty() && node_id == entry.identity.node_id.as_ref() {
+            status.configuration.clone_from(&entry.configuration);
+        }
+    });
+    match written.await {
+        Ok(_) => Ok(true),
+        Err(error) if is_conflict(&error) => Ok(false),
+        Err(error) => Err(error.into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ichor_rules::taken_back::with_taken_back;
+    use serde_json::json;
+
+    use super::*;
+
+    fn machine() -> TalosMachine {
+        serde_json::from_value(json!({
+            "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosMachine",
+            "metadata": {
+                "name": "cp-1", "namespace": "default", "uid": "old",
+                "labels": {"rack": "7"},
+                "annotations": {
+                    "note": "kept",
+                    names::ETCD_MEMBER_ID: "0000000000000001",
+                    names::ALLOW_DELETE: "true",
+                    names::CANCEL_REMOVAL: "true",
+                    names::SKIP_RESET: "true",
+                    names::ALLOW_LAST_WORKER: "true",
+                },
+                "finalizers": [names::MACHINE_FINALIZER, "somebody.example/else"],
+                "ownerReferences": [{"apiVersion": "v1", "kind": "ConfigMap", "name": "gone", "uid": "1"}],
+            },
+            "spec": {"clusterRef": {"name": "demo"}, "role": "controlplane", "approved": true, "address": "192.0.2.1"},
+            "status": {"identity": {"hardwareUUID": "machine", "etcdMemberID": "0000000000000001"}},
+        }))
+        .unwrap()
+    }
+
+    fn silent() -> TargetFact {
+        TargetFact::Silent { why: String::new() }
+    }
+
+    #[test]
+    fn an_address_that_leads_nowhere_is_not_kept() {
+        let mut old = machine();
+        let identity = old
+            .status
+            .get_or_insert_default()
+            .identity
+            .as_mut()
+            .unwrap();
+        identity.address = Some("192.0.2.9".to_owned());
+        identity.node_id = Some("node".to_owned());
+        let there = TargetFact::Answers(Box::new(crate::cluster::facts::Answer {
+            node_id: "node".to_owned(),
+            ..Default::default()
+        }));
+        assert_eq!(taken_back(&old, &silent()).spec.address, "192.0.2.9");
+        assert_eq!(taken_back(&old, &there).spec.address, "192.0.2.1");
+    }
+
+    #[test]
+    fn the_new_object_is_the_old_one_without_what_was_said_for_its_removal() {
+        let old = machine();
+        let new = object(Some("default"), &taken_back(&old, &silent()));
+        assert_eq!(new.spec, old.spec);
+        assert_eq!(new.metadata.labels, old.metadata.labels);
+        let annotations = new.metadata.annotations.unwrap();
+        let kept: Vec<_> = annotations.keys().map(String::as_str).collect();
+        assert_eq!(kept, [names::ETCD_MEMBER_ID, "note"]);
+        assert_eq!(new.metadata.finalizers.unwrap(), [names::MACHINE_FINALIZER]);
+        assert_eq!(new.metadata.owner_references, None);
+        assert_eq!(new.metadata.uid, None);
+    }
+
+    #[test]
+    fn a_machine_without_an_object_counts_as_before_until_it_has_one() {
+        let old = machine();
+        let mut cluster: TalosCluster = serde_json::from_value(json!({
+            "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosCluster",
+            "metadata": {"name": "demo", "namespace": "default"},
+            "spec": {"controlPlane": {"count": 3}, "talos": {"credentialsSecretRef": {"name": "t"}}},
+        }))
+        .unwrap();
+        cluster.status.get_or_insert_default().taken_back = vec![taken_back(&old, &silent())];
+        let all = with_taken_back(&cluster, &[]);
+        assert_eq!(all.len(), 1);
+        assert_eq!(all[0].identity(), old.identity());
+        assert!(ichor_rules::count::counts_as_approved(&all[0]));
+        let all = with_taken_back(&cluster, std::slice::from_ref(&old));
+        assert_eq!(all.len(), 1);
+        assert!(all[0].consents(names::CANCEL_REMOVAL));
+    }
+}

@@ -1,0 +1,71 @@
+//! Detects an etcd restore and holds pending work until an administrator confirms it.
+//!
+//! A restore brings back requests that were canceled or completed after the snapshot. The
+//! TalosCluster's status records the raft index and the control planes' boot IDs, and the snapshot
+//! carries that record. Always read the record before the machines: a record that is newer than
+//! the evidence would look like a restore.
+
+mod decide;
+mod evidence;
+#[cfg(test)]
+mod tests;
+
+use std::sync::atomic::Ordering;
+
+use ichor_api::TalosCluster;
+use ichor_api::common::find_condition;
+use ichor_api::conditions::{BlockedReason, RESTORED};
+use ichor_rules::reader::ReadError;
+
+pub(crate) use self::decide::{Assessment, update};
+pub(crate) use self::evidence::assess;
+use crate::runtime::context::Context;
+
+/// Why disruptive work must not start.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Hold {
+    /// The message of the `Restored` condition.
+    #[error("{0}")]
+    Recorded(String),
+    #[error("checking whether etcd was restored: {0}")]
+    Suspected(decide::Suspicion),
+    #[error("cannot check whether etcd was restored: {0}")]
+    Unreadable(#[from] ReadError),
+    #[error(
+        "the installed CRDs are older than the agent, so an etcd restore cannot be detected. Update the CRDs; for the command, run: kubectl ichor doctor"
+    )]
+    OutdatedCrds,
+}
+
+impl Hold {
+    pub(crate) fn reason(&self) -> BlockedReason {
+        match self {
+            Self::Recorded(_) | Self::Suspected(_) => BlockedReason::Restored,
+            Self::OutdatedCrds => BlockedReason::OutcomeUnknown,
+            // As for any other read that fails while the lock is taken.
+            Self::Unreadable(_) => BlockedReason::ClusterLockHeld,
+        }
+    }
+}
+
+/// Checks the cluster before the lock is taken and before each call. Only the cluster controller
+/// writes the record.
+pub(crate) async fn check(ctx: &Context, namespace: &str, name: &str) -> Result<(), Hold> {
+    if ctx.outdated_crds.load(Ordering::Relaxed) {
+        return Err(Hold::OutdatedCrds);
+    }
+    let Some(cluster) = ctx.reader.get::<TalosCluster>(namespace, name).await? else {
+        return Ok(());
+    };
+    if let (Some(_), Some(status)) = (cluster.restore_hold(), &cluster.status) {
+        let message = find_condition(&status.conditions, RESTORED).map(|c| c.message.clone());
+        return Err(Hold::Recorded(message.unwrap_or_default()));
+    }
+    match evidence::suspicion(ctx, &cluster).await? {
+        None => Ok(()),
+        Some(suspicion) => {
+            ctx.wake_cluster(namespace, name);
+            Err(Hold::Suspected(suspicion))
+        }
+    }
+}

@@ -1,0 +1,176 @@
+//! Compares the record with the control planes, and updates the record and the hold. No I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ichor_api::common::{find_condition, set_condition};
+use ichor_api::conditions::{RESTORED, RestoredReason};
+use ichor_api::restore::{HeldWork, RecordedBoot, RestoreDetection};
+use ichor_api::{ConditionStatus, TalosCluster, TalosClusterStatus, names};
+use ichor_rules::shell::Command;
+use jiff::Timestamp;
+use kube::ResourceExt as _;
+
+use crate::engine::hold_token;
+
+/// The current state of the control planes.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Evidence {
+    /// The boot ID of each control plane, by machine name. `None`: the machine is unreachable.
+    pub boots: BTreeMap<String, Option<String>>,
+    /// The leader's raft index, if the leader is reachable.
+    pub raft_index: Option<i64>,
+    /// The boots that Ichor ended with a reboot or shutdown.
+    pub excused: BTreeSet<String>,
+}
+
+/// A difference between the record and the control planes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Suspicion {
+    #[error("etcd was restored from a snapshot (its raft index decreased)")]
+    IndexDecreased,
+    #[error("all control planes have rebooted, as after a power failure or an etcd restore")]
+    Rebooted,
+    #[error("no control plane's Talos API is reachable, so an etcd restore cannot be ruled out")]
+    Unreachable,
+}
+
+impl Suspicion {
+    fn reason(self) -> RestoredReason {
+        match self {
+            Self::IndexDecreased => RestoredReason::RaftIndexDecreased,
+            Self::Rebooted => RestoredReason::AllControlPlanesRebooted,
+            Self::Unreachable => RestoredReason::ControlPlanesUnreachable,
+        }
+    }
+}
+
+/// The result of one comparison.
+#[derive(Clone, Debug)]
+pub(crate) struct Assessment {
+    pub(super) evidence: Evidence,
+    pub(super) suspicion: Option<Suspicion>,
+}
+
+impl Assessment {
+    /// Whether [`update`] needs the list of pending work.
+    pub(crate) fn may_hold(&self, cluster: &TalosCluster) -> bool {
+        self.suspicion.is_some() || cluster.restore_hold().is_some()
+    }
+
+    /// Whether a restore is certain.
+    pub(crate) fn is_restore(&self) -> bool {
+        self.suspicion == Some(Suspicion::IndexDecreased)
+    }
+}
+
+pub(super) fn compare(record: &RestoreDetection, evidence: &Evidence) -> Option<Suspicion> {
+    if evidence.raft_index.is_some() && evidence.raft_index < record.raft_index {
+        return Some(Suspicion::IndexDecreased);
+    }
+    let survives: Vec<bool> = record
+        .boots
+        .iter()
+        .filter_map(|boot| {
+            let survives = evidence.boots.get(&boot.machine)?.as_ref() == Some(&boot.boot_id);
+            (survives || !evidence.excused.contains(&boot.boot_id)).then_some(survives)
+        })
+        .collect();
+    if survives.is_empty() || survives.contains(&true) {
+        None
+    } else if evidence.boots.values().all(Option::is_none) {
+        Some(Suspicion::Unreachable)
+    } else {
+        Some(Suspicion::Rebooted)
+    }
+}
+
+/// Sets, keeps or releases the hold. The record advances only while nothing is held.
+pub(crate) fn update(
+    status: &mut TalosClusterStatus,
+    cluster: &TalosCluster,
+    assessment: &Assessment,
+    pending: Vec<HeldWork>,
+) {
+    let conditions = &mut status.conditions;
+    let record = status.restore_detection.get_or_insert_default();
+    let held_for = find_condition(conditions, RESTORED)
+        .filter(|_| record.hold.is_some())
+        .and_then(|condition| RestoredReason::parse(&condition.reason));
+    // The index catches up, and an old member can return. Neither undoes a restore.
+    let suspicion = match (held_for, assessment.suspicion) {
+        (Some(RestoredReason::RaftIndexDecreased), _) | (_, Some(Suspicion::IndexDecreased)) => {
+            Some(Suspicion::IndexDecreased)
+        }
+        _ if pending.is_empty() => None,
+        (Some(RestoredReason::AllControlPlanesRebooted), _) => Some(Suspicion::Rebooted),
+        (_, suspicion) => suspicion,
+    };
+    let Some(suspicion) = suspicion else {
+        if record.hold.is_some() {
+            conditions.retain(|condition| condition.type_ != RESTORED);
+        }
+        *record = advanced(record, &assessment.evidence);
+        return;
+    };
+    if held_for != Some(suspicion.reason()) {
+        record.hold = Some(hold_token(&cluster.uid().unwrap_or_default()));
+    }
+    let (value, reason, message) = if record.hold.as_ref()
+        == cluster.annotations().get(names::RESUME)
+    {
+        // Acknowledging an outage must not hide a restore that the index reveals later.
+        record.boots.clear();
+        record
+            .raft_index
+            .take_if(|_| suspicion == Suspicion::IndexDecreased);
+        *record = advanced(record, &assessment.evidence);
+        let message =
+            "an administrator released the work that was held after a possible etcd restore";
+        (
+            ConditionStatus::False,
+            RestoredReason::Acknowledged,
+            message.to_owned(),
+        )
+    } else {
+        record.held = pending;
+        let resume = Command::new("kubectl ichor resume")
+            .arg(format_args!("tcl/{}", cluster.name_any()))
+            .namespace(cluster.namespace().unwrap_or_default());
+        let value = match suspicion {
+            Suspicion::Unreachable => ConditionStatus::Unknown,
+            _ => ConditionStatus::True,
+        };
+        let message = format!(
+            "removals, reboots, joins and configuration changes are held because {suspicion}. \
+             A restore brings back requests that were canceled or completed. To review and release them: {resume}"
+        );
+        (value, suspicion.reason(), message)
+    };
+    let (generation, now) = (cluster.metadata.generation, Timestamp::now());
+    set_condition(
+        conditions,
+        RESTORED,
+        value,
+        reason.as_str(),
+        &message,
+        generation,
+        now,
+    );
+}
+
+/// The record after `evidence`. Values that could not be read are kept.
+fn advanced(record: &RestoreDetection, evidence: &Evidence) -> RestoreDetection {
+    let boots = evidence.boots.iter().filter_map(|(machine, boot_id)| {
+        let recorded = record.boots.iter().find(|boot| boot.machine == *machine);
+        let boot_id = boot_id.as_ref().or(recorded.map(|boot| &boot.boot_id))?;
+        Some(RecordedBoot {
+            machine: machine.clone(),
+            boot_id: boot_id.clone(),
+        })
+    });
+    RestoreDetection {
+        raft_index: record.raft_index.max(evidence.raft_index),
+        boots: boots.collect(),
+        ..RestoreDetection::default()
+    }
+}

@@ -1,0 +1,161 @@
+//! Reads the boot IDs and the raft index from the control planes.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use ichor_api::operation::NodeAction;
+use ichor_api::{MachineRole, TalosCluster, TalosMachine, TalosOperation};
+use ichor_rules::reader::ReadError;
+use ichor_talos::TalosClient;
+use kube::ResourceExt as _;
+
+use super::decide::{Assessment, Evidence, Suspicion, compare};
+use crate::cluster::etcd;
+use crate::runtime::context::Context;
+
+/// A leader that was just elected needs a moment to reach its predecessor's index.
+const ELECTION: Duration = Duration::from_secs(1);
+
+/// How long to wait for control planes that do not respond.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Wait {
+    ForAll,
+    UntilRuledOut,
+}
+
+/// Compares every control plane among `machines` with the cluster's record.
+pub(crate) async fn assess(
+    ctx: &Context,
+    cluster: &TalosCluster,
+    machines: &[TalosMachine],
+) -> Result<Assessment, ReadError> {
+    examine(ctx, cluster, machines, Wait::ForAll).await
+}
+
+/// Like [`assess`], but a dead control plane does not delay the result.
+pub(super) async fn suspicion(
+    ctx: &Context,
+    cluster: &TalosCluster,
+) -> Result<Option<Suspicion>, ReadError> {
+    let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
+    // The cache supplies only addresses, and a stale address can only raise a suspicion.
+    let mut machines: Vec<TalosMachine> = ctx
+        .watched()
+        .iter()
+        .filter(|m| m.is_control_plane() && m.spec.cluster_ref.name == name)
+        .filter(|m| m.metadata.namespace == cluster.metadata.namespace)
+        .map(|m| m.as_ref().clone())
+        .collect();
+    let mut recorded = cluster
+        .restore_detection()
+        .into_iter()
+        .flat_map(|r| &r.boots);
+    if !recorded.all(|boot| machines.iter().any(|m| m.name_any() == boot.machine)) {
+        let role = MachineRole::ControlPlane;
+        machines = ctx
+            .reader
+            .machines_with_role(&namespace, &name, role)
+            .await?
+            .to_vec();
+    }
+    Ok(examine(ctx, cluster, &machines, Wait::UntilRuledOut)
+        .await?
+        .suspicion)
+}
+
+async fn examine(
+    ctx: &Context,
+    cluster: &TalosCluster,
+    machines: &[TalosMachine],
+    wait: Wait,
+) -> Result<Assessment, ReadError> {
+    let record = cluster.restore_detection().cloned().unwrap_or_default();
+    let is_enough = |evidence: &Evidence| {
+        wait == Wait::UntilRuledOut
+            && evidence.raft_index.is_some()
+            && compare(&record, evidence).is_none()
+    };
+    let mut evidence = read(ctx, cluster, machines, &is_enough).await;
+    if compare(&record, &evidence) == Some(Suspicion::IndexDecreased) {
+        tokio::time::sleep(ELECTION).await;
+        let again = read(ctx, cluster, machines, &is_enough).await;
+        evidence.raft_index = evidence.raft_index.max(again.raft_index);
+    }
+    if compare(&record, &evidence).is_some() {
+        evidence.excused = ended_by_ichor(ctx, cluster, machines).await?;
+    }
+    // A teardown makes the control planes unreachable itself.
+    let suspicion = compare(&record, &evidence)
+        .filter(|suspicion| *suspicion != Suspicion::Unreachable || !cluster.is_torn_down());
+    Ok(Assessment {
+        evidence,
+        suspicion,
+    })
+}
+
+async fn read(
+    ctx: &Context,
+    cluster: &TalosCluster,
+    machines: &[TalosMachine],
+    is_enough: &(impl Fn(&Evidence) -> bool + Sync),
+) -> Evidence {
+    let config = ctx.credentials.talos(cluster).await.ok();
+    let mut evidence = Evidence::default();
+    let mut responses = FuturesUnordered::new();
+    for machine in etcd::asked(machines) {
+        evidence.boots.insert(machine.name_any(), None);
+        let options = etcd::options(ctx.settings.etcd_deadline);
+        if let Some(config) = &config
+            && let Ok(client) = TalosClient::connect_with(config, &machine.spec.address, options)
+        {
+            responses.push(read_one(machine.name_any(), client));
+        }
+    }
+    while let Some((machine, boot_id, raft_index)) = responses.next().await {
+        evidence.boots.insert(machine, boot_id);
+        evidence.raft_index = evidence.raft_index.max(raft_index);
+        if is_enough(&evidence) {
+            break;
+        }
+    }
+    evidence
+}
+
+/// Returns the machine's name, its boot ID, and its raft index if it is the leader.
+async fn read_one(machine: String, client: TalosClient) -> (String, Option<String>, Option<i64>) {
+    let raft_index = async {
+        // Talos does not respond to a status request while etcd is down.
+        let service = client.service("etcd").await.ok()??;
+        if service.state != "Running" || service.healthy == Some(false) {
+            return None;
+        }
+        let status = client.etcd_status().await.ok()?;
+        let index = i64::try_from(status.raft_index).ok();
+        index.filter(|_| status.leader == Some(status.member_id))
+    };
+    let (boot_id, raft_index) = tokio::join!(client.boot_id(), raft_index);
+    (machine, boot_id.ok(), raft_index)
+}
+
+/// The boot IDs to which Ichor has sent a reboot or shutdown.
+async fn ended_by_ichor(
+    ctx: &Context,
+    cluster: &TalosCluster,
+    machines: &[TalosMachine],
+) -> Result<BTreeSet<String>, ReadError> {
+    let namespace = cluster.namespace().unwrap_or_default();
+    let operations: Vec<TalosOperation> = ctx.reader.list(&namespace, None).await?;
+    let recorded = operations
+        .into_iter()
+        .filter_map(|operation| operation.status)
+        .flat_map(|status| status.machines)
+        .filter_map(|machine| machine.boot_id);
+    let in_flight = machines
+        .iter()
+        .filter_map(|machine| machine.status.as_ref()?.intent.as_ref())
+        .filter(|intent| intent.reboot || intent.step == NodeAction::Shutdown.as_str())
+        .filter_map(|intent| intent.boot_id.clone());
+    Ok(recorded.chain(in_flight).collect())
+}

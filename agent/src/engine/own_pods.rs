@@ -1,0 +1,124 @@
+//! Moves the agent's own pods, which are the last ones on a drained Node.
+
+use std::time::Duration;
+
+use ichor_api::names;
+use ichor_rules::shell::Command;
+use k8s_openapi::api::core::v1::{Node, Pod, PodCondition};
+use kube::{Client, ResourceExt as _};
+
+use super::memory::Memory;
+use super::{GatherError, PassError};
+use crate::cluster::drain::{self, AgentPod, DrainError, DrainLimits};
+use crate::runtime::context::Context;
+
+/// The progress of the move.
+pub(crate) enum OwnPods {
+    /// Pods are terminating, or a replacement is starting on another Node.
+    Leaving,
+    /// Another replica takes over and deletes this pod.
+    HandingOver,
+    /// No replica can take over, with a message that explains it.
+    Alone(String),
+}
+
+/// Deletes the other replicas among `pods`, then hands over to a replica on another Node.
+pub(crate) async fn own_pods(
+    ctx: &Context,
+    client: &Client,
+    memory: &mut Memory,
+    node: &str,
+    pods: &[AgentPod],
+) -> Result<OwnPods, PassError> {
+    let own_uid = &ctx.instance.pod_uid;
+    if pods.iter().any(|pod| pod.uid == *own_uid) {
+        let others = other_replicas(ctx).await?;
+        if others.iter().any(|pod| can_take_over(pod, node)) {
+            tracing::info!(
+                node,
+                "the agent runs on the Node that is drained: handing over to another replica"
+            );
+            ctx.step_down.notify_one();
+            return Ok(OwnPods::HandingOver);
+        }
+        let now = ctx.clock.now();
+        if !others.is_empty() {
+            memory.standby_awaited.get_or_insert(now);
+        }
+        let is_recent = |since| now.saturating_sub(since) < ctx.settings.standby_wait;
+        if !memory.standby_awaited.is_some_and(is_recent) || others.iter().any(is_unschedulable) {
+            return Ok(OwnPods::Alone(format!(
+                "the drain of Node {node} is blocked: the agent runs there (pod {}), and no other replica is Ready on another Node to take over. \
+                 Check that Deployment {} has two replicas and that another Node can run one: {}",
+                ctx.instance.pod_name,
+                names::AGENT_APP,
+                Command::new("kubectl get pods")
+                    .namespace(&ctx.instance.pod_namespace)
+                    .words("-o wide")
+            )));
+        }
+    }
+    let lock = memory.lock.as_ref().ok_or(DrainError::LockLost)?;
+    for pod in pods.iter().filter(|pod| pod.uid != *own_uid) {
+        drain::delete_agent_pod(lock, client, pod, &DrainLimits::default()).await?;
+    }
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    Ok(OwnPods::Leaving)
+}
+
+/// Whether an agent that is [alone](OwnPods::Alone) will be scheduled on another Node once a reboot
+/// or shutdown has terminated its pod. In doubt, the result is false.
+pub(crate) async fn is_rescheduled(ctx: &Context, memory: &Memory) -> Result<bool, GatherError> {
+    // A standby has already failed to start elsewhere.
+    if memory.standby_awaited.is_some() {
+        return Ok(false);
+    }
+    let own: Option<Pod> = ctx
+        .reader
+        .get(&ctx.instance.pod_namespace, &ctx.instance.pod_name)
+        .await?;
+    let is_unconstrained = own.and_then(|pod| pod.spec).is_some_and(|spec| {
+        spec.node_selector.is_none() && spec.affinity.is_none_or(|a| a.node_affinity.is_none())
+    });
+    // A Node that is not Ready has a taint too.
+    let accepts_agent = |node: Node| {
+        let spec = node.spec.unwrap_or_default();
+        let mut taints = spec.taints.iter().flatten();
+        spec.unschedulable != Some(true)
+            && taints.all(|taint| taint.key == "node-role.kubernetes.io/control-plane")
+    };
+    Ok(is_unconstrained && ctx.reader.list_all().await?.into_iter().any(accepts_agent))
+}
+
+/// Whether the kubelet has stopped the pod permanently, as it does before a reboot.
+pub(super) fn has_terminated(pod: &Pod) -> bool {
+    let phase = pod.status.as_ref().and_then(|s| s.phase.as_deref());
+    matches!(phase, Some("Failed" | "Succeeded"))
+}
+
+async fn other_replicas(ctx: &Context) -> Result<Vec<Pod>, GatherError> {
+    let mut pods: Vec<Pod> = ctx.reader.list(&ctx.instance.pod_namespace, None).await?;
+    pods.retain(|pod| {
+        let app = pod.labels().get("app.kubernetes.io/name");
+        app.is_some_and(|app| app == names::AGENT_APP)
+            && pod.metadata.uid.as_ref() != Some(&ctx.instance.pod_uid)
+            && !has_terminated(pod)
+    });
+    Ok(pods)
+}
+
+fn can_take_over(pod: &Pod, drained: &str) -> bool {
+    let node = pod.spec.as_ref().and_then(|s| s.node_name.as_deref());
+    node.is_some_and(|node| node != drained)
+        && pod.metadata.deletion_timestamp.is_none()
+        && condition(pod, "Ready").is_some_and(|ready| ready.status == "True")
+}
+
+fn is_unschedulable(pod: &Pod) -> bool {
+    condition(pod, "PodScheduled").is_some_and(|c| c.reason.as_deref() == Some("Unschedulable"))
+}
+
+fn condition<'p>(pod: &'p Pod, type_: &str) -> Option<&'p PodCondition> {
+    let conditions = pod.status.as_ref()?.conditions.as_ref()?;
+    conditions.iter().find(|c| c.type_ == type_)
+}

@@ -1,0 +1,211 @@
+//! Tells the cluster lock whether the cluster is transitioning or has calls with an unknown outcome.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use ichor_api::machine::{Intent, MachineRole};
+use ichor_api::names::parse_etcd_id;
+use ichor_api::{TalosCluster, TalosMachine};
+use ichor_lock::{Operation, UnsettledIntent, View, ViewError};
+use ichor_rules::count::stable_count;
+use ichor_rules::reader::FreshMachines;
+use ichor_rules::transition::transitioning;
+use ichor_talos::config::TalosConfig;
+use tokio::sync::{Mutex, OnceCell};
+
+use crate::cluster::etcd;
+use crate::procedures::remove::observe::{Key, ever_listed};
+use crate::runtime::context::Context;
+
+/// The view of one cluster.
+pub struct ClusterView<'c> {
+    ctx: &'c Context,
+    namespace: String,
+    cluster: String,
+    /// As read for the question before, where its answer changed nothing.
+    read: Mutex<Option<FreshMachines>>,
+    /// Whom to ask does not change while the lock is taken.
+    config: OnceCell<(Arc<TalosConfig>, bool)>,
+}
+
+impl<'c> ClusterView<'c> {
+    /// Of `cluster` in `namespace`.
+    pub fn new(ctx: &'c Context, namespace: &str, cluster: &str) -> Self {
+        Self {
+            ctx,
+            namespace: namespace.to_owned(),
+            cluster: cluster.to_owned(),
+            read: Mutex::default(),
+            config: OnceCell::new(),
+        }
+    }
+
+    /// Those of the cluster, and whether members of its etcd were ever recorded.
+    async fn credentials(&self) -> Result<(Arc<TalosConfig>, bool), ViewError> {
+        let cluster = self.ctx.reader.get(&self.namespace, &self.cluster).await;
+        let cluster: Option<TalosCluster> = cluster.map_err(|e| ViewError(e.to_string()))?;
+        let cluster = cluster
+            .ok_or_else(|| ViewError(format!("TalosCluster {} does not exist", self.cluster)))?;
+        let config = self.ctx.credentials.talos(&cluster).await;
+        let config = config.map_err(|e| ViewError(e.to_string()))?;
+        Ok((config, ever_listed(Some(&cluster))))
+    }
+
+    /// All that another operation can be held up by is control planes.
+    async fn control_planes(&self) -> Result<FreshMachines, ViewError> {
+        self.ctx
+            .reader
+            .machines_with_role(&self.namespace, &self.cluster, MachineRole::ControlPlane)
+            .await
+            .map_err(|e| ViewError(e.to_string()))
+    }
+}
+
+/// Whether an unsettled intent of this machine can hold up another operation: workers'
+/// calls do not touch etcd, and neither does a machine that is out of it.
+fn blocks_others(machine: &TalosMachine, intent: &Intent) -> bool {
+    machine.is_control_plane()
+        && !(intent.step == "Reset" && ichor_rules::count::leave_confirmed(machine))
+}
+
+fn unsettled(machine: &TalosMachine, intent: &Intent) -> UnsettledIntent {
+    let name = machine.metadata.name.clone().unwrap_or_default();
+    UnsettledIntent {
+        message: format!("{} on {name} (operation {})", intent.step, intent.operation),
+        machine: name,
+        step: intent.step.clone(),
+        operation: intent.operation.clone(),
+    }
+}
+
+#[async_trait]
+impl View for ClusterView<'_> {
+    async fn transitioning(&self) -> Result<Option<String>, ViewError> {
+        let read = self.read.lock().await.take();
+        let machines = match read {
+            Some(machines) => machines,
+            None => self.control_planes().await?,
+        };
+        let (config, ever_listed) = self.config.get_or_try_init(|| self.credentials()).await?;
+        let observation = etcd::observe(
+            config,
+            &machines,
+            *ever_listed,
+            None,
+            self.ctx.settings.etcd_deadline,
+        )
+        .await;
+        let approved = stable_count(machines.iter());
+        Ok(transitioning(approved, observation.members())
+            .map(|(reason, message)| format!("{reason}: {message}")))
+    }
+
+    async fn unsettled_intents(
+        &self,
+        operation: &Operation,
+        settle: bool,
+    ) -> Result<Vec<UnsettledIntent>, ViewError> {
+        let own = operation.to_string();
+        let mut left = Vec::new();
+        let mut settled = false;
+        let machines = self.control_planes().await?;
+        for machine in machines.iter() {
+            let Some(intent) = machine.status.as_ref().and_then(|s| s.intent.as_ref()) else {
+                continue;
+            };
+            if intent.operation == own || !blocks_others(machine, intent) {
+                continue;
+            }
+            if settle && settle_leave(self.ctx, machine, intent).await {
+                settled = true;
+                continue;
+            }
+            left.push(unsettled(machine, intent));
+        }
+        *self.read.lock().await = (!settled).then_some(machines);
+        Ok(left)
+    }
+
+    async fn intents_of(&self, operation: &Operation) -> Result<Vec<UnsettledIntent>, ViewError> {
+        let own = operation.to_string();
+        let machines = self
+            .ctx
+            .reader
+            .machines_of(&self.namespace, &self.cluster)
+            .await
+            .map_err(|e| ViewError(e.to_string()))?;
+        Ok(machines
+            .iter()
+            .filter_map(|m| {
+                let intent = m.status.as_ref()?.intent.as_ref()?;
+                (intent.operation == own).then(|| unsettled(m, intent))
+            })
+            .collect())
+    }
+}
+
+/// Settles another machine's leave, where its ID is gone from a survivor's list, and
+/// records that. The machine's own removal does everything else when it gets its turn.
+async fn settle_leave(ctx: &Context, machine: &TalosMachine, intent: &Intent) -> bool {
+    if !matches!(intent.step.as_str(), "LeaveEtcd" | "RemoveMember") {
+        return false;
+    }
+    let Some(id) = intent.member_id.as_deref().and_then(parse_etcd_id) else {
+        return false;
+    };
+    let key = Key::of(machine);
+    let Ok(Some(cluster)) = ctx
+        .reader
+        .get::<TalosCluster>(&key.namespace, &key.cluster)
+        .await
+    else {
+        return false;
+    };
+    let Ok(config) = ctx.credentials.talos(&cluster).await else {
+        return false;
+    };
+    let Ok(machines) = ctx.reader.machines_of(&key.namespace, &key.cluster).await else {
+        return false;
+    };
+    let observation = etcd::observe(
+        &config,
+        &machines,
+        true,
+        Some(&key.name),
+        ctx.settings.etcd_deadline,
+    )
+    .await;
+    let Some(members) = observation.members() else {
+        return false;
+    };
+    let identity = machine.identity();
+    let still_there = members.all.iter().any(|m| {
+        m.listed.id == id
+            || (m.listed.started() && Some(&m.listed.name) == identity.etcd_member_name.as_ref())
+            || m.listed
+                .peer_urls
+                .iter()
+                .any(|url| identity.etcd_peer_urls.contains(url))
+    });
+    if still_there {
+        return false;
+    }
+    let boot = intent.boot_id.clone();
+    let written = crate::cluster::status::write(&ctx.client, machine, |status| {
+        crate::procedures::remove::execute::record_left(status, boot, Some(id));
+    })
+    .await;
+    match written {
+        Ok(_) => {
+            tracing::info!(
+                machine = key.name,
+                "confirmed that the machine of another removal has left etcd"
+            );
+            true
+        }
+        Err(error) => {
+            tracing::warn!(machine = key.name, error = %error, "failed to record that the machine has left etcd");
+            false
+        }
+    }
+}

@@ -1,0 +1,407 @@
+//! Decides the next configuration step for a machine from a snapshot, without any I/O.
+
+use std::time::Duration;
+
+use ichor_api::conditions::ConfigurationReason as Reason;
+use ichor_api::machine::{ConfigurationEntry, EntryState};
+use ichor_machine_config::{Effect, Plan, Trial, title};
+use ichor_rules::deletion::list;
+
+use crate::cluster::facts::IntentFacts;
+use crate::engine::minutes;
+
+const SETTLING: &str = "waiting for the patches to stay unchanged for spec.configuration.settle of the TalosCluster (default: 2 minutes, or 15 after the last patch is deleted)";
+
+/// Everything that one pass decides by.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Snapshot {
+    /// What is on record of the machine.
+    pub recorded: Vec<ConfigurationEntry>,
+    /// Whether the status lacks a fact, such as a new boot or a pending change.
+    pub is_outdated: bool,
+    /// Whether a boot-time change is being reverted, which does not wait for health.
+    pub is_reverting: bool,
+    /// Whether a boot-time change may not be staged yet.
+    pub is_held: bool,
+    /// What it needs, or why that cannot be told.
+    pub plan: Result<Plan, String>,
+    /// Whether the patches have said the same for long enough.
+    pub settled: bool,
+    /// An unsettled call to the machine, and whether it is this one's.
+    pub intent: Option<(IntentFacts, bool)>,
+    /// Why it is given nothing now.
+    pub blocked: Option<String>,
+    /// What Talos said of this very configuration a while ago.
+    pub refused: Option<String>,
+    pub lock_held: bool,
+    /// What is wrong with the machine.
+    pub well: Result<(), String>,
+    /// How long it has not been well since it was given something, and how long it may be.
+    pub waited: Duration,
+    pub patience: Duration,
+    /// For how long it is still watched: the first machine that has an entry, and each that tries one.
+    pub watched: Duration,
+}
+
+/// What a pass does.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Nothing more.
+    Done,
+    /// Write down how far it has come.
+    Record(Vec<ConfigurationEntry>),
+    /// Store the new facts before acting on them.
+    UpdateRecord,
+    AcquireLock,
+    Send,
+    /// What became of the call is known.
+    Settle,
+    /// It goes on by itself, and keeps the lock.
+    Wait(String),
+    /// It stands still, without the lock.
+    Stand(Reason, String),
+}
+
+/// Decides what this pass does.
+pub fn next(s: &Snapshot) -> Step {
+    let given = s.recorded.iter().any(ConfigurationEntry::is_open);
+    let ill = |why: &str| {
+        if s.waited < s.patience {
+            return Step::Wait(format!(
+                "waiting for the machine to become healthy after a configuration change: {why}"
+            ));
+        }
+        let open = s
+            .recorded
+            .iter()
+            .filter(|entry| entry.is_open() && !entry.patch.is_empty());
+        let open: Vec<String> = open
+            .map(|entry| format!("{} (patch {})", title(&entry.map, &entry.key), entry.patch))
+            .collect();
+        let message = if open.is_empty() {
+            format!(
+                "the machine is still unhealthy after a change was removed: {why}. Repair the machine; the rollout then continues"
+            )
+        } else {
+            format!(
+                "the machine is unhealthy after applying {}: {why}. The rollout is stopped. Fix or delete the patch; Ichor updates the machine as soon as it is reachable",
+                list(&open)
+            )
+        };
+        Step::Stand(Reason::NotWell, message)
+    };
+    if s.is_outdated {
+        return Step::UpdateRecord;
+    }
+    // An unsettled call comes first: the lock is nobody else's until then.
+    if let Some((intent, ours)) = &s.intent {
+        // A change can cut off its own sender, whose pod then lives on as the standby. Waiting for
+        // that pod would hold the lock forever, and its permit expired minutes ago.
+        let over = intent.settle_due;
+        return if !ours {
+            let why =
+                "waiting for the outcome of a request that another operation sent to this machine";
+            Step::Stand(Reason::Waiting, why.to_owned())
+        } else if intent.never_sent
+            || intent.accepted
+            || over
+            || s.plan.as_ref().is_ok_and(|plan| plan.arrived)
+        {
+            Step::Settle
+        } else {
+            Step::Wait(
+                "the configuration request got no response; checking whether Talos applied it"
+                    .to_owned(),
+            )
+        };
+    }
+    let plan = match &s.plan {
+        Ok(plan) => plan,
+        Err(why) if given => return ill(why),
+        Err(why) if s.well.is_ok() => return Step::Stand(Reason::Conflict, why.clone()),
+        Err(why) => {
+            return Step::Stand(
+                Reason::Waiting,
+                format!("cannot check or apply patches: {why}"),
+            );
+        }
+    };
+    if let Some(why) = s.refused.as_ref().filter(|_| plan.trial != Trial::None) {
+        return Step::Stand(Reason::Refused, why.clone());
+    }
+    match plan.trial {
+        Trial::None => {}
+        Trial::Over if s.lock_held => return Step::Send,
+        Trial::Over => return Step::AcquireLock,
+        Trial::Runs => {
+            return match &s.well {
+                Err(why) if s.waited >= s.patience => {
+                    let message = format!(
+                        "the machine is unhealthy during a trial ({why}), and a configuration change outside Ichor canceled the automatic rollback. Reboot the machine to restore the previous configuration"
+                    );
+                    Step::Stand(Reason::NotWell, message)
+                }
+                Err(why) => Step::Wait(format!(
+                    "trial in progress; the change is reverted unless the machine becomes healthy: {why}"
+                )),
+                Ok(()) if !s.watched.is_zero() => {
+                    let why = "trial in progress; the change becomes permanent if the machine stays healthy";
+                    Step::Wait(why.to_owned())
+                }
+                // If this comes too late, it is tried again.
+                Ok(()) if plan.entries != s.recorded => Step::Record(plan.entries.clone()),
+                Ok(()) if s.lock_held => Step::Send,
+                Ok(()) => Step::AcquireLock,
+            };
+        }
+    }
+    let in_plan = |own: &ConfigurationEntry, is_so: fn(&ConfigurationEntry) -> bool| {
+        // Taken back, an entry keeps its value.
+        let is_same = |new: &ConfigurationEntry| {
+            new.is_of(own) && new.value == own.value && new.patch.is_empty() == own.patch.is_empty()
+        };
+        plan.entries.iter().any(|new| is_same(new) && is_so(new))
+    };
+    let went_back = |own: &ConfigurationEntry| {
+        own.state == EntryState::Tried && in_plan(own, ConfigurationEntry::is_open)
+    };
+    if s.recorded.iter().any(went_back) {
+        // What can be had at once may be what makes it well.
+        if let Err(why) = &s.well
+            && plan.effect != Effect::Live
+            && !s.is_reverting
+        {
+            return ill(why);
+        }
+        let mut entries = s.recorded.clone();
+        for own in &mut entries {
+            if went_back(own) {
+                // Even if no agent saw the trial: the change itself may have stopped the agents.
+                own.state = EntryState::Failed;
+            }
+        }
+        return Step::Record(entries);
+    }
+    // What is sent at once may be what makes it well; with anything later this would count as good.
+    let has_arrived = |own: &ConfigurationEntry| {
+        own.is_open() && in_plan(own, |new| new.state == EntryState::Applied)
+    };
+    let is_judged = match plan.text {
+        None => given,
+        Some(_) => plan.effect != Effect::Live && s.recorded.iter().any(has_arrived),
+    };
+    if is_judged && !s.is_reverting {
+        match &s.well {
+            Err(why) => return ill(why),
+            Ok(()) if !s.watched.is_zero() => {
+                let why = "configuration applied; monitoring the machine's health before the rollout continues";
+                return Step::Wait(why.to_owned());
+            }
+            Ok(()) => {}
+        }
+    }
+    if plan.text.is_some() {
+        return if !s.settled {
+            Step::Stand(Reason::Waiting, SETTLING.to_owned())
+        } else if let Some(why) = &s.refused {
+            let message = format!(
+                "{why}. The rollout is stopped, and is retried every {} or when the patch changes",
+                minutes(s.patience)
+            );
+            Step::Stand(Reason::Refused, message)
+        } else if let Some(why) = &s.blocked {
+            Step::Stand(Reason::Waiting, why.clone())
+        } else if s.lock_held {
+            Step::Send
+        } else {
+            Step::AcquireLock
+        };
+    }
+    if plan.entries != s.recorded {
+        Step::Record(plan.entries.clone())
+    } else if s.is_held && !s.settled {
+        Step::Stand(Reason::Waiting, SETTLING.to_owned())
+    } else {
+        Step::Done
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn entry(state: EntryState) -> ConfigurationEntry {
+        ConfigurationEntry {
+            map: "machine.sysctls".to_owned(),
+            key: "a".to_owned(),
+            value: "1".to_owned(),
+            before: None,
+            replaces: Vec::new(),
+            found: None,
+            patch: "p".to_owned(),
+            state,
+            previous: None,
+            boot_id: None,
+        }
+    }
+
+    /// A machine that lacks an entry.
+    fn lacks() -> Snapshot {
+        Snapshot {
+            recorded: Vec::new(),
+            is_outdated: false,
+            is_reverting: false,
+            is_held: false,
+            plan: Ok(Plan {
+                entries: vec![entry(EntryState::Sending)],
+                text: Some("machine: {}".to_owned()),
+                effect: Effect::Live,
+                trial: Trial::None,
+                arrived: true,
+            }),
+            settled: true,
+            intent: None,
+            blocked: None,
+            refused: None,
+            lock_held: true,
+            well: Ok(()),
+            waited: Duration::ZERO,
+            patience: Duration::from_secs(900),
+            watched: Duration::ZERO,
+        }
+    }
+
+    /// The same once it has it.
+    fn has() -> Snapshot {
+        Snapshot {
+            recorded: vec![entry(EntryState::Sending)],
+            plan: Ok(Plan {
+                entries: vec![entry(EntryState::Applied)],
+                text: None,
+                effect: Effect::Live,
+                trial: Trial::None,
+                arrived: true,
+            }),
+            ..lacks()
+        }
+    }
+
+    #[test]
+    fn it_is_given_under_the_lock_and_only_when_nothing_stands_in_the_way() {
+        assert_eq!(next(&lacks()), Step::Send);
+        let free = Snapshot {
+            lock_held: false,
+            ..lacks()
+        };
+        assert_eq!(next(&free), Step::AcquireLock);
+        let early = Snapshot {
+            settled: false,
+            ..lacks()
+        };
+        let blocked = Snapshot {
+            blocked: Some("worker-1 is not well".to_owned()),
+            ..lacks()
+        };
+        for still in [early, blocked] {
+            assert!(matches!(next(&still), Step::Stand(Reason::Waiting, _)));
+        }
+    }
+
+    #[test]
+    fn what_is_tried_is_kept_where_the_machine_is_well_and_else_no_more_tried() {
+        let tries = Snapshot {
+            recorded: vec![entry(EntryState::Tried)],
+            plan: Ok(Plan {
+                trial: Trial::Runs,
+                ..lacks().plan.unwrap()
+            }),
+            ..lacks()
+        };
+        assert_eq!(next(&tries), Step::Record(vec![entry(EntryState::Sending)]));
+        let kept = Snapshot {
+            recorded: vec![entry(EntryState::Sending)],
+            ..tries.clone()
+        };
+        assert_eq!(next(&kept), Step::Send);
+        let early = Snapshot {
+            watched: Duration::from_secs(1),
+            ..tries.clone()
+        };
+        let ill = Snapshot {
+            well: Err("kube-apiserver not ready".to_owned()),
+            ..tries.clone()
+        };
+        for waits in [early, ill.clone()] {
+            assert!(matches!(next(&waits), Step::Wait(_)));
+        }
+        // It went back.
+        let back = Plan {
+            entries: vec![entry(EntryState::Tried)],
+            effect: Effect::Tried,
+            ..lacks().plan.unwrap()
+        };
+        let back = |of: Snapshot| Snapshot {
+            plan: Ok(back.clone()),
+            ..of
+        };
+        assert!(matches!(next(&back(ill)), Step::Wait(_)));
+        let failed = vec![entry(EntryState::Failed)];
+        assert_eq!(next(&back(tries)), Step::Record(failed));
+    }
+
+    #[test]
+    fn an_overdue_call_is_settled_although_its_sender_is_still_running() {
+        let intent = IntentFacts {
+            call: crate::cluster::facts::IntentCall::Other,
+            member_id: None,
+            node_id: None,
+            boot_id: None,
+            never_sent: false,
+            accepted: false,
+            locked: false,
+            seen_stopping: false,
+            reboots: false,
+            settle_due: true,
+            sender_may_live: true,
+        };
+        let step = |state| {
+            next(&Snapshot {
+                recorded: vec![entry(state)],
+                intent: Some((intent.clone(), true)),
+                plan: Ok(Plan {
+                    arrived: false,
+                    ..lacks().plan.unwrap()
+                }),
+                ..lacks()
+            })
+        };
+        assert_eq!(step(EntryState::Tried), Step::Settle);
+        assert_eq!(step(EntryState::Sending), Step::Settle);
+    }
+
+    #[test]
+    fn an_entry_counts_only_once_its_machine_is_well_again() {
+        assert_eq!(next(&has()), Step::Record(vec![entry(EntryState::Applied)]));
+        let first = Snapshot {
+            watched: Duration::from_secs(1),
+            ..has()
+        };
+        assert!(matches!(next(&first), Step::Wait(_)));
+        let ill = Snapshot {
+            well: Err("its Node is not Ready".to_owned()),
+            ..has()
+        };
+        let silent = Snapshot {
+            plan: Err("its Talos API does not answer".to_owned()),
+            ..ill.clone()
+        };
+        for ill in [ill, silent] {
+            assert!(matches!(next(&ill), Step::Wait(_)));
+            let late = Snapshot {
+                waited: Duration::from_secs(900),
+                ..ill
+            };
+            assert!(matches!(next(&late), Step::Stand(Reason::NotWell, _)));
+        }
+    }
+}

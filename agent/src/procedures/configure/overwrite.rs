@@ -1,0 +1,73 @@
+//! Preserves a configuration that another client wrote just before the agent replaced it.
+//!
+//! Talos has no conditional write, so the agent detects such a write afterwards and applies it again
+//! together with the patches. Until then it is stored, encrypted, in the machine's status.
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use ichor_api::TalosMachine;
+use ichor_machine_config::Seal as _;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+
+use crate::runtime::seal::Key;
+
+/// A longer value could make the TalosMachine too large for etcd.
+const STORED_LIMIT: usize = 512 * 1024;
+
+/// Another client's configuration, which the agent has overwritten.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Overwritten {
+    /// The digest of the machine's UID and the configuration that the agent wrote.
+    by: String,
+    text: String,
+}
+
+impl std::fmt::Debug for Overwritten {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        // The text contains the cluster's keys.
+        f.debug_struct("Overwritten").finish_non_exhaustive()
+    }
+}
+
+impl Overwritten {
+    pub fn new(machine: &TalosMachine, ours: &str, text: String) -> Self {
+        Self {
+            by: digest(machine, ours),
+            text,
+        }
+    }
+
+    /// The text to restore, unless the machine's configuration has been replaced again.
+    pub fn text(&self, machine: &TalosMachine, persistent: &str) -> Option<&str> {
+        (self.by == digest(machine, persistent)).then_some(self.text.as_str())
+    }
+
+    /// The value for `status.overwrittenConfiguration`.
+    pub fn encrypt(&self, key: &Key) -> Option<String> {
+        Some(key.seal(&serde_json::to_string(self).ok()?)).filter(|s| s.len() <= STORED_LIMIT)
+    }
+
+    pub fn decrypt(stored: &str, key: &Key) -> Option<Self> {
+        serde_json::from_str(&key.open(stored)?).ok()
+    }
+}
+
+/// The encrypted configuration in the status of `machine`.
+pub(super) fn stored(machine: &TalosMachine) -> Option<&str> {
+    machine
+        .status
+        .as_ref()?
+        .overwritten_configuration
+        .as_deref()
+}
+
+fn digest(machine: &TalosMachine, configuration: &str) -> String {
+    let uid = machine.metadata.uid.as_deref().unwrap_or_default();
+    BASE64_STANDARD.encode(
+        Sha256::new()
+            .chain_update(uid)
+            .chain_update(configuration)
+            .finalize(),
+    )
+}

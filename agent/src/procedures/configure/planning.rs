@@ -1,0 +1,209 @@
+//! Reads a machine's configuration from Talos, and plans the change that it may receive now.
+
+use ichor_api::machine::{ConfigurationEntry, EntryState};
+use ichor_api::{TalosMachine, names};
+use ichor_machine_config::boot::{self, Hold, Reboots};
+use ichor_machine_config::{
+    Effect, Plan, Trial, Wanted, hidden, is_in_between, is_of, is_sealed, is_secret, on_record,
+    plan, title, undecryptable,
+};
+use ichor_rules::deletion::list;
+use ichor_talos::{CallError, TalosClient};
+
+use super::overwrite::Overwritten;
+use super::record::{Record, Warning};
+use super::state::State;
+use crate::runtime::seal::Key;
+
+/// Why no plan could be made.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum PlanError {
+    #[error("failed to read the machine configuration: {0}")]
+    Read(#[from] CallError),
+    #[error("the machine configuration is not valid YAML")]
+    Invalid,
+    #[error("{0}")]
+    Unsupported(String),
+}
+
+/// The inputs of a plan.
+pub(super) struct Planner<'a> {
+    pub machine: &'a TalosMachine,
+    pub all: &'a [&'a TalosMachine],
+    pub recorded: &'a [ConfigurationEntry],
+    pub wanted: &'a Wanted,
+    pub reboots: &'a Reboots,
+    /// Without the key, documents that contain secrets are left as they are.
+    pub key: Option<&'a Key>,
+    pub settled: bool,
+}
+
+/// A plan, with the facts that were found while making it.
+pub(super) struct Planned {
+    pub plan: Plan,
+    /// The persistent configuration as Talos returned it.
+    pub persistent: String,
+    /// The configuration that the plan edits.
+    pub base: String,
+    /// Another client has staged a change or is running a trial.
+    pub is_contended: bool,
+    pub hold: Option<Hold>,
+    pub warning: Option<Warning>,
+}
+
+impl Planner<'_> {
+    /// Plans for the machine behind `talos`, and updates `record` with what it finds.
+    pub async fn run(
+        &self,
+        talos: &TalosClient,
+        boot_id: &str,
+        state: &mut State,
+        record: &mut Record,
+    ) -> Result<Planned, PlanError> {
+        let (active, persistent) = talos.configurations().await?;
+        // Talos reports a persistent configuration only after the first write since a boot.
+        let is_written = persistent.is_some();
+        let persistent = persistent.unwrap_or_else(|| active.clone());
+        let theirs = self.overwritten(&persistent, state, record);
+        let hide = |text: &str| match self.key {
+            Some(key) => hidden(text, key).ok_or(PlanError::Invalid),
+            None => Ok(text.to_owned()),
+        };
+        let base = hide(theirs.as_ref().unwrap_or(&persistent))?;
+        let active = if active == persistent {
+            base.clone()
+        } else {
+            hide(&active)?
+        };
+        let is_contended = (!is_written && talos.has_changed().await.unwrap_or(true))
+            || is_in_between(&active, &base, self.recorded);
+
+        let (recorded, skipped) = self.split(self.recorded);
+        let mut wanted = self.wanted.clone();
+        wanted.retain(|_, (value, _)| self.key.is_some() || !is_sealed(value));
+        let plan_for = |wanted: &Wanted| {
+            plan(&recorded, wanted, &active, &base, boot_id).map_err(PlanError::Unsupported)
+        };
+        let mut plan = plan_for(&wanted)?;
+        let (mut hold, mut warning) = (None, None);
+        if let Some(observed) = boot::observe(&self.split(&record.entries).0, &base, boot_id) {
+            record.entries = [observed, skipped.clone()].concat();
+        } else if plan.trial == Trial::None {
+            let mut gated =
+                boot::gate(&wanted, &plan.entries, self.machine, self.all, self.reboots);
+            if gated.hold.is_some() {
+                plan = plan_for(&gated.wanted)?;
+            }
+            if self.settled {
+                warning = self.forget_undecryptable(&gated.wanted, record);
+            } else {
+                gated
+                    .pending
+                    .retain(|change| record.pending.contains(change));
+            }
+            (record.pending, hold) = (gated.pending, gated.hold);
+        }
+        plan.entries.extend(skipped);
+
+        if plan.effect == Effect::Tried && (theirs.is_some() || !is_written) {
+            // First write the configuration to which a failed trial returns.
+            plan.effect = if theirs.is_some() {
+                Effect::Live
+            } else {
+                Effect::AtBoot
+            };
+            (plan.text, plan.arrived) = (Some(base.clone()), false);
+            plan.entries = self.recorded.to_vec();
+        } else if theirs.is_some() {
+            plan.text.get_or_insert_with(|| base.clone());
+        }
+        Ok(Planned {
+            plan,
+            persistent,
+            base,
+            is_contended,
+            hold,
+            warning,
+        })
+    }
+
+    /// Splits `entries` into those that can be planned and those that need the missing key.
+    fn split(
+        &self,
+        entries: &[ConfigurationEntry],
+    ) -> (Vec<ConfigurationEntry>, Vec<ConfigurationEntry>) {
+        entries
+            .iter()
+            .cloned()
+            .partition(|own| self.key.is_some() || !is_secret(own))
+    }
+
+    /// Another client's configuration that still has to be restored.
+    fn overwritten(
+        &self,
+        persistent: &str,
+        state: &mut State,
+        record: &mut Record,
+    ) -> Option<String> {
+        let stored = || Overwritten::decrypt(record.overwritten.as_ref()?, self.key?);
+        let known = state.overwritten.take().or_else(stored);
+        state.overwritten = known.filter(|known| known.text(self.machine, persistent).is_some());
+        if let Some(key) = self.key {
+            record.overwritten = state
+                .overwritten
+                .as_ref()
+                .and_then(|known| known.encrypt(key));
+        }
+        Some(
+            state
+                .overwritten
+                .as_ref()?
+                .text(self.machine, persistent)?
+                .to_owned(),
+        )
+    }
+
+    /// Stops managing documents that would otherwise block every later change.
+    fn forget_undecryptable(&self, wanted: &Wanted, record: &mut Record) -> Option<Warning> {
+        let lost = undecryptable(self.recorded, wanted, self.key?);
+        record
+            .entries
+            .retain(|own| !lost.iter().any(|lost| lost.is_of(own)));
+        let titles: Vec<_> = lost.iter().map(|own| title(&own.map, &own.key)).collect();
+        (!lost.is_empty()).then(|| Warning {
+            reason: "PreviousValueLost",
+            note: format!(
+                "cannot restore {}: the recorded value was encrypted with a key that Secret ichor-records no longer contains. The machine keeps its current value. To change it: talosctl edit machineconfig",
+                list(&titles)
+            ),
+        })
+    }
+}
+
+/// The record of `machine`, without the conflicts that an administrator has agreed to overwrite.
+pub(super) fn without_waived_conflicts(
+    machine: &TalosMachine,
+    wanted: &Wanted,
+) -> Vec<ConfigurationEntry> {
+    let mut entries = on_record(machine).to_vec();
+    let conflict = machine.conflict();
+    if conflict.is_none()
+        || conflict.as_deref() != machine.annotation(names::OVERWRITE_CONFIGURATION)
+    {
+        return entries;
+    }
+    for own in &mut entries {
+        let is_wanted = wanted.keys().any(|entry| is_of(own, entry));
+        // The edited document contains our values, so it must not become the original value.
+        if is_wanted
+            && own.state == EntryState::Conflict
+            && own.is_document()
+            && own.found.is_some()
+        {
+            own.state = EntryState::Sending;
+            own.replaces.extend(own.found.take());
+        }
+    }
+    entries.retain(|own| own.state != EntryState::Conflict);
+    entries
+}

@@ -1,0 +1,218 @@
+//! Builds the reason and message of a TalosMachine's `ConfigApplied` condition.
+
+use ichor_api::common::{find_condition, set_condition};
+use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason as Reason};
+use ichor_api::machine::{BootChange, ConfigurationEntry, EntryState, TalosMachineStatus};
+use ichor_api::{ConditionStatus, TalosMachine};
+use ichor_machine_config::boot::{self, Hold};
+use ichor_machine_config::title;
+use ichor_rules::deletion::list;
+use ichor_rules::shell::Command;
+use jiff::Timestamp;
+use kube::ResourceExt as _;
+
+use crate::cluster::status::write;
+use crate::engine::PassError;
+use crate::rollout::order::told;
+use crate::runtime::context::Context;
+
+/// Why a machine does not receive some of its patches' values.
+pub(super) struct Withheld {
+    /// Why boot-time changes are not staged.
+    pub hold: Option<Hold>,
+    /// Describes a boot that has failed with one of the values.
+    pub reverted: Option<String>,
+    /// A value has failed its trial on another machine.
+    pub by_trial: bool,
+}
+
+pub(super) fn titles(changes: &[BootChange]) -> String {
+    list(
+        &changes
+            .iter()
+            .map(|c| title(&c.map, &c.key))
+            .collect::<Vec<_>>(),
+    )
+}
+
+pub(super) fn command(words: &'static str, machine: &TalosMachine) -> Command {
+    Command::new(words)
+        .arg(machine.name_any())
+        .namespace(machine.namespace().unwrap_or_default())
+}
+
+/// The message of a machine that is queued behind `first`.
+pub(super) fn waits_for(first: &TalosMachine) -> String {
+    let (name, why) = (first.name_any(), command("kubectl ichor why", first));
+    match told(first) {
+        Some(Reason::NotWell | Reason::Reverted) => format!(
+            "rollout blocked: {name} is unhealthy after a configuration change. For details: {why}"
+        ),
+        Some(Reason::Refused) => {
+            format!("rollout blocked: the configuration was rejected on {name}. For details: {why}")
+        }
+        _ => format!("waiting for {name} to pass its health check after a configuration change"),
+    }
+}
+
+/// Describes the failed boot of `machine`, if it had one.
+pub(crate) fn reverted(machine: &TalosMachine) -> Option<String> {
+    let failure = machine.boot_failure()?;
+    let next = match &failure.operation {
+        _ if failure.reverted => format!(
+            "The change was reverted and its rollout is stopped. Fix the patch, or retry the same value: {}",
+            command("kubectl ichor resume", machine)
+        ),
+        Some(operation) => format!(
+            "The previous configuration is staged, and TalosOperation {operation} reboots the machine. If that operation has failed or was deleted: {}",
+            command("kubectl ichor reboot", machine)
+        ),
+        None => "Ichor is restoring the previous configuration and will reboot the machine once"
+            .to_owned(),
+    };
+    Some(format!(
+        "{} was unhealthy after booting with a change to {}: {}. {next}",
+        machine.name_any(),
+        titles(&failure.changes),
+        failure.cause
+    ))
+}
+
+/// The condition of a machine with the record `entries` and nothing to receive now.
+pub(super) fn verdict(
+    entries: &[ConfigurationEntry],
+    machine: &TalosMachine,
+    withheld: &Withheld,
+) -> (Reason, String) {
+    let of = |state| entries.iter().find(|entry| entry.state == state);
+    if let Some(message) = reverted(machine).filter(|_| boot::is_reverting(machine)) {
+        return (Reason::Reverted, message);
+    }
+    if entries.iter().any(ConfigurationEntry::is_open) {
+        return (
+            Reason::Sending,
+            "configuration sent; checking the machine's health".to_owned(),
+        );
+    }
+    let refused = of(EntryState::Failed).or(of(EntryState::Conflict));
+    if let Some(refused) = refused.and_then(|entry| refusal(entry, machine)) {
+        return refused;
+    }
+    if let Some(message) = &withheld.reverted {
+        return (Reason::Reverted, message.clone());
+    }
+    let pending = machine.pending_boot_changes();
+    if let Some(hold) = withheld.hold.as_ref().filter(|_| !pending.is_empty()) {
+        let when = match hold {
+            Hold::Canary(first) | Hold::RebootsFirst(first) => {
+                format!("after {first} has rebooted and is healthy")
+            }
+            Hold::NoRedundancy => "once the cluster has three control planes, because etcd would not survive a failed boot. Add a control plane".to_owned(),
+Hold::SoleControlPlane => format!(
+                "only during an authorized reboot, because this is the only control plane: {}",
+                command("kubectl ichor reboot", machine).words("--override")
+            ),
+        };
+        return (
+            Reason::RebootPending,
+            format!(
+                "reboot required to change {}. The change will be staged {when}",
+                titles(pending)
+            ),
+        );
+    }
+    if let Some(entry) = of(EntryState::Staged).or(of(EntryState::TakenBack)) {
+        return (
+            Reason::RebootPending,
+            format!(
+                "the change to {} is staged; reboot required",
+                title(&entry.map, &entry.key)
+            ),
+        );
+    }
+    let except = if withheld.by_trial {
+        ", except for changes that failed on another machine"
+    } else {
+        ""
+    };
+    (Reason::Applied, format!("all patches are applied{except}"))
+}
+
+/// Why `machine` does not have `entry`, if that needs an administrator.
+pub(crate) fn refusal(
+    entry: &ConfigurationEntry,
+    machine: &TalosMachine,
+) -> Option<(Reason, String)> {
+    let (title, patch) = (title(&entry.map, &entry.key), &entry.patch);
+    match entry.state {
+        EntryState::Failed if patch.is_empty() => Some((
+            Reason::Refused,
+            format!(
+                "the removal of {title} was reverted because the machine did not stay healthy. Add the document to a patch again, or remove it with talosctl edit machineconfig"
+            ),
+        )),
+        EntryState::Failed => {
+            let others = if entry.is_document() {
+                " or any other patch that sets this document"
+            } else {
+                ""
+            };
+            Some((
+                Reason::Refused,
+                format!(
+                    "the trial of {title} was reverted because the machine did not stay healthy, and the rollout is stopped. Fix TalosConfigPatch {patch}{others}. To retry the same value, delete the patch and create it again after this message clears"
+                ),
+            ))
+        }
+        EntryState::Conflict => Some((
+            Reason::Conflict,
+            format!(
+                "{title} was changed outside Ichor. Remove the entry from TalosConfigPatch {patch} to keep that change, or overwrite it: {}",
+                command("kubectl ichor config apply", machine)
+            ),
+        )),
+        _ => None,
+    }
+}
+
+pub(super) async fn say(
+    ctx: &Context,
+    machine: &TalosMachine,
+    reason: Reason,
+    message: &str,
+) -> Result<(), PassError> {
+    let generation = machine.metadata.generation;
+    write(&ctx.client, machine, |status| {
+        set(status, generation, reason, message);
+    })
+    .await?;
+    Ok(())
+}
+
+pub(super) fn set(
+    status: &mut TalosMachineStatus,
+    generation: Option<i64>,
+    reason: Reason,
+    message: &str,
+) {
+    let so: ConditionStatus = (reason == Reason::Applied).into();
+    // A person's yes to overwrite what somebody else has set names this time, and holds while it waits.
+    let waits = reason != Reason::Sending
+        && status
+            .configuration
+            .iter()
+            .any(|own| own.state == EntryState::Conflict);
+    let told = find_condition(&status.conditions, CONFIG_APPLIED);
+    let told = told.filter(|told| waits && told.status == so);
+    let since = told.map_or_else(Timestamp::now, |told| told.last_transition_time.0);
+    let all = &mut status.conditions;
+    set_condition(
+        all,
+        CONFIG_APPLIED,
+        so,
+        reason.as_str(),
+        message,
+        generation,
+        since,
+    );
+}

@@ -1,0 +1,56 @@
+//! The in-memory state of one machine's configuration. After a restart, every wait starts again.
+
+use std::time::Duration;
+
+use super::overwrite::Overwritten;
+use crate::runtime::timers::Watches;
+
+/// Conditions whose duration is measured.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Timer {
+    /// A change has been sent and is being monitored.
+    Monitored,
+    /// The machine is unhealthy after a change.
+    Unhealthy,
+    /// A trial is running.
+    Trial,
+    TrialHealthy,
+    TrialUnhealthy,
+    /// The machine has booted with a change, and its health is observable.
+    Booted,
+    /// A reboot is waiting for changes to be staged.
+    Staging,
+}
+
+/// The state that is kept between reconciles.
+#[derive(Debug)]
+pub struct State {
+    pub(super) timers: Watches<Timer>,
+    /// A hash of the wanted values, and the time of their last change.
+    pub(super) settled: Option<(u64, Duration)>,
+    /// The configuration that Talos rejected, when, and why.
+    pub(super) refused: Option<(String, Duration, String)>,
+    /// A concurrent write that has to be restored. Also stored in the machine's status.
+    pub(super) overwritten: Option<Overwritten>,
+    /// A trial whose response was lost was seen not to be running before its timeout.
+    pub(super) untried: bool,
+    /// A healthy trial is being repeated because it could not be confirmed in time.
+    pub(super) was_late: bool,
+    /// The machine's name servers responded before the trial.
+    pub(super) finds_names: bool,
+}
+
+impl State {
+    /// Timers restart if two observations are more than `gap` apart.
+    pub fn new(gap: Duration) -> Self {
+        Self {
+            timers: Watches::new(gap),
+            settled: None,
+            refused: None,
+            overwritten: None,
+            untried: false,
+            was_late: false,
+            finds_names: true,
+        }
+    }
+}

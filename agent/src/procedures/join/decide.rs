@@ -1,0 +1,125 @@
+//! Chooses the next step of a join from the gathered facts. Does no I/O.
+
+use std::time::Duration;
+
+use ichor_api::conditions::JoiningReason;
+use ichor_rules::text::{count, printable};
+
+use crate::cluster::facts::IntentFacts;
+
+/// Who answers at the machine's address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Found {
+    /// A machine in maintenance mode that shows this fingerprint.
+    Waits { fingerprint: String },
+    /// The machine, with the cluster's keys; whether it has all that it joined for.
+    Joined { complete: bool },
+    /// Nobody who can be understood.
+    Silent { why: String },
+}
+
+/// Everything that one pass decides by.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Snapshot {
+    /// Whether `spec.join` asks for it.
+    pub asked: bool,
+    pub found: Found,
+    /// Whether it was given its configuration before, as far as is on record.
+    pub given: bool,
+    /// An unsettled call to the machine, and whether it is this join's.
+    pub intent: Option<(IntentFacts, bool)>,
+    /// Why it is not given its configuration now.
+    pub refused: Option<(JoiningReason, String)>,
+    pub lock_held: bool,
+    /// How long it has been on its way since it was given its configuration, and how long it may be.
+    pub waited: Duration,
+    pub patience: Duration,
+}
+
+/// What a pass does.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Nothing, or nothing more.
+    Done,
+    AcquireLock,
+    Send,
+    /// What became of the call is known.
+    Settle {
+        why: &'static str,
+    },
+    /// It goes on by itself, and keeps the lock.
+    Wait {
+        reason: JoiningReason,
+        message: String,
+    },
+    /// It stands still, without the lock.
+    Stand {
+        reason: JoiningReason,
+        message: String,
+    },
+}
+
+/// Decides what this pass does.
+pub fn next(s: &Snapshot) -> Step {
+    let late = s.waited >= s.patience;
+    let minutes = count(s.patience.as_secs().div_ceil(60), "minute");
+    if let Some((intent, ours)) = &s.intent {
+        if !ours {
+            return Step::Stand {
+                reason: JoiningReason::OutcomeUnknown,
+                message:
+                    "waiting for the result of another operation's Talos API call to this machine"
+                        .to_owned(),
+            };
+        }
+        let nothing_comes = intent.settle_due && !intent.sender_may_live;
+        let why = match &s.found {
+            _ if intent.never_sent => "the configuration was never sent",
+            Found::Joined { .. } => "the machine runs with its configuration",
+            Found::Waits { .. } if nothing_comes => "the machine did not apply its configuration",
+            Found::Silent { .. } if late => "the machine is still unreachable",
+            _ => return starting(),
+        };
+        return Step::Settle { why };
+    }
+    match &s.found {
+        Found::Joined { complete: true } => Step::Done,
+        Found::Joined { .. } if late => Step::Stand {
+            reason: JoiningReason::TakesLong,
+            message: format!(
+                "configuration applied, but after {minutes} the machine has not finished booting or has not become an etcd voter. The agent keeps waiting. Check the machine's console"
+            ),
+        },
+        Found::Joined { .. } => Step::Wait {
+            reason: JoiningReason::CatchingUp,
+            message:
+                "configuration applied; waiting for the machine to start and, on a control plane, for its etcd member and API server"
+                    .to_owned(),
+        },
+        Found::Silent { .. } if !s.given => Step::Done,
+        Found::Silent { .. } if !late => starting(),
+        Found::Silent { why } => Step::Stand {
+            reason: JoiningReason::TakesLong,
+            message: format!(
+                "configuration applied, but the machine's Talos API is still unreachable after {minutes}: {}. Check the machine's console. The join restarts if the machine returns to maintenance mode",
+                printable(why)
+            ),
+        },
+        Found::Waits { .. } if !s.asked => Step::Done,
+        Found::Waits { .. } => match &s.refused {
+            Some((reason, message)) => Step::Stand {
+                reason: *reason,
+                message: message.clone(),
+            },
+            None if !s.lock_held => Step::AcquireLock,
+            None => Step::Send,
+        },
+    }
+}
+
+fn starting() -> Step {
+    Step::Wait {
+        reason: JoiningReason::Starting,
+        message: "configuration sent; waiting for the machine to install Talos and boot".to_owned(),
+    }
+}

@@ -1,0 +1,128 @@
+//! Unit tests for the choice of the next join step.
+
+use std::time::Duration;
+
+use ichor_api::conditions::JoiningReason;
+
+use super::decide::{Found, Snapshot, Step, next};
+use crate::cluster::facts::{IntentCall, IntentFacts};
+
+const PATIENCE: Duration = Duration::from_secs(900);
+
+fn waits(fingerprint: &str) -> Found {
+    Found::Waits {
+        fingerprint: fingerprint.to_owned(),
+    }
+}
+
+fn intent(change: impl FnOnce(&mut IntentFacts)) -> (IntentFacts, bool) {
+    let mut intent = IntentFacts {
+        call: IntentCall::Other,
+        member_id: None,
+        node_id: None,
+        boot_id: Some("one".to_owned()),
+        never_sent: false,
+        accepted: true,
+        locked: false,
+        seen_stopping: false,
+        reboots: false,
+        settle_due: false,
+        sender_may_live: false,
+    };
+    change(&mut intent);
+    (intent, true)
+}
+
+fn snapshot(change: impl FnOnce(&mut Snapshot)) -> Snapshot {
+    let mut s = Snapshot {
+        asked: true,
+        found: waits("one"),
+        given: true,
+        intent: None,
+        refused: None,
+        lock_held: true,
+        waited: Duration::ZERO,
+        patience: PATIENCE,
+    };
+    change(&mut s);
+    s
+}
+
+#[test]
+fn it_is_sent_once_under_the_lock_and_only_where_it_is_asked_for() {
+    assert_eq!(next(&snapshot(|_| {})), Step::Send);
+    assert_eq!(next(&snapshot(|s| s.lock_held = false)), Step::AcquireLock);
+    assert_eq!(next(&snapshot(|s| s.asked = false)), Step::Done);
+    let refused = next(&snapshot(|s| {
+        s.refused = Some((JoiningReason::NameTaken, "taken".to_owned()));
+    }));
+    assert!(matches!(
+        refused,
+        Step::Stand {
+            reason: JoiningReason::NameTaken,
+            ..
+        }
+    ));
+    // The same boot is not given it again before nothing can come of the first.
+    for found in [waits("one"), Found::Silent { why: String::new() }] {
+        let s = snapshot(|s| {
+            s.found = found;
+            s.intent = Some(intent(|_| {}));
+        });
+        assert!(matches!(next(&s), Step::Wait { .. }), "{:?}", next(&s));
+    }
+}
+
+#[test]
+fn what_became_of_the_call_is_told_by_who_answers() {
+    let settles = |found: Found, change: fn(&mut IntentFacts)| {
+        let s = snapshot(|s| {
+            s.found = found;
+            s.intent = Some(intent(change));
+        });
+        matches!(next(&s), Step::Settle { .. })
+    };
+    assert!(settles(Found::Joined { complete: false }, |_| {}));
+    // It makes a new certificate when its clock changes, too.
+    assert!(!settles(waits("two"), |_| {}));
+    assert!(settles(waits("one"), |i| i.settle_due = true));
+    assert!(settles(waits("one"), |i| i.never_sent = true));
+    assert!(!settles(waits("one"), |i| {
+        i.settle_due = true;
+        i.sender_may_live = true;
+    }));
+    let foreign = snapshot(|s| s.intent = Some((intent(|_| {}).0, false)));
+    assert!(matches!(
+        next(&foreign),
+        Step::Stand {
+            reason: JoiningReason::OutcomeUnknown,
+            ..
+        }
+    ));
+}
+
+#[test]
+fn it_is_waited_for_until_it_votes_and_not_for_ever() {
+    assert_eq!(
+        next(&snapshot(|s| s.found = Found::Joined { complete: true })),
+        Step::Done
+    );
+    for found in [
+        Found::Joined { complete: false },
+        Found::Silent { why: String::new() },
+    ] {
+        let mut s = snapshot(|s| s.found = found);
+        assert!(matches!(next(&s), Step::Wait { .. }));
+        let never = snapshot(|other| (other.given, other.found) = (false, s.found.clone()));
+        let is_over = matches!(s.found, Found::Silent { .. });
+        assert_eq!(next(&never) == Step::Done, is_over);
+        s.waited = PATIENCE;
+        assert!(matches!(
+            next(&s),
+            Step::Stand {
+                reason: JoiningReason::TakesLong,
+                ..
+            }
+        ));
+    }
+}

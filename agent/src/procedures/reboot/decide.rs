@@ -1,0 +1,406 @@
+//! Decides the next step of a reboot or shutdown. No I/O.
+
+use std::time::Duration;
+
+use ichor_api::conditions::BlockedReason;
+use ichor_api::operation::OperationPhase;
+use ichor_rules::Check;
+use ichor_talos::Stage;
+
+use crate::cluster::facts::{Answer, DrainFact, IntentFacts};
+use crate::engine::minutes;
+use crate::procedures::configure::BootOutcome;
+
+/// Who answers at the machine's address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Seen {
+    /// The recorded machine, as it was installed.
+    Machine(Box<Answer>),
+    /// Somebody else, or the machine without its configuration.
+    Other(String),
+    /// Nobody.
+    Silent(String),
+    /// Nobody who takes the credentials, or there are none.
+    Refuses(String),
+}
+
+/// Everything one pass decides by.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Snapshot {
+    /// The TalosMachine.
+    pub machine: String,
+    /// Whether it is powered off, not rebooted.
+    pub shutdown: bool,
+    /// Why it cannot be done, now or later.
+    pub impossible: Option<String>,
+    /// Whether the operation is being deleted.
+    pub cancelled: bool,
+    /// Whether it waits for a person.
+    pub paused: bool,
+    /// Whether it holds the cluster lock.
+    pub lock_held: bool,
+    /// Who answers.
+    pub seen: Seen,
+    /// Whether the Node is Ready; `None` where that cannot be told.
+    pub node_ready: Option<bool>,
+    /// What is wrong with the machine's etcd member, if it is to have one.
+    pub member: Result<(), String>,
+    /// Whether it tries another configuration at this moment.
+    pub tries: bool,
+    /// Why the reboot waits for configuration changes to be staged, if it does.
+    pub staging: Option<String>,
+    /// Whether the configuration changes that the machine booted with have proved healthy.
+    pub boot: BootOutcome,
+    /// The rules' answers, in order.
+    pub checks: Vec<Check>,
+    /// The machine's unsettled intent, and whether it is this operation's.
+    pub intent: Option<(IntentFacts, bool)>,
+    /// The boot that the call ended.
+    pub left_boot: Option<String>,
+    /// Whether the Node was emptied under this lock.
+    pub drained: bool,
+    /// Where the drain stands.
+    pub drain: DrainFact,
+    /// A machine whose removal waits for the lock: removals come first.
+    pub removal_waits: Option<String>,
+    /// Whether giving up leadership was tried.
+    pub forfeit_tried: bool,
+    /// How long a rule or the drain has blocked the operation.
+    pub waited: Duration,
+    /// How long the machine has been away since the call.
+    pub away: Duration,
+    /// What these are held against.
+    pub limits: Limits,
+}
+
+/// How long is waited before a person is asked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Limits {
+    /// For the operation to begin.
+    pub begin: Duration,
+    /// For the machine to end its boot.
+    pub leave_boot: Duration,
+    /// For it to come back.
+    pub come_back: Duration,
+}
+
+/// The one thing to do next.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Stand still without the lock, our cordon undone, and try again by itself.
+    Blocked {
+        /// The condition's reason.
+        reason: BlockedReason,
+        /// For a person.
+        message: String,
+    },
+    /// The same, until a person says that it goes on.
+    Pause {
+        /// The condition's reason.
+        reason: BlockedReason,
+        /// For a person.
+        message: String,
+    },
+    /// It is paused, and stays so.
+    Paused,
+    /// Wait without the lock, which the configuration procedure needs to stage changes.
+    AwaitStaging {
+        /// The condition's message.
+        message: String,
+    },
+    /// Take the cluster lock.
+    AcquireLock,
+    /// Empty the Node.
+    Drain,
+    /// Have the machine give up etcd's leadership.
+    Forfeit,
+    /// Send the call: intent, permit, one more look, call.
+    Send,
+    /// Record that the call took effect, then that it is settled.
+    Left {
+        /// The boot that it ended.
+        boot_id: String,
+    },
+    /// Take the intent back: nothing came of the call.
+    WithdrawIntent {
+        /// For the log.
+        why: &'static str,
+    },
+    /// Look again in a moment; the lock is kept.
+    Wait {
+        /// For a person.
+        message: String,
+    },
+    /// Give the lock back: nothing more is done.
+    End {
+        /// `Complete` or `Failed`.
+        phase: OperationPhase,
+        /// Whether our cordon is undone.
+        uncordon: bool,
+        /// For a person.
+        message: String,
+    },
+}
+
+fn blocked(reason: BlockedReason, message: impl Into<String>) -> Step {
+    Step::Blocked {
+        reason,
+        message: message.into(),
+    }
+}
+
+fn end(phase: OperationPhase, message: impl Into<String>) -> Step {
+    Step::End {
+        phase,
+        uncordon: true,
+        message: message.into(),
+    }
+}
+
+/// Decides what this pass does.
+pub fn next(s: &Snapshot) -> Step {
+    // An unsettled call comes before every rule: its outcome decides what is true.
+    if let Some((intent, true)) = &s.intent {
+        return settle(s, intent);
+    }
+    if let Some(left) = &s.left_boot {
+        return back(s, left);
+    }
+    if s.cancelled {
+        return end(
+            OperationPhase::Failed,
+            "the operation was canceled before its request was sent",
+        );
+    }
+    if let Some(why) = &s.impossible {
+        return end(OperationPhase::Failed, why);
+    }
+    if s.paused {
+        return Step::Paused;
+    }
+    let step = begin(s);
+    match step {
+        Step::Blocked { reason, message }
+            if s.waited >= s.limits.begin && reason != BlockedReason::Yielded =>
+        {
+            Step::Pause {
+                reason,
+                message: format!(
+                    "paused after being blocked for {}: {message}",
+                    minutes(s.limits.begin)
+                ),
+            }
+        }
+        // The limit was reached while no agent ran.
+        _ if s.waited >= s.limits.begin && !matches!(step, Step::Pause { .. }) => Step::Pause {
+            reason: BlockedReason::Held,
+            message: format!(
+                "the request was blocked for more than {} and needs to be confirmed again",
+                minutes(s.limits.begin)
+            ),
+        },
+        Step::Drain | Step::Forfeit | Step::Send if !s.lock_held => Step::AcquireLock,
+        step => step,
+    }
+}
+
+fn begin(s: &Snapshot) -> Step {
+    if s.intent.is_some() {
+        return blocked(
+            BlockedReason::OutcomeUnknown,
+            "waiting to learn the outcome of another operation's request to this machine",
+        );
+    }
+    let leads = match &s.seen {
+        // Who resets or upgrades it would be interrupted. One that hangs in its boot may go.
+        Seen::Machine(answer) if !answer.running && answer.stage != Stage::Booting.to_string() => {
+            return blocked(
+                BlockedReason::OtherMayLeave,
+                format!(
+                    "waiting for a Talos operation that is already running on the machine (stage {})",
+                    answer.stage
+                ),
+            );
+        }
+        Seen::Machine(answer) => answer.leads,
+        Seen::Other(why) => return blocked(BlockedReason::IdentityMismatch, why),
+        Seen::Refuses(why) => return blocked(BlockedReason::CredentialsInvalid, why),
+        Seen::Silent(why) => {
+            return blocked(
+                BlockedReason::NodeUnreachable,
+                format!("the machine's Talos API is unreachable: {why}"),
+            );
+        }
+    };
+    if s.tries {
+        return blocked(
+            BlockedReason::OtherMayLeave,
+            "waiting for a configuration trial on the machine to finish, which takes a few minutes",
+        );
+    }
+    if let Some(check) = s.checks.iter().find(|check| !check.passes()) {
+        let reason = check.reason.unwrap_or(BlockedReason::Held);
+        return blocked(reason, check.to_string());
+    }
+    if let Some(machine) = s.removal_waits.as_ref().filter(|_| !s.lock_held) {
+        return blocked(
+            BlockedReason::Yielded,
+            format!("waiting for the removal of {machine}, which has priority"),
+        );
+    }
+    if let Some(message) = s.staging.clone() {
+        return Step::AwaitStaging { message };
+    }
+    match &s.drain {
+        DrainFact::TimedOut { message } => {
+            return Step::Pause {
+                reason: BlockedReason::DrainFailed,
+                message: message.clone(),
+            };
+        }
+        DrainFact::Blocked { message } => {
+            if s.waited >= s.limits.begin {
+                return blocked(BlockedReason::DrainFailed, message);
+            }
+            if let Some(machine) = &s.removal_waits {
+                return blocked(
+                    BlockedReason::Yielded,
+                    format!(
+                        "the drain is blocked, so the removal of {machine} runs first: {message}"
+                    ),
+                );
+            }
+        }
+        DrainFact::Open => {}
+    }
+    if !s.drained {
+        Step::Drain
+    } else if leads && !s.forfeit_tried {
+        Step::Forfeit
+    } else {
+        Step::Send
+    }
+}
+
+/// What became of a call whose outcome is not recorded.
+fn settle(s: &Snapshot, intent: &IntentFacts) -> Step {
+    if intent.never_sent {
+        return Step::WithdrawIntent {
+            why: "the request was never sent",
+        };
+    }
+    let sent_to = intent.boot_id.clone().unwrap_or_default();
+    let seen = match &s.seen {
+        Seen::Machine(answer) => Some((answer.boot_id == sent_to, answer.running)),
+        _ => None,
+    };
+    // Nobody can send it any more.
+    let over = intent.settle_due && !intent.sender_may_live;
+    if over && !intent.accepted && seen == Some((true, true)) {
+        return Step::WithdrawIntent {
+            why: "the machine is still running after the request's deadline",
+        };
+    }
+    if intent.accepted || over || seen.is_some_and(|(same_boot, _)| !same_boot) {
+        return Step::Left { boot_id: sent_to };
+    }
+    Step::Wait {
+        message: "the request got no response; checking whether the machine acted on it, which can take a few minutes"
+            .to_owned(),
+    }
+}
+
+/// Whether the machine has done what it was told, `left` being the boot that it was to end.
+fn back(s: &Snapshot, left: &str) -> Step {
+    use OperationPhase::{Complete, Failed};
+    let missing = match &s.seen {
+        Seen::Machine(answer) if answer.boot_id == left => {
+            if answer.running && s.away >= s.limits.leave_boot {
+                return end(
+                    Failed,
+                    "the request was sent, but the machine kept running. Check its log with talosctl dmesg, then repeat the command",
+                );
+            }
+            // Its etcd counts until the last moment: the lock is kept, whoever takes this back.
+            let hangs = if s.away >= s.limits.leave_boot {
+                " and appears to be stuck. Power-cycle the machine"
+            } else {
+                ""
+            };
+            return Step::Wait {
+                message: format!(
+                    "request sent; the machine is in the Talos stage {}{hangs}",
+                    answer.stage
+                ),
+            };
+        }
+        // Ending releases the lock for the revert.
+        _ if let BootOutcome::Failed(message) = &s.boot => {
+            return Step::End {
+                phase: Failed,
+                uncordon: false,
+                message: message.clone(),
+            };
+        }
+        Seen::Machine(_) if s.shutdown => {
+            return end(
+                Complete,
+                "the machine shut down and has been powered on again",
+            );
+        }
+        Seen::Silent(_) if s.shutdown && s.node_ready == Some(false) => {
+            return Step::End {
+                phase: Complete,
+                uncordon: false,
+                message: "the machine is powered off. Ichor uncordons its Node when you power it on again".to_owned(),
+            };
+        }
+        Seen::Machine(answer) if !answer.running => format!(
+            "waiting for Talos to finish booting (stage {})",
+            answer.stage
+        ),
+        Seen::Machine(_) if s.node_ready != Some(true) => {
+            "waiting for the Node to become Ready".to_owned()
+        }
+        Seen::Machine(_) => match &s.member {
+            Ok(()) if let BootOutcome::Verifying(message) = &s.boot => message.clone(),
+            Ok(()) => return end(Complete, "the machine has rebooted and is healthy"),
+            Err(why) => format!("waiting for the machine's etcd member to become healthy: {why}"),
+        },
+        Seen::Silent(_) if s.shutdown => {
+            "powering off; waiting for the Node to become NotReady".to_owned()
+        }
+        Seen::Silent(_) if s.away < s.limits.come_back => {
+            "rebooting; waiting for the Talos API".to_owned()
+        }
+        Seen::Other(why) | Seen::Silent(why) | Seen::Refuses(why) => why.clone(),
+    };
+    if s.cancelled || s.impossible.is_some() {
+        let why = s
+            .impossible
+            .as_deref()
+            .unwrap_or("the operation was canceled");
+        return end(
+            Failed,
+            format!("{why}; the request had already been sent to the machine"),
+        );
+    }
+    if s.paused {
+        return Step::Paused;
+    }
+    if s.away >= s.limits.come_back {
+        let reason = match s.seen {
+            Seen::Other(_) => BlockedReason::IdentityMismatch,
+            _ => BlockedReason::NodeUnreachable,
+        };
+        return Step::Pause {
+            reason,
+            message: format!(
+                "{} is not healthy {} after the request ({missing}). Its Node stays cordoned until the machine recovers",
+                s.machine,
+                minutes(s.limits.come_back)
+            ),
+        };
+    }
+    Step::Wait { message: missing }
+}

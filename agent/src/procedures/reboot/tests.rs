@@ -1,0 +1,322 @@
+//! Table tests of the reboot decision, `next`.
+
+use std::time::Duration;
+
+use ichor_api::conditions::BlockedReason;
+use ichor_api::operation::OperationPhase;
+use ichor_rules::{Check, Rule};
+use ichor_talos::Stage;
+
+use super::decide::{Limits, Seen, Snapshot, Step, next};
+use crate::cluster::facts::{Answer, DrainFact, IntentCall, IntentFacts};
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+fn answers(boot_id: &str) -> Seen {
+    Seen::Machine(Box::new(Answer {
+        boot_id: boot_id.to_owned(),
+        running: true,
+        stage: "RUNNING".to_owned(),
+        ..Answer::default()
+    }))
+}
+
+fn at(stage: Stage) -> Seen {
+    Seen::Machine(Box::new(Answer {
+        boot_id: "boot-1".to_owned(),
+        running: false,
+        stage: stage.to_string(),
+        ..Answer::default()
+    }))
+}
+
+/// A machine that is well, under the lock, its Node empty.
+fn ready() -> Snapshot {
+    Snapshot {
+        machine: "cp-1".to_owned(),
+        shutdown: false,
+        impossible: None,
+        cancelled: false,
+        paused: false,
+        lock_held: true,
+        seen: answers("boot-1"),
+        node_ready: Some(true),
+        member: Ok(()),
+        tries: false,
+        staging: None,
+        boot: crate::procedures::configure::BootOutcome::Settled,
+        checks: vec![Check::proceed(Rule::Away, None, "two are left")],
+        intent: None,
+        left_boot: None,
+        drained: true,
+        drain: DrainFact::Open,
+        removal_waits: None,
+        forfeit_tried: false,
+        waited: Duration::ZERO,
+        away: Duration::ZERO,
+        limits: Limits {
+            begin: 60 * MINUTE,
+            leave_boot: 10 * MINUTE,
+            come_back: 15 * MINUTE,
+        },
+    }
+}
+
+/// Its call was sent to boot 1, and may have arrived.
+fn sent(change: impl FnOnce(&mut IntentFacts)) -> Snapshot {
+    let mut intent = IntentFacts {
+        call: IntentCall::Other,
+        member_id: None,
+        node_id: None,
+        boot_id: Some("boot-1".to_owned()),
+        never_sent: false,
+        accepted: false,
+        locked: false,
+        seen_stopping: false,
+        reboots: true,
+        settle_due: false,
+        sender_may_live: false,
+    };
+    change(&mut intent);
+    Snapshot {
+        intent: Some((intent, true)),
+        ..ready()
+    }
+}
+
+/// It was told to end boot 1.
+fn told(seen: Seen) -> Snapshot {
+    Snapshot {
+        left_boot: Some("boot-1".to_owned()),
+        seen,
+        ..ready()
+    }
+}
+
+fn ends(step: &Step) -> Option<(OperationPhase, bool)> {
+    match step {
+        Step::End {
+            phase, uncordon, ..
+        } => Some((*phase, *uncordon)),
+        _ => None,
+    }
+}
+
+#[test]
+fn what_would_go_on_takes_the_lock_and_what_would_not_does_not() {
+    assert_eq!(next(&ready()), Step::Send);
+    for drained in [true, false] {
+        let free = Snapshot {
+            lock_held: false,
+            drained,
+            ..ready()
+        };
+        assert_eq!(next(&free), Step::AcquireLock);
+    }
+    let refused = Snapshot {
+        lock_held: false,
+        checks: vec![Check::wait(
+            Rule::Away,
+            BlockedReason::EtcdUnhealthy,
+            None,
+            "no",
+        )],
+        ..ready()
+    };
+    assert!(matches!(
+        next(&refused),
+        Step::Blocked {
+            reason: BlockedReason::EtcdUnhealthy,
+            ..
+        }
+    ));
+    // What somebody asked for an hour ago is not done behind their back.
+    let late = Snapshot {
+        waited: 60 * MINUTE,
+        ..refused
+    };
+    assert!(matches!(next(&late), Step::Pause { .. }));
+}
+
+#[test]
+fn a_call_is_never_sent_again_unless_nothing_can_come_of_the_first() {
+    let step = next(&sent(|_| {}));
+    assert!(matches!(step, Step::Wait { .. }), "{step:?}");
+    let left = Step::Left {
+        boot_id: "boot-1".to_owned(),
+    };
+    assert_eq!(next(&sent(|i| i.accepted = true)), left);
+    let rebooted = Snapshot {
+        seen: answers("boot-2"),
+        ..sent(|_| {})
+    };
+    assert_eq!(next(&rebooted), left);
+    for withdrawn in [sent(|i| i.never_sent = true), sent(|i| i.settle_due = true)] {
+        assert!(matches!(next(&withdrawn), Step::WithdrawIntent { .. }));
+    }
+    // It is stopping its pods, which takes longer than the call may.
+    let going = Snapshot {
+        seen: at(Stage::Rebooting),
+        ..sent(|i| i.settle_due = true)
+    };
+    assert_eq!(next(&going), left);
+    // Another pod may send it yet.
+    let step = next(&sent(|i| {
+        i.settle_due = true;
+        i.sender_may_live = true;
+    }));
+    assert!(matches!(step, Step::Wait { .. }), "{step:?}");
+}
+
+#[test]
+fn it_is_back_when_its_node_and_its_member_are_well_in_another_boot() {
+    let done = Some((OperationPhase::Complete, true));
+    assert_eq!(ends(&next(&told(answers("boot-2")))), done);
+    let not_yet = [
+        told(answers("boot-1")),
+        told(Seen::Silent("no route".to_owned())),
+        Snapshot {
+            node_ready: Some(false),
+            ..told(answers("boot-2"))
+        },
+        Snapshot {
+            member: Err("a learner".to_owned()),
+            ..told(answers("boot-2"))
+        },
+    ];
+    for mut s in not_yet {
+        assert!(matches!(next(&s), Step::Wait { .. }), "{s:?}");
+        s.away = 15 * MINUTE;
+        let step = next(&s);
+        let same_boot = s.seen == answers("boot-1");
+        // One that never went is not waited for, and its Node takes pods again.
+        let failed = ends(&step) == Some((OperationPhase::Failed, true));
+        assert_eq!(failed, same_boot, "{step:?}");
+        assert_eq!(matches!(step, Step::Pause { .. }), !same_boot, "{step:?}");
+        // Paused, it still ends by itself.
+        s.paused = true;
+        s.seen = answers("boot-2");
+        (s.node_ready, s.member) = (Some(true), Ok(()));
+        assert_eq!(ends(&next(&s)), done);
+    }
+}
+
+#[test]
+fn a_shutdown_is_done_when_the_machine_is_off_and_leaves_it_cordoned() {
+    let off = |node_ready| Snapshot {
+        shutdown: true,
+        node_ready,
+        ..told(Seen::Silent("no route".to_owned()))
+    };
+    let step = next(&off(Some(false)));
+    assert_eq!(ends(&step), Some((OperationPhase::Complete, false)));
+    assert!(matches!(next(&off(Some(true))), Step::Wait { .. }));
+    assert!(matches!(next(&off(None)), Step::Wait { .. }));
+}
+
+#[test]
+fn taken_back_it_ends_at_once_and_its_node_takes_pods() {
+    let failed = Some((OperationPhase::Failed, true));
+    for s in [ready(), told(Seen::Silent("no route".to_owned()))] {
+        let taken_back = Snapshot {
+            cancelled: true,
+            ..s.clone()
+        };
+        assert_eq!(ends(&next(&taken_back)), failed);
+        let removed = Snapshot {
+            impossible: Some("cp-1 is being removed".to_owned()),
+            ..s
+        };
+        assert_eq!(ends(&next(&removed)), failed);
+    }
+    // A member that is about to go counts until it has gone: the lock is not given to another.
+    for seen in [answers("boot-1"), at(Stage::Rebooting)] {
+        let going = Snapshot {
+            cancelled: true,
+            impossible: Some("cp-1 is being removed".to_owned()),
+            away: MINUTE,
+            ..told(seen)
+        };
+        assert!(matches!(next(&going), Step::Wait { .. }));
+    }
+    let slow = Snapshot {
+        away: 20 * MINUTE,
+        ..told(at(Stage::Rebooting))
+    };
+    insta::assert_debug_snapshot!("stuck_in_the_old_boot", next(&slow));
+    // But first it is found out what became of the call.
+    let unsettled = Snapshot {
+        cancelled: true,
+        ..sent(|_| {})
+    };
+    assert!(matches!(next(&unsettled), Step::Wait { .. }));
+}
+
+#[test]
+fn another_hand_on_the_machine_is_not_interrupted() {
+    let mut s = ready();
+    for (stage, goes) in [
+        (Stage::Resetting, false),
+        (Stage::Upgrading, false),
+        (Stage::Rebooting, false),
+        (Stage::Booting, true),
+    ] {
+        s.seen = at(stage);
+        assert_eq!(next(&s) == Step::Send, goes, "{stage}");
+    }
+    // Nor a configuration that it tries.
+    let tries = Snapshot {
+        tries: true,
+        ..ready()
+    };
+    assert!(matches!(next(&tries), Step::Blocked { .. }));
+    // Neither is what a removal of it has sent; this one can still be taken back, and one that
+    // waits for a person waits on.
+    let mut s = sent(|_| {});
+    s.intent = s.intent.map(|(intent, _)| (intent, false));
+    assert!(matches!(next(&s), Step::Blocked { .. }));
+    s.paused = true;
+    assert_eq!(next(&s), Step::Paused);
+    s.cancelled = true;
+    assert_eq!(ends(&next(&s)), Some((OperationPhase::Failed, true)));
+}
+
+#[test]
+fn a_budget_that_never_gives_way_does_not_keep_the_lock() {
+    let mut s = Snapshot {
+        drained: false,
+        drain: DrainFact::Blocked {
+            message: "web-0 waits for its budget".to_owned(),
+        },
+        ..ready()
+    };
+    assert_eq!(next(&s), Step::Drain);
+    s.waited = 60 * MINUTE;
+    assert!(matches!(next(&s), Step::Pause { .. }));
+}
+
+#[test]
+fn removals_come_first() {
+    let drain = DrainFact::Blocked {
+        message: "budget web".to_owned(),
+    };
+    let waits = Some("worker-2".to_owned());
+    let free = Snapshot {
+        lock_held: false,
+        removal_waits: waits.clone(),
+        ..ready()
+    };
+    let blocked = Snapshot {
+        drain,
+        drained: false,
+        removal_waits: waits,
+        ..ready()
+    };
+    for snapshot in [free, blocked] {
+        let Step::Blocked { reason, message } = next(&snapshot) else {
+            panic!("{:?}", next(&snapshot));
+        };
+        assert_eq!(reason, BlockedReason::Yielded);
+        assert!(message.contains("worker-2"), "{message}");
+    }
+}

@@ -1,0 +1,112 @@
+//! Evaluates the safety rules for a removal.
+
+use ichor_api::conditions::BlockedReason;
+use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, names};
+use ichor_rules::Check;
+use ichor_rules::belonging::duplicate_of;
+use ichor_rules::count::{Basis, count};
+use ichor_rules::deletion::{self, TargetHealth};
+use ichor_rules::etcd::{LiveEtcd, Target, live_etcd, member_owners};
+use ichor_rules::owners::member_id_of;
+use ichor_rules::reader::{FreshMachines, ReadError};
+
+use super::observe::Key;
+use crate::cluster::etcd::Observation;
+use crate::cluster::last_worker;
+use crate::runtime::context::Context;
+
+pub(super) async fn checks(
+    ctx: &Context,
+    key: &Key,
+    machine: &TalosMachine,
+    machines: &FreshMachines,
+    cluster: &TalosCluster,
+    observation: Option<&Observation>,
+    lock_held: bool,
+) -> Result<Vec<Check>, ReadError> {
+    if !machine.is_control_plane() {
+        let waived = machine.is_past_leave()
+            || machine.consents(names::ALLOW_LAST_WORKER)
+            || machine
+                .status
+                .as_ref()
+                .and_then(|s| s.removal.as_ref())
+                .is_some_and(|r| r.last_worker_waived_by.is_some());
+        let last = Box::pin(last_worker::check(ctx, cluster, machines, machine, waived)).await;
+        return Ok(std::iter::once(last)
+            .chain(duplicate_cluster(cluster))
+            .collect());
+    }
+    let no_list = LiveEtcd::NoList {
+        endpoints: vec![("Talos".into(), "the credentials cannot be used".into())],
+        no_leader_for_long: false,
+    };
+    let (live, contested) = match observation {
+        Some(observation) => (&observation.live, observation.contested.as_slice()),
+        None => (&no_list, [].as_slice()),
+    };
+    let member_id = member_id_of(machine);
+    let cluster_uid = cluster.metadata.uid.as_deref().unwrap_or_default();
+    let unhealthy_long = match member_id {
+        Some(id) => ctx
+            .etcd
+            .unhealthy_for(cluster_uid, id)
+            .await
+            .is_some_and(|d| d >= ctx.settings.unhealthy_after),
+        None => false,
+    };
+    let voters = match live {
+        LiveEtcd::Listed(members) => Some(members.voting_machines()),
+        LiveEtcd::NoList { .. } => None,
+    };
+    let counted = count(
+        machines,
+        &key.name,
+        Basis::UnderLock {
+            voters: voters.as_ref(),
+        },
+    );
+    let declared = cluster.spec.control_plane.count;
+    let target = Target {
+        machine: &key.name,
+        member_id,
+        unhealthy_long,
+    };
+    let health = if unhealthy_long {
+        TargetHealth::UnhealthyLong
+    } else {
+        TargetHealth::Healthy
+    };
+    let mut checks = vec![deletion::quorum(&counted, &key.name)];
+    // Before live etcd: nobody can be asked about a member that belongs to no machine, so
+    // that rule would call it unhealthy, and its remedies are not this one's.
+    if let LiveEtcd::Listed(members) = live {
+        checks.push(member_owners(members, target, contested));
+    }
+    checks.extend([
+        live_etcd(live, target, declared),
+        deletion::declared_count(&counted, &key.name, declared, health),
+    ]);
+    // Its condition may come later than whoever made the cluster. The last look before a call has no lock.
+    let members = observation.and_then(Observation::members);
+    if let Some(members) = members.filter(|_| !lock_held) {
+        let clusters = ctx.reader.list_all::<TalosCluster>().await?;
+        checks.extend(duplicate_of(&clusters, cluster, members).map(duplicate));
+    }
+    Ok(checks)
+}
+
+fn duplicate(message: String) -> Check {
+    let rule = ichor_rules::Rule::MemberOwners;
+    Check::refuse(rule, BlockedReason::Held, None, message)
+}
+
+/// Nothing disruptive runs under a cluster whose etcd another TalosCluster reports too.
+pub(crate) fn duplicate_cluster(cluster: &TalosCluster) -> Option<Check> {
+    use ichor_api::conditions::{ClusterReason, HEALTHY};
+    let status = cluster.status.as_ref()?;
+    let healthy = ichor_api::common::find_condition(&status.conditions, HEALTHY)?;
+    (healthy.status == ConditionStatus::False
+        && healthy.reason == ClusterReason::DuplicateCluster.as_str())
+    .then(|| duplicate(healthy.message.clone()))
+}

@@ -1,0 +1,104 @@
+//! Evaluates the rule `local-data` before the drain, and again before the wipe.
+
+use ichor_api::conditions::{BlockedReason, REMOVAL, RemovalStep};
+use ichor_api::{TalosMachine, names};
+use ichor_rules::local_data::{Seen, cannot_tell, local_data, read};
+use ichor_rules::reader::ReadError;
+use ichor_rules::{Check, DirectReader};
+use kube::Client;
+
+use super::facts::{ClusterState, MachineFacts};
+use crate::cluster::probe::node_name;
+
+/// What the machine's Node alone keeps; `None`: nothing is about to be wiped.
+pub(super) async fn seen(
+    client: Option<&Client>,
+    machine: &TalosMachine,
+    facts: &MachineFacts,
+    governing: &ClusterState,
+    lock_held: bool,
+) -> Result<Option<Seen>, ReadError> {
+    let is_due = if facts.did(RemovalStep::Drain) {
+        !facts.is_control_plane() || facts.did(RemovalStep::LeaveEtcd)
+    } else {
+        lock_held || is_blocked(machine)
+    };
+    if !is_due
+        || facts.did(RemovalStep::Reset)
+        || *governing != ClusterState::Cluster
+        || facts.identity.hardware_uuid.is_none()
+        || accepted(machine) == "*"
+    {
+        return Ok(None);
+    }
+    let (Some(client), Some(node)) = (client, node_name(machine, None)) else {
+        let unseen =
+            "this machine's volumes (the kubeconfig is unusable or the Node name is unknown)";
+        return Ok(Some(Seen {
+            kept: Vec::new(),
+            unseen: vec![unseen.to_owned()],
+        }));
+    };
+    read(&DirectReader::new(client.clone()), &node)
+        .await
+        .map(Some)
+}
+
+fn is_blocked(machine: &TalosMachine) -> bool {
+    machine
+        .condition(REMOVAL)
+        .is_some_and(|c| c.reason == BlockedReason::LocalData.as_str())
+}
+
+/// While this rule blocks, the status keeps naming the data. A long block becomes a hold only when
+/// the storage recovers. Accepting the loss is itself fresh consent.
+pub(super) fn defers_hold(machine: &TalosMachine, checks: &[Check]) -> bool {
+    is_blocked(machine) && (checks.iter().any(|c| !c.passes()) || !accepted(machine).is_empty())
+}
+
+fn accepted(machine: &TalosMachine) -> &str {
+    machine
+        .annotation(names::ACCEPT_DATA_LOSS)
+        .unwrap_or_default()
+        .trim()
+}
+
+/// The rule's answer to it.
+pub(super) fn check(machine: &TalosMachine, seen: &Seen) -> Check {
+    let name = machine.metadata.name.as_deref().unwrap_or_default();
+    let check = local_data(name, seen, accepted(machine));
+    if check.passes() && !seen.unseen.is_empty() {
+        return cannot_tell(name, seen);
+    }
+    check
+}
+
+#[cfg(test)]
+mod tests {
+    use ichor_rules::Rule;
+    use kube::ResourceExt as _;
+
+    use super::*;
+
+    #[test]
+    fn storage_that_recovers_by_itself_does_not_renew_consent() {
+        let mut machine: TalosMachine = serde_json::from_value(serde_json::json!({
+            "metadata": {"name": "worker-1"},
+            "spec": {"clusterRef": {"name": "demo"}, "role": "worker", "address": "192.0.2.1"},
+        }))
+        .unwrap();
+        crate::cluster::status::standing(
+            machine.status.get_or_insert_default(),
+            None,
+            "LocalData",
+            "",
+        );
+        let blocking = Check::wait(Rule::LocalData, BlockedReason::LocalData, None, "");
+        assert!(defers_hold(&machine, &[blocking]));
+        assert!(!defers_hold(&machine, &[]));
+        machine
+            .annotations_mut()
+            .insert(names::ACCEPT_DATA_LOSS.into(), "*".into());
+        assert!(defers_hold(&machine, &[]));
+    }
+}

@@ -1,0 +1,659 @@
+//! Decides the next step of a removal. No I/O, so the model checker can call the same function.
+
+use ichor_api::conditions::{BlockedReason, RemovalStep};
+use ichor_api::names;
+use ichor_rules::etcd::{ListedMember, LiveEtcd, Member, Members, Target, live_etcd};
+use ichor_rules::shell::Command;
+use ichor_rules::unique::same_address;
+use ichor_rules::{Rule, Verdict};
+
+use super::facts::{
+    Answer, Call, ClusterState, DrainFact, IntentCall, NodeFact, Snapshot, TargetFact,
+};
+use super::identity::{
+    another_machine, boot_id, identity, in_maintenance, owned, same_machine, same_node,
+    unidentified,
+};
+use super::members::{
+    is_own, joined_again, listed_members, looks_like_target, own_member, owned_by_another,
+};
+use super::settle::{configured_again, settle, skip_reset_ignored};
+use crate::cluster::commands::{annotate, talosctl};
+use crate::engine::minutes;
+
+/// Why a machine is let go without (further) work on it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LetGo {
+    /// A person took the removal back.
+    Cancelled,
+    /// The TalosCluster is being deleted and orphans its machines.
+    Orphaned,
+    /// The namespace is terminating.
+    NamespaceTerminating,
+    /// Nothing was ever recorded of it, or it belongs to another TalosMachine.
+    NeverSeen,
+}
+
+/// The one thing to do next.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Stand still, say why, try again later.
+    Blocked {
+        /// The condition's reason.
+        reason: BlockedReason,
+        /// For a person.
+        message: String,
+        /// Whether the lock is kept: only for a drain that is blocked.
+        keep_lock: bool,
+        /// Whether our cordon is undone.
+        undo_cordon: bool,
+    },
+    /// Begin to hold the removal for a person: set a token.
+    BeginHold,
+    /// Take the cluster lock.
+    AcquireLock,
+    /// Empty the Node.
+    Drain,
+    /// Ask the target to give up etcd's leadership.
+    Forfeit,
+    /// Send an irreversible call: intent, permit, one more look, call.
+    Send(Call),
+    /// Record the hardware UUID that the machine was given since it was adopted without one.
+    Identified {
+        /// As it tells it now.
+        hardware_uuid: String,
+    },
+    /// Record that the machine is out of etcd.
+    LeaveConfirmed {
+        /// The boot it left in.
+        boot_id: Option<String>,
+    },
+    /// Record that the machine joined again under another member ID.
+    RejoinedAs {
+        /// Its new member ID.
+        member_id: u64,
+    },
+    /// Take the intent back: the call did not happen.
+    WithdrawIntent {
+        /// Repeat the leave by member ID only.
+        leave_by_id: bool,
+        /// For the log and the condition.
+        why: String,
+    },
+    /// Record that the machine is done with: wiped and seen, or let go by consent.
+    Wiped {
+        /// Whether the machine was seen in maintenance mode.
+        confirmed: bool,
+        /// Whether it is let go un-wiped.
+        not_wiped: bool,
+    },
+    /// Look again in a moment; the lock is kept.
+    Wait {
+        /// The step that is going on.
+        step: RemovalStep,
+        /// For a person.
+        message: String,
+    },
+    /// Delete the Node, clear the finalizer, release the lock.
+    Finish,
+    /// Undo our cordon, release the lock, clear the finalizer.
+    LetGo {
+        /// Why.
+        why: LetGo,
+        /// Whether that leaves a machine behind which was sent something that cannot be taken
+        /// back, and was not seen wiped: it is put on record.
+        not_wiped: bool,
+    },
+}
+
+pub(super) fn stand(reason: BlockedReason, message: impl Into<String>) -> Step {
+    Step::Blocked {
+        reason,
+        message: message.into(),
+        keep_lock: false,
+        undo_cordon: false,
+    }
+}
+
+fn let_go(s: &Snapshot, why: LetGo) -> Step {
+    let sent = s
+        .intent
+        .as_ref()
+        .is_some_and(|intent| intent.call != IntentCall::Other && !intent.never_sent);
+    Step::LetGo {
+        why,
+        not_wiped: why != LetGo::NeverSeen
+            && (sent || past_leave(s))
+            && !s.machine.did(RemovalStep::Confirm),
+    }
+}
+
+/// Decides what this pass does.
+pub fn next(s: &Snapshot) -> Step {
+    if s.governing == ClusterState::NamespaceTerminating {
+        return let_go(s, LetGo::NamespaceTerminating);
+    }
+    match s.governing {
+        // Whatever was begun: there is nobody to act or to ask for.
+        ClusterState::Missing | ClusterState::Replaced { .. } => return without_cluster(s),
+        ClusterState::TeardownOrphan { may_finish: false } => return let_go(s, LetGo::Orphaned),
+        _ => {}
+    }
+    // An unsettled call comes before every rule: its outcome decides what is true.
+    if let Some(intent) = &s.intent {
+        return settle(s, intent);
+    }
+    match s.governing {
+        ClusterState::TeardownOrphan { .. } if !past_leave(s) => {
+            return let_go(s, LetGo::Orphaned);
+        }
+        // Without the lock, which the workers need.
+        ClusterState::TeardownReset { turn: false } => {
+            return stand(
+                BlockedReason::Yielded,
+                "the TalosCluster is being deleted; waiting for its workers to be reset first",
+            );
+        }
+        _ => {}
+    }
+    let teardown = is_teardown(s);
+    if !past_leave(s)
+        && !teardown
+        && let Some(step) = taken_back_or_held(s)
+    {
+        return step;
+    }
+    if s.machine.identity.node_id.is_none() {
+        if teardown {
+            return let_go(s, LetGo::NeverSeen);
+        }
+        return never_identified(s);
+    }
+    if s.machine.did(RemovalStep::Confirm) {
+        return finish(s);
+    }
+    if let Some(step) = owned(s) {
+        return if teardown {
+            let_go(s, LetGo::NeverSeen)
+        } else {
+            step
+        };
+    }
+    if s.machine.identity.hardware_uuid.is_none() {
+        return unidentified(s);
+    }
+    if let TargetFact::Credentials { why } = &s.target {
+        let others_accept = matches!(&s.etcd, Some(LiveEtcd::Listed(_)));
+        return stand(
+            BlockedReason::CredentialsInvalid,
+            if others_accept {
+                format!(
+                    "the machine at spec.address rejects the Talos credentials that the control planes accept, so it belongs to another cluster: {why}. \
+                     Correct spec.address"
+                )
+            } else {
+                format!(
+                    "the Talos credentials are unusable: {why}. Put a valid talosconfig in the Secret named by spec.talos.credentialsSecretRef"
+                )
+            },
+        );
+    }
+    if !past_leave(s)
+        && let Some(step) = identity(s)
+    {
+        return step;
+    }
+    // The rules are asked without the lock first: only what would pass takes it.
+    if !past_leave(s)
+        && !teardown
+        && let Some(step) = refused(s)
+    {
+        return step;
+    }
+    if let DrainFact::TimedOut { message } = &s.drain
+        && !past_leave(s)
+        && !teardown
+    {
+        return stand(BlockedReason::DrainFailed, message.clone());
+    }
+    let step = if teardown {
+        reset(s)
+    } else if !s.machine.did(RemovalStep::Drain) {
+        drain(s)
+    } else if s.machine.is_control_plane() && !s.machine.did(RemovalStep::LeaveEtcd) {
+        leave(s)
+    } else {
+        reset(s)
+    };
+    // Only what would go on takes the lock.
+    match step {
+        Step::Blocked { .. } => step,
+        _ if !s.lock_held => Step::AcquireLock,
+        _ => step,
+    }
+}
+
+pub(super) fn is_teardown(s: &Snapshot) -> bool {
+    matches!(s.governing, ClusterState::TeardownReset { .. })
+}
+
+/// Whether the machine is out of etcd (workers: whether its reset has begun): from here
+/// on nothing refuses or cancels.
+fn past_leave(s: &Snapshot) -> bool {
+    s.machine.did(RemovalStep::LeaveEtcd) || s.machine.did(RemovalStep::Reset)
+}
+
+fn without_cluster(s: &Snapshot) -> Step {
+    if s.machine.consent.cancel {
+        return let_go(s, LetGo::Cancelled);
+    }
+    let cancel = format!(
+        "delete only the TalosMachine and leave the machine unchanged: {}",
+        s.machine.cancel()
+    );
+    match &s.governing {
+        ClusterState::Replaced { uid } => stand(
+            BlockedReason::ClusterReplaced,
+            format!(
+                "the TalosCluster was recreated after this machine was adopted (new UID {uid}). \
+                 If it is the same cluster, adopt the machine again: {}. \
+                 Otherwise, {cancel}",
+                annotate(
+                    &s.machine.name,
+                    &s.machine.namespace,
+                    names::ADOPT_CLUSTER,
+                    uid
+                )
+                .words("--overwrite")
+            ),
+        ),
+        _ => stand(
+            BlockedReason::ClusterMissing,
+            format!("the machine's TalosCluster does not exist. Recreate it, or {cancel}"),
+        ),
+    }
+}
+
+fn taken_back_or_held(s: &Snapshot) -> Option<Step> {
+    let consent = &s.machine.consent;
+    if consent.cancel {
+        return Some(let_go(s, LetGo::Cancelled));
+    }
+    if !consent.allow_delete {
+        return Some(stand(
+            BlockedReason::Held,
+            format!(
+                "the TalosMachine was deleted without the annotation {}: \"true\". Set the annotation to start the removal, or cancel the removal: {}",
+                names::ALLOW_DELETE,
+                s.machine.cancel()
+            ),
+        ));
+    }
+    if let Some(hold) = &s.machine.hold
+        && consent.continue_token.as_ref() != Some(hold)
+    {
+        return Some(stand(
+            BlockedReason::Held,
+            format!(
+                "the removal was blocked for {} and needs to be confirmed again. To continue: {}. To cancel: {}",
+                minutes(s.limits.hold_after),
+                Command::new("kubectl ichor remove")
+                    .arg(&s.machine.name)
+                    .namespace(&s.machine.namespace),
+                s.machine.cancel()
+            ),
+        ));
+    }
+    None
+}
+
+/// A machine that never answered is sent nothing: a member listed at its address is
+/// removed by ID, and that is all. One that answers, and of which nothing was recorded, belongs to
+/// somebody else, or nobody has looked at it yet: it runs on, and so does its member.
+fn never_identified(s: &Snapshot) -> Step {
+    if !s.machine.is_control_plane() || matches!(s.target, TargetFact::Answers(_)) {
+        return let_go(s, LetGo::NeverSeen);
+    }
+    // Its cluster has no other machine, so nobody will ever tell of a member.
+    if matches!(&s.etcd, Some(LiveEtcd::NoList { endpoints, .. }) if endpoints.is_empty()) {
+        return let_go(s, LetGo::NeverSeen);
+    }
+    let members = match listed_members(s) {
+        Ok(members) => members,
+        Err(step) => return step,
+    };
+    let Some(member) = own_member(s, members)
+        .filter(|member| s.owner.is_none() && owned_by_another(s, members, member).is_none())
+    else {
+        return let_go(s, LetGo::NeverSeen);
+    };
+    if members.by_id(member.id).is_some_and(Member::healthy_voter) {
+        return stand(
+            BlockedReason::IdentityMismatch,
+            format!(
+                "etcd member {member} is healthy, but the Talos API at {} is unreachable. Correct spec.address, or cancel the removal: {}",
+                s.machine.address,
+                s.machine.cancel()
+            ),
+        );
+    }
+    match refused(s) {
+        Some(step) => step,
+        None if !s.lock_held => Step::AcquireLock,
+        None => Step::Send(Call::RemoveMember {
+            member_id: member.id,
+        }),
+    }
+}
+
+/// A machine waits in maintenance mode that nobody has told to wipe itself, and not where it ran:
+/// anybody can repeat a hardware UUID.
+fn untold(s: &Snapshot, ran_at: &str) -> Step {
+    if s.machine.consent.skip_reset {
+        return Step::Wiped {
+            confirmed: false,
+            not_wiped: true,
+        };
+    }
+    stand(
+        BlockedReason::IdentityMismatch,
+        format!(
+            "the machine at {} is in maintenance mode, but this TalosMachine last ran at {ran_at} and Ichor has not wiped it. \
+             Correct spec.address. \
+             If you wiped the machine yourself and its address changed, run: {}",
+            s.machine.address,
+            s.machine.consent(names::SKIP_RESET)
+        ),
+    )
+}
+
+/// The first rule that stands in the way.
+fn refused(s: &Snapshot) -> Option<Step> {
+    // Even if the rules pass now: the limit may have been reached while no agent ran.
+    if s.waits
+        .refused
+        .is_some_and(|refused| refused >= s.limits.hold_after)
+        && (s.machine.hold.is_none() || s.machine.hold == s.machine.consent.continue_token)
+    {
+        return Some(Step::BeginHold);
+    }
+    let check = s.checks.iter().find(|c| c.verdict != Verdict::Proceed)?;
+    Some(Step::Blocked {
+        reason: check.reason.unwrap_or(BlockedReason::Held),
+        message: check.to_string(),
+        keep_lock: false,
+        undo_cordon: true,
+    })
+}
+
+fn drain(s: &Snapshot) -> Step {
+    match &s.drain {
+        DrainFact::Blocked { message } => {
+            if let Some(waiter) = &s.urgent_waiter {
+                return stand(
+                    BlockedReason::Yielded,
+                    format!(
+                        "the drain is blocked, so {waiter} runs first and this removal restarts afterward: {message}"
+                    ),
+                );
+            }
+        }
+        DrainFact::TimedOut { .. } | DrainFact::Open => {}
+    }
+    match &s.node {
+        NodeFact::Unknown { why } => stand(BlockedReason::NodeUnknown, why.clone()),
+        NodeFact::Missing { name } if !s.dead => match &s.target {
+            TargetFact::Answers(answer) if answer.node_name.as_deref() == Some(name.as_str()) => {
+                Step::Drain
+            }
+            TargetFact::Maintenance { .. } => Step::Drain,
+            _ => stand(
+                BlockedReason::NodeUnknown,
+                format!(
+                    "Node {name} does not exist, and Talos does not confirm that Node name. Correct spec.nodeName, or power the machine off"
+                ),
+            ),
+        },
+        _ => Step::Drain,
+    }
+}
+
+fn leave(s: &Snapshot) -> Step {
+    let members = match listed_members(s) {
+        Ok(members) => members,
+        Err(step) => return step,
+    };
+    let Some(member) = own_member(s, members) else {
+        return Step::LeaveConfirmed {
+            boot_id: boot_id(s),
+        };
+    };
+    let recorded = s.machine.member_id();
+    if Some(member.id) != recorded {
+        return joined_again(s, members, member);
+    }
+    let by_id = Step::Send(Call::RemoveMember {
+        member_id: member.id,
+    });
+    let belongs = looks_like_target(s, member)
+        || (s.machine.identity.etcd_member_name.is_none()
+            && s.machine.identity.etcd_peer_urls.is_empty());
+    match &s.target {
+        TargetFact::Answers(answer)
+            if !s.machine.leave_by_id && answer.member_id == Some(member.id) =>
+        {
+            if answer.leads && !s.forfeit_tried {
+                return Step::Forfeit;
+            }
+            Step::Send(Call::LeaveEtcd {
+                member_id: member.id,
+            })
+        }
+        TargetFact::Silent { why } if !s.dead => stand(
+            BlockedReason::NodeUnreachable,
+            format!(
+                "the machine's Talos API is unreachable ({why}). \
+                 Fix the connection, or power the machine off so that the removal continues after {}. \
+                 To cancel the removal: {}",
+                minutes(s.limits.dead_after),
+                s.machine.cancel()
+            ),
+        ),
+        _ if belongs => by_id,
+        _ => stand(
+            BlockedReason::IdentityMismatch,
+            format!(
+                "etcd member {member} was not removed: it has this machine's recorded ID, but neither its name ({}) nor its address. \
+                 Cancel the removal so that Ichor identifies the member again: {}",
+                s.machine
+                    .identity
+                    .etcd_member_name
+                    .as_deref()
+                    .unwrap_or("none"),
+                s.machine.cancel()
+            ),
+        ),
+    }
+}
+
+fn reset(s: &Snapshot) -> Step {
+    let teardown = is_teardown(s);
+    if let TargetFact::Answers(answer) = &s.target
+        && same_machine(s, answer)
+        && !same_node(s, answer)
+    {
+        return configured_again(s, answer);
+    }
+    // A member of the target, whatever its role, sends it back to the checks.
+    if !teardown
+        && let Some(LiveEtcd::Listed(members)) = &s.etcd
+        && let Some(member) = own_member(s, members).filter(|m| !is_claimed_only(s, members, m))
+    {
+        let is_its = owned_by_another(s, members, member).is_none();
+        if is_its && Some(member.id) == s.machine.member_id() {
+            return Step::RejoinedAs {
+                member_id: member.id,
+            };
+        }
+        return joined_again(s, members, member);
+    }
+    match &s.target {
+        TargetFact::Maintenance { hardware_uuid } => {
+            let step = in_maintenance(s, hardware_uuid.as_deref());
+            match (step, &s.machine.identity.address) {
+                (Step::Wiped { .. }, Some(ran_at)) if !same_address(ran_at, &s.machine.address) => {
+                    untold(s, ran_at)
+                }
+                (step, _) => step,
+            }
+        }
+        TargetFact::Credentials { why } | TargetFact::Silent { why } => gone_or_waiting(s, why),
+        TargetFact::Answers(answer) => {
+            if !same_machine(s, answer) {
+                return another_machine(s, Some(&answer.hardware_uuid));
+            }
+            if !teardown && s.machine.is_control_plane() {
+                if s.etcd
+                    .as_ref()
+                    .is_none_or(|e| matches!(e, LiveEtcd::NoList { .. }))
+                {
+                    return match listed_members(s) {
+                        Err(step) => step,
+                        // Not reached: there is no list.
+                        Ok(_) => Step::AcquireLock,
+                    };
+                }
+                let rebooted = s
+                    .machine
+                    .leave_boot_id
+                    .as_ref()
+                    .is_some_and(|boot| *boot != answer.boot_id);
+                if rebooted && !etcd_cannot_start(answer) {
+                    return stand(
+                        BlockedReason::Rejoining,
+                        "the machine rebooted after leaving etcd and is about to rejoin. Ichor will remove the new member and continue",
+                    );
+                }
+            }
+            if answer.partitions.is_empty() {
+                return stand(
+                    BlockedReason::NoPartitions,
+                    format!(
+                        "the machine reports no partition to wipe, so its disk may have failed (to check: {}). If so, power the machine off, wait {}, and run: {}{}",
+                        talosctl(&s.machine.address, "get volumestatus"),
+                        minutes(s.limits.dead_after),
+                        s.machine.consent(names::SKIP_RESET),
+                        skip_reset_ignored(s)
+                    ),
+                );
+            }
+            // A control plane is out of etcd by now, so no other rule is asked again.
+            if let Some(check) = s.checks.iter().find(|c| c.rule == Rule::LocalData)
+                && !check.passes()
+            {
+                return stand(BlockedReason::LocalData, check.to_string());
+            }
+            Step::Send(Call::Reset {
+                wipe: answer.partitions.clone(),
+                reboot: !answer.platform_config,
+            })
+        }
+    }
+}
+
+/// Whether only the target's ID speaks for its owning `member`, and another machine claims
+/// that too: a mistaken annotation, which must not send a wiped machine back to the checks. What
+/// the recorded machine itself says it runs is its own all the same.
+fn is_claimed_only(s: &Snapshot, members: &Members, member: &ListedMember) -> bool {
+    let says_so = matches!(&s.target, TargetFact::Answers(answer)
+        if same_machine(s, answer) && answer.member_id == Some(member.id));
+    Some(member.id) == s.machine.member_id()
+        && !is_own(s, members, member)
+        && !looks_like_target(s, member)
+        && !says_so
+}
+
+/// Whether the machine, of which no member is listed, can get none any more in this boot. Talos
+/// joins in preparing the service: one that has failed, or has finished since it left, is not
+/// prepared again, and one that ends at every start has been. (Its data names a member that
+/// was removed: "permanently removed from the cluster", etcd says in its log, and exits.)
+fn etcd_cannot_start(answer: &Answer) -> bool {
+    matches!(answer.etcd_service.as_str(), "Failed" | "Finished") || answer.etcd_crash_loops
+}
+
+/// The machine does not answer before its reset was sent.
+fn gone_or_waiting(s: &Snapshot, why: &str) -> Step {
+    if !s.dead {
+        return stand(
+            BlockedReason::NodeUnreachable,
+            format!(
+                "the machine cannot be wiped because its Talos API is unreachable ({why}). \
+                 The removal continues when the API is reachable. \
+                 If the machine has failed, leave it powered off"
+            ),
+        );
+    }
+    if s.machine.consent.skip_reset {
+        return Step::Wiped {
+            confirmed: false,
+            not_wiped: true,
+        };
+    }
+    stand(
+        BlockedReason::SkipResetNeeded,
+        format!(
+            "the machine is down and has not been wiped, so it could return with its old data and keys. \
+             Power it on so that Ichor can wipe it, or finish the removal without a wipe: {}",
+            s.machine.consent(names::SKIP_RESET)
+        ),
+    )
+}
+
+/// The last look before the object goes: a member of the target listed again is removed first.
+fn finish(s: &Snapshot) -> Step {
+    if s.machine.is_control_plane()
+        && !matches!(
+            s.governing,
+            ClusterState::TeardownReset { .. } | ClusterState::TeardownOrphan { .. }
+        )
+    {
+        let (members, etcd) = match (listed_members(s), &s.etcd) {
+            (Ok(members), Some(etcd)) => (members, etcd),
+            (Err(step), _) => return step,
+            (Ok(_), None) => return Step::Finish,
+        };
+        if let Some(member) = own_member(s, members)
+            && is_own(s, members, member)
+        {
+            return last_leave(s, etcd, member.id);
+        }
+    }
+    Step::Finish
+}
+
+/// Removes a member that the target made after its leave; it votes, so etcd is asked.
+fn last_leave(s: &Snapshot, etcd: &LiveEtcd, member_id: u64) -> Step {
+    if let Some(step) = owned(s) {
+        return step;
+    }
+    if s.machine.identity.hardware_uuid.is_none() {
+        return unidentified(s);
+    }
+    let target = Target {
+        machine: &s.machine.name,
+        member_id: Some(member_id),
+        unhealthy_long: false,
+    };
+    // The declared count was met when the machine first left.
+    let check = live_etcd(etcd, target, 0);
+    if !check.passes() {
+        return stand(
+            check.reason.unwrap_or(BlockedReason::EtcdUnhealthy),
+            check.to_string(),
+        );
+    }
+    if !s.lock_held {
+        return Step::AcquireLock;
+    }
+    Step::Send(Call::RemoveMember { member_id })
+}

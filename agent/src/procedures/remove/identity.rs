@@ -1,0 +1,189 @@
+//! Checks that the machine at the address has the recorded hardware, Talos installation and role.
+
+use ichor_api::conditions::BlockedReason;
+use ichor_api::machine::MachineIdentity;
+use ichor_api::names;
+use ichor_rules::etcd::LiveEtcd;
+
+use super::decide::{Step, is_teardown, stand};
+use super::facts::{Answer, NodeFact, Snapshot, TargetFact};
+use super::members::{listed_members, own_member};
+use crate::cluster::commands::talosctl;
+use crate::cluster::owner::uuid_override;
+
+/// What a removal acts on, by what other TalosMachines may have recorded of it: the machine,
+/// the Node, and of one that was never seen the member at its address.
+pub(super) fn acted_on(s: &Snapshot) -> MachineIdentity {
+    let recorded = &s.machine.identity;
+    let member = match &s.etcd {
+        Some(LiveEtcd::Listed(members)) if recorded.node_id.is_none() => own_member(s, members),
+        _ => None,
+    };
+    MachineIdentity {
+        node_id: recorded.node_id.clone(),
+        node_name: recorded.node_name.clone(),
+        node_uid: match &s.node {
+            NodeFact::Present { uid, .. } if recorded.node_id.is_some() => Some(uid.clone()),
+            _ => recorded.node_uid.clone(),
+        },
+        etcd_member_id: member.map(|m| names::format_etcd_id(m.id)),
+        ..MachineIdentity::default()
+    }
+}
+
+pub(super) fn owned(s: &Snapshot) -> Option<Step> {
+    let other = s.owner.as_ref()?;
+    Some(stand(
+        BlockedReason::DuplicateMachine,
+        format!(
+            "TalosMachine {other} manages the same machine or Node, so Ichor will not drain or wipe it. To cancel the removal: {}",
+            s.machine.cancel()
+        ),
+    ))
+}
+
+/// A machine that tells no hardware UUID could not be known again once it is wiped, so it is
+/// sent nothing. It may be given one, also now.
+pub(super) fn unidentified(s: &Snapshot) -> Step {
+    let answers = match &s.target {
+        TargetFact::Answers(answer) if same_node(s, answer) && !answer.hardware_uuid.is_empty() => {
+            return Step::Identified {
+                hardware_uuid: answer.hardware_uuid.clone(),
+            };
+        }
+        TargetFact::Answers(_) => true,
+        _ => false,
+    };
+    let is_member = s.machine.is_control_plane()
+        && !is_teardown(s)
+        && listed_members(s).map_or(true, |members| own_member(s, members).is_some());
+    if s.machine.consent.skip_reset && !answers && !is_member {
+        return Step::Wiped {
+            confirmed: false,
+            not_wiped: true,
+        };
+    }
+    stand(
+        BlockedReason::NoHardwareUUID,
+        format!(
+            "the machine has no hardware UUID, which Ichor needs to confirm the wipe. \
+             Unless Talos runs in a container, set one: {}. \
+             If that fails, reset the machine ({}), power it off, and run: {}",
+            uuid_override(&s.machine.address),
+            talosctl(&s.machine.address, "reset"),
+            s.machine.consent(names::SKIP_RESET)
+        ),
+    )
+}
+
+pub(super) fn identity(s: &Snapshot) -> Option<Step> {
+    let recorded = &s.machine.identity;
+    match &s.target {
+        TargetFact::Answers(answer) => {
+            if !same_machine(s, answer) {
+                return Some(another_machine(s, Some(&answer.hardware_uuid)));
+            }
+            // In a teardown nothing can be taken back: the reset says what to do then.
+            if !same_node(s, answer) && !is_teardown(s) {
+                return Some(stand(
+                    BlockedReason::Reinstalled,
+                    format!(
+                        "the machine was reinstalled after its removal was requested: its Talos node ID is {}, expected {}. \
+                         Cancel the removal so that Ichor adopts it again: {}",
+                        answer.node_id,
+                        recorded.node_id.as_deref().unwrap_or("none"),
+                        s.machine.cancel()
+                    ),
+                ));
+            }
+            if !role_matches(s, answer) {
+                return Some(stand(
+                    BlockedReason::RoleMismatch,
+                    format!(
+                        "Talos reports machine type {}, but spec.role is {}. The TalosMachine must be recreated with the correct role. First cancel the removal: {}",
+                        answer.machine_type,
+                        s.machine.role.as_str(),
+                        s.machine.cancel()
+                    ),
+                ));
+            }
+            None
+        }
+        TargetFact::Maintenance { hardware_uuid } => not_itself(s, hardware_uuid.as_deref()),
+        TargetFact::Silent { .. } | TargetFact::Credentials { .. } => None,
+    }
+}
+
+/// Why a machine in maintenance mode is not the recorded one, if so. It runs no kubelet: where the
+/// Node is Ready, the machine runs elsewhere, or was wiped a moment ago. Anybody can repeat a
+/// hardware UUID.
+fn not_itself(s: &Snapshot, hardware_uuid: Option<&str>) -> Option<Step> {
+    if !is_recorded(s, hardware_uuid) {
+        return Some(another_machine(s, hardware_uuid));
+    }
+    match &s.node {
+        NodeFact::Present {
+            name, ready: true, ..
+        } => Some(stand(
+            BlockedReason::IdentityMismatch,
+            format!(
+                "the machine at {} is in maintenance mode, but Node {name} is still Ready. \
+                 If the machine was just wiped, the removal continues within a minute. \
+                 Otherwise, correct spec.address",
+                s.machine.address
+            ),
+        )),
+        _ => None,
+    }
+}
+
+/// What a machine in maintenance mode means once the machine was to be wiped.
+pub(super) fn in_maintenance(s: &Snapshot, hardware_uuid: Option<&str>) -> Step {
+    not_itself(s, hardware_uuid).unwrap_or(Step::Wiped {
+        confirmed: true,
+        not_wiped: false,
+    })
+}
+
+/// Whether the recorded installation of Talos answers.
+pub(super) fn same_node(s: &Snapshot, answer: &Answer) -> bool {
+    let recorded = s.machine.identity.node_id.as_ref();
+    recorded.is_none_or(|id| *id == answer.node_id)
+}
+
+/// Whether the recorded machine answers.
+pub(super) fn same_machine(s: &Snapshot, answer: &Answer) -> bool {
+    is_recorded(s, Some(answer.hardware_uuid.as_str()))
+}
+
+/// Whether `uuid` is the recorded one.
+pub(super) fn is_recorded(s: &Snapshot, uuid: Option<&str>) -> bool {
+    uuid.is_some() && s.machine.identity.hardware_uuid.as_deref() == uuid
+}
+
+pub(super) fn another_machine(s: &Snapshot, uuid: Option<&str>) -> Step {
+    stand(
+        BlockedReason::IdentityMismatch,
+        format!(
+            "a different machine responds at spec.address: its hardware UUID is {}, expected {}. Correct spec.address",
+            uuid.unwrap_or("unknown"),
+            s.machine
+                .identity
+                .hardware_uuid
+                .as_deref()
+                .unwrap_or("none")
+        ),
+    )
+}
+
+fn role_matches(s: &Snapshot, answer: &Answer) -> bool {
+    let control_plane = matches!(answer.machine_type.as_str(), "controlplane" | "init");
+    control_plane == s.machine.is_control_plane()
+}
+
+pub(super) fn boot_id(s: &Snapshot) -> Option<String> {
+    match &s.target {
+        TargetFact::Answers(answer) => Some(answer.boot_id.clone()),
+        _ => None,
+    }
+}

@@ -1,0 +1,17 @@
+//! Test-only feature that reports every etcd member as healthy. An end-to-end test uses it to show
+//! that the cluster loses quorum without the live-etcd rule.
+
+use ichor_rules::etcd::{Health, LiveEtcd};
+
+use crate::cluster::etcd::Observation;
+
+/// Says of every started voter that it is healthy.
+pub(super) fn about(observation: &mut Observation) {
+    if let LiveEtcd::Listed(members) = &mut observation.live {
+        for member in &mut members.all {
+            if member.listed.started() && !member.listed.learner {
+                member.health = Health::Healthy;
+            }
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! Finds the etcd member of the machine that is being removed.
+
+use ichor_api::conditions::BlockedReason;
+use ichor_api::names;
+use ichor_rules::etcd::{ListedMember, LiveEtcd, Members, Target, live_etcd};
+
+use super::decide::{Step, stand};
+use super::facts::{Snapshot, TargetFact};
+use super::identity::{same_machine, same_node};
+
+/// The list, or why nothing can be done without one.
+pub(super) fn listed_members(s: &Snapshot) -> Result<&Members, Step> {
+    match &s.etcd {
+        Some(LiveEtcd::Listed(members)) => Ok(members),
+        Some(no_list @ LiveEtcd::NoList { .. }) => {
+            let check = live_etcd(
+                no_list,
+                Target {
+                    machine: &s.machine.name,
+                    member_id: None,
+                    unhealthy_long: false,
+                },
+                0,
+            );
+            Err(stand(
+                check.reason.unwrap_or(BlockedReason::EtcdUnreachable),
+                check.to_string(),
+            ))
+        }
+        None => Err(stand(
+            BlockedReason::EtcdUnreachable,
+            "cannot query etcd because the Talos credentials are unusable. Put a valid talosconfig in the Secret named by spec.talos.credentialsSecretRef",
+        )),
+    }
+}
+
+/// The listed member that is the target's: by recorded ID, name or peer address. An ID that
+/// another machine claims too comes last: it may hide the one that is.
+pub(super) fn own_member<'m>(s: &Snapshot, members: &'m Members) -> Option<&'m ListedMember> {
+    let by_id = s.machine.member_id().and_then(|id| members.by_id(id));
+    let mut alike = members
+        .all
+        .iter()
+        .filter(|m| looks_like_target(s, &m.listed));
+    let own = by_id.filter(|m| is_own(s, members, &m.listed));
+    own.or_else(|| alike.next()).or(by_id).map(|m| &m.listed)
+}
+
+/// Whether `member` is the target's and nobody else's: by an ID that no other machine
+/// claims, or by its name or peer address. An ID alone, that somebody else claims too, says
+/// nothing.
+pub(super) fn is_own(s: &Snapshot, members: &Members, member: &ListedMember) -> bool {
+    let owner = members.by_id(member.id).and_then(|m| m.machine.as_deref());
+    owner == Some(s.machine.name.as_str()) || (owner.is_none() && looks_like_target(s, member))
+}
+
+/// Another machine to which `member` belongs by its recorded ID.
+pub(super) fn owned_by_another<'m>(
+    s: &Snapshot,
+    members: &'m Members,
+    member: &ListedMember,
+) -> Option<&'m str> {
+    let owner = members.by_id(member.id)?.machine.as_deref()?;
+    (owner != s.machine.name).then_some(owner)
+}
+
+/// What a listed member is that has the target's name or peer address, but not the ID
+/// that it had: the target joined again where the recorded machine and node say so, else one that is not touched.
+pub(super) fn joined_again(s: &Snapshot, members: &Members, member: &ListedMember) -> Step {
+    let owner = owned_by_another(s, members, member);
+    let its_machine = match &s.target {
+        TargetFact::Answers(answer) => {
+            same_machine(s, answer)
+                && same_node(s, answer)
+                && answer.member_id.is_none_or(|id| id == member.id)
+        }
+        // Wiped, so its node ID is gone; the member is what it left behind.
+        TargetFact::Maintenance { hardware_uuid } => {
+            hardware_uuid.is_some() && *hardware_uuid == s.machine.identity.hardware_uuid
+        }
+        TargetFact::Silent { .. } | TargetFact::Credentials { .. } => false,
+    };
+    if its_machine && owner.is_none() {
+        return Step::RejoinedAs {
+            member_id: member.id,
+        };
+    }
+    stand(
+        BlockedReason::IdentityMismatch,
+        format!(
+            "etcd member {member} has this machine's name or address, but not its recorded member ID ({}){}. \
+             If the member runs on this machine, set the annotation {}: \"{}\" on the TalosMachine. \
+             Otherwise, give the member a different name and address",
+            s.machine
+                .identity
+                .etcd_member_id
+                .as_deref()
+                .unwrap_or("none"),
+            owner
+                .map(|owner| format!(", and is recorded for TalosMachine {owner}"))
+                .unwrap_or_default(),
+            names::ETCD_MEMBER_ID,
+            names::format_etcd_id(member.id)
+        ),
+    )
+}
+
+/// Whether a member has the target's recorded name or one of its peer addresses.
+pub(super) fn looks_like_target(s: &Snapshot, member: &ListedMember) -> bool {
+    let identity = &s.machine.identity;
+    let same_name = member.started()
+        && identity
+            .etcd_member_name
+            .as_deref()
+            .is_some_and(|name| name == member.name);
+    same_name
+        || member
+            .peer_urls
+            .iter()
+            .any(|url| identity.etcd_peer_urls.contains(url))
+}

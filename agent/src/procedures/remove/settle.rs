@@ -1,0 +1,283 @@
+//! Determines the outcome of a removal's Talos call from the machine and etcd. No I/O.
+
+use ichor_api::conditions::{BlockedReason, RemovalStep};
+use ichor_api::names;
+use ichor_rules::etcd::LiveEtcd;
+use ichor_rules::shell::Command;
+
+use super::decide::{Step, is_teardown, stand};
+use super::facts::{Answer, IntentCall, IntentFacts, NodeFact, Snapshot, TargetFact};
+use super::identity::{another_machine, boot_id, in_maintenance, is_recorded, same_machine};
+use super::members::{joined_again, listed_members, own_member};
+
+/// Settling: what became of a call whose outcome is not recorded.
+pub(super) fn settle(s: &Snapshot, intent: &IntentFacts) -> Step {
+    if intent.never_sent {
+        return Step::WithdrawIntent {
+            leave_by_id: s.machine.leave_by_id,
+            why: "the request was never sent".into(),
+        };
+    }
+    match intent.call {
+        IntentCall::Leave | IntentCall::Remove => settle_leave(s, intent),
+        IntentCall::Reset => settle_reset(s, intent),
+        // The removal has taken it over; what it did changes nothing for it.
+        IntentCall::Other if intent.settle_due && !intent.sender_may_live => Step::WithdrawIntent {
+            leave_by_id: s.machine.leave_by_id,
+            why: "another operation's request has expired".into(),
+        },
+        IntentCall::Other => stand(
+            BlockedReason::OutcomeUnknown,
+            "waiting for another operation's request to this machine to take effect or expire",
+        ),
+    }
+}
+
+fn settle_leave(s: &Snapshot, intent: &IntentFacts) -> Step {
+    let members = match listed_members(s) {
+        Ok(members) => members,
+        // Its etcd goes with the cluster and may never list anybody again.
+        Err(_) if is_teardown(s) && intent.settle_due => {
+            return Step::WithdrawIntent {
+                leave_by_id: true,
+                why: "the TalosCluster is being deleted and etcd is unavailable".into(),
+            };
+        }
+        Err(step) => return step,
+    };
+    let id = intent.member_id.or_else(|| s.machine.member_id());
+    let listed = id.is_some_and(|id| members.by_id(id).is_some());
+    if !listed {
+        // Gone by ID. A member of its name or address is the target joined again.
+        if let Some(member) = own_member(s, members) {
+            return joined_again(s, members, member);
+        }
+        return Step::LeaveConfirmed {
+            boot_id: intent.boot_id.clone().or_else(|| boot_id(s)),
+        };
+    }
+    // A call to the target dies with the boot that it was sent to. A removal by ID runs on a
+    // survivor, whatever the target's boot: what another pod may yet send still removes.
+    let died_with_its_boot = intent.call == IntentCall::Leave
+        && match &s.target {
+            TargetFact::Answers(answer) if same_machine(s, answer) => intent
+                .boot_id
+                .as_ref()
+                .is_some_and(|boot| *boot != answer.boot_id),
+            _ => false,
+        };
+    if intent.accepted && !intent.settle_due {
+        return Step::Wait {
+            step: RemovalStep::LeaveEtcd,
+            message:
+                "Talos accepted the request to leave etcd; waiting for the other control planes to confirm it"
+                    .into(),
+        };
+    }
+    if intent.settle_due && (!intent.sender_may_live || died_with_its_boot) {
+        return Step::WithdrawIntent {
+            leave_by_id: true,
+            why: "the machine is still an etcd member after the request expired".into(),
+        };
+    }
+    if intent.settle_due {
+        return stand(
+            BlockedReason::OutcomeUnknown,
+            format!(
+                "another agent pod (UID in status.intent.instance) may still be removing the machine from etcd. \
+                 The removal continues when the etcd member or that pod is gone{}",
+                if intent.call == IntentCall::Leave {
+                    ", or the machine has rebooted"
+                } else {
+                    ""
+                }
+            ),
+        );
+    }
+    stand(
+        BlockedReason::OutcomeUnknown,
+        "the request to leave etcd got no response, and the machine is still a member. Ichor retries when the request has expired",
+    )
+}
+
+fn settle_reset(s: &Snapshot, intent: &IntentFacts) -> Step {
+    let step = match &s.target {
+        TargetFact::Answers(answer) if same_machine(s, answer) => {
+            return settle_answering(s, intent, answer);
+        }
+        TargetFact::Credentials { why } | TargetFact::Silent { why } => {
+            return settle_silent(s, intent, why);
+        }
+        TargetFact::Maintenance { hardware_uuid } => {
+            match in_maintenance(s, hardware_uuid.as_deref()) {
+                // Kubernetes takes most of a minute to miss a Node.
+                Step::Blocked { message, .. }
+                    if is_recorded(s, hardware_uuid.as_deref()) && !intent.settle_due =>
+                {
+                    return Step::Wait {
+                        step: RemovalStep::Confirm,
+                        message,
+                    };
+                }
+                step => step,
+            }
+        }
+        TargetFact::Answers(answer) => another_machine(s, Some(&answer.hardware_uuid)),
+    };
+    match step {
+        // Its own machine does not answer here, so consent counts.
+        Step::Blocked { .. } if s.machine.consent.skip_reset => Step::Wiped {
+            confirmed: false,
+            not_wiped: true,
+        },
+        step => step,
+    }
+}
+
+fn settle_answering(s: &Snapshot, intent: &IntentFacts, answer: &Answer) -> Step {
+    let same_node = intent.node_id.as_deref() == Some(answer.node_id.as_str());
+    let same_boot = intent.boot_id.as_deref() == Some(answer.boot_id.as_str());
+    if !same_node {
+        return configured_again(s, answer);
+    }
+    if !same_boot {
+        return Step::WithdrawIntent {
+            leave_by_id: s.machine.leave_by_id,
+            why: "the machine rebooted and was not wiped: the reset failed".into(),
+        };
+    }
+    if intent.locked {
+        return Step::WithdrawIntent {
+            leave_by_id: s.machine.leave_by_id,
+            why: "Talos did not start the reset: another sequence is running".into(),
+        };
+    }
+    if answer.running
+        && s.waits
+            .still_running
+            .is_some_and(|d| d >= s.limits.reset_not_started)
+    {
+        return Step::WithdrawIntent {
+            leave_by_id: s.machine.leave_by_id,
+            why: "the machine kept running, so the reset did not start".into(),
+        };
+    }
+    Step::Wait {
+        step: RemovalStep::Confirm,
+        message: format!(
+            "the reset was sent; the machine is in the Talos stage {}{}",
+            answer.stage,
+            skip_reset_ignored(s)
+        ),
+    }
+}
+
+fn settle_silent(s: &Snapshot, intent: &IntentFacts, why: &str) -> Step {
+    let silent = s.waits.silent.unwrap_or_default();
+    let done_after = if intent.reboots {
+        s.limits.wipe_wait
+    } else {
+        s.limits.power_off_wait
+    };
+    // Not only its Talos API is gone, or the way to it.
+    let node_down = matches!(
+        s.node,
+        NodeFact::Missing { .. } | NodeFact::Present { ready: false, .. }
+    );
+    if intent.seen_stopping && node_down && silent >= done_after {
+        return Step::Wiped {
+            confirmed: false,
+            not_wiped: false,
+        };
+    }
+    let stays_off = intent.seen_stopping && !intent.reboots;
+    if !stays_off && silent < s.limits.power_off_wait {
+        return Step::Wait {
+            step: RemovalStep::Confirm,
+            message: format!(
+                "the reset was sent; waiting for the machine to come back in maintenance mode ({why})"
+            ),
+        };
+    }
+    if s.machine.consent.skip_reset && silent >= s.limits.power_off_wait {
+        return Step::Wiped {
+            confirmed: false,
+            not_wiped: true,
+        };
+    }
+    let patch = Command::new("kubectl patch tm")
+        .arg(&s.machine.name)
+        .namespace(&s.machine.namespace)
+        .words(r#"--type=merge -p '{"spec":{"address":"ADDRESS"}}'"#);
+    let moved = format!("If its address has changed: {patch}");
+    let minutes = crate::engine::minutes(done_after);
+    stand(
+        BlockedReason::AwaitingWipe,
+        if stays_off {
+            format!(
+                "the machine started its reset and will power off. The removal finishes when the machine has been unreachable for {minutes} and its Node is not Ready"
+            )
+        } else if intent.seen_stopping {
+            format!(
+                "the machine started its reset but has not come back at {}. {moved}. \
+                 Otherwise, the removal finishes when the machine has been unreachable for {minutes} and its Node is not Ready",
+                s.machine.address
+            )
+        } else {
+            format!(
+                "the machine has not come back at {} after its reset ({why}). \
+                 If the machine is off, power it on. {moved}. \
+                 To finish the removal without confirming the wipe: {}",
+                s.machine.address,
+                s.machine.consent(names::SKIP_RESET)
+            )
+        },
+    )
+}
+
+/// Said while the recorded machine answers: consent to leave it un-wiped is for machines that do not.
+pub(super) fn skip_reset_ignored(s: &Snapshot) -> String {
+    if s.machine.consent.skip_reset {
+        format!(
+            ". The annotation {} is ignored while the machine is reachable",
+            names::SKIP_RESET
+        )
+    } else {
+        String::new()
+    }
+}
+
+/// The recorded machine answers our credentials with another node ID.
+pub(super) fn configured_again(s: &Snapshot, answer: &Answer) -> Step {
+    let listed = match &s.etcd {
+        Some(LiveEtcd::Listed(members)) => own_member(s, members).map(ToString::to_string),
+        _ => None,
+    };
+    if s.machine.consent.accept_rejoin && listed.is_none() && (s.etcd_told() || is_teardown(s)) {
+        return Step::Wiped {
+            confirmed: false,
+            not_wiped: false,
+        };
+    }
+    stand(
+        BlockedReason::Rejoined,
+        format!(
+            "the machine was wiped, but then rejoined this cluster (Talos node ID {}){}. \
+             Reset it with talosctl. \
+             To keep it for a new TalosMachine instead, make sure that it is not an etcd member, then run: {}{}",
+            answer.node_id,
+            listed
+                .map(|m| format!(" as etcd member {m}"))
+                .unwrap_or_default(),
+            s.machine.consent(names::ACCEPT_REJOIN),
+            skip_reset_ignored(s)
+        ),
+    )
+}
+
+impl Snapshot {
+    /// Whether a member list was had, or the machine's role makes one needless.
+    fn etcd_told(&self) -> bool {
+        !self.machine.is_control_plane() || matches!(self.etcd, Some(LiveEtcd::Listed(_)))
+    }
+}

@@ -1,0 +1,121 @@
+//! Decides when a timed-out drain is retried, and which operations take priority over a blocked drain.
+
+use ichor_api::conditions::{BlockedReason, REMOVAL};
+use ichor_api::machine::DrainPodStatus;
+use ichor_api::{TalosCluster, TalosMachine};
+use ichor_rules::count::leave_confirmed;
+use ichor_rules::owners::member_id_of;
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use kube::Client;
+
+use crate::engine::memory::Memory;
+use crate::procedures::join;
+use crate::runtime::context::Context;
+
+/// What a drain that timed out waits for: its options, and the pods and budgets that
+/// were in its way.
+pub fn drain_key(
+    machine: &TalosMachine,
+    cluster: Option<&TalosCluster>,
+    pods: &[DrainPodStatus],
+) -> String {
+    let options = cluster.map(|c| c.drain_options(machine));
+    let pods: Vec<_> = pods
+        .iter()
+        .map(|p| (&p.namespace, &p.name, &p.budget))
+        .collect();
+    format!("{options:?} {pods:?}")
+}
+
+/// Whether any of that has changed since: then the drain is tried again.
+pub(super) async fn drain_moved(
+    client: Option<&Client>,
+    machine: &TalosMachine,
+    cluster: Option<&TalosCluster>,
+    memory: &Memory,
+) -> bool {
+    let Some(client) = client else { return false };
+    let reader = ichor_rules::DirectReader::new(client.clone());
+    let mut pods = machine
+        .status
+        .as_ref()
+        .and_then(|s| s.drain.as_ref())
+        .map(|d| d.pods.clone())
+        .unwrap_or_default();
+    for pod in &mut pods {
+        match reader.get::<Pod>(&pod.namespace, &pod.name).await {
+            Ok(None) => return true,
+            Ok(Some(_)) => {}
+            Err(_) => return false,
+        }
+        if let Some(budget) = &mut pod.budget {
+            match reader
+                .get::<PodDisruptionBudget>(&pod.namespace, &budget.name)
+                .await
+            {
+                Ok(None) => return true,
+                Ok(Some(found)) => {
+                    let status = found.status.unwrap_or_default();
+                    budget.allowed = status.disruptions_allowed;
+                    budget.current = status.current_healthy;
+                    budget.desired = status.desired_healthy;
+                }
+                Err(_) => return false,
+            }
+        }
+    }
+    memory.drain_key.as_deref() != Some(drain_key(machine, cluster, &pods).as_str())
+}
+
+/// Whether the removal of this machine waits for the lock.
+pub(crate) fn waits_for_lock(machine: &TalosMachine) -> bool {
+    let held = BlockedReason::ClusterLockHeld.as_str();
+    machine.is_being_deleted()
+        && machine.has_finalizer()
+        && machine.condition(REMOVAL).is_some_and(|c| c.reason == held)
+}
+
+/// A more urgent operation that waits for the lock, in words.
+pub(crate) async fn urgent_waiter(
+    ctx: &Context,
+    machine: &TalosMachine,
+    machines: &[TalosMachine],
+    cluster: Option<&TalosCluster>,
+    cluster_uid: &str,
+) -> Option<String> {
+    if cluster.is_some_and(TalosCluster::is_being_deleted) {
+        return Some("the deletion of the TalosCluster".into());
+    }
+    for other in machines {
+        if other.is_control_plane() && join::is_under_way(other) {
+            let name = other.metadata.name.as_deref().unwrap_or_default();
+            return Some(format!("the join of control plane {name}"));
+        }
+        if !waits_for_lock(other) || other.metadata.uid == machine.metadata.uid {
+            continue;
+        }
+        let name = other.metadata.name.as_deref().unwrap_or_default();
+        if leave_confirmed(other) {
+            return Some(format!(
+                "the removal of {name}, which has already left etcd,"
+            ));
+        }
+        if !other.is_control_plane() {
+            continue;
+        }
+        if !machine.is_control_plane() {
+            return Some(format!("the removal of control plane {name}"));
+        }
+        if let Some(id) = member_id_of(other)
+            && ctx
+                .etcd
+                .unhealthy_for(cluster_uid, id)
+                .await
+                .is_some_and(|d| d >= ctx.settings.unhealthy_after)
+        {
+            return Some(format!("the removal of the unhealthy control plane {name}"));
+        }
+    }
+    None
+}

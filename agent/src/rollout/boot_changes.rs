@@ -1,0 +1,276 @@
+//! Coordinates configuration with reboots: what a reboot waits for, and the reboots that the agent
+//! requests.
+
+use ichor_api::cluster::Reboots as Policy;
+use ichor_api::conditions::ConfigurationReason as Reason;
+use ichor_api::machine::ConfigurationEntry;
+use ichor_api::operation::{
+    MachineReference, NodeAction, NodeOperation, OperationPhase, RebootOperation,
+    TalosOperationSpec,
+};
+use ichor_api::target::MachineTarget;
+use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
+use ichor_machine_config::boot::{self, Hold, Reboots};
+use ichor_machine_config::on_record;
+use kube::ResourceExt as _;
+use kube::api::{Api, PostParams};
+use sha2::{Digest as _, Sha256};
+
+use crate::cluster::status::write;
+use crate::engine::{GatherError, PassError, elapsed};
+use crate::procedures::configure::report::{command, reverted, titles};
+use crate::procedures::configure::state::{State, Timer};
+use crate::rollout::configuration::{lacks, lock_of};
+use crate::rollout::order::told;
+use crate::runtime::context::Context;
+
+/// The name prefix of automatic reboots.
+const AUTOMATIC: &str = "configuration-";
+/// The name prefix of reboots that revert a change.
+const REVERT: &str = "revert-";
+/// The most machines that one TalosOperation can name.
+const MACHINE_LIMIT: usize = 256;
+
+/// The result of the boot-time changes that a reboot has activated.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum BootOutcome {
+    /// There were none, or the machine is healthy with them.
+    #[default]
+    Settled,
+    /// The machine's health is still being checked.
+    Verifying(String),
+    /// The machine is unhealthy, and the changes are being reverted.
+    Failed(String),
+}
+
+/// What the reboot of `machine` waits for so that the boot applies its pending changes. The caller
+/// must not hold the lock meanwhile. The wait is bounded, because the reboot may be the very thing
+/// that unblocks the configuration, unless the machine would boot with a value that has failed.
+pub(crate) fn before_reboot(
+    ctx: &Context,
+    state: &mut State,
+    operation: &TalosOperation,
+    machine: &TalosMachine,
+    machines: &[TalosMachine],
+) -> Option<String> {
+    let all: Vec<&TalosMachine> = machines.iter().collect();
+    let would_fail = match ctx.patches() {
+        Some(patches) => boot::has_staged_failure(&patches, machine, &all),
+        None => machine.waits_for_boot() && all.iter().any(|m| m.boot_failure().is_some()),
+    };
+    if would_fail {
+        ctx.wake(machine);
+        return Some(format!(
+            "waiting until a configuration change that has failed is no longer staged. For details: {}",
+            command("kubectl ichor why", machine)
+        ));
+    }
+    let awaited = awaited(operation, machine, &all);
+    // Nothing can be staged while another operation holds the lock.
+    let holder = ctx.locks.live(&lock_of(machine));
+    let is_locked_out = holder.is_some_and(|holder| Some(holder.uid) != operation.uid());
+    let waited = state.timers.note(
+        &Timer::Staging,
+        awaited.is_some() && !is_locked_out,
+        ctx.clock.now(),
+    );
+    let (awaited, message) =
+        awaited.filter(|_| waited.unwrap_or_default() < ctx.settings.configuration_boot)?;
+    ctx.wake(awaited);
+    Some(message)
+}
+
+fn awaited<'m>(
+    operation: &TalosOperation,
+    machine: &'m TalosMachine,
+    all: &[&'m TalosMachine],
+) -> Option<(&'m TalosMachine, String)> {
+    if !boot::is_ready(machine) || boot::is_reverting(machine) {
+        return None;
+    }
+    if on_record(machine)
+        .iter()
+        .any(|own| own.is_open() && own.boot_id.is_some())
+    {
+        return Some((
+            machine,
+            "confirming the staged configuration before the reboot".to_owned(),
+        ));
+    }
+    let reboots = Reboots::of([operation]);
+    let mut groups = machine
+        .pending_boot_changes()
+        .chunk_by(|a, b| a.map == b.map);
+    groups.find_map(|group| match boot::hold(group, machine, all, &reboots) {
+        None => Some((machine, format!("staging {} before the reboot", titles(group)))),
+        Some(Hold::Canary(name)) => {
+            let canary = *all.iter().find(|other| other.name_any() == name)?;
+            let message = if on_record(canary).iter().any(boot::is_verifying) {
+                format!("waiting for {name} to pass its health check with the new configuration")
+            } else if reboots.queue.contains(&name) && boot::is_ready(canary) {
+                format!("moving the staged configuration change from {name} to this machine, which reboots first")
+            } else {
+                return None;
+            };
+            Some((canary, message))
+        }
+        Some(Hold::SoleControlPlane | Hold::NoRedundancy | Hold::RebootsFirst(_)) => None,
+    })
+}
+
+/// The outcome for `machine`, which was told to end the boot `left`.
+pub(crate) fn after_reboot(machine: &TalosMachine, left: &str) -> BootOutcome {
+    let is_unverified =
+        |own: &ConfigurationEntry| boot::is_verifying(own) || own.boot_id.as_deref() == Some(left);
+    if machine
+        .boot_failure()
+        .is_some_and(|failure| !failure.reverted && failure.boot_id != left)
+    {
+        BootOutcome::Failed(reverted(machine).unwrap_or_default())
+    } else if on_record(machine).iter().any(is_unverified) {
+        BootOutcome::Verifying(
+            "checking that the machine stays healthy with its new configuration".to_owned(),
+        )
+    } else {
+        BootOutcome::Settled
+    }
+}
+
+/// Requests the one reboot that activates a staged revert.
+pub(crate) async fn request_revert(
+    ctx: &Context,
+    machine: &TalosMachine,
+    boot_id: &str,
+) -> Result<(), PassError> {
+    let mut operation = generated(REVERT, &machine.spec.cluster_ref.name);
+    operation.spec.node = Some(NodeOperation {
+        machine_ref: MachineReference {
+            name: machine.name_any(),
+        },
+        action: NodeAction::Reboot,
+        override_rules: false,
+        override_reason: None,
+        break_glass_reason: None,
+    });
+    // The name depends on the failed boot, so a crash or a lost response creates no second reboot.
+    let digest = Sha256::digest(format!("{}/{boot_id}", machine.name_any()));
+    let name = format!(
+        "{REVERT}{:08x}",
+        u32::from_be_bytes([digest[0], digest[1], digest[2], digest[3]])
+    );
+    operation.metadata.name = Some(name.clone());
+    let api: Api<TalosOperation> =
+        Api::namespaced(ctx.client.clone(), &machine.namespace().unwrap_or_default());
+    match api.create(&PostParams::default(), &operation).await {
+        Ok(_) => {}
+        Err(kube::Error::Api(status)) if status.is_already_exists() => {}
+        Err(error) => return Err(error.into()),
+    }
+    write(&ctx.client, machine, |status| {
+        if let Some(failure) = &mut status.boot_failure {
+            failure.operation = Some(name);
+        }
+    })
+    .await?;
+    Ok(())
+}
+
+/// Under `reboots: Automatic`, requests a rolling reboot of the machines that need one. A failed
+/// automatic reboot blocks further ones until it is deleted.
+pub async fn reboot_pending(
+    ctx: &Context,
+    cluster: &TalosCluster,
+    machines: &[TalosMachine],
+) -> Result<(), PassError> {
+    let policy = cluster.spec.configuration.as_ref().map(|c| c.reboots);
+    let is_allowed = policy == Some(Policy::Automatic)
+        && cluster.restore_hold().is_none()
+        && !machines.iter().any(boot::is_reverting);
+    let Some(patches) = ctx.patches().filter(|_| is_allowed) else {
+        return Ok(());
+    };
+    let all: Vec<&TalosMachine> = machines.iter().collect();
+    let mut waiting = all.clone();
+    // A machine that is about to receive more would need a second reboot.
+    waiting.retain(|m| {
+        m.waits_for_boot()
+            && !m.is_being_deleted()
+            && !lacks(m, &patches, &all)
+            && told(m) != Some(Reason::Sending)
+    });
+    let is_staged = |m: &TalosMachine| {
+        on_record(m)
+            .iter()
+            .any(|own| own.boot_id.is_some() && !own.is_open())
+    };
+    let roles: Vec<_> = waiting
+        .iter()
+        .filter(|m| is_staged(m))
+        .map(|m| m.spec.role)
+        .collect();
+    // Without a canary ahead of it, a machine would reboot again and again without the change.
+    waiting.retain(|m| {
+        is_staged(m) || (roles.contains(&m.spec.role) && told(m) == Some(Reason::RebootPending))
+    });
+    waiting.sort_by_key(|m| (m.is_control_plane(), !is_staged(m), m.name_any()));
+    if waiting.is_empty() {
+        return Ok(());
+    }
+    let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
+    let blocks = |o: &TalosOperation| {
+        let is_automatic = o.metadata.generate_name.as_deref() == Some(AUTOMATIC);
+        let finished = o
+            .status
+            .as_ref()
+            .and_then(|status| status.finished_at.as_ref());
+        // `machines` may have been read before the operation finished.
+        let is_recent = finished.is_some_and(|at| elapsed(at) < ctx.settings.observe_worker * 2);
+        let node = o.spec.node.as_ref();
+        let overlaps = node.is_some_and(|node| {
+            waiting
+                .iter()
+                .any(|m| m.name_any() == node.machine_ref.name)
+        });
+        (o.spec.reboot.is_some() || overlaps)
+            && (!o.phase().is_over()
+                || is_recent
+                || (is_automatic && o.phase() == OperationPhase::Failed))
+    };
+    if operations(ctx, &namespace, &name).await?.iter().any(blocks) {
+        return Ok(());
+    }
+    let target = MachineTarget {
+        machines: Some(
+            waiting
+                .iter()
+                .take(MACHINE_LIMIT)
+                .map(|m| m.name_any())
+                .collect(),
+        ),
+        ..MachineTarget::default()
+    };
+    let mut operation = generated(AUTOMATIC, &name);
+    operation.spec.reboot = Some(RebootOperation { target });
+    let api: Api<TalosOperation> = Api::namespaced(ctx.client.clone(), &namespace);
+    api.create(&PostParams::default(), &operation).await?;
+    Ok(())
+}
+
+/// The TalosOperations of `cluster`.
+pub(crate) async fn operations(
+    ctx: &Context,
+    namespace: &str,
+    cluster: &str,
+) -> Result<Vec<TalosOperation>, GatherError> {
+    let selector = format!("spec.clusterRef.name={cluster}");
+    Ok(ctx.reader.list(namespace, Some(&selector)).await?)
+}
+
+/// An empty operation. `generateName` marks it for deletion some days after it ends.
+fn generated(prefix: &str, cluster: &str) -> TalosOperation {
+    let mut operation = TalosOperation::new("", TalosOperationSpec::default());
+    cluster.clone_into(&mut operation.spec.cluster_ref.name);
+    operation.metadata.name = None;
+    operation.metadata.generate_name = Some(prefix.to_owned());
+    operation
+}

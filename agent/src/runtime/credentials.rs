@@ -1,0 +1,253 @@
+//! Loads talosconfigs, kubeconfigs and machine configurations from Secrets in the TalosCluster's
+//! namespace. Credentials are cached for a minute, or until a machine rejects them.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ichor_api::TalosCluster;
+use ichor_lock::clock::Clock;
+use ichor_rules::DirectReader;
+use ichor_rules::credentials::{Purpose, is_for};
+use ichor_rules::shell::Command;
+use ichor_talos::config::{ConfigError, TalosConfig};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Secret;
+use kube::Client;
+use tokio::sync::Mutex;
+
+/// How long credentials are used before their Secret is read again.
+const KEPT: Duration = Duration::from_mins(1);
+
+/// The command that lets the agent read `secret`, given as `namespace/name`.
+fn grant(secret: &str) -> Command {
+    let namespace = secret.split('/').next().unwrap_or_default();
+    Command::new("kubectl ichor init --only-namespace --apply").namespace(namespace)
+}
+
+/// Credentials that cannot be used. Each text says what is wrong and where.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum CredentialsError {
+    /// The Secret could not be read.
+    #[error(
+        "failed to read Secret {secret}: {why}. If the agent lacks permission, grant it: {}", grant(.secret)
+    )]
+    Unreadable {
+        /// `namespace/name`.
+        secret: String,
+        /// Why.
+        why: String,
+    },
+    /// There is no such Secret, it lacks the key, or it does not say that it is for this.
+    #[error("{0}")]
+    Missing(String),
+    /// What it holds is not usable.
+    #[error("cannot use Secret {secret}: {why}")]
+    Talos {
+        /// `namespace/name`.
+        secret: String,
+        /// Why.
+        why: ConfigError,
+    },
+    /// What it holds is no kubeconfig.
+    #[error("the kubeconfig in Secret {secret} is invalid: {why}")]
+    Kubeconfig {
+        /// `namespace/name`.
+        secret: String,
+        /// Why.
+        why: String,
+    },
+}
+
+struct Kept<T> {
+    at: Duration,
+    value: T,
+}
+
+/// By namespace and name of the Secret.
+type BySecret<T> = HashMap<(String, String), Kept<T>>;
+
+/// The credentials of every cluster, as last read.
+pub struct Credentials {
+    reader: DirectReader,
+    own: Client,
+    clock: Arc<dyn Clock>,
+    talos: Mutex<BySecret<Arc<TalosConfig>>>,
+    kubernetes: Mutex<BySecret<Client>>,
+}
+
+impl Credentials {
+    /// Reads Secrets through `reader`; `own` is the cluster that the agent runs in.
+    pub fn new(reader: DirectReader, own: Client, clock: Arc<dyn Clock>) -> Self {
+        Self {
+            reader,
+            own,
+            clock,
+            talos: Mutex::default(),
+            kubernetes: Mutex::default(),
+        }
+    }
+
+    /// The talosconfig of `cluster`.
+    pub async fn talos(
+        &self,
+        cluster: &TalosCluster,
+    ) -> Result<Arc<TalosConfig>, CredentialsError> {
+        let namespace = cluster.metadata.namespace.clone().unwrap_or_default();
+        let name = cluster.spec.talos.credentials_secret_ref.name.clone();
+        let key = (namespace, name);
+        let mut talos = self.talos.lock().await;
+        let now = self.clock.now();
+        if let Some(kept) = talos.get(&key)
+            && now.saturating_sub(kept.at) < KEPT
+        {
+            return Ok(kept.value.clone());
+        }
+        let text = self
+            .read(&key.0, &key.1, Purpose::Talos, &["talosconfig", "config"])
+            .await?;
+        let config =
+            TalosConfig::parse(&text, Timestamp::now()).map_err(|why| CredentialsError::Talos {
+                secret: format!("{}/{}", key.0, key.1),
+                why,
+            })?;
+        let config = Arc::new(config);
+        talos.insert(
+            key,
+            Kept {
+                at: now,
+                value: config.clone(),
+            },
+        );
+        Ok(config)
+    }
+
+    /// Forgets the talosconfig of `cluster`: the next use reads it again.
+    pub async fn forget_talos(&self, cluster: &TalosCluster) {
+        let key = (
+            cluster.metadata.namespace.clone().unwrap_or_default(),
+            cluster.spec.talos.credentials_secret_ref.name.clone(),
+        );
+        self.talos.lock().await.remove(&key);
+    }
+
+    /// A client of the Kubernetes cluster whose Nodes `cluster`'s machines are.
+    pub async fn kubernetes(&self, cluster: &TalosCluster) -> Result<Client, CredentialsError> {
+        let Some(secret) = cluster
+            .spec
+            .kubernetes
+            .as_ref()
+            .and_then(|k| k.credentials_secret_ref.as_ref())
+        else {
+            return Ok(self.own.clone());
+        };
+        let key = (
+            cluster.metadata.namespace.clone().unwrap_or_default(),
+            secret.name.clone(),
+        );
+        let mut kubernetes = self.kubernetes.lock().await;
+        let now = self.clock.now();
+        if let Some(kept) = kubernetes.get(&key)
+            && now.saturating_sub(kept.at) < KEPT
+        {
+            return Ok(kept.value.clone());
+        }
+        let text = self
+            .read(
+                &key.0,
+                &key.1,
+                Purpose::Kubernetes,
+                &["kubeconfig", "value"],
+            )
+            .await?;
+        let bad = |why: String| CredentialsError::Kubeconfig {
+            secret: format!("{}/{}", key.0, key.1),
+            why,
+        };
+        let config = crate::runtime::kubeconfig::parse(&text).map_err(bad)?;
+        // Why it cannot be used may be told with a piece of it.
+        let client = ichor_rules::connect::client(config)
+            .map_err(|_| bad("a certificate, key or token is malformed".to_owned()))?;
+        kubernetes.insert(
+            key,
+            Kept {
+                at: now,
+                value: client.clone(),
+            },
+        );
+        Ok(client)
+    }
+
+    /// The first of `keys` that the Secret with machine configurations has. It is not kept.
+    pub async fn configuration(
+        &self,
+        cluster: &TalosCluster,
+        keys: &[String],
+    ) -> Result<String, CredentialsError> {
+        let namespace = cluster.metadata.namespace.as_deref().unwrap_or_default();
+        let Some(secret) = &cluster.spec.talos.config_secret_ref else {
+            let name = cluster.metadata.name.as_deref().unwrap_or_default();
+            return Err(CredentialsError::Missing(format!(
+                "TalosCluster {name} has no spec.talos.configSecretRef. Set it to a Secret that contains the machine configurations"
+            )));
+        };
+        let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
+        let purpose = Purpose::Configuration;
+        self.read(namespace, &secret.name, purpose, &keys).await
+    }
+
+    /// The patch that stands under `key` of a Secret. It is not kept.
+    pub async fn patch(
+        &self,
+        namespace: &str,
+        secret: &str,
+        key: &str,
+    ) -> Result<String, CredentialsError> {
+        self.read(namespace, secret, Purpose::Configuration, &[key])
+            .await
+    }
+
+    async fn read(
+        &self,
+        namespace: &str,
+        name: &str,
+        purpose: Purpose,
+        keys: &[&str],
+    ) -> Result<String, CredentialsError> {
+        let secret = self
+            .reader
+            .get::<Secret>(namespace, name)
+            .await
+            .map_err(|e| CredentialsError::Unreadable {
+                secret: format!("{namespace}/{name}"),
+                why: e.cause(),
+            })?
+            .ok_or_else(|| {
+                if purpose == Purpose::Talos {
+                    // A Secret created by hand would block a Talos ServiceAccount of that name.
+                    return CredentialsError::Missing(format!(
+                        "the talosconfig Secret {namespace}/{name} does not exist"
+                    ));
+                }
+                CredentialsError::Missing(format!(
+                    "Secret {namespace}/{name} does not exist. Create it with the key {} and the label {}={}",
+                    ichor_rules::text::printable(keys[0]),
+                    ichor_api::names::CREDENTIALS,
+                    purpose.as_str()
+                ))
+            })?;
+        is_for(&secret, purpose).map_err(CredentialsError::Missing)?;
+        let data = secret.data.unwrap_or_default();
+        let bytes = keys.iter().find_map(|key| data.get(*key)).ok_or_else(|| {
+            CredentialsError::Missing(format!(
+                "Secret {namespace}/{name} has no key {}",
+                ichor_rules::text::printable(&keys.join(" or "))
+            ))
+        })?;
+        String::from_utf8(bytes.0.clone()).map_err(|_| {
+            CredentialsError::Missing(format!(
+                "the value in Secret {namespace}/{name} is not valid UTF-8"
+            ))
+        })
+    }
+}

@@ -1,0 +1,182 @@
+//! Elects the leading agent replica, using the cluster lock's protocol on a separate Lease.
+//!
+//! Leader election only avoids duplicate work. The cluster lock keeps two leaders safe.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ichor_lock::clock::Clock;
+use ichor_lock::protocol::{self, Observation};
+use ichor_lock::{LeaseError, LeaseRecord, LeaseStore, LeaseWrite};
+use tokio_util::sync::CancellationToken;
+
+use crate::runtime::lease::KubeLease;
+
+/// Name of the agent's election Lease.
+pub const LEASE: &str = "ichor-agent";
+
+/// Campaigns for, holds and gives up leadership.
+pub struct Election {
+    lease: KubeLease,
+    me: String,
+    duration: Duration,
+    renew: Duration,
+    clock: Arc<dyn Clock>,
+    seen: Option<Observation>,
+}
+
+impl Election {
+    /// Of instance `me`.
+    pub fn new(
+        lease: KubeLease,
+        me: &str,
+        duration: Duration,
+        renew: Duration,
+        clock: Arc<dyn Clock>,
+    ) -> Self {
+        Self {
+            lease,
+            me: me.to_owned(),
+            duration,
+            renew,
+            clock,
+            seen: None,
+        }
+    }
+
+    fn write(&self, holder: Option<&str>, transitions: i64, acquired: bool) -> LeaseWrite {
+        LeaseWrite {
+            holder: holder.map(str::to_owned),
+            duration_seconds: i32::try_from(self.duration.as_millis().div_ceil(1000))
+                .unwrap_or(i32::MAX)
+                .max(1),
+            transitions: i32::try_from(transitions).unwrap_or(i32::MAX),
+            acquired,
+            annotations: std::collections::BTreeMap::default(),
+        }
+    }
+
+    fn expired(&mut self, record: &LeaseRecord) -> bool {
+        let now = self.clock.now();
+        self.seen = protocol::observe(self.seen.take(), Some(record), now);
+        // Its own duration, up to ours: a Lease that a person wrote does not end elections for ever.
+        let lasts = record
+            .duration
+            .unwrap_or(self.duration)
+            .min(self.duration.max(Duration::from_mins(1)));
+        self.seen
+            .as_ref()
+            .is_some_and(|seen| now.saturating_sub(seen.since) >= lasts)
+    }
+
+    /// An API server that does not answer keeps nobody waiting: neither a leader past its
+    /// Lease nor a candidate from its next try.
+    async fn answered<T>(
+        &self,
+        call: impl Future<Output = Result<T, LeaseError>>,
+    ) -> Result<T, LeaseError> {
+        match tokio::time::timeout(self.renew, call).await {
+            Ok(answer) => answer,
+            Err(_) => Err(LeaseError::Unknown(format!(
+                "timed out after {:?}",
+                self.renew
+            ))),
+        }
+    }
+
+    /// Tries once to lead.
+    async fn try_lead(&mut self) -> Result<bool, LeaseError> {
+        let Some(record) = self.answered(self.lease.get()).await? else {
+            let write = self.write(Some(&self.me), 0, true);
+            self.answered(self.lease.create(&write)).await?;
+            return Ok(true);
+        };
+        let free = record.held_by().is_none_or(|holder| holder == self.me) || self.expired(&record);
+        if !free {
+            return Ok(false);
+        }
+        let write = self.write(Some(&self.me), record.transitions + 1, true);
+        self.answered(self.lease.replace(&record.resource_version, &write))
+            .await?;
+        Ok(true)
+    }
+
+    /// Waits until this replica leads; `false` where `stop` came first.
+    pub async fn campaign(&mut self, stop: &CancellationToken) -> bool {
+        loop {
+            match self.try_lead().await {
+                Ok(true) => return true,
+                Ok(false) | Err(LeaseError::Conflict) => {}
+                Err(error) => {
+                    tracing::warn!(error = %error, "failed to acquire the leader election Lease");
+                }
+            }
+            tokio::select! {
+                () = stop.cancelled() => return false,
+                () = tokio::time::sleep(self.renew) => {}
+            }
+        }
+    }
+
+    /// Renews until leadership is lost or `stop` comes.
+    pub async fn hold(&mut self, stop: &CancellationToken) {
+        let mut renewed = self.clock.now();
+        loop {
+            tokio::select! {
+                () = stop.cancelled() => return,
+                () = tokio::time::sleep(self.renew) => {}
+            }
+            let sent = self.clock.now();
+            match self.answered(self.renew_once()).await {
+                Ok(true) => renewed = sent,
+                Ok(false) => {
+                    tracing::warn!("lost leadership to another replica");
+                    return;
+                }
+                Err(error) => tracing::warn!(error = %error, "failed to renew leadership"),
+            }
+            if self.clock.now().saturating_sub(renewed) >= self.duration.mul_f64(0.8) {
+                tracing::warn!("giving up leadership because the Lease was not renewed in time");
+                return;
+            }
+        }
+    }
+
+    async fn renew_once(&self) -> Result<bool, LeaseError> {
+        let Some(record) = self.lease.get().await? else {
+            return Ok(false);
+        };
+        if record.held_by() != Some(self.me.as_str()) {
+            return Ok(false);
+        }
+        match self
+            .lease
+            .replace(
+                &record.resource_version,
+                &self.write(Some(&self.me), record.transitions, false),
+            )
+            .await
+        {
+            Ok(_) => Ok(true),
+            Err(LeaseError::Conflict) => Ok(self
+                .lease
+                .get()
+                .await?
+                .is_some_and(|r| r.held_by() == Some(self.me.as_str()))),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Gives leadership up, so that another replica need not wait.
+    pub async fn resign(&mut self) {
+        let Ok(Some(record)) = self.answered(self.lease.get()).await else {
+            return;
+        };
+        if record.held_by() == Some(self.me.as_str()) {
+            let write = self.write(None, record.transitions, false);
+            let _ = self
+                .answered(self.lease.replace(&record.resource_version, &write))
+                .await;
+        }
+    }
+}

@@ -1,0 +1,399 @@
+//! Gauges for TalosClusters and TalosMachines. The leader computes them from its caches at each
+//! scrape, so a series disappears with its object and no replica duplicates it.
+
+use std::fmt;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use ichor_api::cluster::{OverrideRecord, TalosClusterStatus};
+use ichor_api::common::find_condition;
+use ichor_api::conditions::{
+    CONFIG_APPLIED, ConfigurationReason as Reason, HEALTHY, REMOVAL, RESTORED,
+};
+use ichor_api::{ConditionStatus, TalosCluster, TalosMachine};
+use jiff::{SignedDuration, Timestamp};
+use kube::runtime::reflector::Store;
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _};
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use tokio_util::sync::CancellationToken;
+
+type Label = (&'static str, String);
+/// A value, and the label that it has beside those of its object.
+type Reading = (i64, Option<Label>);
+
+const STANDING: (&str, &str) = (
+    "removal_standing_still_since_timestamp_seconds",
+    "Unix time at which the removal of a machine became blocked",
+);
+
+fn standing(machine: &TalosMachine) -> Option<Reading> {
+    let removal = machine.condition(REMOVAL)?;
+    let stands = machine.is_being_deleted() && removal.status == ConditionStatus::False;
+    let reason = Some(("reason", removal.reason.clone()));
+    stands.then(|| (removal.last_transition_time.0.as_second(), reason))
+}
+
+const CONFIGURATION: (&str, &str) = (
+    "configuration_stopped_since_timestamp_seconds",
+    "Unix time at which a machine's configuration began to need attention",
+);
+
+fn unconfigured(machine: &TalosMachine) -> Option<Reading> {
+    let told = machine.condition(CONFIG_APPLIED)?;
+    let wants_somebody = [
+        Reason::Conflict,
+        Reason::Refused,
+        Reason::NotWell,
+        Reason::Reverted,
+    ];
+    let is_stopped = wants_somebody
+        .iter()
+        .any(|reason| reason.as_str() == told.reason);
+    let reason = Some(("reason", told.reason.clone()));
+    is_stopped.then(|| (told.last_transition_time.0.as_second(), reason))
+}
+
+type OfCluster = fn(&TalosClusterStatus) -> Option<Reading>;
+
+const OF_CLUSTERS: [(&str, &str, OfCluster); 8] = [
+    (
+        "cluster_healthy",
+        "1 if the TalosCluster is healthy, otherwise 0",
+        |status| {
+            let condition = find_condition(&status.conditions, HEALTHY)?;
+            let healthy = condition.status == ConditionStatus::True;
+            Some((healthy.into(), Some(("reason", condition.reason.clone()))))
+        },
+    ),
+    (
+        "restore_hold_since_timestamp_seconds",
+        "Unix time at which the agent paused pending work because of a possible etcd restore",
+        |status| {
+            let condition = find_condition(&status.conditions, RESTORED)?;
+            let since = condition.last_transition_time.0.as_second();
+            let reason = Some(("reason", condition.reason.clone()));
+            // Work is also held while the condition is Unknown.
+            (condition.status != ConditionStatus::False).then_some((since, reason))
+        },
+    ),
+    ("etcd_voters", "Voting etcd members", |status| {
+        Some((status.etcd.as_ref()?.voters.into(), None))
+    }),
+    (
+        "etcd_healthy_voters",
+        "Healthy voting etcd members",
+        |status| Some((status.etcd.as_ref()?.healthy.into(), None)),
+    ),
+    (
+        "lock_held_since_timestamp_seconds",
+        "Unix time at which an operation acquired the cluster lock",
+        |status| {
+            let lock = status.lock.as_ref()?;
+            let operation = Some(("operation", lock.operation.clone()));
+            Some((lock.since.as_ref()?.0.as_second(), operation))
+        },
+    ),
+    (
+        "talosconfig_expiry_timestamp_seconds",
+        "Unix time at which the client certificate in the cluster's talosconfig expires",
+        |status| Some((status.talosconfig_expires_at.as_ref()?.0.as_second(), None)),
+    ),
+    (
+        "machines_not_wiped",
+        "Machines that were removed without a wipe and may still contain data",
+        |status| Some((count(status.not_wiped.len()), None)),
+    ),
+    (
+        "overrides_not_in_git",
+        "Overrides from the last seven days that are not yet reconciled with Git",
+        |status| {
+            let now = Timestamp::now();
+            // Not every manager says that it has caught up.
+            let is_open = |o: &&OverrideRecord| {
+                !o.settled && now.duration_since(o.time.0) < SignedDuration::from_hours(7 * 24)
+            };
+            let open = status.overrides.iter().filter(is_open);
+            Some((count(open.count()), None))
+        },
+    ),
+];
+
+fn count(n: usize) -> i64 {
+    i64::try_from(n).unwrap_or(i64::MAX)
+}
+
+fn of_machine(machine: &TalosMachine) -> Vec<Label> {
+    let meta = &machine.metadata;
+    vec![
+        ("namespace", meta.namespace.clone().unwrap_or_default()),
+        ("cluster", machine.spec.cluster_ref.name.clone()),
+        ("machine", meta.name.clone().unwrap_or_default()),
+    ]
+}
+
+fn of_cluster(cluster: &TalosCluster) -> Vec<Label> {
+    let meta = &cluster.metadata;
+    vec![
+        ("namespace", meta.namespace.clone().unwrap_or_default()),
+        ("cluster", meta.name.clone().unwrap_or_default()),
+    ]
+}
+
+/// Writes one gauge of all `objects` that have it.
+fn encode<K>(
+    encoder: &mut DescriptorEncoder<'_>,
+    (name, help): (&str, &str),
+    objects: &[Arc<K>],
+    labels: fn(&K) -> Vec<Label>,
+    read: impl Fn(&K) -> Option<Reading>,
+) -> fmt::Result {
+    let gauges = Family::<Vec<Label>, Gauge>::default();
+    for object in objects {
+        if let Some((value, label)) = read(object) {
+            let mut labels = labels(object);
+            labels.extend(label);
+            gauges.get_or_create(&labels).set(value);
+        }
+    }
+    gauges.encode(encoder.encode_descriptor(name, help, None, gauges.metric_type())?)
+}
+
+/// What the leader watches; nothing elsewhere.
+#[derive(Debug, Default)]
+pub struct Objects(Mutex<Option<Watched>>);
+
+#[derive(Debug)]
+struct Watched {
+    machines: Store<TalosMachine>,
+    clusters: Store<TalosCluster>,
+    stopping: CancellationToken,
+}
+
+impl Objects {
+    /// Tells of these until `stopping`.
+    pub fn watch(
+        &self,
+        machines: Store<TalosMachine>,
+        clusters: Store<TalosCluster>,
+        stopping: CancellationToken,
+    ) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(Watched {
+            machines,
+            clusters,
+            stopping,
+        });
+    }
+}
+
+impl Collector for Objects {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let mut watched = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        watched.take_if(|watched| watched.stopping.is_cancelled());
+        let Some(watched) = &*watched else {
+            return Ok(());
+        };
+        let machines = watched.machines.state();
+        encode(&mut encoder, STANDING, &machines, of_machine, standing)?;
+        encode(
+            &mut encoder,
+            CONFIGURATION,
+            &machines,
+            of_machine,
+            unconfigured,
+        )?;
+        let clusters = watched.clusters.state();
+        for (name, help, read) in OF_CLUSTERS {
+            let read = |cluster: &TalosCluster| read(cluster.status.as_ref()?);
+            encode(&mut encoder, (name, help), &clusters, of_cluster, read)?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use ichor_webhook::metrics::{CertificateLabels, PathLabels, ReviewLabels};
+    use kube::runtime::reflector;
+    use kube::runtime::watcher::Event;
+    use prometheus_client::registry::Registry;
+    use serde_json::json;
+
+    use super::*;
+    use crate::runtime::metrics::Metrics;
+
+    fn machine(name: &str, removal: &str) -> TalosMachine {
+        serde_json::from_value(json!({
+            "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosMachine",
+            "metadata": {"name": name, "namespace": "default", "deletionTimestamp": "2026-01-01T00:00:00Z"},
+            "spec": {"clusterRef": {"name": "demo"}, "role": "worker", "address": "192.0.2.1"},
+            "status": {"conditions": [{
+                "type": REMOVAL, "status": removal, "reason": "DrainFailed", "message": "",
+                "lastTransitionTime": "1970-01-01T00:01:40Z",
+            }, {
+                "type": CONFIG_APPLIED, "status": "False", "message": "",
+                "reason": if removal == "False" { "Refused" } else { "Waiting" },
+                "lastTransitionTime": "1970-01-01T00:00:30Z",
+            }]},
+        }))
+        .unwrap()
+    }
+
+    fn cluster() -> TalosCluster {
+        let approved = |machine: &str, time: Timestamp, settled: bool| json!({"verb": "approve", "kind": "TalosMachine", "name": machine, "user": "alice", "time": time, "settled": settled});
+        serde_json::from_value(json!({
+            "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosCluster",
+            "metadata": {"name": "demo", "namespace": "default"},
+            "spec": {"controlPlane": {"count": 3}, "talos": {"credentialsSecretRef": {"name": "t"}}},
+            "status": {
+                "conditions": [{
+                    "type": HEALTHY, "status": "False", "reason": "EtcdUnhealthy", "message": "",
+                    "lastTransitionTime": "1970-01-01T00:00:00Z",
+                }, {
+                    "type": RESTORED, "status": "True", "reason": "RaftIndexDecreased", "message": "",
+                    "lastTransitionTime": "1970-01-01T00:01:10Z",
+                }],
+                "etcd": {"voters": 3, "healthy": 2},
+                "lock": {"operation": "removal of TalosMachine w-1", "since": "1970-01-01T00:00:50Z"},
+                "talosconfigExpiresAt": "1970-01-01T00:03:20Z",
+                "notWiped": [{"machine": "w-9", "hardwareUUID": "machine"}],
+                "overrides": [
+                    approved("w-1", Timestamp::UNIX_EPOCH, false),
+                    approved("w-2", Timestamp::now(), true),
+                    approved("w-3", Timestamp::now(), false),
+                ],
+            },
+        }))
+        .unwrap()
+    }
+
+    /// The lines that tell of objects.
+    fn told(registry: &Registry) -> Vec<String> {
+        let mut text = String::new();
+        prometheus_client::encoding::text::encode(&mut text, registry).unwrap();
+        let of_objects = |line: &&str| line.contains("{namespace=");
+        text.lines().filter(of_objects).map(str::to_owned).collect()
+    }
+
+    #[test]
+    fn the_leader_tells_of_what_is_there_and_of_nothing_else() {
+        let metrics = Metrics::default();
+        let mut registry = Registry::default();
+        metrics.register(&mut registry);
+        assert!(told(&registry).is_empty(), "it does not lead");
+
+        let (machines, mut machine_writer) = reflector::store();
+        let (clusters, mut cluster_writer) = reflector::store();
+        let term = CancellationToken::new();
+        metrics.objects.watch(machines, clusters, term.clone());
+        for machine in [machine("w-1", "False"), machine("w-2", "True")] {
+            machine_writer.apply_watcher_event(&Event::Apply(machine));
+        }
+        cluster_writer.apply_watcher_event(&Event::Apply(cluster()));
+        let of = r#"{namespace="default",cluster="demo""#;
+        assert_eq!(
+            told(&registry),
+            [
+                format!(
+                    r#"ichor_removal_standing_still_since_timestamp_seconds{of},machine="w-1",reason="DrainFailed"}} 100"#
+                ),
+                format!(
+                    r#"ichor_configuration_stopped_since_timestamp_seconds{of},machine="w-1",reason="Refused"}} 30"#
+                ),
+                format!(r#"ichor_cluster_healthy{of},reason="EtcdUnhealthy"}} 0"#),
+                format!(
+                    r#"ichor_restore_hold_since_timestamp_seconds{of},reason="RaftIndexDecreased"}} 70"#
+                ),
+                format!("ichor_etcd_voters{of}}} 3"),
+                format!("ichor_etcd_healthy_voters{of}}} 2"),
+                format!(
+                    r#"ichor_lock_held_since_timestamp_seconds{of},operation="removal of TalosMachine w-1"}} 50"#
+                ),
+                format!("ichor_talosconfig_expiry_timestamp_seconds{of}}} 200"),
+                format!("ichor_machines_not_wiped{of}}} 1"),
+                format!("ichor_overrides_not_in_git{of}}} 1"),
+            ]
+        );
+
+        machine_writer.apply_watcher_event(&Event::Delete(machine("w-1", "False")));
+        assert!(!told(&registry).concat().contains("w-1\",reason"));
+        let mut resumed = cluster();
+        resumed.status.as_mut().unwrap().conditions[1].status = ConditionStatus::False;
+        cluster_writer.apply_watcher_event(&Event::Apply(resumed));
+        assert!(!told(&registry).concat().contains("ichor_restore_hold"));
+        term.cancel();
+        assert!(told(&registry).is_empty(), "its term is over");
+    }
+
+    /// A scrape that has a sample of every metric.
+    fn complete_scrape() -> String {
+        let mut registry = Registry::default();
+        let metrics = Metrics::default();
+        metrics.register(&mut registry);
+        let webhook = ichor_webhook::metrics::Metrics::default();
+        webhook.register(&mut registry);
+        // A family says nothing before it has a member.
+        metrics.standing("");
+        let (path, answer, result) = ("", "", "");
+        drop(
+            webhook
+                .reviews
+                .get_or_create(&ReviewLabels { path, answer }),
+        );
+        drop(webhook.durations.get_or_create(&PathLabels { path }));
+        let result = CertificateLabels { result };
+        drop(webhook.certificate_loads.get_or_create(&result));
+        drop(webhook.overrides.get_or_create(&result));
+        let (machines, mut writer) = reflector::store();
+        writer.apply_watcher_event(&Event::Apply(machine("w-1", "False")));
+        let (clusters, mut writer) = reflector::store();
+        writer.apply_watcher_event(&Event::Apply(cluster()));
+        metrics
+            .objects
+            .watch(machines, clusters, CancellationToken::new());
+        let mut text = String::new();
+        prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();
+        text
+    }
+
+    #[test]
+    fn released_metrics_keep_their_names_and_labels() {
+        let text = complete_scrape();
+        let released = include_str!("../../../../deploy/released/metrics.txt");
+        for line in released.lines().filter(|line| !line.starts_with('#')) {
+            let mut words = line.split(' ');
+            let name = words.next();
+            let sample = text.lines().find(|l| l.split(['{', ' ']).next() == name);
+            let sample = sample.unwrap_or_else(|| panic!("not exported: {line}"));
+            for label in words {
+                let is_label = |pair: &str| pair.split('=').next() == Some(label);
+                assert!(sample.split(['{', ',']).any(is_label), "{label}: {sample}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_docs_have_every_metric_and_alerts_and_dashboard_no_other() {
+        let text = complete_scrape();
+        let help = text.lines().filter_map(|l| l.strip_prefix("# HELP "));
+        let names: BTreeSet<&str> = help.filter_map(|l| l.split(' ').next()).collect();
+        // With what Prometheus adds to the name of a counter.
+        let in_words = |text: &'static str| -> BTreeSet<&str> {
+            text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_')
+                .filter(|word| word.starts_with("ichor_"))
+                .map(|word| word.strip_suffix("_total").unwrap_or(word))
+                .collect()
+        };
+        let documented = in_words(include_str!("../../../../docs/monitoring.md"));
+        assert_eq!(documented, names);
+        for asked in [
+            include_str!("../../../../deploy/monitoring/rules.yaml"),
+            include_str!("../../../../deploy/monitoring/ichor.json"),
+        ] {
+            let unknown: Vec<_> = in_words(asked).difference(&names).copied().collect();
+            assert!(unknown.is_empty(), "{unknown:?}");
+        }
+    }
+}

@@ -1,0 +1,15 @@
+//! The process environment: clients, credentials, settings, timers, leader election and metrics.
+
+pub mod context;
+pub mod credentials;
+pub mod election;
+pub mod errors;
+pub mod failpoint;
+pub mod http;
+pub mod instance;
+pub mod kubeconfig;
+pub mod lease;
+pub mod metrics;
+pub mod seal;
+pub mod settings;
+pub mod timers;

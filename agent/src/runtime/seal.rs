@@ -1,0 +1,112 @@
+//! Encrypts the secret values that are recorded in a machine's status, which every viewer can read.
+//! The key is generated once and stored in a Secret in the agent's namespace.
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use ichor_machine_config::Seal;
+use k8s_openapi::ByteString;
+use k8s_openapi::api::core::v1::Secret;
+use kube::api::{Api, PostParams};
+use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use ring::hmac;
+use ring::rand::{SecureRandom as _, SystemRandom};
+
+use crate::runtime::context::Context;
+
+/// Name of the Secret, and the key in it.
+const SECRET: &str = "ichor-records";
+const KEY: &str = "key";
+
+/// The key.
+#[derive(Debug)]
+pub struct Key {
+    cipher: LessSafeKey,
+    nonces: hmac::Key,
+}
+
+impl Key {
+    fn new(random: &[u8]) -> Option<Self> {
+        let random = hmac::Key::new(hmac::HMAC_SHA256, random);
+        let part = |name: &[u8]| hmac::sign(&random, name);
+        let cipher = UnboundKey::new(&AES_256_GCM, part(b"cipher").as_ref()).ok()?;
+        Some(Self {
+            cipher: LessSafeKey::new(cipher),
+            nonces: hmac::Key::new(hmac::HMAC_SHA256, part(b"nonces").as_ref()),
+        })
+    }
+}
+
+impl Seal for Key {
+    fn seal(&self, text: &str) -> String {
+        // Made of the text, so that the same looks the same and no two others share one.
+        let made = hmac::sign(&self.nonces, text.as_bytes());
+        let mut nonce = [0; NONCE_LEN];
+        nonce.copy_from_slice(&made.as_ref()[..NONCE_LEN]);
+        let mut sealed = text.as_bytes().to_vec();
+        let key = Nonce::assume_unique_for_key(nonce);
+        let done = self
+            .cipher
+            .seal_in_place_append_tag(key, Aad::empty(), &mut sealed);
+        // It fails for texts of gigabytes alone.
+        let sealed = done.map_or_else(|_| Vec::new(), |()| sealed);
+        BASE64_STANDARD.encode([&nonce[..], &sealed].concat())
+    }
+
+    fn open(&self, sealed: &str) -> Option<String> {
+        let mut sealed = BASE64_STANDARD.decode(sealed).ok()?;
+        let (nonce, text) = sealed.split_at_mut_checked(NONCE_LEN)?;
+        let nonce = Nonce::try_assume_unique_for_key(nonce).ok()?;
+        let text = self.cipher.open_in_place(nonce, Aad::empty(), text).ok()?;
+        String::from_utf8(text.to_vec()).ok()
+    }
+}
+
+/// The key, which this process reads once.
+///
+/// # Errors
+/// A sentence.
+pub async fn key(ctx: &Context) -> Result<&Key, String> {
+    ctx.key.get_or_try_init(async || read(ctx).await).await
+}
+
+async fn read(ctx: &Context) -> Result<Key, String> {
+    let namespace = &ctx.instance.pod_namespace;
+    let problem = |why: &str| {
+        format!(
+            "the encryption key Secret {namespace}/{SECRET} {why}. Restore the Secret from a backup, or apply Ichor's manifests again"
+        )
+    };
+    let api: Api<Secret> = Api::namespaced(ctx.client.clone(), namespace);
+    let secret = api.get(SECRET).await;
+    let mut secret = secret.map_err(|error| problem(&format!("cannot be read: {error}")))?;
+    let data = secret.data.get_or_insert_default();
+    if let Some(known) = data.get(KEY).filter(|known| known.0.len() >= 32) {
+        return Key::new(&known.0).ok_or_else(|| problem("contains no usable key"));
+    }
+    let mut random = vec![0; 32];
+    let filled = SystemRandom::new().fill(&mut random);
+    filled.map_err(|_| "failed to generate an encryption key: the system's random number generator is unavailable".to_owned())?;
+    let key = Key::new(&random);
+    data.insert(KEY.to_owned(), ByteString(random));
+    // If another replica was first, its key counts with the next look.
+    let written = api.replace(SECRET, &PostParams::default(), &secret).await;
+    written.map_err(|error| problem(&format!("cannot be written: {error}")))?;
+    key.ok_or_else(|| problem("contains no usable key"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_its_own_key_opens_it_and_the_same_text_looks_the_same() {
+        let (key, other) = (Key::new(&[1; 32]).unwrap(), Key::new(&[2; 32]).unwrap());
+        let sealed = key.seal("password: hunter2");
+        assert_eq!(key.open(&sealed).as_deref(), Some("password: hunter2"));
+        assert_eq!(sealed, key.seal("password: hunter2"));
+        assert_ne!(sealed[..16], key.seal("password: hunter3")[..16]);
+        for wrong in [&other.seal("password: hunter2"), "", "AAAA", &sealed[4..]] {
+            assert_eq!(key.open(wrong), None, "{wrong}");
+        }
+    }
+}
