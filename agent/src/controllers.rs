@@ -1,8 +1,8 @@
 //! Runs all controllers and the watch on the cluster locks for one term of leadership.
 
-pub mod cluster;
+mod cluster;
 mod config_patch;
-pub mod machine;
+mod machine;
 mod operation;
 
 use std::collections::HashMap;
@@ -15,7 +15,7 @@ use futures::stream::BoxStream;
 use futures::{FutureExt, Stream, StreamExt};
 use ichor_api::machine::TalosMachineStatus;
 use ichor_api::{TalosCluster, TalosMachine};
-use ichor_lock::{DisruptiveLock, Handover, LeaseKey};
+use ichor_lock::LeaseKey;
 use kube::api::{Api, DynamicObject};
 use kube::core::{DeserializeGuard, PartialObjectMeta};
 use kube::runtime::controller::{self, Action, Config, Controller};
@@ -24,7 +24,9 @@ use kube::runtime::{PredicateConfig, WatchStreamExt, watcher};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
-use crate::engine::PassError;
+use crate::cluster::activity;
+use crate::cluster::error::PassError;
+use crate::rollout;
 use crate::runtime::context::Context;
 use crate::runtime::errors;
 use crate::runtime::lease::{self, LOCK_LABEL};
@@ -213,6 +215,7 @@ pub async fn run(ctx: Context, wakes: Wakes) {
     let shared = Arc::new(ctx.clone());
     let (machines, stream) = watched::<TalosMachine>(&ctx, machine_changed);
     let _ = ctx.machines.set(machines.clone());
+    let _ = ctx.queue_waker.set(rollout::configuration::wake_queue);
     let machine_passes = Controller::for_stream(stream, machines.clone())
         .with_config(Config::default().concurrency(CONCURRENCY))
         .watches(
@@ -222,7 +225,8 @@ pub async fn run(ctx: Context, wakes: Wakes) {
                 let ctx = ctx.clone();
                 move |cluster| {
                     // Removals wait for many things of their cluster.
-                    ctx.wake_removals(
+                    activity::wake_removals(
+                        &ctx,
                         cluster.metadata.namespace.as_deref().unwrap_or_default(),
                         cluster.metadata.name.as_deref().unwrap_or_default(),
                     );
@@ -298,38 +302,12 @@ async fn watch_locks(ctx: Context) {
             continue;
         };
         if holder.is_none() {
-            ctx.wake_removals(&namespace, cluster);
+            activity::wake_removals(&ctx, &namespace, cluster);
         }
         let before = holders.insert(LeaseKey::new(&namespace, &name), holder.clone());
         if before != Some(holder) {
             // Its status says who holds the lock.
             ctx.wake_cluster(&namespace, cluster);
-        }
-    }
-}
-
-/// Leaves every lock that this process holds to whichever agent leads next.
-pub async fn hand_over(ctx: &Context) {
-    let each = ctx.memories().await.into_iter().map(async |memory| {
-        let lock = memory.lock().await.lock.take();
-        if let Some(handover) = lock.map(DisruptiveLock::into_handover)
-            && let Err(error) = handover.attempt().await
-        {
-            tracing::warn!(error = %error, "failed to hand over a cluster lock; retrying in the background");
-            let retries = retry_handover(handover, ctx.settings.election_renew);
-            tokio::spawn(tokio::time::timeout(ctx.settings.return_wait, retries));
-        }
-    });
-    future::join_all(each).await;
-}
-
-/// A term usually ends because the API server is unavailable. Without a later handover, the next
-/// leader would wait for the lock to expire, and a configuration trial would time out meanwhile.
-async fn retry_handover(handover: Handover, interval: Duration) {
-    loop {
-        tokio::time::sleep(interval).await;
-        if handover.attempt().await.is_ok() {
-            return;
         }
     }
 }

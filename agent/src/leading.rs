@@ -12,6 +12,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::controllers::{self, Wakes};
+use crate::engine::lock::hand_over;
 use crate::run::{RunArgs, RunError};
 use crate::runtime::context::Context;
 use crate::runtime::election::{self, Election};
@@ -146,7 +147,7 @@ async fn end(
         );
         work.abort();
     }
-    timeout(PASSES_END_WITHIN, controllers::hand_over(ctx))
+    timeout(PASSES_END_WITHIN, hand_over(ctx))
         .await
         .map_err(|_| {
             RunError::Stuck(

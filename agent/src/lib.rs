@@ -4,6 +4,8 @@
 mod cluster;
 mod controllers;
 mod engine;
+#[cfg(test)]
+mod layers;
 mod leading;
 mod procedures;
 mod rollout;

@@ -4,18 +4,17 @@
 use std::collections::BTreeSet;
 
 use ichor_api::cluster::{AbandonedRemoval, NotWiped, TalosClusterStatus};
-use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
-use ichor_lock::{Holder, LeaseRecord, Operation};
+use ichor_api::{TalosCluster, TalosMachine, names};
+use ichor_lock::{Holder, LeaseRecord};
 use ichor_rules::shell::Command;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
+use super::error::PassError;
+use super::key::Key;
 use crate::cluster::etcd;
 use crate::cluster::status::write;
-use crate::engine::{GatherError, PassError};
-use crate::procedures::join;
-use crate::procedures::remove::observe::{Gathered, Key};
 use crate::runtime::context::Context;
 
 /// What one look at the cluster tells of them.
@@ -154,7 +153,7 @@ async fn in_maintenance(ctx: &Context, address: &str) -> Option<String> {
 }
 
 /// The removal that `lease` is held for, where its machine is gone.
-fn vanished_holder(
+pub fn vanished_holder(
     cluster: &TalosCluster,
     machines: &[TalosMachine],
     lease: &LeaseRecord,
@@ -162,7 +161,7 @@ fn vanished_holder(
     let namespace = cluster.metadata.namespace.as_deref().unwrap_or_default();
     let holder = Holder::parse(lease.held_by()?, namespace)?;
     let gone = holder.operation.kind == "TalosMachine"
-        && holder.operation.purpose == "removal"
+        && holder.operation.purpose == Key::REMOVAL
         && !machines
             .iter()
             .any(|m| m.metadata.uid.as_deref() == Some(holder.operation.uid.as_str()));
@@ -283,81 +282,6 @@ async fn node_left(
     }
 }
 
-/// The same for a TalosOperation and for a join that is over, which leave nothing to be put on record.
-async fn vanished_operation(
-    ctx: &Context,
-    cluster: &TalosCluster,
-    lease: &LeaseRecord,
-) -> Option<Holder> {
-    let namespace = cluster.metadata.namespace.as_deref().unwrap_or_default();
-    let holder = Holder::parse(lease.held_by()?, namespace)?;
-    let of = &holder.operation;
-    let over = if of.kind == "TalosOperation" {
-        is_over(ctx, of).await
-    } else {
-        of.purpose == join::PURPOSE && is_joined(ctx, of).await
-    };
-    over.then_some(holder)
-}
-
-/// Whether the machine of a join has nothing more to come.
-async fn is_joined(ctx: &Context, join: &Operation) -> bool {
-    let found = ctx.reader.get::<TalosMachine>(&join.namespace, &join.name);
-    let is_due = |m: &TalosMachine| m.metadata.uid.as_ref() == Some(&join.uid) && join::is_due(m);
-    found
-        .await
-        .is_ok_and(|found| !found.as_ref().is_some_and(is_due))
-}
-
-/// Whether nobody works on a TalosOperation any more: somebody stripped its finalizer, or it came to its
-/// end under another agent than the one that had taken the lock.
-pub async fn is_over(ctx: &Context, operation: &Operation) -> bool {
-    let Operation {
-        namespace, name, ..
-    } = operation;
-    let found = ctx.reader.get::<TalosOperation>(namespace, name).await;
-    found.is_ok_and(|found| {
-        found
-            .filter(|found| found.metadata.uid.as_deref() == Some(&operation.uid))
-            .is_none_or(|found| found.phase().is_over())
-    })
-}
-
-/// Takes the lock from a removal whose machine is gone; its step is on record by now.
-pub async fn clear_vanished(
-    ctx: &Context,
-    cluster: &TalosCluster,
-    machines: &[TalosMachine],
-    lease: Option<&LeaseRecord>,
-) {
-    let Some(seen) = lease else { return };
-    let operation = vanished_operation(ctx, cluster, seen).await;
-    let Some(holder) = vanished_holder(cluster, machines, seen).or(operation) else {
-        return;
-    };
-    let memory = ctx.memory(&holder.operation.uid).await;
-    if let Ok(mut memory) = memory.try_lock()
-        && let Some(lock) = memory
-            .lock
-            .take_if(|lock| lock.operation().same(&holder.operation))
-    {
-        let _ = lock.release().await;
-    }
-    let namespace = cluster.metadata.namespace.as_deref().unwrap_or_default();
-    let name = cluster.metadata.name.as_deref().unwrap_or_default();
-    let store = ctx.lease(namespace, name);
-    let view = crate::engine::view::ClusterView::new(ctx, namespace, name);
-    match ichor_lock::clear_abandoned(&ctx.locks, &store, &view, seen, &holder.operation).await {
-        Ok(()) => {
-            ctx.forget(&holder.operation.uid).await;
-            ctx.wake_removals(namespace, name);
-        }
-        Err(error) => {
-            tracing::warn!(cluster = name, error = %error, "failed to release the cluster lock of a deleted TalosMachine");
-        }
-    }
-}
-
 /// The lock was taken over from a removal whose machine is gone: what it left is put on
 /// record before the first permit writes over it.
 pub async fn record_predecessor(
@@ -382,18 +306,18 @@ pub async fn record_predecessor(
 }
 
 /// Notes in the cluster's status that a machine is let go without being wiped.
-pub async fn record_not_wiped(ctx: &Context, gathered: &Gathered) -> Result<(), PassError> {
-    let Some(cluster) = &gathered.cluster else {
-        return Ok(());
-    };
-    let machine = &gathered.snapshot.machine;
-    let Some(uuid) = machine.identity.hardware_uuid.clone() else {
+pub async fn record_not_wiped(
+    ctx: &Context,
+    cluster: Option<&TalosCluster>,
+    machine: &TalosMachine,
+) -> Result<(), PassError> {
+    let (Some(cluster), Some(uuid)) = (cluster, machine.identity().hardware_uuid) else {
         return Ok(());
     };
     let entry = NotWiped {
-        machine: machine.name.clone(),
+        machine: machine.metadata.name.clone().unwrap_or_default(),
         hardware_uuid: uuid.clone(),
-        address: gathered.machine.spec.address.clone(),
+        address: machine.spec.address.clone(),
         since: Some(Time(Timestamp::now())),
         seen_again_at: None,
     };
@@ -413,11 +337,11 @@ pub async fn record_unseen(
     key: &Key,
     machine: &TalosMachine,
 ) -> Result<(), PassError> {
-    let cluster = ctx.reader.get::<TalosCluster>(&key.namespace, &key.cluster);
-    let Some(cluster) = cluster.await.map_err(GatherError::from)? else {
+    let cluster = key.read_cluster(ctx);
+    let Some(cluster) = cluster.await? else {
         return Ok(());
     };
-    let shown = machine.status.as_ref().and_then(|s| s.intent.as_ref());
+    let shown = machine.intent();
     let entry = AbandonedRemoval {
         machine: key.name.clone(),
         uid: key.uid.clone(),

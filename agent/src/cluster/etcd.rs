@@ -1,12 +1,12 @@
 //! Queries etcd through the control planes' Talos APIs, and tracks how long members have been unhealthy.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use ichor_api::TalosMachine;
 use ichor_api::cluster::AlarmKind;
+use ichor_api::{TalosCluster, TalosMachine};
 use ichor_rules::count::counts_as_approved;
 use ichor_rules::etcd::{Alarm, Health, ListedMember, LiveEtcd, Members, NodeReport};
 use ichor_rules::owners::{
@@ -17,10 +17,11 @@ use ichor_talos::config::TalosConfig;
 use ichor_talos::error::CallError;
 use ichor_talos::maintenance;
 use ichor_talos::model::{EtcdAlarm, EtcdMember};
-use tokio::sync::Mutex;
 
 use crate::cluster::commands::talosctl;
-use crate::runtime::timers::Watches;
+use crate::runtime::context::{Context, ObjectState};
+use crate::runtime::settings::Settings;
+use crate::runtime::timers::Timers;
 
 /// One look at a cluster's etcd.
 #[derive(Clone, Debug)]
@@ -46,88 +47,65 @@ impl Observation {
     }
 }
 
-/// How long each voter has been unhealthy and how long no leader was seen, by this
-/// process's own watching.
-#[derive(Debug)]
-pub struct EtcdWatch {
-    unhealthy: Watches<u64>,
-    no_leader: Watches<()>,
-}
-
-impl EtcdWatch {
-    fn new(gap: Duration) -> Self {
-        Self {
-            unhealthy: Watches::new(gap),
-            no_leader: Watches::new(gap),
-        }
-    }
-
-    /// How long `member` had not been a healthy voter when last looked at.
-    pub fn unhealthy_for(&self, member: u64) -> Option<Duration> {
-        self.unhealthy.lasted(&member)
-    }
-}
-
-/// Watches of every cluster, by its UID.
-#[derive(Debug)]
-pub struct EtcdWatches {
-    by_cluster: Mutex<HashMap<String, EtcdWatch>>,
-    gap: Duration,
+/// How long each member of one etcd has been unhealthy, and how long it has had no leader.
+struct EtcdTimers {
+    unhealthy: Timers<u64>,
+    no_leader: Timers<()>,
     quorum_lost_after: Duration,
 }
 
-impl EtcdWatches {
-    /// `gap`: looks further apart than this say nothing about the time between.
-    pub fn new(gap: Duration, quorum_lost_after: Duration) -> Self {
+impl ObjectState for EtcdTimers {
+    fn new(settings: &Settings) -> Self {
         Self {
-            by_cluster: Mutex::default(),
-            gap,
-            quorum_lost_after,
+            unhealthy: Timers::new(settings.timer_gap()),
+            no_leader: Timers::new(settings.timer_gap()),
+            quorum_lost_after: settings.quorum_lost_after,
         }
     }
+}
 
-    /// Notes an observation at `now`, and completes it with what only watching tells.
-    pub async fn note(&self, cluster_uid: &str, observation: &mut Observation, now: Duration) {
-        let mut all = self.by_cluster.lock().await;
-        let watch = all
-            .entry(cluster_uid.to_owned())
-            .or_insert_with(|| EtcdWatch::new(self.gap));
+impl EtcdTimers {
+    fn note(&mut self, observation: &mut Observation, now: Duration) {
         match &mut observation.live {
             LiveEtcd::Listed(members) => {
-                watch.no_leader.note(&(), false, now);
+                self.no_leader.note(&(), false, now);
                 for member in members.all.iter().filter(|m| m.health != Health::Unknown) {
-                    watch
-                        .unhealthy
+                    self.unhealthy
                         .note(&member.listed.id, !member.healthy_voter(), now);
                 }
-                watch
-                    .unhealthy
+                self.unhealthy
                     .retain(|id| members.all.iter().any(|m| m.listed.id == *id));
             }
             LiveEtcd::NoList {
                 no_leader_for_long, ..
             } => {
                 if observation.leaderless {
-                    let lasted = watch.no_leader.note(&(), true, now).unwrap_or_default();
+                    let lasted = self.no_leader.note(&(), true, now).unwrap_or_default();
                     *no_leader_for_long = lasted >= self.quorum_lost_after;
                 }
             }
         }
     }
+}
 
-    /// How long `member` had not been a healthy voter when last looked at.
-    pub async fn unhealthy_for(&self, cluster_uid: &str, member: u64) -> Option<Duration> {
-        self.by_cluster
-            .lock()
-            .await
-            .get(cluster_uid)
-            .and_then(|watch| watch.unhealthy_for(member))
-    }
+/// Advances the cluster's timers, and marks `observation` if quorum is lost.
+pub async fn note(ctx: &Context, cluster_uid: &str, observation: &mut Observation) {
+    let timers = ctx.state::<EtcdTimers>(cluster_uid);
+    timers.lock().await.note(observation, ctx.clock.now());
+}
 
-    /// Forgets clusters that are gone.
-    pub async fn forget(&self, cluster_uid: &str) {
-        self.by_cluster.lock().await.remove(cluster_uid);
-    }
+/// Whether `member` has been unhealthy for long enough to count as failed.
+pub async fn has_failed(ctx: &Context, cluster_uid: &str, member: u64) -> bool {
+    let timers = ctx.state::<EtcdTimers>(cluster_uid);
+    timers.lock().await.unhealthy.lasted(&member) >= Some(ctx.settings.unhealthy_after)
+}
+
+/// Whether members of this cluster's etcd were ever recorded.
+pub fn ever_listed(cluster: Option<&TalosCluster>) -> bool {
+    cluster
+        .and_then(|c| c.status.as_ref())
+        .and_then(|s| s.etcd.as_ref())
+        .is_some_and(|etcd| !etcd.members.is_empty())
 }
 
 /// Machines whose etcd is asked: control planes that count as approved, and those that a
@@ -148,13 +126,16 @@ struct NodeAnswer {
 }
 
 /// Why there is no report of a node's etcd.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, thiserror::Error)]
 enum NoReport {
     /// Talos answers, and its etcd does not.
+    #[error("{0}")]
     EtcdDown(String),
     /// The node does not accept our credentials.
+    #[error("{0}")]
     Credentials(String),
     /// It does not answer, or has no configuration.
+    #[error("{0}")]
     Nobody(String),
 }
 
@@ -171,12 +152,13 @@ impl NodeAnswer {
 ///
 /// `ever_listed`: whether etcd members of this cluster were ever recorded.
 pub async fn observe(
+    ctx: &Context,
     config: &Arc<TalosConfig>,
     machines: &[TalosMachine],
     ever_listed: bool,
     not_from: Option<&str>,
-    deadline: Duration,
 ) -> Observation {
+    let deadline = ctx.settings.etcd_deadline;
     let nodes = asked(machines);
     let bootstrapped = ever_listed || machines.iter().any(|m| member_id_of(m).is_some());
     let mut asks = Vec::with_capacity(nodes.len());
@@ -199,15 +181,10 @@ pub async fn observe(
         Err(NoReport::Credentials(why)) if !answered => Some(why.clone()),
         _ => None,
     });
-    let mut reports: BTreeMap<String, Result<NodeReport, String>> = answers
+    let reports = answers
         .iter()
-        .map(|a| {
-            let report = a.report.clone().map_err(|no| match no {
-                NoReport::EtcdDown(why) | NoReport::Credentials(why) | NoReport::Nobody(why) => why,
-            });
-            (a.machine.clone(), report)
-        })
-        .collect();
+        .map(|a| (a.machine.clone(), a.report.clone()));
+    let mut reports: BTreeMap<_, _> = reports.collect();
 
     let mut lists: Vec<(&NodeAnswer, Vec<ListedMember>)> = Vec::new();
     for answer in &answers {
@@ -412,11 +389,14 @@ pub fn options(deadline: Duration) -> ClientOptions {
 mod tests {
     use super::*;
 
-    #[tokio::test]
-    async fn quorum_is_lost_where_nodes_answer_without_a_leader_and_not_where_nobody_answers() {
+    #[test]
+    fn quorum_is_lost_where_nodes_answer_without_a_leader_and_not_where_nobody_answers() {
         const S: fn(u64) -> Duration = Duration::from_secs;
         for leaderless in [true, false] {
-            let watches = EtcdWatches::new(S(100), S(60));
+            let mut timers = EtcdTimers::new(&Settings {
+                quorum_lost_after: S(60),
+                ..Settings::default()
+            });
             let mut lost = false;
             for now in [S(0), S(40), S(80)] {
                 let mut seen = Observation {
@@ -428,7 +408,7 @@ mod tests {
                     leaderless,
                     credentials_refused: None,
                 };
-                watches.note("demo", &mut seen, now).await;
+                timers.note(&mut seen, now);
                 lost = matches!(
                     seen.live,
                     LiveEtcd::NoList {

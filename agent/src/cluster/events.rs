@@ -11,18 +11,15 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
 use kube::Resource as _;
 use kube::api::{Api, ObjectMeta, PostParams};
 
+use super::key::Key;
 use crate::cluster::history;
-use crate::procedures::remove::Key;
-use crate::procedures::remove::observe::Gathered;
 use crate::runtime::context::Context;
 
 /// One Warning Event in `default` regarding the Namespace: a terminating namespace takes
 /// its own Events along.
-pub async fn namespace_let_go(ctx: &Context, gathered: &Gathered) {
-    let machine = &gathered.machine;
+pub async fn namespace_let_go(ctx: &Context, machine: &TalosMachine, machines: &[TalosMachine]) {
     let namespace = machine.metadata.namespace.clone().unwrap_or_default();
-    let names: Vec<String> = gathered
-        .machines
+    let names: Vec<String> = machines
         .iter()
         .map(|m| {
             let name = m.metadata.name.clone().unwrap_or_default();
@@ -33,7 +30,7 @@ pub async fn namespace_let_go(ctx: &Context, gathered: &Gathered) {
         "namespace {namespace} is terminating, so Ichor stops managing these machines without draining or wiping them: {}",
         names.join(", ")
     );
-    let said = Said {
+    let event = NewEvent {
         // One for the namespace's end, whichever machine says it first.
         name: format!("{namespace}.ichor-let-go"),
         type_: "Warning",
@@ -47,7 +44,7 @@ pub async fn namespace_let_go(ctx: &Context, gathered: &Gathered) {
         name: Some(namespace),
         ..ObjectReference::default()
     };
-    record(ctx, regarding, said).await;
+    record(ctx, regarding, event).await;
 }
 
 /// What a removal that ends now leaves of `machine`, where that is not what it was: in words.
@@ -76,8 +73,7 @@ fn left_behind(machine: &TalosMachine) -> Option<String> {
 
 /// One Warning Event about a machine that is let go in the middle of its removal: its object
 /// goes, and with it all that was written there.
-pub async fn let_go_unwiped(ctx: &Context, gathered: &Gathered) {
-    let machine = &gathered.machine;
+pub async fn let_go_unwiped(ctx: &Context, machine: &TalosMachine) {
     let name = machine.metadata.name.clone().unwrap_or_default();
     let uid = machine.metadata.uid.clone().unwrap_or_default();
     let text = format!(
@@ -91,14 +87,14 @@ pub async fn let_go_unwiped(ctx: &Context, gathered: &Gathered) {
             .unwrap_or("unknown"),
         left_behind(machine).as_deref().unwrap_or("not wiped"),
     );
-    let said = Said {
+    let event = NewEvent {
         name: format!("ichor-let-go.{uid}"),
         type_: "Warning",
         action: "LetGo",
         reason: "NotWiped",
         note: &text,
     };
-    record(ctx, machine.object_ref(&()), said).await;
+    record(ctx, machine.object_ref(&()), event).await;
 }
 
 /// Tells of the step that `machine`'s removal has come to, in its condition's words.
@@ -107,27 +103,27 @@ pub async fn step(ctx: &Context, machine: &TalosMachine, reason: &str) {
         return;
     };
     let uid = machine.metadata.uid.as_deref().unwrap_or_default();
-    let said = Said {
+    let event = NewEvent {
         name: format!("ichor-{}.{uid}", reason.to_lowercase()),
         type_: "Normal",
         action: &condition.reason,
         reason,
         note: &condition.message,
     };
-    record(ctx, machine.object_ref(&()), said).await;
+    record(ctx, machine.object_ref(&()), event).await;
 }
 
 /// Tells that `machine` has joined.
 pub async fn joined(ctx: &Context, machine: &TalosMachine) {
     let uid = machine.metadata.uid.as_deref().unwrap_or_default();
-    let said = Said {
+    let event = NewEvent {
         name: format!("ichor-joined.{uid}"),
         type_: "Normal",
         action: "Join",
         reason: "Joined",
         note: "the machine received its configuration and joined the cluster",
     };
-    record(ctx, machine.object_ref(&()), said).await;
+    record(ctx, machine.object_ref(&()), event).await;
 }
 
 /// Records a failed or reverted configuration change.
@@ -138,7 +134,7 @@ pub async fn configuration_warning(
     note: &str,
 ) {
     let uid = machine.metadata.uid.as_deref().unwrap_or_default();
-    let event = Said {
+    let event = NewEvent {
         name: format!(
             "ichor-{}.{uid}.{}",
             reason.to_lowercase(),
@@ -160,7 +156,7 @@ pub async fn api_downtime(
     note: &str,
 ) {
     let uid = operation.metadata.uid.as_deref().unwrap_or_default();
-    let event = Said {
+    let event = NewEvent {
         name: format!("ichor-downtime.{uid}"),
         type_: "Warning",
         action: operation.spec.operation().unwrap_or_default(),
@@ -176,7 +172,7 @@ pub async fn restore_hold(ctx: &Context, cluster: &TalosCluster, token: &str) {
     let Some(condition) = status.and_then(|s| find_condition(&s.conditions, RESTORED)) else {
         return;
     };
-    let event = Said {
+    let event = NewEvent {
         name: format!("ichor-restored.{token}"),
         type_: "Warning",
         action: "Hold",
@@ -190,7 +186,7 @@ pub async fn restore_hold(ctx: &Context, cluster: &TalosCluster, token: &str) {
 pub async fn override_used(ctx: &Context, operation: &TalosOperation, machine: &str) {
     let uid = operation.metadata.uid.as_deref().unwrap_or_default();
     let action = operation.spec.operation().unwrap_or_default();
-    let event = Said {
+    let event = NewEvent {
         name: format!("ichor-override-used.{uid}"),
         type_: "Warning",
         action,
@@ -214,7 +210,7 @@ pub async fn operation_ended(
     let name = machine.metadata.name.as_deref().unwrap_or_default();
     let word = operation.spec.operation().unwrap_or_default();
     let well = phase == OperationPhase::Complete;
-    let said = Said {
+    let event = NewEvent {
         name: format!("ichor-operation.{uid}.{name}"),
         type_: if well || operation.is_being_deleted() {
             "Normal"
@@ -225,7 +221,7 @@ pub async fn operation_ended(
         reason: &format!("{word}{}", phase.as_str()),
         note: message,
     };
-    record(ctx, machine.object_ref(&()), said).await;
+    record(ctx, machine.object_ref(&()), event).await;
 }
 
 /// Tells of a removal's end, on its cluster: the machine's object goes.
@@ -234,19 +230,18 @@ pub async fn ended(ctx: &Context, cluster: &TalosCluster, key: &Key) {
     let Some(removal) = removals.and_then(|all| all.iter().find(|r| r.uid == key.uid)) else {
         return;
     };
-    let said = Said {
+    let event = NewEvent {
         name: format!("ichor-removalfinished.{}", key.uid),
         type_: "Normal",
         action: RemovalStep::Finish.as_str(),
         reason: "RemovalFinished",
         note: &history::sentence(removal),
     };
-    record(ctx, cluster.object_ref(&()), said).await;
+    record(ctx, cluster.object_ref(&()), event).await;
 }
 
-/// What an Event says.
-struct Said<'s> {
-    /// There is one Event of a name, so what it says is said once.
+struct NewEvent<'s> {
+    /// Events are deduplicated by name.
     name: String,
     type_: &'s str,
     action: &'s str,
@@ -254,22 +249,22 @@ struct Said<'s> {
     note: &'s str,
 }
 
-async fn record(ctx: &Context, regarding: ObjectReference, said: Said<'_>) {
+async fn record(ctx: &Context, regarding: ObjectReference, event: NewEvent<'_>) {
     // What has no namespace has its Events in `default`.
     let namespace = regarding.namespace.clone().unwrap_or("default".into());
     let event = Event {
         metadata: ObjectMeta {
-            name: Some(said.name),
+            name: Some(event.name),
             namespace: Some(namespace.clone()),
             ..ObjectMeta::default()
         },
         event_time: Some(MicroTime(Timestamp::now())),
         reporting_controller: Some("ichor.maesh.dev/agent".into()),
         reporting_instance: Some(ctx.instance.pod_name.clone()),
-        type_: Some(said.type_.into()),
-        action: Some(said.action.into()),
-        reason: Some(said.reason.into()),
-        note: Some(one_line(said.note, NOTE)),
+        type_: Some(event.type_.into()),
+        action: Some(event.action.into()),
+        reason: Some(event.reason.into()),
+        note: Some(one_line(event.note, NOTE)),
         regarding: Some(regarding),
         ..Event::default()
     };

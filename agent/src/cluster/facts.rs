@@ -1,5 +1,7 @@
 //! The observed state of a machine, its Node and its drain, shared by all procedures.
 
+use ichor_api::conditions::IntentStep;
+
 /// The Kubernetes Node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NodeFact {
@@ -50,6 +52,16 @@ pub enum TargetFact {
     },
 }
 
+impl TargetFact {
+    /// The response, if a configured Talos node gave one.
+    pub fn answer(&self) -> Option<&Answer> {
+        match self {
+            Self::Answers(answer) => Some(answer),
+            _ => None,
+        }
+    }
+}
+
 /// Who a Talos node says that it is.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Answer {
@@ -84,24 +96,11 @@ pub struct Answer {
     pub platform_config: bool,
 }
 
-/// What kind of call an intent is for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum IntentCall {
-    /// Leaving etcd by itself: the call runs on the target.
-    Leave,
-    /// Being removed from etcd by ID: the call runs on a survivor.
-    Remove,
-    /// A reset.
-    Reset,
-    /// A call of another operation or of a later version.
-    Other,
-}
-
 /// An unsettled intent on this machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IntentFacts {
     /// What it is for.
-    pub call: IntentCall,
+    pub call: IntentStep,
     /// The member that it removes.
     pub member_id: Option<u64>,
     /// The node it was meant for.

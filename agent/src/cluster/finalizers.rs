@@ -1,11 +1,13 @@
 //! Adds and removes Ichor's finalizers, conditional on the resourceVersion that was read.
 
 use ichor_api::names;
-use kube::api::{Api, Patch, PatchParams};
+use kube::api::{Api, DeleteParams, Patch, PatchParams, Preconditions};
 use kube::core::NamespaceResourceScope;
 use kube::{Client, Resource};
 use serde::de::DeserializeOwned;
 use serde_json::json;
+
+use crate::runtime::errors::is_not_found;
 
 /// Sets `finalizer` on `object`, or takes it off, and answers the object as stored; `None` where it
 /// is gone. Fails with 409 where somebody wrote since it was read.
@@ -39,7 +41,15 @@ where
     };
     let name = meta.name.as_deref().unwrap_or_default();
     match api.patch(name, &params, &patch).await {
-        Err(error) if crate::runtime::errors::is_not_found(&error) => Ok(None),
+        Err(error) if is_not_found(&error) => Ok(None),
         stored => stored.map(Some),
     }
+}
+
+/// Parameters that delete only the object with `uid`, and never a new one with the same name.
+pub fn delete_by_uid(uid: Option<String>) -> DeleteParams {
+    DeleteParams::default().preconditions(Preconditions {
+        uid,
+        resource_version: None,
+    })
 }

@@ -3,10 +3,21 @@
 use ichor_api::common::set_condition;
 use ichor_api::conditions::{NODE_READY, NodeReadyReason, SCHEDULABLE, SchedulableReason};
 use ichor_api::{Condition, TalosCluster, names};
+use ichor_rules::reader::ReadError;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, NodeSpec};
 
 use crate::runtime::context::Context;
+use crate::runtime::credentials::CredentialsError;
+use crate::runtime::errors::chain;
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum NodeError {
+    #[error(transparent)]
+    Credentials(#[from] CredentialsError),
+    #[error("{}", chain(.0))]
+    Read(#[from] ReadError),
+}
 
 pub(crate) struct NodeSeen {
     pub uid: String,
@@ -18,7 +29,7 @@ pub(crate) struct NodeSeen {
 }
 
 /// Whether a Node that was read is not Ready or missing; `None` where it could not be read.
-pub(crate) fn is_down(read: &Result<Option<NodeSeen>, String>) -> Option<bool> {
+pub(crate) fn is_down(read: &Result<Option<NodeSeen>, NodeError>) -> Option<bool> {
     let node = read.as_ref().ok()?;
     Some(!node.as_ref().is_some_and(|node| node.ready))
 }
@@ -28,12 +39,12 @@ pub(crate) async fn node(
     ctx: &Context,
     cluster: &TalosCluster,
     name: Option<&str>,
-) -> Result<Option<NodeSeen>, String> {
+) -> Result<Option<NodeSeen>, NodeError> {
     let client = ctx.credentials.kubernetes(cluster).await;
-    let reader = ichor_rules::DirectReader::new(client.map_err(|error| error.to_string())?);
+    let reader = ichor_rules::DirectReader::new(client?);
     let Some(name) = name else { return Ok(None) };
     let node = reader.get_cluster::<Node>(name).await;
-    let Some(node) = node.map_err(|error| crate::runtime::errors::chain(&error))? else {
+    let Some(node) = node? else {
         return Ok(None);
     };
     let annotations = node.metadata.annotations.unwrap_or_default();
@@ -117,5 +128,14 @@ pub(crate) fn set_conditions(
         } else {
             conditions.retain(|condition| condition.type_ != type_);
         }
+    }
+}
+
+/// The agent's namespace if the agent runs in `cluster`. Otherwise empty, which matches no pod.
+pub fn own_namespace<'c>(ctx: &'c Context, cluster: Option<&TalosCluster>) -> &'c str {
+    let kubernetes = cluster.and_then(|c| c.spec.kubernetes.as_ref());
+    match kubernetes.and_then(|k| k.credentials_secret_ref.as_ref()) {
+        Some(_) => "",
+        None => &ctx.instance.pod_namespace,
     }
 }

@@ -194,15 +194,26 @@ fn names_another(machine: &TalosMachine, name: &str, answered: Option<&str>) -> 
     }
 }
 
+/// Reads the machine's Node, which is unknown if the kubeconfig is unusable.
+pub(crate) async fn read_node(
+    client: &Result<Client, CredentialsError>,
+    machine: &TalosMachine,
+    target: &TargetFact,
+) -> NodeFact {
+    match client {
+        Ok(client) => node_fact(client, machine, target).await,
+        Err(error) => NodeFact::Unknown {
+            why: error.to_string(),
+        },
+    }
+}
+
 pub(crate) async fn node_fact(
     client: &Client,
     machine: &TalosMachine,
     target: &TargetFact,
 ) -> NodeFact {
-    let answered = match target {
-        TargetFact::Answers(answer) => answer.node_name.as_deref(),
-        _ => None,
-    };
+    let answered = target.answer().and_then(|a| a.node_name.as_deref());
     let Some(name) = node_name(machine, answered) else {
         return NodeFact::Unknown {
             why: "the machine's Node is unknown: spec.nodeName is not set, and Talos has not reported a name".into(),

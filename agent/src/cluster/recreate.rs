@@ -10,11 +10,10 @@ use ichor_rules::taken_back::object;
 use ichor_rules::unique::{Same, recorded_by};
 use kube::api::{Api, PostParams};
 
+use super::error::PassError;
+use super::facts::TargetFact;
 use crate::cluster::history;
 use crate::cluster::status::write;
-use crate::engine::{GatherError, PassError};
-use crate::procedures::remove::facts::{ClusterState, Snapshot, TargetFact};
-use crate::procedures::remove::observe::Gathered;
 use crate::runtime::context::Context;
 use crate::runtime::errors::is_conflict;
 use crate::runtime::failpoint;
@@ -22,16 +21,6 @@ use crate::runtime::failpoint;
 /// Whether an annotation goes with the removal that it was set for.
 fn is_of_the_removal(annotation: &str) -> bool {
     annotation == names::ALLOW_LAST_WORKER || names::CONSENT_ANNOTATIONS.contains(&annotation)
-}
-
-/// Whether the machine was managed, and would be again under the same object. One that was never
-/// adopted, or whose role is not the declared one, is let go: that is the way out of a mistake.
-pub fn was_managed(s: &Snapshot) -> bool {
-    let identity = &s.machine.identity;
-    let other_role = matches!(&s.target, TargetFact::Answers(a)
-        if a.machine_type != s.machine.role.as_str()
-            && identity.hardware_uuid.as_ref() == Some(&a.hardware_uuid));
-    s.governing == ClusterState::Cluster && identity.node_id.is_some() && !other_role
 }
 
 /// What stands for `machine` until it has an object again.
@@ -62,20 +51,22 @@ fn taken_back(machine: &TalosMachine, target: &TargetFact) -> TakenBack {
     entry
 }
 
-/// Notes what is created once the object of a removal that was taken back is gone.
-pub async fn record(ctx: &Context, gathered: &Gathered) -> Result<Option<TalosCluster>, PassError> {
-    let Some(cluster) = &gathered.cluster else {
-        return Ok(None);
-    };
-    let entry = taken_back(&gathered.machine, &gathered.snapshot.target);
+/// Saves the copy that is created once the TalosMachine of a canceled removal is gone.
+pub async fn record(
+    ctx: &Context,
+    cluster: &TalosCluster,
+    machine: &TalosMachine,
+    target: &TargetFact,
+) -> Result<TalosCluster, PassError> {
+    let entry = taken_back(machine, target);
     let written = write(&ctx.client, cluster, |status| {
         status.taken_back.retain(|other| other.name != entry.name);
         status.taken_back.push(entry);
-        history::add(status, &gathered.machine, RemovalOutcome::TakenBack);
+        history::add(status, machine, RemovalOutcome::TakenBack);
     })
     .await?;
     failpoint::hit("taken-back-recorded");
-    Ok(Some(written))
+    Ok(written)
 }
 
 /// The removal went to its end: nothing is created for the machine, unless it is to join again.
@@ -97,12 +88,15 @@ pub fn removed(status: &mut TalosClusterStatus, machine: &TalosMachine) {
 }
 
 /// Gives each machine whose removal was taken back its object again.
-pub async fn restore(ctx: &Context, cluster: &TalosCluster) -> Result<TalosCluster, PassError> {
+pub async fn recreate_all(
+    ctx: &Context,
+    cluster: &TalosCluster,
+) -> Result<TalosCluster, PassError> {
     let status = cluster.status.as_ref();
     let entries = status.map(|s| s.taken_back.clone()).unwrap_or_default();
     let mut done = Vec::new();
     for entry in entries {
-        if restore_one(ctx, cluster, &entry).await? {
+        if recreate_one(ctx, cluster, &entry).await? {
             done.push(entry.uid);
         }
     }
@@ -113,14 +107,13 @@ pub async fn restore(ctx: &Context, cluster: &TalosCluster) -> Result<TalosClust
 }
 
 /// Whether nothing is left to do for `entry`.
-async fn restore_one(
+async fn recreate_one(
     ctx: &Context,
     cluster: &TalosCluster,
     entry: &TakenBack,
 ) -> Result<bool, PassError> {
     let namespace = cluster.metadata.namespace.as_deref().unwrap_or_default();
-    let all = ctx.reader.list_all::<TalosMachine>().await;
-    let all = all.map_err(GatherError::from)?;
+    let all = ctx.reader.list_all::<TalosMachine>().await?;
     let there = all.iter().find(|m| {
         m.metadata.namespace.as_deref() == Some(namespace)
             && m.metadata.name.as_ref() == Some(&entry.name)

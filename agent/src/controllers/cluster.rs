@@ -2,7 +2,7 @@
 //! detects restores, and handles the cluster's deletion.
 
 mod hold;
-pub mod teardown;
+mod teardown;
 
 use std::time::Duration;
 
@@ -24,15 +24,15 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use self::hold::RestoreCheck;
-use crate::cluster::abandoned::Abandoned;
+use crate::cluster::abandoned::{self, Abandoned};
 use crate::cluster::commands::talosctl;
-use crate::cluster::etcd::{self, Observation};
-use crate::cluster::recreate::restore;
+use crate::cluster::error::PassError;
+use crate::cluster::etcd::{self, Observation, ever_listed};
+use crate::cluster::recreate::recreate_all;
 use crate::cluster::status::write;
-use crate::cluster::{finalizers, overrides};
-use crate::engine::{GatherError, PassError};
-use crate::procedures::configure;
-use crate::procedures::remove::observe::ever_listed;
+use crate::cluster::{activity, finalizers, overrides};
+use crate::engine::orphans::clear_vanished;
+use crate::rollout;
 use crate::runtime::context::Context;
 
 /// One look at one cluster; answers when to look again.
@@ -43,11 +43,7 @@ pub async fn reconcile(ctx: &Context, seen: &TalosCluster) -> Result<Option<Dura
     let namespace = seen.metadata.namespace.clone().unwrap_or_default();
     let name = seen.metadata.name.clone().unwrap_or_default();
     // All of them, since two of one etcd must not be missed.
-    let mut clusters = ctx
-        .reader
-        .list_all::<TalosCluster>()
-        .await
-        .map_err(GatherError::from)?;
+    let mut clusters = ctx.reader.list_all::<TalosCluster>().await?;
     let own = clusters.iter().position(|c| {
         c.metadata.namespace == seen.metadata.namespace && c.metadata.name == seen.metadata.name
     });
@@ -71,24 +67,20 @@ pub async fn reconcile(ctx: &Context, seen: &TalosCluster) -> Result<Option<Dura
             None => return Ok(None),
         }
     };
-    let cluster = match restore(ctx, &cluster).await {
+    let cluster = match recreate_all(ctx, &cluster).await {
         Ok(written) => written,
         Err(error) => {
             tracing::warn!(cluster = name, %error, "failed to recreate the TalosMachine of a canceled removal; retrying");
             cluster
         }
     };
-    let machines = ctx
-        .reader
-        .machines_of(&namespace, &name)
-        .await
-        .map_err(GatherError::from)?;
+    let machines = ctx.reader.machines_of(&namespace, &name).await?;
     let machines = with_taken_back(&cluster, &machines);
     let ((observation, credentials), restored) = tokio::join!(
         look(ctx, &cluster, &machines),
         Box::pin(RestoreCheck::read(ctx, &cluster, &machines))
     );
-    let restored = restored.map_err(GatherError::from)?;
+    let restored = restored?;
     let settled = overrides::settled(ctx, &cluster).await;
     let talosconfig = ctx.credentials.talos(&cluster).await.ok();
     let lease = ctx.lease(&namespace, &name).get().await.ok().flatten();
@@ -124,16 +116,16 @@ pub async fn reconcile(ctx: &Context, seen: &TalosCluster) -> Result<Option<Dura
     .await?;
     restored.react(ctx, &cluster, &written).await;
     // What was left behind is on record now, so its lock may go.
-    abandoned::clear_vanished(ctx, &cluster, &machines, lease.as_ref()).await;
+    clear_vanished(ctx, &cluster, &machines, lease.as_ref()).await;
     let changed = |of: &TalosCluster| {
         of.status.as_ref().and_then(|s| {
             ichor_api::common::find_condition(&s.conditions, TRANSITIONING).map(|c| c.status)
         })
     };
     if changed(&written) != changed(&cluster) {
-        ctx.wake_removals(&namespace, &name);
+        activity::wake_removals(ctx, &namespace, &name);
     }
-    if let Err(error) = configure::reboot_pending(ctx, &written, &machines).await {
+    if let Err(error) = rollout::reboot_pending(ctx, &written, &machines).await {
         tracing::warn!(cluster = name, %error, "failed to create the reboot operation for pending configuration changes");
     }
     Ok(Some(ctx.settings.observe))
@@ -148,16 +140,10 @@ async fn look(
         Ok(config) => config,
         Err(error) => return (None, Some(error.to_string())),
     };
-    let mut observation = etcd::observe(
-        &config,
-        machines,
-        ever_listed(Some(cluster)),
-        None,
-        ctx.settings.etcd_deadline,
-    )
-    .await;
+    let mut observation =
+        etcd::observe(ctx, &config, machines, ever_listed(Some(cluster)), None).await;
     let uid = cluster.metadata.uid.clone().unwrap_or_default();
-    ctx.etcd.note(&uid, &mut observation, ctx.clock.now()).await;
+    etcd::note(ctx, &uid, &mut observation).await;
     let refused = observation.credentials_refused.clone();
     if refused.is_some() {
         ctx.credentials.forget_talos(cluster).await;

@@ -10,25 +10,27 @@ use ichor_api::conditions::{
 };
 use ichor_api::machine::{MachineIdentity, MaintenanceStatus, TalosMachineStatus};
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, TalosOperation, names};
-use ichor_lock::Operation;
 use ichor_rules::belonging::{Belonging, belonging};
-use ichor_rules::reader::ReadError;
 use ichor_rules::unique::Same;
 use ichor_talos::maintenance::{Maintenance, meet};
 use ichor_talos::model::Disk;
 use ichor_talos::{CallError, TalosClient};
 use jiff::Timestamp;
 
+use crate::cluster::error::PassError;
 use crate::cluster::facts::Answer;
+use crate::cluster::join_config::rejoin;
+use crate::cluster::key::Key;
 use crate::cluster::node::{self, NodeSeen, is_down, node};
 use crate::cluster::owner::{self, Owner};
 use crate::cluster::probe::{NoAnswer, may_reconfigure, node_name, who};
-use crate::cluster::status::{moving, write};
-use crate::cluster::{abandoned, commands, control_plane, drain, etcd, finalizers};
-use crate::engine::intent::intent_facts;
-use crate::engine::{GatherError, Outcome, PassError};
-use crate::procedures::remove::{self, Key};
-use crate::procedures::{configure, join};
+use crate::cluster::removal_status::set_progressing;
+use crate::cluster::status::write;
+use crate::cluster::{activity, commands, control_plane, drain, etcd, finalizers};
+use crate::engine::Outcome;
+use crate::engine::orphans::forgotten_intent;
+use crate::procedures::{join, remove};
+use crate::rollout;
 use crate::runtime::context::Context;
 use crate::runtime::failpoint;
 
@@ -44,8 +46,7 @@ pub async fn reconcile(
     let Some(machine) = ctx
         .reader
         .get::<TalosMachine>(&key.namespace, &key.name)
-        .await
-        .map_err(read_error)?
+        .await?
     else {
         return Ok(None);
     };
@@ -61,7 +62,7 @@ pub async fn reconcile(
         };
         tracing::info!(machine = key.name, "adopted");
         failpoint::hit("after-finalizer");
-        ctx.wake_siblings(&adopted);
+        activity::wake_siblings(ctx, &adopted);
         adopted
     } else {
         machine
@@ -75,19 +76,16 @@ async fn remove(ctx: &Context, machine: &TalosMachine) -> Result<Option<Duration
     if !machine.has_finalizer() {
         return Ok(None);
     }
-    if let Some(wait) = join::break_off(ctx, &key, machine).await? {
+    if let Some(wait) = join::abort(ctx, &key, machine).await? {
         identify(ctx, &key, machine).await?;
         return Ok(Some(wait));
     }
-    Ok(match Box::pin(remove::run(ctx, &key)).await? {
-        Outcome::Again => Some(Duration::ZERO),
-        Outcome::After(wait) => Some(wait),
-        Outcome::Gone => {
-            ctx.forget(&key.uid).await;
-            ctx.wake_siblings(machine);
-            None
-        }
-    })
+    let outcome = Box::pin(remove::run(ctx, &key)).await?;
+    if outcome == Outcome::Done {
+        ctx.forget(&key.uid);
+        activity::wake_siblings(ctx, machine);
+    }
+    Ok(outcome.requeue())
 }
 
 /// Sees which machine it is that was given its configuration and is to be removed.
@@ -103,7 +101,7 @@ async fn identify(ctx: &Context, key: &Key, machine: &TalosMachine) -> Result<()
             status.conditions.retain(|c| c.type_ != JOINING);
         }
         let waits = "the machine has just received its first configuration; the removal starts when the machine has booted with it";
-        moving(status, machine.metadata.generation, RemovalStep::Lock, waits);
+        set_progressing(status, machine.metadata.generation, RemovalStep::Lock, waits);
     })
     .await?;
     Ok(())
@@ -180,10 +178,6 @@ impl Found {
     }
 }
 
-fn read_error(error: ReadError) -> PassError {
-    GatherError::from(error).into()
-}
-
 async fn observe(
     ctx: &Context,
     key: &Key,
@@ -217,9 +211,7 @@ async fn observe(
     })
     .await?;
     if let Some(seen) = recorded.filter(|seen| *seen != owner::marks(&machine.identity()))
-        && let Some(other) = owner::read(ctx, &written, &seen)
-            .await
-            .map_err(read_error)?
+        && let Some(other) = owner::read(ctx, &written, &seen).await?
     {
         // Both were looked at before either was recorded.
         written = write(&ctx.client, &written, |status| {
@@ -230,7 +222,7 @@ async fn observe(
     if news {
         ctx.wake_cluster(&key.namespace, &key.cluster);
     }
-    let written = Box::pin(join::rejoin::answer(ctx, key, written)).await?;
+    let written = Box::pin(rejoin::answer(ctx, key, written)).await?;
     if rejected {
         return Ok(None);
     }
@@ -242,39 +234,12 @@ async fn observe(
     };
     let joins = Box::pin(join::run(ctx, key, &written)).await?;
     let configured = if joins.is_none() {
-        Box::pin(configure::run(ctx, key, &written)).await?
+        Box::pin(rollout::configuration::run(ctx, key, &written)).await?
     } else {
         None
     };
     let sooner = joins.into_iter().chain(configured).min();
     Ok(Some(sooner.map_or(again, |wait| wait.min(again))))
-}
-
-/// Whether the machine's intent is of an operation that somebody deleted by force, and nothing can
-/// come of it any more: nobody else would settle it, and it keeps the cluster's lock.
-async fn forgotten_intent(
-    ctx: &Context,
-    key: &Key,
-    machine: &TalosMachine,
-) -> Result<bool, PassError> {
-    let intent = machine.status.as_ref().and_then(|s| s.intent.as_ref());
-    let operation = intent.and_then(|i| Operation::parse(&i.operation, &key.namespace));
-    let Some(operation) = operation.filter(|o| o.kind == "TalosOperation") else {
-        return Ok(false);
-    };
-    if !abandoned::is_over(ctx, &operation).await {
-        return Ok(false);
-    }
-    let memory = ctx.memory(&operation.uid).await;
-    let now = ctx.clock.now();
-    let facts = intent_facts(ctx, machine, &mut *memory.lock().await, now).await;
-    let over = facts
-        .map_err(read_error)?
-        .is_some_and(|intent| intent.settle_due && !intent.sender_may_live);
-    if over {
-        ctx.forget(&operation.uid).await;
-    }
-    Ok(over)
 }
 
 fn apply(status: &mut TalosMachineStatus, generation: Option<i64>, found: Found) {
@@ -358,12 +323,7 @@ async fn look(ctx: &Context, key: &Key, machine: &TalosMachine) -> Result<Found,
         }
         return Ok(found);
     }
-    let Some(cluster) = ctx
-        .reader
-        .get::<TalosCluster>(&key.namespace, &key.cluster)
-        .await
-        .map_err(read_error)?
-    else {
+    let Some(cluster) = key.read_cluster(ctx).await? else {
         return Ok(Found::not_ready(
             Reason::ClusterMissing,
             format!(
@@ -468,13 +428,13 @@ async fn look(ctx: &Context, key: &Key, machine: &TalosMachine) -> Result<Found,
     let node_ready = is_down(&read).map(|down| !down);
     let (node, unread) = match read {
         Ok(node) => (node, None),
-        Err(why) => (None, Some(why)),
+        Err(why) => (None, Some(why.to_string())),
     };
     identity.node_uid = node.as_ref().map(|n| n.uid.clone()).or(identity.node_uid);
     let seen = owner::marks(&identity);
     let doubtful =
         seen != owner::marks(&machine.identity()) || owner::is_doubtful(ctx, machine, &seen);
-    if doubtful && let Some(other) = owner::read(ctx, machine, &seen).await.map_err(read_error)? {
+    if doubtful && let Some(other) = owner::read(ctx, machine, &seen).await? {
         return Ok(Found::duplicate(machine, other));
     }
 
@@ -563,7 +523,7 @@ async fn take_pods_again(
             && !o.phase().is_over()
             && current.as_ref() == Some(&key.name)
     };
-    if operations.map_err(read_error)?.iter().any(is_at_work) {
+    if operations?.iter().any(is_at_work) {
         return Ok(false);
     }
     if let (Ok(client), Some(node)) = (ctx.credentials.kubernetes(cluster).await, node) {

@@ -9,15 +9,17 @@ use ichor_api::operation::{NodeAction, OperationPhase};
 use ichor_api::{TalosOperation, names};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use kube::api::{Api, DeleteParams, Preconditions};
+use kube::api::Api;
 use kube::runtime::controller::Controller;
 
 use super::{changed, drive, on_error, pass, watched};
-use crate::cluster::finalizers;
+use crate::cluster::error::PassError;
+use crate::cluster::finalizers::{self, delete_by_uid};
 use crate::cluster::status::write;
-use crate::engine::{Outcome, PassError};
-use crate::procedures::reboot;
+use crate::engine::Outcome;
+use crate::rollout;
 use crate::runtime::context::Context;
+use crate::runtime::errors::is_not_found;
 
 /// Why the operation must never start, if it must not.
 fn why_declined(operation: &TalosOperation) -> Option<&'static str> {
@@ -43,7 +45,7 @@ async fn decline(
 ) -> Result<Option<Duration>, PassError> {
     let generation = operation.metadata.generation;
     let written = write(&ctx.client, operation, |status| {
-        reboot::describe(
+        rollout::describe(
             status,
             generation,
             OperationPhase::Failed,
@@ -54,7 +56,7 @@ async fn decline(
         status.finished_at = Some(Time(Timestamp::now()));
     });
     match written.await {
-        Err(error) if !crate::runtime::errors::is_not_found(&error) => Err(error.into()),
+        Err(error) if !is_not_found(&error) => Err(error.into()),
         _ => Ok(Some(ctx.settings.retry)),
     }
 }
@@ -71,11 +73,11 @@ async fn reconcile(
     let finalizer = names::OPERATION_FINALIZER.to_owned();
     let begun = meta.finalizers.iter().flatten().any(|f| *f == finalizer);
     if !begun && operation.is_being_deleted() {
-        ctx.forget(&uid).await;
+        ctx.forget(&uid);
         return Ok(None);
     }
     if !begun && operation.phase().is_over() {
-        ctx.forget(&uid).await;
+        ctx.forget(&uid);
         return Ok(tidy(&ctx, &operation).await?);
     }
     let mut operation = operation.as_ref().clone();
@@ -85,14 +87,11 @@ async fn reconcile(
             None => return Ok(None),
         }
     }
-    Ok(match Box::pin(reboot::run(&ctx, &operation)).await? {
-        Outcome::Again => Some(Duration::ZERO),
-        Outcome::After(wait) => Some(wait),
-        Outcome::Gone => {
-            ctx.forget(&uid).await;
-            None
-        }
-    })
+    let outcome = Box::pin(rollout::operation::run(&ctx, &operation)).await?;
+    if matches!(outcome, Outcome::Done | Outcome::Gone) {
+        ctx.forget(&uid);
+    }
+    Ok(outcome.requeue())
 }
 
 /// Deletes an operation some days after its end, and says when that will be. One that somebody gave
@@ -115,16 +114,10 @@ async fn tidy(ctx: &Context, operation: &TalosOperation) -> Result<Option<Durati
     }
     let namespace = meta.namespace.as_deref().unwrap_or_default();
     let api: Api<TalosOperation> = Api::namespaced(ctx.client.clone(), namespace);
-    let params = DeleteParams {
-        preconditions: Some(Preconditions {
-            uid: meta.uid.clone(),
-            resource_version: None,
-        }),
-        ..DeleteParams::default()
-    };
+    let params = delete_by_uid(meta.uid.clone());
     let name = meta.name.as_deref().unwrap_or_default();
     match api.delete(name, &params).await {
-        Err(error) if !crate::runtime::errors::is_not_found(&error) => Err(error),
+        Err(error) if !is_not_found(&error) => Err(error),
         _ => Ok(None),
     }
 }

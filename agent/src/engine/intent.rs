@@ -2,19 +2,20 @@
 
 use std::time::Duration;
 
+use ichor_api::conditions::IntentStep;
 use ichor_api::machine::Intent;
 use ichor_api::{TalosMachine, names};
 use ichor_lock::{DisruptiveLock, Operation};
 use ichor_rules::reader::ReadError;
 use k8s_openapi::api::core::v1::Pod;
 
-use super::deadline;
-use super::memory::Memory;
 use super::own_pods::has_terminated;
-use crate::cluster::facts::{Answer, IntentCall, IntentFacts};
-use crate::runtime::context::Context;
+use crate::cluster::facts::IntentFacts;
+use crate::runtime::context::{Context, ObjectState};
+use crate::runtime::settings::Settings;
+use crate::runtime::time::deadline;
 
-/// What tells one intent from another.
+/// Identifies an intent.
 pub fn intent_key(intent: &Intent) -> String {
     format!(
         "{}/{}/{}/{}/{}",
@@ -26,25 +27,23 @@ pub fn intent_key(intent: &Intent) -> String {
     )
 }
 
-/// What is written on a machine before a call leaves: nothing else tells of one whose answer is lost.
-pub(crate) fn new_intent(
+pub(super) fn new_intent(
     ctx: &Context,
     lock: &DisruptiveLock,
     operation: &Operation,
-    step: &str,
+    step: IntentStep,
     within: Duration,
-    answer: Option<&Answer>,
 ) -> Intent {
     let (lease_uid, lease_transitions) = lock.fencing();
     Intent {
-        step: step.to_owned(),
+        step: step.to_string(),
         operation: operation.to_string(),
         instance: ctx.instance.pod_uid.clone(),
         deadline: deadline(within),
         // Rounded up: a settling time counted from it must not come early.
         deadline_seconds: i64::try_from(within.as_millis().div_ceil(1000)).unwrap_or(i64::MAX),
-        node_id: answer.map(|a| a.node_id.clone()),
-        boot_id: answer.map(|a| a.boot_id.clone()),
+        node_id: None,
+        boot_id: None,
         hardware_uuid: None,
         member_id: None,
         lease_uid: Some(lease_uid.to_owned()),
@@ -55,50 +54,66 @@ pub(crate) fn new_intent(
     }
 }
 
-pub(crate) async fn intent_facts(
-    ctx: &Context,
-    machine: &TalosMachine,
-    memory: &mut Memory,
-    now: Duration,
-) -> Result<Option<IntentFacts>, ReadError> {
-    let Some(intent) = machine.status.as_ref().and_then(|s| s.intent.as_ref()) else {
-        memory.intent_seen = None;
-        return Ok(None);
-    };
-    let this = intent_key(intent);
-    let seen = match &memory.intent_seen {
-        Some((seen, at)) if *seen == this => *at,
-        _ => {
-            memory.intent_seen = Some((this.clone(), now));
-            now
-        }
-    };
-    let wait = Duration::from_secs(u64::try_from(intent.deadline_seconds).unwrap_or_default())
-        + ctx.settings.settle_after;
-    let settle_due = now.saturating_sub(seen) >= wait;
-    let is = |what: &Option<String>| what.as_deref() == Some(this.as_str());
-    let call = match intent.step.as_str() {
-        "LeaveEtcd" => IntentCall::Leave,
-        "RemoveMember" => IntentCall::Remove,
-        "Reset" => IntentCall::Reset,
-        _ => IntentCall::Other,
-    };
-    let sender_may_live = settle_due
-        && intent.instance != ctx.instance.pod_uid
-        && sender_lives(ctx, &intent.instance).await?;
-    Ok(Some(IntentFacts {
-        call,
-        member_id: intent.member_id.as_deref().and_then(names::parse_etcd_id),
-        node_id: intent.node_id.clone(),
-        boot_id: intent.boot_id.clone(),
-        never_sent: is(&memory.never_sent),
-        accepted: is(&memory.accepted),
-        locked: is(&memory.locked_out),
-        seen_stopping: intent.services_stopped || is(&memory.seen_stopping),
-        reboots: intent.reboot,
-        settle_due,
-        sender_may_live,
-    }))
+/// What this process knows about a machine's intent. Intents are named by [`intent_key`].
+#[derive(Default)]
+pub struct IntentLog {
+    /// The current intent, and when it was first seen.
+    seen: Option<(String, Duration)>,
+    /// An intent that this process wrote without sending its call.
+    pub never_sent: Option<String>,
+    /// An intent whose call Talos accepted.
+    pub accepted: Option<String>,
+    /// How many consecutive permits expired before their call was sent.
+    pub(super) stale_permits: u32,
+}
+
+impl ObjectState for IntentLog {
+    fn new(_: &Settings) -> Self {
+        Self::default()
+    }
+}
+
+impl IntentLog {
+    /// Evaluates the machine's intent, if it has one.
+    pub async fn observe(
+        &mut self,
+        ctx: &Context,
+        machine: &TalosMachine,
+        now: Duration,
+    ) -> Result<Option<IntentFacts>, ReadError> {
+        let Some(intent) = machine.intent() else {
+            self.seen = None;
+            return Ok(None);
+        };
+        let this = intent_key(intent);
+        let seen = match &self.seen {
+            Some((seen, at)) if *seen == this => *at,
+            _ => {
+                self.seen = Some((this.clone(), now));
+                now
+            }
+        };
+        let wait = Duration::from_secs(u64::try_from(intent.deadline_seconds).unwrap_or_default())
+            + ctx.settings.settle_after;
+        let settle_due = now.saturating_sub(seen) >= wait;
+        let is = |what: &Option<String>| what.as_deref() == Some(this.as_str());
+        let sender_may_live = settle_due
+            && intent.instance != ctx.instance.pod_uid
+            && sender_lives(ctx, &intent.instance).await?;
+        Ok(Some(IntentFacts {
+            call: intent.call(),
+            member_id: intent.member_id.as_deref().and_then(names::parse_etcd_id),
+            node_id: intent.node_id.clone(),
+            boot_id: intent.boot_id.clone(),
+            never_sent: is(&self.never_sent),
+            accepted: is(&self.accepted),
+            locked: false,
+            seen_stopping: intent.services_stopped,
+            reboots: intent.reboot,
+            settle_due,
+            sender_may_live,
+        }))
+    }
 }
 
 /// Whether the pod that sent a call may still be running.

@@ -3,30 +3,55 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use ichor_api::conditions::BlockedReason;
 use ichor_api::names;
 use ichor_lock::{
-    AcquireError, DisruptiveLock, HANDED_OVER, Holder, LeaseKey, LeaseStore as _, Operation,
-    acquire_disruptive, clear_abandoned,
+    AcquireError, DisruptiveLock, HANDED_OVER, Handover, Holder, LeaseKey, LeaseStore as _,
+    Operation, acquire_disruptive, clear_abandoned,
 };
 
 use crate::cluster::restore::{self, Hold};
-use crate::engine::memory::Memory;
 use crate::engine::view::ClusterView;
-use crate::runtime::context::Context;
+use crate::runtime::context::{Context, ObjectState};
+use crate::runtime::settings::Settings;
 
-/// Why the lock was not had.
+/// One object's claim on the cluster lock, kept apart from the state of the machine that it works on.
+pub struct LockState {
+    pub(super) held: Option<DisruptiveLock>,
+    /// The Lease may name this operation although `held` is empty: after a restart or a failed release.
+    pub(super) may_be_named: bool,
+}
+
+impl ObjectState for LockState {
+    fn new(_: &Settings) -> Self {
+        Self {
+            held: None,
+            may_be_named: true,
+        }
+    }
+}
+
+impl LockState {
+    pub fn is_held(&self) -> bool {
+        self.held.as_ref().is_some_and(|lock| !lock.is_lost())
+    }
+
+    /// The operation for which the lock was acquired. The procedures of one machine share this state.
+    pub fn holder(&self) -> Option<&Operation> {
+        self.held.as_ref().map(DisruptiveLock::operation)
+    }
+}
+
+/// Why the lock was not acquired, and when to try again.
 pub struct Refused {
-    /// The condition's reason.
     pub reason: BlockedReason,
-    /// For a person.
     pub message: String,
-    /// When to ask for it again.
     pub again: Duration,
 }
 
 /// Takes the lock of `cluster`. `completes`: the operation may end a transition.
-pub async fn acquire(
+pub(super) async fn acquire(
     ctx: &Context,
     cluster: &str,
     operation: &Operation,
@@ -93,27 +118,25 @@ pub async fn acquire(
     })
 }
 
-/// Gives the lock back, if this operation holds it, in this process or by the one before
-/// that it goes on for. Where it fails, the Lease may name this operation still: the next
-/// release tries again, and to others it expires.
-pub async fn release(
+/// Releases the lock, also if an earlier process left this operation on the Lease.
+pub(super) async fn release(
     ctx: &Context,
     cluster: &str,
     operation: &Operation,
-    memory: &mut Memory,
+    state: &mut LockState,
 ) -> Result<(), AcquireError> {
-    let released = if let Some(lock) = memory.lock.take() {
+    let released = if let Some(lock) = state.held.take() {
         let released = lock.release().await.map_err(AcquireError::from);
-        ctx.wake_waiting(&operation.namespace, cluster);
+        ctx.wake_queue(&operation.namespace, cluster);
         released
-    } else if memory.lease_is_ours {
+    } else if state.may_be_named {
         leave_lease(ctx, cluster, operation).await
     } else {
         return Ok(());
     };
-    memory.lease_is_ours = released.is_err();
+    state.may_be_named = released.is_err();
     match released {
-        // A call of ours is not settled yet: the Lease stands for it until then.
+        // The Lease stays until the outcome of this operation's call is known.
         Ok(()) | Err(AcquireError::Unsettled(_)) => Ok(()),
         Err(error) => {
             tracing::warn!(%operation, error = %error, "failed to release the cluster lock");
@@ -122,8 +145,7 @@ pub async fn release(
     }
 }
 
-/// Takes this operation's name off the Lease, where a process of this pod that has ended,
-/// or one that handed over, left it there.
+/// Removes the operation from a Lease that this pod's previous process, or a handover, left behind.
 async fn leave_lease(
     ctx: &Context,
     cluster: &str,
@@ -146,4 +168,30 @@ async fn leave_lease(
     }
     let view = ClusterView::new(ctx, namespace, cluster);
     clear_abandoned(&ctx.locks, &store, &view, &seen, operation).await
+}
+
+/// Leaves every lock that this process holds to whichever agent leads next.
+pub async fn hand_over(ctx: &Context) {
+    let each = ctx.states::<LockState>().into_iter().map(async |state| {
+        let lock = state.lock().await.held.take();
+        if let Some(handover) = lock.map(DisruptiveLock::into_handover)
+            && let Err(error) = handover.attempt().await
+        {
+            tracing::warn!(error = %error, "failed to hand over a cluster lock; retrying in the background");
+            let retries = retry_handover(handover, ctx.settings.election_renew);
+            tokio::spawn(tokio::time::timeout(ctx.settings.return_wait, retries));
+        }
+    });
+    join_all(each).await;
+}
+
+/// A term usually ends because the API server is unavailable. Without a later handover, the next
+/// leader would wait for the lock to expire, and a configuration trial would time out meanwhile.
+async fn retry_handover(handover: Handover, interval: Duration) {
+    loop {
+        tokio::time::sleep(interval).await;
+        if handover.attempt().await.is_ok() {
+            return;
+        }
+    }
 }

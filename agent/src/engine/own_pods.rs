@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use ichor_api::names;
+use ichor_lock::DisruptiveLock;
 use ichor_rules::shell::Command;
 use k8s_openapi::api::core::v1::{Node, Pod, PodCondition};
 use kube::{Client, ResourceExt as _};
 
-use super::memory::Memory;
-use super::{GatherError, PassError};
-use crate::cluster::drain::{self, AgentPod, DrainError, DrainLimits};
+use crate::cluster::drain::{self, AgentPod, DrainLimits};
+use crate::cluster::error::PassError;
 use crate::runtime::context::Context;
 
 /// The progress of the move.
@@ -26,7 +26,8 @@ pub(crate) enum OwnPods {
 pub(crate) async fn own_pods(
     ctx: &Context,
     client: &Client,
-    memory: &mut Memory,
+    lock: &DisruptiveLock,
+    standby_awaited: &mut Option<Duration>,
     node: &str,
     pods: &[AgentPod],
 ) -> Result<OwnPods, PassError> {
@@ -43,10 +44,10 @@ pub(crate) async fn own_pods(
         }
         let now = ctx.clock.now();
         if !others.is_empty() {
-            memory.standby_awaited.get_or_insert(now);
+            standby_awaited.get_or_insert(now);
         }
         let is_recent = |since| now.saturating_sub(since) < ctx.settings.standby_wait;
-        if !memory.standby_awaited.is_some_and(is_recent) || others.iter().any(is_unschedulable) {
+        if !standby_awaited.is_some_and(is_recent) || others.iter().any(is_unschedulable) {
             return Ok(OwnPods::Alone(format!(
                 "the drain of Node {node} is blocked: the agent runs there (pod {}), and no other replica is Ready on another Node to take over. \
                  Check that Deployment {} has two replicas and that another Node can run one: {}",
@@ -58,7 +59,6 @@ pub(crate) async fn own_pods(
             )));
         }
     }
-    let lock = memory.lock.as_ref().ok_or(DrainError::LockLost)?;
     for pod in pods.iter().filter(|pod| pod.uid != *own_uid) {
         drain::delete_agent_pod(lock, client, pod, &DrainLimits::default()).await?;
     }
@@ -68,9 +68,12 @@ pub(crate) async fn own_pods(
 
 /// Whether an agent that is [alone](OwnPods::Alone) will be scheduled on another Node once a reboot
 /// or shutdown has terminated its pod. In doubt, the result is false.
-pub(crate) async fn is_rescheduled(ctx: &Context, memory: &Memory) -> Result<bool, GatherError> {
+pub async fn is_rescheduled(
+    ctx: &Context,
+    standby_awaited: Option<Duration>,
+) -> Result<bool, PassError> {
     // A standby has already failed to start elsewhere.
-    if memory.standby_awaited.is_some() {
+    if standby_awaited.is_some() {
         return Ok(false);
     }
     let own: Option<Pod> = ctx
@@ -96,7 +99,7 @@ pub(super) fn has_terminated(pod: &Pod) -> bool {
     matches!(phase, Some("Failed" | "Succeeded"))
 }
 
-async fn other_replicas(ctx: &Context) -> Result<Vec<Pod>, GatherError> {
+async fn other_replicas(ctx: &Context) -> Result<Vec<Pod>, PassError> {
     let mut pods: Vec<Pod> = ctx.reader.list(&ctx.instance.pod_namespace, None).await?;
     pods.retain(|pod| {
         let app = pod.labels().get("app.kubernetes.io/name");

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use ichor_api::conditions::IntentStep;
 use ichor_api::machine::{Intent, MachineRole};
 use ichor_api::names::parse_etcd_id;
 use ichor_api::{TalosCluster, TalosMachine};
@@ -13,8 +14,9 @@ use ichor_rules::transition::transitioning;
 use ichor_talos::config::TalosConfig;
 use tokio::sync::{Mutex, OnceCell};
 
-use crate::cluster::etcd;
-use crate::procedures::remove::observe::{Key, ever_listed};
+use crate::cluster::etcd::{self, ever_listed};
+use crate::cluster::key::Key;
+use crate::cluster::removal_status::record_left;
 use crate::runtime::context::Context;
 
 /// The view of one cluster.
@@ -65,7 +67,7 @@ impl<'c> ClusterView<'c> {
 /// calls do not touch etcd, and neither does a machine that is out of it.
 fn blocks_others(machine: &TalosMachine, intent: &Intent) -> bool {
     machine.is_control_plane()
-        && !(intent.step == "Reset" && ichor_rules::count::leave_confirmed(machine))
+        && !(intent.call() == IntentStep::Reset && ichor_rules::count::leave_confirmed(machine))
 }
 
 fn unsettled(machine: &TalosMachine, intent: &Intent) -> UnsettledIntent {
@@ -87,14 +89,7 @@ impl View for ClusterView<'_> {
             None => self.control_planes().await?,
         };
         let (config, ever_listed) = self.config.get_or_try_init(|| self.credentials()).await?;
-        let observation = etcd::observe(
-            config,
-            &machines,
-            *ever_listed,
-            None,
-            self.ctx.settings.etcd_deadline,
-        )
-        .await;
+        let observation = etcd::observe(self.ctx, config, &machines, *ever_listed, None).await;
         let approved = stable_count(machines.iter());
         Ok(transitioning(approved, observation.members())
             .map(|(reason, message)| format!("{reason}: {message}")))
@@ -110,7 +105,7 @@ impl View for ClusterView<'_> {
         let mut settled = false;
         let machines = self.control_planes().await?;
         for machine in machines.iter() {
-            let Some(intent) = machine.status.as_ref().and_then(|s| s.intent.as_ref()) else {
+            let Some(intent) = machine.intent() else {
                 continue;
             };
             if intent.operation == own || !blocks_others(machine, intent) {
@@ -137,7 +132,7 @@ impl View for ClusterView<'_> {
         Ok(machines
             .iter()
             .filter_map(|m| {
-                let intent = m.status.as_ref()?.intent.as_ref()?;
+                let intent = m.intent()?;
                 (intent.operation == own).then(|| unsettled(m, intent))
             })
             .collect())
@@ -147,18 +142,14 @@ impl View for ClusterView<'_> {
 /// Settles another machine's leave, where its ID is gone from a survivor's list, and
 /// records that. The machine's own removal does everything else when it gets its turn.
 async fn settle_leave(ctx: &Context, machine: &TalosMachine, intent: &Intent) -> bool {
-    if !matches!(intent.step.as_str(), "LeaveEtcd" | "RemoveMember") {
+    if !intent.call().leaves_etcd() {
         return false;
     }
     let Some(id) = intent.member_id.as_deref().and_then(parse_etcd_id) else {
         return false;
     };
     let key = Key::of(machine);
-    let Ok(Some(cluster)) = ctx
-        .reader
-        .get::<TalosCluster>(&key.namespace, &key.cluster)
-        .await
-    else {
+    let Ok(Some(cluster)) = key.read_cluster(ctx).await else {
         return false;
     };
     let Ok(config) = ctx.credentials.talos(&cluster).await else {
@@ -167,14 +158,7 @@ async fn settle_leave(ctx: &Context, machine: &TalosMachine, intent: &Intent) ->
     let Ok(machines) = ctx.reader.machines_of(&key.namespace, &key.cluster).await else {
         return false;
     };
-    let observation = etcd::observe(
-        &config,
-        &machines,
-        true,
-        Some(&key.name),
-        ctx.settings.etcd_deadline,
-    )
-    .await;
+    let observation = etcd::observe(ctx, &config, &machines, true, Some(&key.name)).await;
     let Some(members) = observation.members() else {
         return false;
     };
@@ -192,7 +176,7 @@ async fn settle_leave(ctx: &Context, machine: &TalosMachine, intent: &Intent) ->
     }
     let boot = intent.boot_id.clone();
     let written = crate::cluster::status::write(&ctx.client, machine, |status| {
-        crate::procedures::remove::execute::record_left(status, boot, Some(id));
+        record_left(status, boot, Some(id));
     })
     .await;
     match written {

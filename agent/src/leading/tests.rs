@@ -241,7 +241,7 @@ async fn the_process_ends_where_a_term_does_not() {
     assert!(!ended(&ctx, async {}).await.0);
 
     let ctx = server.context();
-    let removal = ctx.memory("machine").await;
+    let removal = ctx.state::<crate::engine::lock::LockState>("machine");
     let _cannot_be_cut_off = removal.lock().await;
     assert!(!ended(&ctx, async {}).await.0);
 }
@@ -250,5 +250,8 @@ async fn the_process_ends_where_a_term_does_not() {
 async fn a_pass_that_panics_breaks_off_like_any_other() {
     let panics = async { panic!("a fault") };
     let ended = controllers::pass(panics).await;
-    assert!(matches!(ended, Err(crate::engine::PassError::Panicked)));
+    assert!(matches!(
+        ended,
+        Err(crate::cluster::error::PassError::Panicked)
+    ));
 }

@@ -16,13 +16,15 @@ use kube::ResourceExt as _;
 use kube::api::{Api, PostParams};
 use sha2::{Digest as _, Sha256};
 
+use crate::cluster::activity::operations;
+use crate::cluster::error::PassError;
+use crate::cluster::key::lock_of;
 use crate::cluster::status::write;
-use crate::engine::{GatherError, PassError, elapsed};
-use crate::procedures::configure::report::{command, reverted, titles};
-use crate::procedures::configure::state::{State, Timer};
-use crate::rollout::configuration::{lacks, lock_of};
-use crate::rollout::order::told;
+use crate::procedures::configure::{command, lacks, reported_reason, reverted, titles};
+use crate::procedures::reboot::BootOutcome;
 use crate::runtime::context::Context;
+use crate::runtime::time::elapsed;
+use crate::runtime::timers::Timers;
 
 /// The name prefix of automatic reboots.
 const AUTOMATIC: &str = "configuration-";
@@ -31,24 +33,12 @@ const REVERT: &str = "revert-";
 /// The most machines that one TalosOperation can name.
 const MACHINE_LIMIT: usize = 256;
 
-/// The result of the boot-time changes that a reboot has activated.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum BootOutcome {
-    /// There were none, or the machine is healthy with them.
-    #[default]
-    Settled,
-    /// The machine's health is still being checked.
-    Verifying(String),
-    /// The machine is unhealthy, and the changes are being reverted.
-    Failed(String),
-}
-
 /// What the reboot of `machine` waits for so that the boot applies its pending changes. The caller
 /// must not hold the lock meanwhile. The wait is bounded, because the reboot may be the very thing
 /// that unblocks the configuration, unless the machine would boot with a value that has failed.
 pub(crate) fn before_reboot(
     ctx: &Context,
-    state: &mut State,
+    timer: &mut Timers<()>,
     operation: &TalosOperation,
     machine: &TalosMachine,
     machines: &[TalosMachine],
@@ -69,11 +59,7 @@ pub(crate) fn before_reboot(
     // Nothing can be staged while another operation holds the lock.
     let holder = ctx.locks.live(&lock_of(machine));
     let is_locked_out = holder.is_some_and(|holder| Some(holder.uid) != operation.uid());
-    let waited = state.timers.note(
-        &Timer::Staging,
-        awaited.is_some() && !is_locked_out,
-        ctx.clock.now(),
-    );
+    let waited = timer.note(&(), awaited.is_some() && !is_locked_out, ctx.clock.now());
     let (awaited, message) =
         awaited.filter(|_| waited.unwrap_or_default() < ctx.settings.configuration_boot)?;
     ctx.wake(awaited);
@@ -196,7 +182,7 @@ pub async fn reboot_pending(
         m.waits_for_boot()
             && !m.is_being_deleted()
             && !lacks(m, &patches, &all)
-            && told(m) != Some(Reason::Sending)
+            && reported_reason(m) != Some(Reason::Sending)
     });
     let is_staged = |m: &TalosMachine| {
         on_record(m)
@@ -210,7 +196,8 @@ pub async fn reboot_pending(
         .collect();
     // Without a canary ahead of it, a machine would reboot again and again without the change.
     waiting.retain(|m| {
-        is_staged(m) || (roles.contains(&m.spec.role) && told(m) == Some(Reason::RebootPending))
+        is_staged(m)
+            || (roles.contains(&m.spec.role) && reported_reason(m) == Some(Reason::RebootPending))
     });
     waiting.sort_by_key(|m| (m.is_control_plane(), !is_staged(m), m.name_any()));
     if waiting.is_empty() {
@@ -254,16 +241,6 @@ pub async fn reboot_pending(
     let api: Api<TalosOperation> = Api::namespaced(ctx.client.clone(), &namespace);
     api.create(&PostParams::default(), &operation).await?;
     Ok(())
-}
-
-/// The TalosOperations of `cluster`.
-pub(crate) async fn operations(
-    ctx: &Context,
-    namespace: &str,
-    cluster: &str,
-) -> Result<Vec<TalosOperation>, GatherError> {
-    let selector = format!("spec.clusterRef.name={cluster}");
-    Ok(ctx.reader.list(namespace, Some(&selector)).await?)
 }
 
 /// An empty operation. `generateName` marks it for deletion some days after it ends.

@@ -1,29 +1,48 @@
-//! Decides from cached objects which machines have configuration work, without any API request.
+//! Queues machines for configuration. The queue reads only caches, so waiting machines cost no reads.
 
-use ichor_api::conditions::{CONFIG_APPLIED, JOINING};
-use ichor_api::machine::{ConfigurationEntry, EntryState};
-use ichor_api::{ConditionStatus, TalosMachine, names};
-use ichor_lock::LeaseKey;
+use std::time::Duration;
+
+use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason, JOINING, READY};
+use ichor_api::machine::ConfigurationEntry;
+use ichor_api::{ConditionStatus, TalosMachine};
 use ichor_machine_config::boot::{self, Reboots};
-use ichor_machine_config::{Change, Said, Wanted, changes, due, is_of, on_record};
+use ichor_machine_config::{Said, due, on_record};
 use ichor_rules::unique::is_of_one_cluster;
 
-use crate::procedures::configure::record::is_resumed;
-use crate::procedures::configure::report::waits_for;
-use crate::procedures::configure::{STEP, overwrite};
-use crate::rollout::order::ahead;
+use super::order::CanaryFirst;
+use crate::cluster::error::PassError;
+use crate::cluster::key::{Key, lock_of};
+use crate::procedures::configure::{
+    self, Order as _, is_in_progress, is_resumed, lacks, outstanding, overwritten, report,
+    waits_for,
+};
 use crate::runtime::context::Context;
 
 /// Whether the configuration procedure runs for a machine.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Due {
+enum Due {
     No,
     Now,
     /// The machine is queued, and the message names what it waits for.
     Later(String),
 }
 
-pub(crate) fn is_due(ctx: &Context, machine: &TalosMachine) -> Due {
+/// Configures the machine if its turn has come. Returns when to continue, if at all.
+pub async fn run(
+    ctx: &Context,
+    key: &Key,
+    machine: &TalosMachine,
+) -> Result<Option<Duration>, PassError> {
+    match is_due(ctx, machine) {
+        Due::Now => return configure::run(ctx, key, machine, &CanaryFirst).await,
+        Due::Later(why) => report(ctx, machine, ConfigurationReason::Waiting, &why).await?,
+        Due::No => {}
+    }
+    configure::release_if_held(ctx, key).await;
+    Ok(None)
+}
+
+fn is_due(ctx: &Context, machine: &TalosMachine) -> Due {
     let Some(patches) = ctx.patches().filter(|_| is_managed(machine)) else {
         return Due::No;
     };
@@ -33,7 +52,7 @@ pub(crate) fn is_due(ctx: &Context, machine: &TalosMachine) -> Due {
         || recorded.iter().any(|own| own.boot_id.is_some())
         || boot::is_reverting(machine)
         || is_resumed(machine)
-        || overwrite::stored(machine).is_some()
+        || overwritten(machine).is_some()
     {
         return Due::Now;
     }
@@ -43,7 +62,7 @@ pub(crate) fn is_due(ctx: &Context, machine: &TalosMachine) -> Due {
     let changes = outstanding(&due(&patches, machine, &others), recorded, machine);
     if !changes.is_empty() {
         return match (
-            ahead(machine, &changes, &patches, &others),
+            CanaryFirst.ahead(machine, &changes, &patches, &others),
             ctx.locks.live(&lock_of(machine)),
         ) {
             (Some(first), _) => Due::Later(waits_for(first)),
@@ -63,9 +82,27 @@ pub(crate) fn is_due(ctx: &Context, machine: &TalosMachine) -> Due {
     if is_due { Due::Now } else { Due::No }
 }
 
-/// Whether the caches show nothing that keeps `machine` from being configured.
-pub fn may_begin(ctx: &Context, machine: &TalosMachine) -> bool {
-    is_due(ctx, machine) == Due::Now
+/// Wakes the machines of `cluster` that have waited longest and may start now.
+pub fn wake_queue(ctx: &Context, namespace: &str, cluster: &str) {
+    let mut queue = Vec::new();
+    for machine in ctx.watched() {
+        if machine.metadata.namespace.as_deref() == Some(namespace)
+            && machine.spec.cluster_ref.name == cluster
+            && machine.condition(READY).map(|c| c.status) == Some(ConditionStatus::True)
+            && let Some(applied) = machine.condition(CONFIG_APPLIED)
+            && applied.reason == ConfigurationReason::Waiting.as_str()
+        {
+            let is_idle = !on_record(&machine).iter().any(ConfigurationEntry::is_open);
+            queue.push(((is_idle, applied.last_transition_time.0), machine));
+        }
+    }
+    // Running trials come first, because they must be confirmed before they time out.
+    queue.sort_by_key(|(priority, _)| *priority);
+    // Most machines wait for the same thing. The rest start with their next reconcile.
+    let first = queue.iter().take(50).map(|(_, machine)| machine);
+    for machine in first.filter(|m| is_due(ctx, m) == Due::Now).take(2) {
+        ctx.wake(machine);
+    }
 }
 
 /// Whether the agent would send something to `machine` without a further request. `all` are the
@@ -85,56 +122,16 @@ pub(crate) fn has_pending_work(
                 .any(|own| own.is_open() && !boot::is_verifying(own))
             || pending.any(|group| boot::hold(group, machine, all, &Reboots::default()).is_none())
             || boot::is_reverting(machine)
-            || overwrite::stored(machine).is_some())
+            || overwritten(machine).is_some())
 }
 
-/// The changes that `machine` has neither received nor recorded as waiting for a reboot.
-pub(crate) fn outstanding(
-    wanted: &Wanted,
-    recorded: &[ConfigurationEntry],
-    machine: &TalosMachine,
-) -> Vec<Change> {
-    let mut changes = changes(wanted, recorded);
-    changes.retain(|change| !boot::contains(machine.pending_boot_changes(), change));
-    changes
-}
-
-/// Whether `machine` is about to receive a change.
-pub(crate) fn lacks(machine: &TalosMachine, patches: &[Said], all: &[&TalosMachine]) -> bool {
-    let recorded = on_record(machine);
-    // A removal that has failed, or that has been sent, stays on record.
-    let is_handled = |(entry, value): &Change| {
-        value.is_none()
-            && recorded.iter().any(|own| {
-                is_of(own, entry)
-                    && own.patch.is_empty()
-                    && (own.state == EntryState::Failed || boot::is_verifying(own))
-            })
-    };
-    !outstanding(&due(patches, machine, all), recorded, machine)
-        .iter()
-        .all(is_handled)
-}
-
-/// Whether a change has been sent to `machine`, which has not been confirmed healthy since.
-pub(crate) fn is_in_progress(machine: &TalosMachine) -> bool {
-    let intent = machine.status.as_ref().and_then(|s| s.intent.as_ref());
-    on_record(machine).iter().any(ConfigurationEntry::is_open)
-        || intent.is_some_and(|intent| intent.step == STEP)
-}
-
-pub(crate) fn lock_of(machine: &TalosMachine) -> LeaseKey {
-    let namespace = machine.metadata.namespace.clone().unwrap_or_default();
-    LeaseKey::new(namespace, names::lease_name(&machine.spec.cluster_ref.name))
-}
-
-/// Whether it is given configurations at all.
+/// Whether the machine has been adopted and has joined.
 fn is_managed(machine: &TalosMachine) -> bool {
     let is_joined = machine.identity().node_id.is_some() && machine.condition(JOINING).is_none();
     machine.has_finalizer() && is_joined
 }
 
-/// Every tenth look at a machine also sees whether it still has what its patches say.
+/// Every tenth reconcile of a machine also checks for drift.
 fn is_its_turn(ctx: &Context, machine: &TalosMachine) -> bool {
     use std::hash::{DefaultHasher, Hash, Hasher};
     let mut hasher = DefaultHasher::new();

@@ -1,5 +1,11 @@
 //! Selects and orders machines, and tracks the progress of operations.
 
-pub mod boot_changes;
+mod boot_changes;
 pub mod configuration;
-pub mod order;
+pub mod operation;
+mod order;
+mod progress;
+mod targets;
+
+pub use boot_changes::reboot_pending;
+pub(crate) use progress::describe;

@@ -5,28 +5,31 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason, READY};
-use ichor_api::machine::ConfigurationEntry;
-use ichor_api::{ConditionStatus, TalosCluster, TalosConfigPatch, TalosMachine, names};
+use ichor_api::{TalosCluster, TalosMachine, names};
 use ichor_lock::LockManager;
 use ichor_lock::clock::Clock;
-use ichor_machine_config::patch_text::PatchError;
-use ichor_machine_config::{Said, secrets};
+use ichor_machine_config::Said;
 use ichor_rules::{DirectReader, unique};
 use kube::Client;
 use kube::runtime::reflector::{ObjectRef, Store};
 use tokio::sync::{Mutex, mpsc};
 use tokio_util::task::TaskTracker;
 
-use crate::cluster::etcd::EtcdWatches;
-use crate::engine::memory::Memory;
-use crate::procedures::remove;
+use super::lease::KubeLease;
+use super::seal::KeyError;
 use crate::runtime::credentials::Credentials;
 use crate::runtime::instance::Instance;
 use crate::runtime::metrics::Metrics;
 use crate::runtime::seal::{self, Key};
 use crate::runtime::settings::Settings;
 use crate::runtime::timers::Deaths;
+
+/// In-memory state that belongs to one Kubernetes object. It is lost when leadership ends.
+pub trait ObjectState: Send + 'static {
+    fn new(settings: &Settings) -> Self;
+}
+
+type AnyState = Arc<dyn std::any::Any + Send + Sync>;
 
 /// Shared by the controllers; cheap to clone.
 #[derive(Clone)]
@@ -36,21 +39,15 @@ pub struct Context(Arc<Inner>);
 pub struct Inner {
     /// The cluster that the agent runs in. Writes are never retried: see `ichor_rules::connect`.
     pub client: Client,
-    /// Direct reads of the same.
+    /// Uncached reads of that cluster.
     pub reader: DirectReader,
-    /// Which agent this is.
     pub instance: Instance,
-    /// How long it waits for what.
     pub settings: Settings,
     /// Monotonic, counts suspended time.
     pub clock: Arc<dyn Clock>,
     /// Lock observations of this process.
     pub locks: LockManager,
-    /// Talos and Kubernetes credentials.
     pub credentials: Credentials,
-    /// How long voters have been unhealthy.
-    pub etcd: EtcdWatches,
-    /// Counters and gauges.
     pub metrics: Arc<Metrics>,
     /// Set when no new work may begin: this term of leadership ends.
     pub stopping: tokio_util::sync::CancellationToken,
@@ -60,17 +57,19 @@ pub struct Inner {
     pub step_down: Arc<tokio::sync::Notify>,
     /// The machines as last watched: for waking and for hints, never for a decision.
     pub machines: std::sync::OnceLock<Store<TalosMachine>>,
-    /// So many at once read all machines of a cluster before one is given a configuration.
+    /// Limits how many configuration passes list all machines at the same time.
     pub room: tokio::sync::Semaphore,
-    /// Seals what patches set that stand in Secrets.
+    /// Encrypts the secret values that are recorded in status.
     pub key: tokio::sync::OnceCell<Key>,
-    /// The same of TalosConfigPatches; none before they were listed.
+    /// The cached TalosConfigPatches; `None` until they have been listed.
     pub patches: std::sync::RwLock<Option<Arc<Vec<Said>>>>,
     /// Whether the API server dropped the last restore record, because its CRD lacks the field.
     pub outdated_crds: AtomicBool,
+    /// Called when a cluster lock is released. The controllers connect it to the rollout.
+    pub queue_waker: std::sync::OnceLock<fn(&Context, &str, &str)>,
     wake: mpsc::UnboundedSender<ObjectRef<TalosMachine>>,
     wake_cluster: mpsc::UnboundedSender<ObjectRef<TalosCluster>>,
-    memories: Mutex<HashMap<String, Arc<Mutex<Memory>>>>,
+    states: std::sync::Mutex<HashMap<String, Vec<AnyState>>>,
     ended: std::sync::Mutex<HashMap<(String, String), String>>,
     teardowns: Mutex<HashMap<String, Duration>>,
     deaths: std::sync::Mutex<Deaths>,
@@ -93,7 +92,6 @@ impl std::ops::Deref for Context {
 }
 
 impl Context {
-    /// Everything for `instance`, over `client`.
     pub fn new(
         client: Client,
         instance: Instance,
@@ -105,11 +103,10 @@ impl Context {
     ) -> Self {
         let reader = DirectReader::new(client.clone());
         let locks = LockManager::new(instance.pod_uid.clone(), clock.clone(), settings.lock());
-        let gap = watch_gap(&settings);
-        let deaths = Deaths::new(gap, settings.dead_after);
+        let deaths = Deaths::new(settings.timer_gap(), settings.dead_after);
         Self(Arc::new(Inner {
             credentials: Credentials::new(reader.clone(), client.clone(), clock.clone()),
-            etcd: EtcdWatches::new(gap, settings.quorum_lost_after),
+
             client,
             reader,
             instance,
@@ -127,7 +124,8 @@ impl Context {
             outdated_crds: AtomicBool::default(),
             wake,
             wake_cluster,
-            memories: Mutex::default(),
+            queue_waker: std::sync::OnceLock::new(),
+            states: std::sync::Mutex::default(),
             ended: std::sync::Mutex::default(),
             teardowns: Mutex::default(),
             deaths: std::sync::Mutex::new(deaths),
@@ -136,29 +134,45 @@ impl Context {
         }))
     }
 
-    /// What this process remembers of the operation that the object with `uid` asks for.
-    pub async fn memory(&self, uid: &str) -> Arc<Mutex<Memory>> {
-        self.memories
-            .lock()
-            .await
-            .entry(uid.to_owned())
-            .or_insert_with(|| Arc::new(Mutex::new(Memory::new(watch_gap(&self.settings)))))
-            .clone()
+    /// The state of type `T` for the object with `uid`, created on first use.
+    pub fn state<T: ObjectState>(&self, uid: &str) -> Arc<Mutex<T>> {
+        let mut states = locked(&self.states);
+        let states = states.entry(uid.to_owned()).or_default();
+        let known = states.iter().find_map(|s| s.clone().downcast().ok());
+        known.unwrap_or_else(|| {
+            let state = Arc::new(Mutex::new(T::new(&self.settings)));
+            states.push(state.clone());
+            state
+        })
     }
 
-    /// Notes that the removal `key` has come to its end: a Lease that names it still tells of
-    /// nothing that was left behind. The last of each cluster is enough; its Lease names one.
-    pub fn note_end(&self, key: &remove::Key) {
-        let cluster = (key.namespace.clone(), key.cluster.clone());
-        let mut ended = self.ended.lock().unwrap_or_else(PoisonError::into_inner);
-        ended.insert(cluster, key.uid.clone());
+    /// The states of type `T` for all objects.
+    pub fn states<T: ObjectState>(&self) -> Vec<Arc<Mutex<T>>> {
+        let states = locked(&self.states);
+        let all = states.values().flatten();
+        all.filter_map(|s| s.clone().downcast().ok()).collect()
+    }
+
+    pub fn has_state(&self, uid: &str) -> bool {
+        locked(&self.states).contains_key(uid)
+    }
+
+    /// Loads the key on first use.
+    pub async fn encryption_key(&self) -> Result<&Key, KeyError> {
+        let load = || seal::load(&self.client, &self.instance.pod_namespace);
+        self.key.get_or_try_init(load).await
+    }
+
+    /// Remembers the cluster's last finished removal, whose name on the Lease is then no sign of a forced deletion.
+    pub fn note_end(&self, namespace: &str, cluster: &str, uid: &str) {
+        locked(&self.ended).insert((namespace.to_owned(), cluster.to_owned()), uid.to_owned());
     }
 
     /// Whether this process brought the removal of the machine with `uid` to its end, as the
     /// last one of `cluster`.
     pub fn has_ended(&self, namespace: &str, cluster: &str, uid: &str) -> bool {
         let cluster = (namespace.to_owned(), cluster.to_owned());
-        let ended = self.ended.lock().unwrap_or_else(PoisonError::into_inner);
+        let ended = locked(&self.ended);
         ended.get(&cluster).is_some_and(|last| last == uid)
     }
 
@@ -169,26 +183,14 @@ impl Context {
         node_down: Option<bool>,
         silent: Option<bool>,
     ) -> Option<Duration> {
-        let mut deaths = self.deaths.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut deaths = locked(&self.deaths);
         deaths.note(uid, node_down, silent, self.clock.now())
     }
 
-    /// Forgets it.
-    pub async fn forget(&self, uid: &str) {
-        if let Ok(mut deaths) = self.deaths.lock() {
-            deaths.forget(uid);
-        }
-        self.memories.lock().await.remove(uid);
-    }
-
-    /// Every operation that this process remembers.
-    pub async fn memories(&self) -> Vec<Arc<Mutex<Memory>>> {
-        self.memories.lock().await.values().cloned().collect()
-    }
-
-    /// What this process remembers, if it does, of the operation that the object with `uid` asks for.
-    pub async fn remembered(&self, uid: &str) -> Option<Arc<Mutex<Memory>>> {
-        self.memories.lock().await.get(uid).cloned()
+    /// Drops all state of the object with `uid`.
+    pub fn forget(&self, uid: &str) {
+        locked(&self.deaths).forget(uid);
+        locked(&self.states).remove(uid);
     }
 
     /// How long this process has watched the teardown of the cluster with `uid`.
@@ -210,66 +212,19 @@ impl Context {
         patches.clone()
     }
 
-    /// What `patches` set, read from their Secrets where they stand in some.
-    pub async fn said(&self, patches: Vec<TalosConfigPatch>) -> Vec<Said> {
-        let each = patches.into_iter().map(async |patch| {
-            let Some(source) = &patch.spec.patch_from else {
-                return Said::by(patch);
-            };
-            let namespace = patch.metadata.namespace.as_deref().unwrap_or_default();
-            let from = &source.secret_key_ref;
-            let text = self.credentials.patch(namespace, &from.name, &from.key);
-            let entries = match (text.await, seal::key(self).await) {
-                (Ok(text), Ok(key)) => secrets(&text, key),
-                (Err(error), _) => Err(PatchError::Secret(error.to_string())),
-                (_, Err(why)) => Err(PatchError::Secret(why)),
-            };
-            Said { patch, entries }
-        });
-        futures::future::join_all(each).await
-    }
-
-    /// Has the removals and joins of `cluster` looked at again now.
-    pub fn wake_removals(&self, namespace: &str, cluster: &str) {
-        self.wake_all(namespace, cluster, |machine| {
-            machine.is_being_deleted() || crate::procedures::join::is_under_way(machine)
-        });
-    }
-
     /// Has the machines of `cluster` looked at again now.
     pub fn wake_machines(&self, namespace: &str, cluster: &str) {
         self.wake_all(namespace, cluster, |_| true);
     }
 
-    /// Has those of `cluster` looked at that may be given a configuration next: who has waited longest.
-    pub fn wake_waiting(&self, namespace: &str, cluster: &str) {
-        let told = |machine: &TalosMachine, type_| machine.condition(type_).cloned();
-        let mut waits = Vec::new();
-        for machine in self.watched() {
-            let is_of = machine.metadata.namespace.as_deref() == Some(namespace)
-                && machine.spec.cluster_ref.name == cluster;
-            let is_ready = told(&machine, READY).is_some_and(|c| c.status == ConditionStatus::True);
-            let waiting = told(&machine, CONFIG_APPLIED)
-                .filter(|c| c.reason == ConfigurationReason::Waiting.as_str());
-            if let Some(told) = waiting.filter(|_| is_of && is_ready) {
-                let status = machine.status.iter();
-                let mut given = status.flat_map(|status| &status.configuration);
-                let begins = !given.any(ConfigurationEntry::is_open);
-                waits.push((begins, told.last_transition_time.0, machine));
-            }
-        }
-        // What a machine tries is to be kept in time.
-        waits.sort_by_key(|(begins, since, _)| (*begins, *since));
-        // Most wait for the same. Whom this does not reach comes with its next look.
-        let first = waits.iter().take(50);
-        let first =
-            first.filter(|(.., machine)| crate::procedures::configure::may_begin(self, machine));
-        for (.., machine) in first.take(2) {
-            self.wake(machine);
+    /// Lets the next queued machines of `cluster` start.
+    pub fn wake_queue(&self, namespace: &str, cluster: &str) {
+        if let Some(wake) = self.queue_waker.get() {
+            wake(self, namespace, cluster);
         }
     }
 
-    fn wake_all(&self, namespace: &str, cluster: &str, which: impl Fn(&TalosMachine) -> bool) {
+    pub fn wake_all(&self, namespace: &str, cluster: &str, which: impl Fn(&TalosMachine) -> bool) {
         for machine in self.watched() {
             if machine.metadata.namespace.as_deref() == Some(namespace)
                 && machine.spec.cluster_ref.name == cluster
@@ -298,20 +253,18 @@ impl Context {
             "{:?} {:?} {:?} {:?}",
             meta.generation, meta.annotations, meta.finalizers, meta.deletion_timestamp
         );
-        let woken = self.woken.lock().is_ok_and(|mut woken| woken.remove(&key));
+        let woken = locked(&self.woken).remove(&key);
         let now = self.clock.now();
-        let Ok(mut looks) = self.looks.lock() else {
-            return None;
-        };
+        let mut looks = locked(&self.looks);
         let uid = meta.uid.clone().unwrap_or_default();
         let wait = looks
             .get(&uid)
             .filter(|look| look.as_what == as_what)
             .and_then(|look| may_wait(look.at, now, self.settings.observe, woken));
         if wait.is_some() {
-            if woken && let Ok(mut woken) = self.woken.lock() {
+            if woken {
                 // What woke it is still to be looked at.
-                woken.insert(key);
+                locked(&self.woken).insert(key);
             }
             return wait;
         }
@@ -321,19 +274,10 @@ impl Context {
 
     /// Has `cluster` looked at now.
     pub fn wake_cluster(&self, namespace: &str, cluster: &str) {
-        if let Ok(mut woken) = self.woken.lock() {
-            woken.insert((namespace.to_owned(), cluster.to_owned()));
-        }
+        locked(&self.woken).insert((namespace.to_owned(), cluster.to_owned()));
         let _ = self
             .wake_cluster
             .send(ObjectRef::new(cluster).within(namespace));
-    }
-
-    /// Has the removals beside `machine` looked at again now.
-    pub fn wake_siblings(&self, machine: &TalosMachine) {
-        let namespace = machine.metadata.namespace.as_deref().unwrap_or_default();
-        self.wake_removals(namespace, &machine.spec.cluster_ref.name);
-        self.wake_cluster(namespace, &machine.spec.cluster_ref.name);
     }
 
     /// An older machine of the same cluster with `machine`'s address or node name.
@@ -349,8 +293,8 @@ impl Context {
     }
 
     /// The Lease that is the lock of `cluster`.
-    pub fn lease(&self, namespace: &str, cluster: &str) -> crate::runtime::lease::KubeLease {
-        crate::runtime::lease::KubeLease::new(
+    pub fn lease(&self, namespace: &str, cluster: &str) -> KubeLease {
+        KubeLease::new(
             self.client.clone(),
             namespace,
             &names::lease_name(cluster),
@@ -376,12 +320,8 @@ fn may_wait(last: Duration, now: Duration, observe: Duration, woken: bool) -> Op
     (due > now + early).then(|| due.saturating_sub(now))
 }
 
-/// Looks at one thing that are further apart than this do not make one wait: something
-/// stood in the way of looking.
-fn watch_gap(settings: &Settings) -> Duration {
-    // A look at a silent machine takes as long as several answers are waited for.
-    let looks = settings.observe.max(settings.retry);
-    (looks + settings.etcd_deadline) * 4
+fn locked<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

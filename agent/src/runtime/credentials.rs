@@ -16,6 +16,8 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::Client;
 use tokio::sync::Mutex;
 
+use super::kubeconfig::KubeconfigError;
+
 /// How long credentials are used before their Secret is read again.
 const KEPT: Duration = Duration::from_mins(1);
 
@@ -25,37 +27,22 @@ fn grant(secret: &str) -> Command {
     Command::new("kubectl ichor init --only-namespace --apply").namespace(namespace)
 }
 
-/// Credentials that cannot be used. Each text says what is wrong and where.
+/// Why credentials cannot be used. `secret` is `namespace/name`.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum CredentialsError {
-    /// The Secret could not be read.
     #[error(
         "failed to read Secret {secret}: {why}. If the agent lacks permission, grant it: {}", grant(.secret)
     )]
-    Unreadable {
-        /// `namespace/name`.
-        secret: String,
-        /// Why.
-        why: String,
-    },
+    Unreadable { secret: String, why: String },
     /// There is no such Secret, it lacks the key, or it does not say that it is for this.
     #[error("{0}")]
     Missing(String),
-    /// What it holds is not usable.
     #[error("cannot use Secret {secret}: {why}")]
-    Talos {
-        /// `namespace/name`.
-        secret: String,
-        /// Why.
-        why: ConfigError,
-    },
-    /// What it holds is no kubeconfig.
+    Talos { secret: String, why: ConfigError },
     #[error("the kubeconfig in Secret {secret} is invalid: {why}")]
     Kubeconfig {
-        /// `namespace/name`.
         secret: String,
-        /// Why.
-        why: String,
+        why: KubeconfigError,
     },
 }
 
@@ -160,14 +147,14 @@ impl Credentials {
                 &["kubeconfig", "value"],
             )
             .await?;
-        let bad = |why: String| CredentialsError::Kubeconfig {
+        let bad = |why| CredentialsError::Kubeconfig {
             secret: format!("{}/{}", key.0, key.1),
             why,
         };
         let config = crate::runtime::kubeconfig::parse(&text).map_err(bad)?;
         // Why it cannot be used may be told with a piece of it.
-        let client = ichor_rules::connect::client(config)
-            .map_err(|_| bad("a certificate, key or token is malformed".to_owned()))?;
+        let client =
+            ichor_rules::connect::client(config).map_err(|_| bad(KubeconfigError::Malformed))?;
         kubernetes.insert(
             key,
             Kept {

@@ -2,6 +2,8 @@
 
 use std::error::Error;
 
+use ichor_talos::CallError;
+
 /// Formats `error` and its causes, without repeating a cause that is already included.
 pub fn chain(error: &dyn Error) -> String {
     let mut text = error.to_string();
@@ -31,6 +33,30 @@ pub fn is_conflict(error: &kube::Error) -> bool {
 /// Whether the API server knows no such object.
 pub fn is_not_found(error: &kube::Error) -> bool {
     matches!(error, kube::Error::Api(status) if status.is_not_found())
+}
+
+/// Removes quoted machine configuration, which may contain keys, from a Talos error.
+pub(crate) fn without_configuration(error: CallError) -> CallError {
+    let cut = |why: String| {
+        let quoted = [
+            "found during decoding",
+            "unmarshal errors",
+            "construct errors",
+            "cannot construct",
+            "cannot unmarshal",
+            "diff:",
+        ];
+        let at = quoted.iter().filter_map(|before| why.find(before)).min();
+        why[..at.unwrap_or(why.len())].to_owned()
+    };
+    match error {
+        CallError::Refused { code, message } => CallError::Refused {
+            code,
+            message: cut(message),
+        },
+        CallError::UnknownOutcome(why) => CallError::UnknownOutcome(cut(why)),
+        other => other,
+    }
 }
 
 #[cfg(test)]

@@ -82,34 +82,50 @@ struct User {
 
 type Others = BTreeMap<String, IgnoredAny>;
 
-fn none_of(others: &Others) -> Result<(), String> {
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum KubeconfigError {
+    #[error("expected kubeconfig YAML with a current-context")]
+    Syntax,
+    #[error("server is not a valid URL")]
+    Server,
+    #[error("server must be an https:// URL")]
+    Scheme,
+    #[error("certificate-authority-data is missing")]
+    NoAuthority,
+    #[error("certificate-authority-data is not a base64-encoded PEM certificate")]
+    Authority,
+    #[error("the user must have either token, or both client-certificate-data and client-key-data")]
+    User,
+    #[error(
+        "{0} is not supported. Use only server, certificate-authority-data, and either token or client-certificate-data with client-key-data. To embed referenced files: kubectl config view --raw --minify --flatten"
+    )]
+    Unsupported(String),
+    #[error("the {0} is referenced but not defined")]
+    Undefined(&'static str),
+    #[error("a certificate, key or token is malformed")]
+    Malformed,
+}
+
+fn none_of(others: &Others) -> Result<(), KubeconfigError> {
     let Some(other) = others.keys().next() else {
         return Ok(());
     };
     let named = REFUSED.iter().find(|known| *known == other);
-    Err(format!(
-        "{} is not supported. Use only server, certificate-authority-data, and either token or client-certificate-data with client-key-data. To embed referenced files: kubectl config view --raw --minify --flatten",
-        named.map_or_else(
-            || "an unrecognized field".to_owned(),
-            |name| format!("`{name}`")
-        )
-    ))
+    let field = named.map_or("an unrecognized field".into(), |name| format!("`{name}`"));
+    Err(KubeconfigError::Unsupported(field))
 }
 
-fn find<T>(all: Vec<Named<T>>, name: &str, what: &str) -> Result<T, String> {
+fn find<T>(all: Vec<Named<T>>, name: &str, what: &'static str) -> Result<T, KubeconfigError> {
     let found = all.into_iter().find(|one| one.name == name);
     found
         .map(|one| one.value)
-        .ok_or_else(|| format!("the {what} is referenced but not defined"))
+        .ok_or(KubeconfigError::Undefined(what))
 }
 
 /// The way to the cluster that the current context of `text` names. Proxies of this process's
 /// environment are not asked: the cluster's machines are reached without one, too.
-///
-/// Errors: what is wrong, without a word of `text`.
-pub fn parse(text: &str) -> Result<Config, String> {
-    let file: Kubeconfig = serde_saphyr::from_str(text)
-        .map_err(|_| "expected kubeconfig YAML with a current-context".to_owned())?;
+pub fn parse(text: &str) -> Result<Config, KubeconfigError> {
+    let file: Kubeconfig = serde_saphyr::from_str(text).map_err(|_| KubeconfigError::Syntax)?;
     let context = find(file.contexts, &file.current_context, "current context")?;
     let cluster = find(file.clusters, &context.cluster, "cluster")?;
     let user = find(file.users, &context.user, "user")?;
@@ -119,13 +135,13 @@ pub fn parse(text: &str) -> Result<Config, String> {
     let server: http::Uri = cluster
         .server
         .parse()
-        .map_err(|_| "server is not a valid URL".to_owned())?;
+        .map_err(|_| KubeconfigError::Server)?;
     if server.scheme_str() != Some("https") {
-        return Err("server must be an https:// URL".to_owned());
+        return Err(KubeconfigError::Scheme);
     }
     let authority = cluster
         .certificate_authority_data
-        .ok_or("certificate-authority-data is missing")?;
+        .ok_or(KubeconfigError::NoAuthority)?;
     let roots = decode(&authority)
         .and_then(|pem| {
             CertificateDer::pem_slice_iter(&pem)
@@ -133,7 +149,7 @@ pub fn parse(text: &str) -> Result<Config, String> {
                 .ok()
         })
         .filter(|roots| !roots.is_empty())
-        .ok_or("certificate-authority-data is not a base64-encoded PEM certificate")?;
+        .ok_or(KubeconfigError::Authority)?;
 
     let mut config = Config::new(server);
     config.root_cert = Some(roots.iter().map(|root| root.to_vec()).collect());
@@ -148,10 +164,7 @@ pub fn parse(text: &str) -> Result<Config, String> {
             config.auth_info.client_key_data = Some(key.into());
         }
         _ => {
-            return Err(
-                "the user must have either token, or both client-certificate-data and client-key-data"
-                    .to_owned(),
-            );
+            return Err(KubeconfigError::User);
         }
     }
     Ok(config)
@@ -215,7 +228,7 @@ mod tests {
                 kubeconfig(&with(cluster(), name, value.clone()), &user),
                 kubeconfig(&cluster(), &with(user.clone(), name, value.clone())),
             ] {
-                let why = parse(&text).unwrap_err();
+                let why = parse(&text).unwrap_err().to_string();
                 assert!(why.starts_with(&format!("`{name}`")), "{why}");
                 assert!(!why.contains(SECRET), "{why}");
             }
@@ -255,7 +268,7 @@ mod tests {
                 .replace("\"cluster\":\"hunter2\"", "\"cluster\":\"hunter3\""),
         ];
         for text in texts {
-            let why = parse(&text).unwrap_err();
+            let why = parse(&text).unwrap_err().to_string();
             assert!(!why.contains("hunter"), "{why}");
         }
     }

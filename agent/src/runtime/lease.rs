@@ -12,6 +12,8 @@ use kube::Client;
 use kube::api::{Api, ApiResource, DynamicObject, Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
 
+use super::errors::is_not_found;
+
 /// Label on every Lease that is a cluster's lock: its value is the cluster's name, cut
 /// to a label's length. The agent watches Leases by it.
 pub const LOCK_LABEL: &str = "ichor.maesh.dev/lock";
@@ -160,7 +162,7 @@ impl LeaseStore for KubeLease {
         match self.api.patch(&self.key.name, &params(), &patch).await {
             Ok(object) => Ok(record(&object)),
             // Gone since it was read: it is not the one that was read.
-            Err(error) if crate::runtime::errors::is_not_found(&error) => Err(LeaseError::Conflict),
+            Err(error) if is_not_found(&error) => Err(LeaseError::Conflict),
             Err(error) => Err(lease_error(error)),
         }
     }

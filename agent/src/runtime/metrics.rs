@@ -94,8 +94,8 @@ impl Metrics {
         sub.register_collector(Box::new(self.objects.clone()));
     }
 
-    /// Counts a standstill.
-    pub fn standing(&self, reason: &str) {
+    /// Counts a pass that found a removal blocked.
+    pub fn count_blocked(&self, reason: &str) {
         self.standstills
             .get_or_create(&ReasonLabel {
                 reason: reason.to_owned(),

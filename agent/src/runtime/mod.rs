@@ -12,4 +12,5 @@ pub mod lease;
 pub mod metrics;
 pub mod seal;
 pub mod settings;
+pub mod time;
 pub mod timers;

@@ -6,12 +6,11 @@ use base64::prelude::BASE64_STANDARD;
 use ichor_machine_config::Seal;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
+use kube::Client;
 use kube::api::{Api, PostParams};
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::hmac;
 use ring::rand::{SecureRandom as _, SystemRandom};
-
-use crate::runtime::context::Context;
 
 /// Name of the Secret, and the key in it.
 const SECRET: &str = "ichor-records";
@@ -61,22 +60,22 @@ impl Seal for Key {
     }
 }
 
-/// The key, which this process reads once.
-///
-/// # Errors
-/// A sentence.
-pub async fn key(ctx: &Context) -> Result<&Key, String> {
-    ctx.key.get_or_try_init(async || read(ctx).await).await
+#[derive(Debug, thiserror::Error)]
+pub enum KeyError {
+    #[error(
+        "the encryption key Secret {0}/{SECRET} {1}. Restore the Secret from a backup, or apply Ichor's manifests again"
+    )]
+    Secret(String, String),
+    #[error(
+        "failed to generate an encryption key: the system's random number generator is unavailable"
+    )]
+    Random,
 }
 
-async fn read(ctx: &Context) -> Result<Key, String> {
-    let namespace = &ctx.instance.pod_namespace;
-    let problem = |why: &str| {
-        format!(
-            "the encryption key Secret {namespace}/{SECRET} {why}. Restore the Secret from a backup, or apply Ichor's manifests again"
-        )
-    };
-    let api: Api<Secret> = Api::namespaced(ctx.client.clone(), namespace);
+/// Reads the key from its Secret, generating it if the Secret has none.
+pub async fn load(client: &Client, namespace: &str) -> Result<Key, KeyError> {
+    let problem = |why: &str| KeyError::Secret(namespace.to_owned(), why.to_owned());
+    let api: Api<Secret> = Api::namespaced(client.clone(), namespace);
     let secret = api.get(SECRET).await;
     let mut secret = secret.map_err(|error| problem(&format!("cannot be read: {error}")))?;
     let data = secret.data.get_or_insert_default();
@@ -85,7 +84,7 @@ async fn read(ctx: &Context) -> Result<Key, String> {
     }
     let mut random = vec![0; 32];
     let filled = SystemRandom::new().fill(&mut random);
-    filled.map_err(|_| "failed to generate an encryption key: the system's random number generator is unavailable".to_owned())?;
+    filled.map_err(|_| KeyError::Random)?;
     let key = Key::new(&random);
     data.insert(KEY.to_owned(), ByteString(random));
     // If another replica was first, its key counts with the next look.

@@ -4,15 +4,22 @@ use std::time::Duration;
 
 use clap::Args;
 
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum DurationError {
+    #[error("{0:?} is not a duration; use a value such as 300s, 5m or 250ms")]
+    Invalid(String),
+    #[error("the duration {0:?} must not be negative")]
+    Negative(String),
+}
+
 /// Reads `300s`, `5m`, `1h30m`, `250ms` or a bare number of seconds.
-pub(crate) fn duration(text: &str) -> Result<Duration, String> {
+pub(crate) fn duration(text: &str) -> Result<Duration, DurationError> {
     if let Ok(seconds) = text.parse::<u64>() {
         return Ok(Duration::from_secs(seconds));
     }
-    let span: jiff::SignedDuration = text.parse().map_err(|_| {
-        format!("{text:?} is not a duration; use a value such as 300s, 5m or 250ms")
-    })?;
-    Duration::try_from(span).map_err(|_| format!("the duration {text:?} must not be negative"))
+    let span = text.parse::<jiff::SignedDuration>();
+    let span = span.map_err(|_| DurationError::Invalid(text.to_owned()))?;
+    Duration::try_from(span).map_err(|_| DurationError::Negative(text.to_owned()))
 }
 
 macro_rules! settings {
@@ -54,9 +61,12 @@ macro_rules! settings {
                 }
                 self
             }
-        }
 
-        impl Settings {
+            /// A timer restarts if two observations are further apart than this. It allows for probes that time out.
+            pub fn timer_gap(&self) -> Duration {
+                (self.observe.max(self.retry) + self.etcd_deadline) * 4
+            }
+
             /// The lock's share of them.
             pub fn lock(&self) -> ichor_lock::Durations {
                 ichor_lock::Durations {

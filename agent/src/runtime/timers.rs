@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// How long each of some things has been so, without a break that was seen.
 #[derive(Debug)]
-pub struct Watches<K> {
+pub struct Timers<K> {
     since: HashMap<K, Seen>,
     /// A look longer ago than this says nothing about the time between.
     gap: Duration,
@@ -21,7 +21,7 @@ struct Seen {
     last: Duration,
 }
 
-impl<K: Eq + Hash + Clone> Watches<K> {
+impl<K: Eq + Hash + Clone> Timers<K> {
     /// Counts only across looks that are at most `gap` apart.
     pub fn new(gap: Duration) -> Self {
         Self {
@@ -81,15 +81,15 @@ enum Part {
 /// been gone for long enough.
 #[derive(Debug)]
 pub struct Deaths {
-    gone: Watches<(String, Part)>,
+    gone: Timers<(String, Part)>,
     after: Duration,
 }
 
 impl Deaths {
-    /// `gap`: as of [`Watches::new`]; `after`: for how long both have to be gone.
+    /// `gap`: as of [`Timers::new`]; `after`: for how long both have to be gone.
     pub fn new(gap: Duration, after: Duration) -> Self {
         Self {
-            gone: Watches::new(gap),
+            gone: Timers::new(gap),
             after,
         }
     }
@@ -145,7 +145,7 @@ mod tests {
 
     #[test]
     fn a_wait_starts_anew_after_a_break() {
-        let mut watches = Watches::new(S(60));
+        let mut watches = Timers::new(S(60));
         assert_eq!(watches.note(&"a", true, S(0)), Some(S(0)));
         assert_eq!(watches.note(&"a", true, S(50)), Some(S(50)));
         assert_eq!(watches.note(&"a", false, S(60)), None);
@@ -154,7 +154,7 @@ mod tests {
 
     #[test]
     fn time_in_which_nobody_looked_does_not_count() {
-        let mut watches = Watches::new(S(60));
+        let mut watches = Timers::new(S(60));
         watches.note(&"a", true, S(0));
         assert_eq!(watches.note(&"a", true, S(100)), Some(S(0)));
         assert_eq!(watches.note(&"a", true, S(150)), Some(S(50)));

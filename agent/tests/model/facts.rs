@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use ichor_agent::remove::facts::{
-    Answer, ClusterState, Consent, DrainFact, IntentCall, IntentFacts, Limits, MachineFacts,
-    NodeFact, Snapshot, TargetFact, Waits,
+    Answer, ClusterState, Consent, DrainFact, IntentFacts, Limits, MachineFacts, NodeFact,
+    Snapshot, TargetFact, Waits,
 };
 use ichor_api::MachineRole;
+use ichor_api::conditions::IntentStep;
 use ichor_api::conditions::RemovalStep;
 use ichor_api::machine::MachineIdentity;
 use ichor_api::names::format_etcd_id;
@@ -190,9 +191,9 @@ fn machine(world: &World, number: usize) -> MachineFacts {
 fn intent(world: &World, agent: usize, number: usize, task: &Task) -> Option<IntentFacts> {
     let intent = world.objects[number].intent?;
     let (call, member_id) = match intent.kind {
-        Kind::Leave(id) => (IntentCall::Leave, Some(id.into())),
-        Kind::Remove(id) => (IntentCall::Remove, Some(id.into())),
-        Kind::Reset => (IntentCall::Reset, None),
+        Kind::Leave(id) => (IntentStep::LeaveEtcd, Some(id.into())),
+        Kind::Remove(id) => (IntentStep::RemoveMember, Some(id.into())),
+        Kind::Reset => (IntentStep::Reset, None),
     };
     let mine = intent.pod == world.agents[agent].pod;
     Some(IntentFacts {

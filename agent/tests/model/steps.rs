@@ -1,8 +1,8 @@
 //! The model's actions and their effects.
 
-use ichor_agent::remove::decide::{Step, next};
-use ichor_agent::remove::facts::{Call, Snapshot};
-use ichor_agent::remove::send::same_boot;
+use ichor_agent::remove::decide::next;
+use ichor_agent::remove::facts::{Call, Snapshot, same_boot};
+use ichor_agent::remove::step::Step;
 use ichor_api::conditions::BlockedReason;
 use ichor_lock::protocol::{self, Decision};
 use stateright::{Model, Property};

@@ -392,6 +392,42 @@ words! {
     }
 }
 
+words! {
+    /// The Talos call that `status.intent.step` names.
+    IntentStep {
+        /// The machine leaves etcd.
+        LeaveEtcd,
+        /// Another control plane removes the machine's etcd member.
+        RemoveMember,
+        /// The machine is wiped.
+        Reset,
+        /// The machine receives its first configuration.
+        Join,
+        /// The machine's configuration is changed.
+        Configure,
+        /// A failing configuration trial is reverted.
+        RevertTrial,
+        /// The machine reboots.
+        Reboot,
+        /// The machine powers off.
+        Shutdown,
+        /// A call that this release does not know. Never stored.
+        Unknown,
+    }
+}
+
+impl IntentStep {
+    /// Whether the call removes an etcd member.
+    pub fn leaves_etcd(self) -> bool {
+        matches!(self, Self::LeaveEtcd | Self::RemoveMember)
+    }
+
+    /// Whether the call is part of a removal.
+    pub fn is_removal(self) -> bool {
+        self.leaves_etcd() || self == Self::Reset
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

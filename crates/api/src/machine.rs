@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::common::{Condition, ConditionStatus, DrainOptions};
-use crate::conditions::{CONFIG_APPLIED, CONTROL_PLANE_READY, RemovalStep};
+use crate::conditions::{CONFIG_APPLIED, CONTROL_PLANE_READY, IntentStep, RemovalStep};
 use crate::names;
 
 /// The role of a machine.
@@ -271,6 +271,13 @@ pub struct Intent {
     /// Whether the agent observed the reset stopping the machine's services, which immediately precedes the wipe.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub services_stopped: bool,
+}
+
+impl Intent {
+    /// The call that [`step`](Self::step) names.
+    pub fn call(&self) -> IntentStep {
+        IntentStep::parse(&self.step).unwrap_or(IntentStep::Unknown)
+    }
 }
 
 /// The start and end of one removal step.
@@ -748,10 +755,12 @@ impl TalosMachine {
     /// settled. One that was withdrawn, since nothing was sent or nothing came of it, counts
     /// no more.
     pub fn is_past_return(&self) -> bool {
-        let intent = self.status.as_ref().and_then(|s| s.intent.as_ref());
-        let intended = intent
-            .is_some_and(|i| matches!(i.step.as_str(), "LeaveEtcd" | "RemoveMember" | "Reset"));
-        intended || self.is_past_leave()
+        self.intent().is_some_and(|i| i.call().is_removal()) || self.is_past_leave()
+    }
+
+    /// The Talos call whose result is not known yet, if there is one.
+    pub fn intent(&self) -> Option<&Intent> {
+        self.status.as_ref()?.intent.as_ref()
     }
 
     /// The `ControlPlaneReady` condition, if it is False or Unknown.

@@ -222,7 +222,7 @@ mod tests {
         let nobody = BTreeMap::new;
         let same = |own: &[u64], reported: &[u64]| {
             let own: Vec<_> = own.iter().map(member).collect();
-            let own = Members::assess(&own, &nobody(), &BTreeMap::new());
+            let own = Members::assess(&own, &nobody(), &BTreeMap::<_, Result<_, String>>::new());
             let mut older = cluster("a");
             let members = reported.iter().map(|id| EtcdMemberStatus {
                 id: names::format_etcd_id(*id),

@@ -136,7 +136,7 @@ impl Members {
     pub fn assess(
         list: &[ListedMember],
         owners: &BTreeMap<u64, String>,
-        reports: &BTreeMap<String, Result<NodeReport, String>>,
+        reports: &BTreeMap<String, Result<NodeReport, impl ToString>>,
     ) -> Self {
         let leader = leader(list, owners, reports);
         let leader_applied = leader
@@ -209,7 +209,7 @@ impl Members {
 fn own_report<'r>(
     id: u64,
     owners: &BTreeMap<u64, String>,
-    reports: &'r BTreeMap<String, Result<NodeReport, String>>,
+    reports: &'r BTreeMap<String, Result<NodeReport, impl ToString>>,
 ) -> Option<&'r NodeReport> {
     let report = reports.get(owners.get(&id)?)?.as_ref().ok()?;
     (report.member_id == id).then_some(report)
@@ -220,7 +220,7 @@ fn own_report<'r>(
 fn leader(
     list: &[ListedMember],
     owners: &BTreeMap<u64, String>,
-    reports: &BTreeMap<String, Result<NodeReport, String>>,
+    reports: &BTreeMap<String, Result<NodeReport, impl ToString>>,
 ) -> Option<u64> {
     list.iter()
         .filter(|m| m.votes())
@@ -239,7 +239,7 @@ fn alarmed(listed: &ListedMember, alarms: &[Alarm]) -> Option<Health> {
 fn judge(
     listed: &ListedMember,
     machine: Option<&str>,
-    reports: &BTreeMap<String, Result<NodeReport, String>>,
+    reports: &BTreeMap<String, Result<NodeReport, impl ToString>>,
     leader: Option<u64>,
     leader_applied: Option<u64>,
 ) -> Health {
@@ -259,7 +259,7 @@ fn judge(
                 "the member's status is unknown because its machine was not queried".into(),
             );
         }
-        Some(Err(why)) => return unhealthy(why.clone()),
+        Some(Err(why)) => return unhealthy(why.to_string()),
         Some(Ok(report)) => report,
     };
     if report.member_id != listed.id {

@@ -79,7 +79,7 @@ pub fn add_joining(
     owners: &mut BTreeMap<u64, String>,
     list: &[ListedMember],
     machines: &[TalosMachine],
-    reports: &BTreeMap<String, Result<NodeReport, String>>,
+    reports: &BTreeMap<String, Result<NodeReport, impl ToString>>,
 ) {
     let newcomers: Vec<&TalosMachine> = machines
         .iter()
@@ -165,7 +165,12 @@ mod tests {
         );
         // Nor does an address settle it.
         let list = [member(1, "192.0.2.11"), member(2, "192.0.2.12")];
-        add_joining(&mut owners, &list, &machines, &BTreeMap::new());
+        add_joining(
+            &mut owners,
+            &list,
+            &machines,
+            &BTreeMap::<_, Result<_, String>>::new(),
+        );
         assert_eq!(owners.len(), 1);
     }
 
@@ -194,7 +199,7 @@ mod tests {
             member_id: 8,
             ..NodeReport::default()
         };
-        let reports = BTreeMap::from([("cp-3".to_owned(), Ok(report))]);
+        let reports = BTreeMap::from([("cp-3".to_owned(), Ok::<_, String>(report))]);
         let list = [
             member(1, "192.0.2.11"),
             member(7, "192.0.2.12"),

@@ -17,7 +17,7 @@ use crate::io::Env;
 use crate::propose::source::{self, Files, Source};
 use crate::propose::{self, Access, Change, Checkout, Error, Object, Prepared, Work};
 use crate::session::Session;
-use crate::write::plan::{self, Edit, PullRequest};
+use crate::write::plan::{Edit, PullRequest};
 
 /// Keys of the Secret that `spec.gitops.credentialsSecretRef` names: the first that is there.
 const SECRET_KEYS: [&str; 2] = ["token", "password"];

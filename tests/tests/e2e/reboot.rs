@@ -9,6 +9,7 @@ use ichor_tests::bed::objects::{CLUSTER, NAMESPACE};
 use ichor_tests::shared::SharedBed;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::api::storage::v1::VolumeAttachment;
 use kube::Api;
 use kube::api::{DeleteParams, ListParams, PostParams};
 use serde_json::{Value, json};
@@ -19,6 +20,7 @@ use crate::common::{Stage, on_stage};
 static BED: SharedBed = SharedBed::new(|| {
     let mut options = common::options();
     options.agent_args.push("--keep-operations=20s".to_owned());
+    options.agent_args.push("--volume-wait=10m".to_owned());
     options
 });
 
@@ -101,6 +103,40 @@ fn a_worker_is_drained_rebooted_once_and_takes_pods_again() {
             left => Err(format!("{left:?}")),
         };
         stage.wait("the operation to be tidied away", gone).await;
+    });
+}
+
+#[test]
+fn a_reboot_waits_for_volumes_to_detach() {
+    on_stage(&BED, async |stage| {
+        let attachments: Api<VolumeAttachment> = Api::all(stage.admin.clone());
+        let attachment = serde_json::from_value(json!({
+            "metadata": {"name": "csi-data"},
+            "spec": {
+                "attacher": "csi.example.com", "nodeName": "worker-1",
+                "source": {"persistentVolumeName": "data"},
+            },
+        }))
+        .unwrap();
+        attachments
+            .create(&PostParams::default(), &attachment)
+            .await
+            .unwrap();
+        let name = ask(stage, "worker-1", "Reboot", json!({})).await;
+        until(stage, &name, OperationPhase::Running, "csi-data").await;
+        let not_sent = async || match told(stage, "Reboot").as_slice() {
+            [] => Ok(()),
+            sent => Err(format!("rebooted {sent:?}")),
+        };
+        stage.stays("the reboot to wait", not_sent).await;
+        assert!(!takes_pods(stage, "worker-1").await);
+
+        attachments
+            .delete("csi-data", &DeleteParams::default())
+            .await
+            .unwrap();
+        until(stage, &name, OperationPhase::Complete, "Complete").await;
+        assert_eq!(told(stage, "Reboot"), ["worker-1"]);
     });
 }
 

@@ -158,6 +158,13 @@ fn arrows_go_one_way() {
     for (who, whom) in [
         ("ichor-api", "ichor-rules"),
         ("ichor-rules", "ichor-lock"),
+        ("ichor-rules", "ichor-gitops"),
+        ("ichor-rules", "ichor-machine-config"),
+        ("ichor-rules", "ichor-yaml-edit"),
+        ("ichor-gitops", "ichor-machine-config"),
+        ("ichor-machine-config", "ichor-gitops"),
+        ("ichor-yaml-edit", "ichor-api"),
+        ("ichor-yaml-edit", "ichor-rules"),
         ("ichor-lock", "kube"),
         ("ichor-lock", "ichor-talos"),
         ("ichor-webhook", "ichor-lock"),

@@ -9,9 +9,9 @@ use kube::api::{Api, Patch, PatchParams};
 use kube::{Client, ResourceExt as _};
 use serde_json::{Value, json};
 
+use super::Held;
 use super::calls::{bounded, is_not_found, node};
 use super::conditions::publish;
-use super::pass::Held;
 use super::{DrainError, FIELD_MANAGER};
 
 /// How often a patch is tried against a Node that changes under it. The kubelet writes a

@@ -202,3 +202,6 @@ pub struct DrainPass {
 
 /// Field manager of the drain's writes.
 pub(crate) const FIELD_MANAGER: &str = ichor_api::names::FIELD_MANAGER;
+
+/// Whether the lock is still ours; asked before everything that changes something.
+type Held<'a> = &'a (dyn Fn() -> bool + Sync);

@@ -9,7 +9,7 @@ use ichor_rules::drain::{
 };
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use kube::api::{Api, DeleteParams, Preconditions};
+use kube::api::Api;
 use kube::{Client, ResourceExt as _};
 
 use super::calls::{bounded, budgets, is_not_found, pods_on};
@@ -17,7 +17,10 @@ use super::conditions::publish;
 use super::evict::Answer;
 use super::report::{Left, came_back, sentence, status};
 use super::wave::{Sent, send};
-use super::{AgentPod, DrainError, DrainLimits, DrainOutcome, DrainPass, DrainRequest, cordon};
+use super::{
+    AgentPod, DrainError, DrainLimits, DrainOutcome, DrainPass, DrainRequest, Held, cordon,
+};
+use crate::cluster::finalizers::delete_by_uid;
 
 /// Makes one pass: reads the Node, cordons it if it is schedulable, lists its pods, evicts
 /// those that may go, and says what is left. It waits for no pod.
@@ -37,9 +40,6 @@ pub async fn pass(
 ) -> Result<DrainPass, DrainError> {
     run(&|| !lock.is_lost(), client, &request).await
 }
-
-/// Whether the lock is still ours; asked before everything that changes something.
-pub(super) type Held<'a> = &'a (dyn Fn() -> bool + Sync);
 
 /// What is on the Node, sorted by what is to become of it.
 struct Scene<'p> {
@@ -330,13 +330,7 @@ pub(super) async fn delete(
     limits: &DrainLimits,
 ) -> Result<(), DrainError> {
     let pods: Api<Pod> = Api::namespaced(client.clone(), &pod.namespace);
-    let params = DeleteParams {
-        preconditions: Some(Preconditions {
-            uid: Some(pod.uid.clone()),
-            resource_version: None,
-        }),
-        ..DeleteParams::default()
-    };
+    let params = delete_by_uid(Some(pod.uid.clone()));
     let what = || format!("delete the agent's pod {}/{}", pod.namespace, pod.name);
     match bounded(what, limits.read, pods.delete(&pod.name, &params)).await {
         Ok(_) => Ok(()),

@@ -53,7 +53,7 @@ impl<'p> Left<'p> {
         }
     }
 
-    fn moving(mut self) -> Self {
+    fn set_progressing(mut self) -> Self {
         self.moves = true;
         self
     }
@@ -79,7 +79,7 @@ impl<'p> Left<'p> {
             "Agent",
             "Ichor agent pod, deleted last after a replica on another Node takes over",
         )
-        .moving()
+        .set_progressing()
     }
 
     /// A pod that is on its way out.
@@ -121,7 +121,11 @@ impl<'p> Left<'p> {
                 format!("terminating; its {grace} s grace period ends at {ends}"),
             )
         };
-        if overdue { left } else { left.moving() }
+        if overdue {
+            left
+        } else {
+            left.set_progressing()
+        }
     }
 
     /// A pod that was to be evicted, after what became of that.
@@ -133,7 +137,7 @@ impl<'p> Left<'p> {
     ) -> Self {
         let answer = match sent {
             None | Some(Sent::NotYet | Sent::Answered(Answer::Admitted | Answer::Gone)) => {
-                return Self::new(pod, "Waiting", "queued for eviction").moving();
+                return Self::new(pod, "Waiting", "queued for eviction").set_progressing();
             }
             Some(Sent::SeveralBudgets(names)) => return Self::several_budgets(pod, names),
             Some(Sent::SameBudget(text)) => return Self::budget(pod, text, budgets, node_dead),
@@ -141,7 +145,7 @@ impl<'p> Left<'p> {
         };
         match answer {
             Answer::Admitted | Answer::Gone => {
-                Self::new(pod, "Waiting", "queued for eviction").moving()
+                Self::new(pod, "Waiting", "queued for eviction").set_progressing()
             }
             Answer::Budget { text, .. } => Self::budget(pod, text, budgets, node_dead),
             Answer::SeveralBudgets => {

@@ -18,8 +18,8 @@ use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::DrainLimits;
+use super::Held;
 use super::evict::{Answer, evict};
-use super::pass::Held;
 
 /// What became of one pod in a wave.
 #[derive(Clone, Debug, PartialEq, Eq)]

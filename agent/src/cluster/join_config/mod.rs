@@ -1,6 +1,6 @@
 //! Prepares and validates the configuration with which a machine joins.
 
 pub mod api_access;
-pub mod fit;
+mod fit;
 pub mod prepare;
 pub mod rejoin;

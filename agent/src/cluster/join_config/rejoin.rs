@@ -12,11 +12,11 @@ use ichor_talos::TalosClient;
 use ichor_talos::maintenance::meet;
 use kube::ResourceExt as _;
 
+use crate::cluster::error::PassError;
 use crate::cluster::etcd;
 use crate::cluster::join_config::prepare::{self, Error};
+use crate::cluster::key::Key;
 use crate::cluster::status::write;
-use crate::engine::{GatherError, PassError};
-use crate::procedures::remove::Key;
 use crate::runtime::context::Context;
 
 /// Blocks the removal of a machine that is meant to join again, but could not.
@@ -71,11 +71,8 @@ async fn why_not(
     ctx: &Context,
     key: &Key,
     machine: &TalosMachine,
-) -> Result<Option<String>, GatherError> {
-    let cluster = ctx
-        .reader
-        .get::<TalosCluster>(&key.namespace, &key.cluster)
-        .await?;
+) -> Result<Option<String>, PassError> {
+    let cluster = key.read_cluster(ctx).await?;
     let Some(cluster) = cluster else {
         return Ok(Some(refusal(machine, "its TalosCluster does not exist")));
     };

@@ -10,7 +10,7 @@ use ichor_rules::shell::Command;
 use jiff::Timestamp;
 use kube::ResourceExt as _;
 
-use crate::engine::hold_token;
+use crate::runtime::time::hold_token;
 
 /// The current state of the control planes.
 #[derive(Clone, Debug, Default)]

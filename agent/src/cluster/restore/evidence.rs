@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use ichor_api::operation::NodeAction;
+use ichor_api::conditions::IntentStep;
 use ichor_api::{MachineRole, TalosCluster, TalosMachine, TalosOperation};
 use ichor_rules::reader::ReadError;
 use ichor_talos::TalosClient;
@@ -154,8 +154,8 @@ async fn ended_by_ichor(
         .filter_map(|machine| machine.boot_id);
     let in_flight = machines
         .iter()
-        .filter_map(|machine| machine.status.as_ref()?.intent.as_ref())
-        .filter(|intent| intent.reboot || intent.step == NodeAction::Shutdown.as_str())
+        .filter_map(|machine| machine.intent())
+        .filter(|intent| intent.reboot || intent.call() == IntentStep::Shutdown)
         .filter_map(|intent| intent.boot_id.clone());
     Ok(recorded.chain(in_flight).collect())
 }

@@ -7,12 +7,12 @@ use ichor_api::{TalosCluster, TalosClusterStatus, TalosConfigPatch, TalosMachine
 use ichor_rules::reader::ReadError;
 use kube::ResourceExt as _;
 
-use crate::cluster::events;
+use crate::cluster::error::PassError;
+use crate::cluster::node::own_namespace;
 use crate::cluster::restore::{self, Assessment};
 use crate::cluster::status::write;
-use crate::engine::{GatherError, PassError};
-use crate::procedures::remove::drain::own_namespace;
-use crate::procedures::{configure, join};
+use crate::cluster::{activity, events, patches};
+use crate::rollout;
 use crate::runtime::context::Context;
 
 /// One restore check, ready to be written to the cluster's status.
@@ -76,7 +76,7 @@ pub(super) async fn during_teardown(
     let check = match check.await {
         // Ichor is being uninstalled.
         Err(error) if error.is_undefined() => return Ok(cluster),
-        check => check.map_err(GatherError::from)?,
+        check => check?,
     };
     let written = write(&ctx.client, &cluster, |status| {
         check.apply(status, &cluster)
@@ -96,7 +96,7 @@ async fn pending_work(
     // Read directly: just after a restore, the cache is stale or not filled yet.
     let mut patches: Vec<TalosConfigPatch> = ctx.reader.list(&namespace, None).await?;
     patches.retain(|patch| patch.spec.cluster_ref.name == name);
-    let patches = ctx.said(patches).await;
+    let patches = patches::parse(ctx, patches).await;
     let all: Vec<&TalosMachine> = machines.iter().collect();
     let on_machines = machines.iter().filter_map(|machine| {
         let is_new = machine.spec.join.is_some() && machine.identity().node_id.is_none();
@@ -104,9 +104,9 @@ async fn pending_work(
             return None;
         } else if machine.is_being_deleted() || cluster.is_being_deleted() {
             HeldWorkKind::Removal
-        } else if is_new || join::is_due(machine) {
+        } else if is_new || activity::needs_join(machine) {
             HeldWorkKind::Join
-        } else if configure::has_pending_work(machine, &patches, &all) {
+        } else if rollout::configuration::has_pending_work(machine, &patches, &all) {
             HeldWorkKind::Configuration
         } else {
             return None;

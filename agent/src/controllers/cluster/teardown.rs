@@ -12,12 +12,14 @@ use ichor_rules::shell::Command;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Namespace, Node};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
-use kube::api::{Api, DeleteParams, Preconditions};
+use kube::api::Api;
 
-use crate::cluster::finalizers;
+use crate::cluster::activity;
+use crate::cluster::error::PassError;
+use crate::cluster::finalizers::{self, delete_by_uid};
 use crate::cluster::status::write;
-use crate::engine::{GatherError, PassError};
 use crate::runtime::context::Context;
+use crate::runtime::errors::{is_conflict, is_not_found};
 
 /// One step of a teardown; answers when to look again.
 pub async fn reconcile(
@@ -30,8 +32,7 @@ pub async fn reconcile(
     let terminating = ctx
         .reader
         .get_cluster::<Namespace>(&namespace)
-        .await
-        .map_err(GatherError::from)?
+        .await?
         .is_none_or(|n| n.metadata.deletion_timestamp.is_some());
     if terminating {
         return done(ctx, &cluster).await;
@@ -41,7 +42,7 @@ pub async fn reconcile(
         Err(error) if error.is_undefined() && cluster.consents(names::ALLOW_DELETE) => {
             return done(ctx, &cluster).await;
         }
-        machines => machines.map_err(GatherError::from)?,
+        machines => machines?,
     };
     // Its own: one that Git creates again meanwhile, or of another cluster, is not of it.
     let own: Vec<&TalosMachine> = machines
@@ -83,7 +84,7 @@ pub async fn reconcile(
             && begun.into_iter().any(|f| f == names::OPERATION_FINALIZER)
     };
     // They end by themselves, and undo their cordons by the machines that they find.
-    let busy = may_finish && operations.map_err(GatherError::from)?.iter().any(under_way);
+    let busy = may_finish && operations?.iter().any(under_way);
     // Who is past its leave is finished by the word of the survivors: while that may go
     // on, they stay to be asked.
     let asked = may_finish
@@ -94,18 +95,10 @@ pub async fn reconcile(
     let mut refused = None;
     for machine in own.iter().filter(|m| !m.is_being_deleted() && !stays(m)) {
         let machine_name = machine.metadata.name.as_deref().unwrap_or_default();
-        let params = DeleteParams {
-            preconditions: Some(Preconditions {
-                uid: machine.metadata.uid.clone(),
-                resource_version: None,
-            }),
-            ..DeleteParams::default()
-        };
+        let params = delete_by_uid(machine.metadata.uid.clone());
         match api.delete(machine_name, &params).await {
             Ok(_) => {}
-            Err(error)
-                if crate::runtime::errors::is_not_found(&error)
-                    || crate::runtime::errors::is_conflict(&error) => {}
+            Err(error) if is_not_found(&error) || is_conflict(&error) => {}
             Err(error) => refused = Some((machine_name, error)),
         }
     }
@@ -146,13 +139,13 @@ pub async fn reconcile(
     if let Some((_, error)) = refused {
         return Err(error.into());
     }
-    ctx.wake_removals(&namespace, &name);
+    activity::wake_removals(ctx, &namespace, &name);
     Ok(Some(ctx.settings.retry.min(Duration::from_secs(5))))
 }
 
 /// Whether the machine's removal has begun what cannot be taken back.
 fn past_leave(machine: &TalosMachine) -> bool {
-    machine.is_being_deleted() && crate::procedures::remove::observe::has_begun_for_good(machine)
+    machine.is_being_deleted() && activity::is_irreversible(machine)
 }
 
 /// `deletionPolicy` is read when the deletion is first seen; later only a change to
@@ -267,7 +260,7 @@ fn among(machines: &[&TalosMachine], nodes: &[Node]) -> Option<(String, String)>
 async fn done(ctx: &Context, cluster: &TalosCluster) -> Result<Option<Duration>, PassError> {
     finalizers::set(&ctx.client, cluster, names::CLUSTER_FINALIZER, false).await?;
     if let Some(uid) = &cluster.metadata.uid {
-        ctx.etcd.forget(uid).await;
+        ctx.forget(uid);
     }
     tracing::info!(cluster = cluster.metadata.name, "teardown finished");
     Ok(None)

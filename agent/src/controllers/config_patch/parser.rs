@@ -9,7 +9,6 @@ use ichor_machine_config::{Entries, Said, entries, is_dormant, secrets};
 use sha2::{Digest as _, Sha256};
 
 use crate::runtime::context::Context;
-use crate::runtime::seal;
 
 /// The results of the last run, by the digest of the text and by whether it came from a Secret.
 #[derive(Default)]
@@ -65,6 +64,7 @@ async fn text(ctx: &Context, patch: &TalosConfigPatch) -> Result<String, PatchEr
         .patch(namespace, &from.name, &from.key)
         .await;
     let text = text.map_err(|error| PatchError::Secret(error.to_string()))?;
-    seal::key(ctx).await.map_err(PatchError::Secret)?;
+    let key = ctx.encryption_key().await;
+    key.map_err(|error| PatchError::Secret(error.to_string()))?;
     Ok(text)
 }

@@ -7,14 +7,16 @@ use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_machine_config::{Effect, Plan, Trial, title};
 use ichor_rules::deletion::list;
 
+use super::health::Unhealthy;
+use super::planning::PlanError;
 use crate::cluster::facts::IntentFacts;
-use crate::engine::minutes;
+use crate::runtime::time::minutes;
 
 const SETTLING: &str = "waiting for the patches to stay unchanged for spec.configuration.settle of the TalosCluster (default: 2 minutes, or 15 after the last patch is deleted)";
 
-/// Everything that one pass decides by.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Snapshot {
+/// The facts for one decision.
+#[derive(Clone, Debug)]
+pub(super) struct Snapshot {
     /// What is on record of the machine.
     pub recorded: Vec<ConfigurationEntry>,
     /// Whether the status lacks a fact, such as a new boot or a pending change.
@@ -24,7 +26,7 @@ pub struct Snapshot {
     /// Whether a boot-time change may not be staged yet.
     pub is_held: bool,
     /// What it needs, or why that cannot be told.
-    pub plan: Result<Plan, String>,
+    pub plan: Result<Plan, PlanError>,
     /// Whether the patches have said the same for long enough.
     pub settled: bool,
     /// An unsettled call to the machine, and whether it is this one's.
@@ -35,7 +37,7 @@ pub struct Snapshot {
     pub refused: Option<String>,
     pub lock_held: bool,
     /// What is wrong with the machine.
-    pub well: Result<(), String>,
+    pub health: Result<(), Unhealthy>,
     /// How long it has not been well since it was given something, and how long it may be.
     pub waited: Duration,
     pub patience: Duration,
@@ -43,10 +45,8 @@ pub struct Snapshot {
     pub watched: Duration,
 }
 
-/// What a pass does.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Nothing more.
     Done,
     /// Write down how far it has come.
     Record(Vec<ConfigurationEntry>),
@@ -54,18 +54,18 @@ pub enum Step {
     UpdateRecord,
     AcquireLock,
     Send,
-    /// What became of the call is known.
+    /// Clear the intent, because the call's outcome is known.
     Settle,
-    /// It goes on by itself, and keeps the lock.
+    /// Wait for the machine. A control plane keeps the lock.
     Wait(String),
-    /// It stands still, without the lock.
-    Stand(Reason, String),
+    /// Report the cause and release the lock.
+    Blocked(Reason, String),
 }
 
 /// Decides what this pass does.
-pub fn next(s: &Snapshot) -> Step {
+pub(super) fn next(s: &Snapshot) -> Step {
     let given = s.recorded.iter().any(ConfigurationEntry::is_open);
-    let ill = |why: &str| {
+    let unhealthy = |why: &dyn std::error::Error| {
         if s.waited < s.patience {
             return Step::Wait(format!(
                 "waiting for the machine to become healthy after a configuration change: {why}"
@@ -88,7 +88,7 @@ pub fn next(s: &Snapshot) -> Step {
                 list(&open)
             )
         };
-        Step::Stand(Reason::NotWell, message)
+        Step::Blocked(Reason::NotWell, message)
     };
     if s.is_outdated {
         return Step::UpdateRecord;
@@ -101,7 +101,7 @@ pub fn next(s: &Snapshot) -> Step {
         return if !ours {
             let why =
                 "waiting for the outcome of a request that another operation sent to this machine";
-            Step::Stand(Reason::Waiting, why.to_owned())
+            Step::Blocked(Reason::Waiting, why.to_owned())
         } else if intent.never_sent
             || intent.accepted
             || over
@@ -117,29 +117,29 @@ pub fn next(s: &Snapshot) -> Step {
     }
     let plan = match &s.plan {
         Ok(plan) => plan,
-        Err(why) if given => return ill(why),
-        Err(why) if s.well.is_ok() => return Step::Stand(Reason::Conflict, why.clone()),
+        Err(why) if given => return unhealthy(why),
+        Err(why) if s.health.is_ok() => return Step::Blocked(Reason::Conflict, why.to_string()),
         Err(why) => {
-            return Step::Stand(
+            return Step::Blocked(
                 Reason::Waiting,
                 format!("cannot check or apply patches: {why}"),
             );
         }
     };
     if let Some(why) = s.refused.as_ref().filter(|_| plan.trial != Trial::None) {
-        return Step::Stand(Reason::Refused, why.clone());
+        return Step::Blocked(Reason::Refused, why.clone());
     }
     match plan.trial {
         Trial::None => {}
         Trial::Over if s.lock_held => return Step::Send,
         Trial::Over => return Step::AcquireLock,
         Trial::Runs => {
-            return match &s.well {
+            return match &s.health {
                 Err(why) if s.waited >= s.patience => {
                     let message = format!(
                         "the machine is unhealthy during a trial ({why}), and a configuration change outside Ichor canceled the automatic rollback. Reboot the machine to restore the previous configuration"
                     );
-                    Step::Stand(Reason::NotWell, message)
+                    Step::Blocked(Reason::NotWell, message)
                 }
                 Err(why) => Step::Wait(format!(
                     "trial in progress; the change is reverted unless the machine becomes healthy: {why}"
@@ -167,11 +167,11 @@ pub fn next(s: &Snapshot) -> Step {
     };
     if s.recorded.iter().any(went_back) {
         // What can be had at once may be what makes it well.
-        if let Err(why) = &s.well
+        if let Err(why) = &s.health
             && plan.effect != Effect::Live
             && !s.is_reverting
         {
-            return ill(why);
+            return unhealthy(why);
         }
         let mut entries = s.recorded.clone();
         for own in &mut entries {
@@ -191,8 +191,8 @@ pub fn next(s: &Snapshot) -> Step {
         Some(_) => plan.effect != Effect::Live && s.recorded.iter().any(has_arrived),
     };
     if is_judged && !s.is_reverting {
-        match &s.well {
-            Err(why) => return ill(why),
+        match &s.health {
+            Err(why) => return unhealthy(why),
             Ok(()) if !s.watched.is_zero() => {
                 let why = "configuration applied; monitoring the machine's health before the rollout continues";
                 return Step::Wait(why.to_owned());
@@ -202,15 +202,15 @@ pub fn next(s: &Snapshot) -> Step {
     }
     if plan.text.is_some() {
         return if !s.settled {
-            Step::Stand(Reason::Waiting, SETTLING.to_owned())
+            Step::Blocked(Reason::Waiting, SETTLING.to_owned())
         } else if let Some(why) = &s.refused {
             let message = format!(
                 "{why}. The rollout is stopped, and is retried every {} or when the patch changes",
                 minutes(s.patience)
             );
-            Step::Stand(Reason::Refused, message)
+            Step::Blocked(Reason::Refused, message)
         } else if let Some(why) = &s.blocked {
-            Step::Stand(Reason::Waiting, why.clone())
+            Step::Blocked(Reason::Waiting, why.clone())
         } else if s.lock_held {
             Step::Send
         } else {
@@ -220,7 +220,7 @@ pub fn next(s: &Snapshot) -> Step {
     if plan.entries != s.recorded {
         Step::Record(plan.entries.clone())
     } else if s.is_held && !s.settled {
-        Step::Stand(Reason::Waiting, SETTLING.to_owned())
+        Step::Blocked(Reason::Waiting, SETTLING.to_owned())
     } else {
         Step::Done
     }
@@ -228,6 +228,8 @@ pub fn next(s: &Snapshot) -> Step {
 
 #[cfg(test)]
 mod tests {
+    use ichor_api::conditions::IntentStep;
+
     use super::*;
 
     fn entry(state: EntryState) -> ConfigurationEntry {
@@ -264,7 +266,7 @@ mod tests {
             blocked: None,
             refused: None,
             lock_held: true,
-            well: Ok(()),
+            health: Ok(()),
             waited: Duration::ZERO,
             patience: Duration::from_secs(900),
             watched: Duration::ZERO,
@@ -303,7 +305,7 @@ mod tests {
             ..lacks()
         };
         for still in [early, blocked] {
-            assert!(matches!(next(&still), Step::Stand(Reason::Waiting, _)));
+            assert!(matches!(next(&still), Step::Blocked(Reason::Waiting, _)));
         }
     }
 
@@ -327,11 +329,11 @@ mod tests {
             watched: Duration::from_secs(1),
             ..tries.clone()
         };
-        let ill = Snapshot {
-            well: Err("kube-apiserver not ready".to_owned()),
+        let unhealthy = Snapshot {
+            health: Err(Unhealthy::Machine("kube-apiserver not ready".to_owned())),
             ..tries.clone()
         };
-        for waits in [early, ill.clone()] {
+        for waits in [early, unhealthy.clone()] {
             assert!(matches!(next(&waits), Step::Wait(_)));
         }
         // It went back.
@@ -344,7 +346,7 @@ mod tests {
             plan: Ok(back.clone()),
             ..of
         };
-        assert!(matches!(next(&back(ill)), Step::Wait(_)));
+        assert!(matches!(next(&back(unhealthy)), Step::Wait(_)));
         let failed = vec![entry(EntryState::Failed)];
         assert_eq!(next(&back(tries)), Step::Record(failed));
     }
@@ -352,7 +354,7 @@ mod tests {
     #[test]
     fn an_overdue_call_is_settled_although_its_sender_is_still_running() {
         let intent = IntentFacts {
-            call: crate::cluster::facts::IntentCall::Other,
+            call: IntentStep::Unknown,
             member_id: None,
             node_id: None,
             boot_id: None,
@@ -387,21 +389,23 @@ mod tests {
             ..has()
         };
         assert!(matches!(next(&first), Step::Wait(_)));
-        let ill = Snapshot {
-            well: Err("its Node is not Ready".to_owned()),
+        let unhealthy = Snapshot {
+            health: Err(Unhealthy::Machine("its Node is not Ready".to_owned())),
             ..has()
         };
         let silent = Snapshot {
-            plan: Err("its Talos API does not answer".to_owned()),
-            ..ill.clone()
+            plan: Err(PlanError::Unreachable(
+                "its Talos API does not answer".to_owned(),
+            )),
+            ..unhealthy.clone()
         };
-        for ill in [ill, silent] {
-            assert!(matches!(next(&ill), Step::Wait(_)));
+        for unhealthy in [unhealthy, silent] {
+            assert!(matches!(next(&unhealthy), Step::Wait(_)));
             let late = Snapshot {
                 waited: Duration::from_secs(900),
-                ..ill
+                ..unhealthy
             };
-            assert!(matches!(next(&late), Step::Stand(Reason::NotWell, _)));
+            assert!(matches!(next(&late), Step::Blocked(Reason::NotWell, _)));
         }
     }
 }

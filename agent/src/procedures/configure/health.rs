@@ -9,12 +9,13 @@ use ichor_talos::TalosClient;
 use ichor_talos::proto::specs::VolumePhase;
 use serde_json::Value;
 
+use self::Unhealthy::Dependency;
 use super::state::State;
 use crate::cluster::etcd::Observation;
 use crate::cluster::facts::{Answer, NodeFact};
 
 /// A failed health check.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub(super) enum Unhealthy {
     /// Talos, the Node or the machine's etcd member is failing.
     #[error("{}", printable(.0))]
@@ -90,9 +91,7 @@ pub(super) async fn check_entries(
     recorded: &[ConfigurationEntry],
     state: &mut State,
 ) -> Result<(), Unhealthy> {
-    finds_all(talos, plan, state)
-        .await
-        .map_err(Unhealthy::Dependency)?;
+    check_network(talos, plan, state).await?;
     let has_arrived = |own: &&ConfigurationEntry| {
         plan.arrived
             || plan
@@ -101,14 +100,15 @@ pub(super) async fn check_entries(
                 .any(|new| new.is_of(own) && new.state == EntryState::Applied)
     };
     let arrived: Vec<_> = recorded.iter().filter(has_arrived).cloned().collect();
-    has_volumes(talos, &arrived)
-        .await
-        .map_err(Unhealthy::Dependency)
+    check_volumes(talos, &arrived).await
 }
 
-/// Whether the machine finds names and the time with the network that it tries. It runs on without them, and does
-/// not come back from its next boot.
-async fn finds_all(talos: &TalosClient, plan: &Plan, state: &mut State) -> Result<(), String> {
+/// Checks DNS and NTP during a network trial. A machine runs without them, but cannot boot again.
+async fn check_network(
+    talos: &TalosClient,
+    plan: &Plan,
+    state: &mut State,
+) -> Result<(), Unhealthy> {
     let of = |kind| {
         let mut all = plan.entries.iter();
         all.find(|own| own.is_open() && own.map == kind)
@@ -123,14 +123,16 @@ async fn finds_all(talos: &TalosClient, plan: &Plan, state: &mut State) -> Resul
     let answers = talos
         .name_servers()
         .await
-        .map_err(|error| format!("failed to check the name servers: {error}"))?;
+        .map_err(|error| Dependency(format!("failed to check the name servers: {error}")))?;
     let found = answers.is_empty() || answers.contains(&true);
     if plan.trial == Trial::None {
         state.finds_names = found;
         return Ok(());
     }
     if !found && (state.finds_names || of("ResolverConfig").is_some()) {
-        return Err("none of the machine's name servers responds".to_owned());
+        return Err(Dependency(
+            "none of the machine's name servers responds".to_owned(),
+        ));
     }
     // Taken back, it has what stood there before.
     let says = |own: &ConfigurationEntry| match own.patch.as_str() {
@@ -147,13 +149,16 @@ async fn finds_all(talos: &TalosClient, plan: &Plan, state: &mut State) -> Resul
     let asked = servers.iter().map(|server| talos.tells_time(server));
     let told = futures::future::join_all(asked).await;
     if !servers.is_empty() && !told.iter().any(Result::is_ok) {
-        return Err(format!("no time server responds ({})", servers.join(", ")));
+        return Err(Dependency(format!(
+            "no time server responds ({})",
+            servers.join(", ")
+        )));
     }
     Ok(())
 }
 
-/// Whether the volumes are there that it was given last.
-async fn has_volumes(talos: &TalosClient, given: &[ConfigurationEntry]) -> Result<(), String> {
+/// Checks that the newly configured volumes are ready.
+async fn check_volumes(talos: &TalosClient, given: &[ConfigurationEntry]) -> Result<(), Unhealthy> {
     let given = given
         .iter()
         .filter(|own| own.is_open() && !own.patch.is_empty());
@@ -172,14 +177,18 @@ async fn has_volumes(talos: &TalosClient, given: &[ConfigurationEntry]) -> Resul
         return Ok(());
     }
     let volumes = talos.volume_statuses().await;
-    let volumes = volumes.map_err(|error| format!("failed to check the volumes: {error}"))?;
+    let volumes =
+        volumes.map_err(|error| Dependency(format!("failed to check the volumes: {error}")))?;
     for name in names {
         match volumes.iter().find(|volume| volume.id == name) {
             Some(volume) if volume.phase == VolumePhase::Ready => {}
             Some(volume) if !volume.error.is_empty() => {
-                return Err(format!("volume {name} failed: {}", volume.error));
+                return Err(Dependency(format!(
+                    "volume {name} failed: {}",
+                    volume.error
+                )));
             }
-            _ => return Err(format!("volume {name} is not ready")),
+            _ => return Err(Dependency(format!("volume {name} is not ready"))),
         }
     }
     Ok(())

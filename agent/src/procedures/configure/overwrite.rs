@@ -54,7 +54,7 @@ impl Overwritten {
 }
 
 /// The encrypted configuration in the status of `machine`.
-pub(super) fn stored(machine: &TalosMachine) -> Option<&str> {
+pub fn overwritten(machine: &TalosMachine) -> Option<&str> {
     machine
         .status
         .as_ref()?

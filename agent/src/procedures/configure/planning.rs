@@ -16,7 +16,7 @@ use super::state::State;
 use crate::runtime::seal::Key;
 
 /// Why no plan could be made.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub(super) enum PlanError {
     #[error("failed to read the machine configuration: {0}")]
     Read(#[from] CallError),
@@ -24,6 +24,8 @@ pub(super) enum PlanError {
     Invalid,
     #[error("{0}")]
     Unsupported(String),
+    #[error("{0}")]
+    Unreachable(String),
 }
 
 /// The inputs of a plan.

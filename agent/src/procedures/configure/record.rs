@@ -1,9 +1,12 @@
 //! Facts that are written to a machine's status before the agent acts on them, so that a new leader
 //! continues from the same point.
 
-use ichor_api::machine::{BootChange, BootFailure, ConfigurationEntry, TalosMachineStatus};
+use ichor_api::conditions::IntentStep;
+use ichor_api::machine::{
+    BootChange, BootFailure, ConfigurationEntry, EntryState, TalosMachineStatus,
+};
 use ichor_api::{TalosMachine, names};
-use ichor_machine_config::boot;
+use ichor_machine_config::{Change, Said, Wanted, boot, changes, due, is_of, on_record};
 use ichor_rules::text::printable;
 
 use super::report::titles;
@@ -81,8 +84,43 @@ impl Record {
 }
 
 /// Whether an administrator has asked to retry the machine's failed boot-time change.
-pub(super) fn is_resumed(machine: &TalosMachine) -> bool {
+pub fn is_resumed(machine: &TalosMachine) -> bool {
     machine
         .boot_failure()
         .is_some_and(|failure| machine.annotation(names::RESUME) == Some(&failure.boot_id))
+}
+
+/// The changes that `machine` has neither received nor recorded as waiting for a reboot.
+pub fn outstanding(
+    wanted: &Wanted,
+    recorded: &[ConfigurationEntry],
+    machine: &TalosMachine,
+) -> Vec<Change> {
+    let mut changes = changes(wanted, recorded);
+    changes.retain(|change| !boot::contains(machine.pending_boot_changes(), change));
+    changes
+}
+
+/// Whether a change has been sent to `machine`, which has not been confirmed healthy since.
+pub fn is_in_progress(machine: &TalosMachine) -> bool {
+    let intent = machine.intent();
+    on_record(machine).iter().any(ConfigurationEntry::is_open)
+        || intent.is_some_and(|intent| intent.call() == IntentStep::Configure)
+}
+
+/// Whether `machine` is about to receive a change.
+pub fn lacks(machine: &TalosMachine, patches: &[Said], all: &[&TalosMachine]) -> bool {
+    let recorded = on_record(machine);
+    // A removal that has failed, or that has been sent, stays on record.
+    let is_handled = |(entry, value): &Change| {
+        value.is_none()
+            && recorded.iter().any(|own| {
+                is_of(own, entry)
+                    && own.patch.is_empty()
+                    && (own.state == EntryState::Failed || boot::is_verifying(own))
+            })
+    };
+    !outstanding(&due(patches, machine, all), recorded, machine)
+        .iter()
+        .all(is_handled)
 }

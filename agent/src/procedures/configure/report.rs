@@ -12,8 +12,6 @@ use jiff::Timestamp;
 use kube::ResourceExt as _;
 
 use crate::cluster::status::write;
-use crate::engine::PassError;
-use crate::rollout::order::told;
 use crate::runtime::context::Context;
 
 /// Why a machine does not receive some of its patches' values.
@@ -26,7 +24,7 @@ pub(super) struct Withheld {
     pub by_trial: bool,
 }
 
-pub(super) fn titles(changes: &[BootChange]) -> String {
+pub fn titles(changes: &[BootChange]) -> String {
     list(
         &changes
             .iter()
@@ -35,16 +33,16 @@ pub(super) fn titles(changes: &[BootChange]) -> String {
     )
 }
 
-pub(super) fn command(words: &'static str, machine: &TalosMachine) -> Command {
+pub fn command(words: &'static str, machine: &TalosMachine) -> Command {
     Command::new(words)
         .arg(machine.name_any())
         .namespace(machine.namespace().unwrap_or_default())
 }
 
 /// The message of a machine that is queued behind `first`.
-pub(super) fn waits_for(first: &TalosMachine) -> String {
+pub fn waits_for(first: &TalosMachine) -> String {
     let (name, why) = (first.name_any(), command("kubectl ichor why", first));
-    match told(first) {
+    match reported_reason(first) {
         Some(Reason::NotWell | Reason::Reverted) => format!(
             "rollout blocked: {name} is unhealthy after a configuration change. For details: {why}"
         ),
@@ -56,7 +54,7 @@ pub(super) fn waits_for(first: &TalosMachine) -> String {
 }
 
 /// Describes the failed boot of `machine`, if it had one.
-pub(crate) fn reverted(machine: &TalosMachine) -> Option<String> {
+pub fn reverted(machine: &TalosMachine) -> Option<String> {
     let failure = machine.boot_failure()?;
     let next = match &failure.operation {
         _ if failure.reverted => format!(
@@ -108,7 +106,7 @@ pub(super) fn verdict(
                 format!("after {first} has rebooted and is healthy")
             }
             Hold::NoRedundancy => "once the cluster has three control planes, because etcd would not survive a failed boot. Add a control plane".to_owned(),
-Hold::SoleControlPlane => format!(
+            Hold::SoleControlPlane => format!(
                 "only during an authorized reboot, because this is the only control plane: {}",
                 command("kubectl ichor reboot", machine).words("--override")
             ),
@@ -139,10 +137,7 @@ Hold::SoleControlPlane => format!(
 }
 
 /// Why `machine` does not have `entry`, if that needs an administrator.
-pub(crate) fn refusal(
-    entry: &ConfigurationEntry,
-    machine: &TalosMachine,
-) -> Option<(Reason, String)> {
+pub fn refusal(entry: &ConfigurationEntry, machine: &TalosMachine) -> Option<(Reason, String)> {
     let (title, patch) = (title(&entry.map, &entry.key), &entry.patch);
     match entry.state {
         EntryState::Failed if patch.is_empty() => Some((
@@ -175,21 +170,21 @@ pub(crate) fn refusal(
     }
 }
 
-pub(super) async fn say(
+pub async fn report(
     ctx: &Context,
     machine: &TalosMachine,
     reason: Reason,
     message: &str,
-) -> Result<(), PassError> {
+) -> kube::Result<()> {
     let generation = machine.metadata.generation;
     write(&ctx.client, machine, |status| {
-        set(status, generation, reason, message);
+        set_applied(status, generation, reason, message);
     })
     .await?;
     Ok(())
 }
 
-pub(super) fn set(
+pub(super) fn set_applied(
     status: &mut TalosMachineStatus,
     generation: Option<i64>,
     reason: Reason,
@@ -216,3 +211,10 @@ pub(super) fn set(
         since,
     );
 }
+
+/// The reason of the `ConfigApplied` condition.
+pub fn reported_reason(machine: &TalosMachine) -> Option<Reason> {
+    Reason::parse(&machine.condition(CONFIG_APPLIED)?.reason)
+}
+
+pub const OUTDATED_CRD: &str = "the installed TalosMachine CRD is older than the agent and cannot record this change. Update the CRDs; for the command, run: kubectl ichor doctor";

@@ -1,128 +1,87 @@
-//! Implements the engine's `Procedure` for configuration: the final check and the Talos request.
+//! The Talos call of a configuration change.
+
+use std::time::Duration;
 
 use ichor_api::TalosMachine;
-use ichor_api::conditions::BlockedReason;
+use ichor_api::conditions::{BlockedReason, IntentStep};
 use ichor_api::machine::{Intent, TalosMachineStatus};
-use ichor_lock::{DisruptiveLock, Operation, Permit};
+use ichor_lock::Permit;
 use ichor_machine_config::{Effect, revealed};
 use ichor_talos::{ApplyMode, CallError, TalosClient};
 
+use super::assess::Observed;
 use super::decide::{Step, next};
-use super::observe::{Gathered, gather};
-use super::{OUTDATED_CRD, REVERT_STEP, STEP, TALOS_REFUSED, operation, perform, tries};
-use crate::engine::intent::new_intent;
-use crate::engine::memory::Memory;
-use crate::engine::send::{Looked, Pass, Procedure, Unsent};
-use crate::engine::{GatherError, Outcome, PassError};
-use crate::procedures::remove::Key;
+use super::observe::observe;
+use super::report::OUTDATED_CRD;
+use super::state::State;
+use crate::cluster::key::Key;
+use crate::engine::send::{Rechecked, Request, Unsent};
+use crate::engine::steps::Run;
 use crate::runtime::context::Context;
+use crate::runtime::errors::without_configuration;
 
-/// Of one machine.
-pub(super) struct Configure<'a>(pub &'a Key);
+pub(super) struct Reconfigure;
 
-impl Procedure for Configure<'_> {
-    type Gathered = Gathered;
-    type Step = Step;
-    type Call = ();
-    /// The machine, its configuration, the new one, and when it runs with that.
-    type Ready = (TalosClient, String, String, Effect);
-    /// What it was given, and what somebody else wrote in the moment before.
-    type Answer = Option<(String, String)>;
+impl Request for Reconfigure {
+    type State = State;
+    type Observed = Observed;
+    /// The connection, the current and the new configuration, and the mode.
+    type Ready = (TalosClient, String, String, ApplyMode);
+    /// The configuration that was sent and a concurrent one that it overwrote, if any.
+    type Response = Option<(String, String)>;
 
-    fn operation(&self) -> Operation {
-        operation(self.0)
-    }
-
-    async fn gather(&self, ctx: &Context, memory: &mut Memory) -> Result<Gathered, GatherError> {
-        // A thousand may lack the same, and each reads all machines.
-        let _room = if memory.holds_lock() {
-            None
+    fn step(&self, before: &Observed) -> IntentStep {
+        if before.reverts {
+            IntentStep::RevertTrial
         } else {
-            ctx.room.acquire().await.ok()
-        };
-        gather(ctx, self.0, memory).await
-    }
-
-    fn next(gathered: &Gathered) -> Step {
-        next(&gathered.snapshot)
-    }
-
-    /// Everything is read once more before it is sent.
-    fn can_reuse(step: &Step) -> bool {
-        *step == Step::Send
-    }
-
-    async fn perform(
-        &self,
-        ctx: &Context,
-        memory: &mut Memory,
-        mut gathered: Gathered,
-        step: Step,
-    ) -> Result<Pass<Gathered>, PassError> {
-        let acquires = step == Step::AcquireLock;
-        let done = perform(ctx, self.0, memory, &gathered, step).await?;
-        // Whose turn it is to begin is asked again under the lock; what a machine tries is only kept.
-        if acquires && memory.holds_lock() && tries(&gathered) {
-            gathered.snapshot.lock_held = true;
-            return Ok(Pass::Continue(Box::new(gathered)));
+            IntentStep::Configure
         }
-        Ok(done.into())
     }
 
-    async fn gone(&self, _: &Context, _: &mut Memory) -> Outcome {
-        Outcome::Gone
+    fn machine(observed: &Observed) -> Option<&TalosMachine> {
+        Some(&observed.machine)
     }
 
-    fn machine(gathered: &Gathered) -> Option<&TalosMachine> {
-        Some(&gathered.machine)
-    }
-
-    fn intent(&self, ctx: &Context, lock: &DisruptiveLock, gathered: &Gathered, (): &()) -> Intent {
-        let within = ctx.settings.reset_deadline;
-        let step = if gathered.reverts { REVERT_STEP } else { STEP };
-        new_intent(ctx, lock, &self.operation(), step, within, None)
-    }
-
-    /// What stood there before is on record before it changes.
-    fn begin(gathered: &Gathered, (): &(), status: &mut TalosMachineStatus) {
-        if let Ok(plan) = &gathered.snapshot.plan {
+    /// Records the previous values before they change.
+    fn begin(&self, observed: &Observed, _: &mut Intent, status: &mut TalosMachineStatus) {
+        if let Ok(plan) = &observed.snapshot.plan {
             status.configuration.clone_from(&plan.entries);
         }
     }
 
-    fn withdraw(before: &Gathered, _: &Unsent, status: &mut TalosMachineStatus) {
+    fn withdraw(before: &Observed, _: &Unsent, status: &mut TalosMachineStatus) {
         let recorded = before.machine.status.as_ref();
         status.configuration = recorded.map_or_else(Vec::new, |s| s.configuration.clone());
     }
 
-    async fn look_again(
+    async fn recheck(
         &self,
         ctx: &Context,
-        memory: &mut Memory,
-        before: &Gathered,
-        (): &(),
-    ) -> Looked<Self> {
-        let mut now = Box::pin(gather(ctx, self.0, memory)).await?;
-        // It is not sent yet.
-        memory.configure.untried = false;
+        run: &mut Run<State>,
+        before: &Observed,
+    ) -> Rechecked<Observed, Self::Ready> {
+        let key = Key::of(&before.machine);
+        let mut now = Box::pin(observe(ctx, &key, before.order, run)).await?;
+        // The intent that was just observed has not been sent yet.
+        run.state.untried = false;
         let plan = before.snapshot.plan.as_ref();
         let records = plan.is_ok_and(|plan| !plan.entries.is_empty());
         let has_record = !(records && now.snapshot.recorded.is_empty());
         now.snapshot.intent = None;
         now.snapshot.is_outdated = false;
         now.snapshot.lock_held = true;
-        // What is on record by now is only about to be sent.
+        // The new entries were recorded with the intent, but have not been sent.
         now.snapshot.recorded.clone_from(&before.snapshot.recorded);
         let decision = next(&now.snapshot);
-        let text = |gathered: &Gathered| {
-            let plan = gathered.snapshot.plan.as_ref().ok();
+        let text = |observed: &Observed| {
+            let plan = observed.snapshot.plan.as_ref().ok();
             plan.and_then(|plan| Some((plan.text.clone()?, plan.effect)))
         };
         let talos = now.talos.take();
-        // What is sealed for everybody else is open for the machine.
+        // The machine receives its secrets decrypted.
         let open = |(new, effect): (String, Effect)| {
             let (_, base) = talos.as_ref()?;
-            // What was not sealed here is not opened: a machine may say what it likes.
+            // Decrypt only what this pass encrypted: a machine could return any ciphertext.
             let text = match ctx.key.get().filter(|_| now.is_sealed) {
                 Some(key) => revealed(&new, base, key)?,
                 None => new,
@@ -137,7 +96,12 @@ impl Procedure for Configure<'_> {
                 OUTDATED_CRD.to_owned(),
             )),
             (Some((client, base)), Some((new, effect)), Step::Send) if is_same => {
-                Ok((client, base, new, effect))
+                let mode = match effect {
+                    Effect::Live => ApplyMode::Now,
+                    Effect::Tried => ApplyMode::Try(ctx.settings.configuration_trial),
+                    Effect::AtBoot => ApplyMode::Staged,
+                };
+                Ok((client, base, new, mode))
             }
             (Some(_), None, Step::Send) if is_same => {
                 let why =
@@ -158,31 +122,12 @@ impl Procedure for Configure<'_> {
     }
 
     async fn call(
-        &self,
-        ctx: &Context,
-        (client, base, configuration, effect): Self::Ready,
+        (client, base, new, mode): Self::Ready,
         permit: Permit<'_>,
-        (): &(),
-    ) -> Result<Self::Answer, CallError> {
-        let within = ctx.settings.reset_deadline;
-        let mode = match effect {
-            Effect::Live => ApplyMode::Now,
-            Effect::Tried => ApplyMode::Try(ctx.settings.configuration_trial),
-            Effect::AtBoot => ApplyMode::Staged,
-        };
-        let taken = client
-            .reconfigure(permit, &base, &configuration, mode, within)
-            .await;
-        let theirs = taken.map_err(crate::procedures::join::without_configuration)?;
-        Ok(theirs.map(|theirs| (configuration, theirs)))
-    }
-
-    fn refused((): &(), error: &CallError) -> Option<BlockedReason> {
-        let silent = matches!(error, CallError::Unreachable(_));
-        (!silent).then_some(TALOS_REFUSED)
-    }
-
-    fn point((): &()) -> &'static str {
-        "configure"
+        timeout: Duration,
+    ) -> Result<Self::Response, CallError> {
+        let result = client.reconfigure(permit, &base, &new, mode, timeout).await;
+        let overwritten = result.map_err(without_configuration)?;
+        Ok(overwritten.map(|theirs| (new, theirs)))
     }
 }

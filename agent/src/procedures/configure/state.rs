@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use super::overwrite::Overwritten;
-use crate::runtime::timers::Watches;
+use crate::runtime::context::ObjectState;
+use crate::runtime::settings::Settings;
+use crate::runtime::timers::Timers;
 
 /// Conditions whose duration is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -18,14 +20,12 @@ pub(super) enum Timer {
     TrialUnhealthy,
     /// The machine has booted with a change, and its health is observable.
     Booted,
-    /// A reboot is waiting for changes to be staged.
-    Staging,
 }
 
 /// The state that is kept between reconciles.
 #[derive(Debug)]
 pub struct State {
-    pub(super) timers: Watches<Timer>,
+    pub(super) timers: Timers<Timer>,
     /// A hash of the wanted values, and the time of their last change.
     pub(super) settled: Option<(u64, Duration)>,
     /// The configuration that Talos rejected, when, and why.
@@ -40,11 +40,10 @@ pub struct State {
     pub(super) finds_names: bool,
 }
 
-impl State {
-    /// Timers restart if two observations are more than `gap` apart.
-    pub fn new(gap: Duration) -> Self {
+impl ObjectState for State {
+    fn new(settings: &Settings) -> Self {
         Self {
-            timers: Watches::new(gap),
+            timers: Timers::new(settings.timer_gap()),
             settled: None,
             refused: None,
             overwritten: None,

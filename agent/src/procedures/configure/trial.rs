@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::state::Timer;
 use crate::runtime::settings::Settings;
-use crate::runtime::timers::Watches;
+use crate::runtime::timers::Timers;
 
 /// The state of a running trial.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,7 +19,7 @@ pub(super) enum Verdict {
 
 /// Records one health probe. `healthy` and the result are `None` when no trial is seen running.
 pub(super) fn assess(
-    timers: &mut Watches<Timer>,
+    timers: &mut Timers<Timer>,
     settings: &Settings,
     healthy: Option<bool>,
     now: Duration,
@@ -57,7 +57,7 @@ mod tests {
 
     /// Probes once a second until the agent decides or Talos reverts the trial.
     fn outcome(settings: &Settings, health: fn(u64) -> Option<bool>) -> Option<(u64, Verdict)> {
-        let mut timers = Watches::new(Duration::from_secs(140));
+        let mut timers = Timers::new(Duration::from_secs(140));
         (0..settings.configuration_trial.as_secs()).find_map(|second| {
             let now = Duration::from_secs(second);
             let verdict = assess(&mut timers, settings, health(second), now)?;
@@ -86,7 +86,7 @@ mod tests {
 
     #[test]
     fn time_without_probes_does_not_count_as_health() {
-        let (mut timers, defaults) = (Watches::new(Duration::from_secs(140)), Settings::default());
+        let (mut timers, defaults) = (Timers::new(Duration::from_secs(140)), Settings::default());
         assess(&mut timers, &defaults, Some(true), Duration::ZERO);
         let verdict = assess(&mut timers, &defaults, Some(true), Duration::from_secs(100));
         assert_eq!(

@@ -1,4 +1,4 @@
-//! Chooses the next step of a join from the gathered facts. Does no I/O.
+//! Chooses the next step of a join from the observed facts. Does no I/O.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ pub enum Found {
     Silent { why: String },
 }
 
-/// Everything that one pass decides by.
+/// The facts for one decision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Snapshot {
     /// Whether `spec.join` asks for it.
@@ -36,24 +36,22 @@ pub struct Snapshot {
     pub patience: Duration,
 }
 
-/// What a pass does.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Nothing, or nothing more.
     Done,
     AcquireLock,
     Send,
-    /// What became of the call is known.
+    /// Clear the intent, because the call's outcome is known.
     Settle {
         why: &'static str,
     },
-    /// It goes on by itself, and keeps the lock.
+    /// Wait for the machine. A control plane keeps the lock.
     Wait {
         reason: JoiningReason,
         message: String,
     },
-    /// It stands still, without the lock.
-    Stand {
+    /// Report the cause and release the lock.
+    Blocked {
         reason: JoiningReason,
         message: String,
     },
@@ -65,7 +63,7 @@ pub fn next(s: &Snapshot) -> Step {
     let minutes = count(s.patience.as_secs().div_ceil(60), "minute");
     if let Some((intent, ours)) = &s.intent {
         if !ours {
-            return Step::Stand {
+            return Step::Blocked {
                 reason: JoiningReason::OutcomeUnknown,
                 message:
                     "waiting for the result of another operation's Talos API call to this machine"
@@ -84,7 +82,7 @@ pub fn next(s: &Snapshot) -> Step {
     }
     match &s.found {
         Found::Joined { complete: true } => Step::Done,
-        Found::Joined { .. } if late => Step::Stand {
+        Found::Joined { .. } if late => Step::Blocked {
             reason: JoiningReason::TakesLong,
             message: format!(
                 "configuration applied, but after {minutes} the machine has not finished booting or has not become an etcd voter. The agent keeps waiting. Check the machine's console"
@@ -98,7 +96,7 @@ pub fn next(s: &Snapshot) -> Step {
         },
         Found::Silent { .. } if !s.given => Step::Done,
         Found::Silent { .. } if !late => starting(),
-        Found::Silent { why } => Step::Stand {
+        Found::Silent { why } => Step::Blocked {
             reason: JoiningReason::TakesLong,
             message: format!(
                 "configuration applied, but the machine's Talos API is still unreachable after {minutes}: {}. Check the machine's console. The join restarts if the machine returns to maintenance mode",
@@ -107,7 +105,7 @@ pub fn next(s: &Snapshot) -> Step {
         },
         Found::Waits { .. } if !s.asked => Step::Done,
         Found::Waits { .. } => match &s.refused {
-            Some((reason, message)) => Step::Stand {
+            Some((reason, message)) => Step::Blocked {
                 reason: *reason,
                 message: message.clone(),
             },

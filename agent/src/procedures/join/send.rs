@@ -1,105 +1,50 @@
-//! Connects the join to the operation engine, which records and sends the configuration call.
+//! The Talos call of a join.
+
+use std::time::Duration;
 
 use ichor_api::TalosMachine;
-use ichor_api::conditions::BlockedReason;
-use ichor_api::machine::Intent;
-use ichor_lock::{DisruptiveLock, Operation, Permit};
+use ichor_api::conditions::IntentStep;
+use ichor_api::machine::{Intent, TalosMachineStatus};
+use ichor_lock::Permit;
 use ichor_talos::{CallError, TalosClient};
 
 use super::decide::{Step, next};
-use super::observe::{Gathered, gather};
-use super::{STEP, operation, perform};
-use crate::engine::intent::new_intent;
-use crate::engine::memory::Memory;
-use crate::engine::send::{Looked, Pass, Procedure, Unsent};
-use crate::engine::{GatherError, Outcome, PassError};
-use crate::procedures::remove::Key;
+use super::observe::{Observed, observe};
+use super::state::State;
+use crate::cluster::key::Key;
+use crate::engine::send::{Rechecked, Request, Unsent};
+use crate::engine::steps::Run;
 use crate::runtime::context::Context;
+use crate::runtime::errors::without_configuration;
 
-/// Talos' reason without the parts of the configuration that it quotes: those that it does not know.
-pub(crate) fn without_configuration(error: CallError) -> CallError {
-    let cut = |why: String| {
-        let quoted = [
-            "found during decoding",
-            "unmarshal errors",
-            "construct errors",
-            "cannot construct",
-            "cannot unmarshal",
-            "diff:",
-        ];
-        let at = quoted.iter().filter_map(|before| why.find(before)).min();
-        why[..at.unwrap_or(why.len())].to_owned()
-    };
-    match error {
-        CallError::Refused { code, message } => CallError::Refused {
-            code,
-            message: cut(message),
-        },
-        CallError::UnknownOutcome(why) => CallError::UnknownOutcome(cut(why)),
-        other => other,
-    }
-}
+pub(super) struct FirstConfiguration;
 
-/// Of one machine.
-pub(super) struct Join<'a>(pub &'a Key);
-
-impl Procedure for Join<'_> {
-    type Gathered = Gathered;
-    type Step = Step;
-    type Call = ();
-    /// The machine that waits, and its configuration.
+impl Request for FirstConfiguration {
+    type State = State;
+    type Observed = Observed;
     type Ready = (TalosClient, String);
-    type Answer = ();
+    type Response = ();
 
-    fn operation(&self) -> Operation {
-        operation(self.0)
+    fn step(&self, _: &Observed) -> IntentStep {
+        IntentStep::Join
     }
 
-    async fn gather(&self, ctx: &Context, memory: &mut Memory) -> Result<Gathered, GatherError> {
-        gather(ctx, self.0, memory, None).await
+    fn machine(observed: &Observed) -> Option<&TalosMachine> {
+        Some(&observed.machine)
     }
 
-    fn next(gathered: &Gathered) -> Step {
-        next(&gathered.snapshot)
+    fn begin(&self, before: &Observed, intent: &mut Intent, _: &mut TalosMachineStatus) {
+        intent.hardware_uuid.clone_from(&before.hardware_uuid);
     }
 
-    async fn perform(
+    async fn recheck(
         &self,
         ctx: &Context,
-        memory: &mut Memory,
-        gathered: Gathered,
-        step: Step,
-    ) -> Result<Pass<Gathered>, PassError> {
-        let done = perform(ctx, self.0, memory, &gathered, step).await;
-        Ok(done?.into())
-    }
-
-    async fn gone(&self, ctx: &Context, _: &mut Memory) -> Outcome {
-        // Its removal goes on from here.
-        Outcome::After(ctx.settings.retry)
-    }
-
-    fn machine(gathered: &Gathered) -> Option<&TalosMachine> {
-        Some(&gathered.machine)
-    }
-
-    fn intent(&self, ctx: &Context, lock: &DisruptiveLock, gathered: &Gathered, (): &()) -> Intent {
-        let within = ctx.settings.reset_deadline;
-        Intent {
-            hardware_uuid: gathered.hardware_uuid.clone(),
-            ..new_intent(ctx, lock, &self.operation(), STEP, within, None)
-        }
-    }
-
-    async fn look_again(
-        &self,
-        ctx: &Context,
-        memory: &mut Memory,
-        before: &Gathered,
-        (): &(),
-    ) -> Looked<Self> {
+        run: &mut Run<State>,
+        before: &Observed,
+    ) -> Rechecked<Observed, Self::Ready> {
         let text = before.ready.as_ref().map(|(_, text)| text.as_str());
-        let mut now = Box::pin(gather(ctx, self.0, memory, text)).await?;
+        let mut now = Box::pin(observe(ctx, &Key::of(&before.machine), run, text)).await?;
         now.snapshot.intent = None;
         now.snapshot.lock_held = true;
         let decision = next(&now.snapshot);
@@ -114,23 +59,11 @@ impl Procedure for Join<'_> {
     }
 
     async fn call(
-        &self,
-        ctx: &Context,
         (client, configuration): Self::Ready,
         permit: Permit<'_>,
-        (): &(),
+        timeout: Duration,
     ) -> Result<(), CallError> {
-        let within = ctx.settings.reset_deadline;
-        let taken = client.configure(permit, configuration, within).await;
-        taken.map(drop).map_err(without_configuration)
-    }
-
-    fn refused((): &(), error: &CallError) -> Option<BlockedReason> {
-        let silent = matches!(error, CallError::Unreachable(_));
-        (!silent).then_some(BlockedReason::NodeUnreachable)
-    }
-
-    fn point((): &()) -> &'static str {
-        "join"
+        let result = client.configure(permit, configuration, timeout).await;
+        result.map(drop).map_err(without_configuration)
     }
 }

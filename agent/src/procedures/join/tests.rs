@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use ichor_api::conditions::JoiningReason;
+use ichor_api::conditions::{IntentStep, JoiningReason};
 
 use super::decide::{Found, Snapshot, Step, next};
-use crate::cluster::facts::{IntentCall, IntentFacts};
+use crate::cluster::facts::IntentFacts;
 
 const PATIENCE: Duration = Duration::from_secs(900);
 
@@ -17,7 +17,7 @@ fn waits(fingerprint: &str) -> Found {
 
 fn intent(change: impl FnOnce(&mut IntentFacts)) -> (IntentFacts, bool) {
     let mut intent = IntentFacts {
-        call: IntentCall::Other,
+        call: IntentStep::Unknown,
         member_id: None,
         node_id: None,
         boot_id: Some("one".to_owned()),
@@ -58,7 +58,7 @@ fn it_is_sent_once_under_the_lock_and_only_where_it_is_asked_for() {
     }));
     assert!(matches!(
         refused,
-        Step::Stand {
+        Step::Blocked {
             reason: JoiningReason::NameTaken,
             ..
         }
@@ -94,7 +94,7 @@ fn what_became_of_the_call_is_told_by_who_answers() {
     let foreign = snapshot(|s| s.intent = Some((intent(|_| {}).0, false)));
     assert!(matches!(
         next(&foreign),
-        Step::Stand {
+        Step::Blocked {
             reason: JoiningReason::OutcomeUnknown,
             ..
         }
@@ -119,7 +119,7 @@ fn it_is_waited_for_until_it_votes_and_not_for_ever() {
         s.waited = PATIENCE;
         assert!(matches!(
             next(&s),
-            Step::Stand {
+            Step::Blocked {
                 reason: JoiningReason::TakesLong,
                 ..
             }

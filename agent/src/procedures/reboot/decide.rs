@@ -7,9 +7,9 @@ use ichor_api::operation::OperationPhase;
 use ichor_rules::Check;
 use ichor_talos::Stage;
 
+use super::contract::BootOutcome;
 use crate::cluster::facts::{Answer, DrainFact, IntentFacts};
-use crate::engine::minutes;
-use crate::procedures::configure::BootOutcome;
+use crate::runtime::time::minutes;
 
 /// Who answers at the machine's address.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,10 +24,19 @@ pub enum Seen {
     Refuses(String),
 }
 
-/// Everything one pass decides by.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum MemberError {
+    #[error("etcd has no reachable leader")]
+    NoLeader,
+    #[error("{0}")]
+    Unhealthy(String),
+    #[error("the machine is not in etcd's member list")]
+    NotListed,
+}
+
+/// The facts for one decision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Snapshot {
-    /// The TalosMachine.
     pub machine: String,
     /// Whether it is powered off, not rebooted.
     pub shutdown: bool,
@@ -37,14 +46,12 @@ pub struct Snapshot {
     pub cancelled: bool,
     /// Whether it waits for a person.
     pub paused: bool,
-    /// Whether it holds the cluster lock.
     pub lock_held: bool,
-    /// Who answers.
     pub seen: Seen,
     /// Whether the Node is Ready; `None` where that cannot be told.
     pub node_ready: Option<bool>,
     /// What is wrong with the machine's etcd member, if it is to have one.
-    pub member: Result<(), String>,
+    pub member: Result<(), MemberError>,
     /// Whether it tries another configuration at this moment.
     pub tries: bool,
     /// Why the reboot waits for configuration changes to be staged, if it does.
@@ -59,7 +66,6 @@ pub struct Snapshot {
     pub left_boot: Option<String>,
     /// Whether the Node was emptied under this lock.
     pub drained: bool,
-    /// Where the drain stands.
     pub drain: DrainFact,
     /// A machine whose removal waits for the lock: removals come first.
     pub removal_waits: Option<String>,
@@ -69,11 +75,10 @@ pub struct Snapshot {
     pub waited: Duration,
     /// How long the machine has been away since the call.
     pub away: Duration,
-    /// What these are held against.
     pub limits: Limits,
 }
 
-/// How long is waited before a person is asked.
+/// How long the operation waits before it pauses or fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// For the operation to begin.
@@ -84,60 +89,45 @@ pub struct Limits {
     pub come_back: Duration,
 }
 
-/// The one thing to do next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Stand still without the lock, our cordon undone, and try again by itself.
+    /// Release the lock, uncordon the Node and retry later.
     Blocked {
-        /// The condition's reason.
         reason: BlockedReason,
-        /// For a person.
         message: String,
     },
-    /// The same, until a person says that it goes on.
+    /// Like `Blocked`, but only a resume continues.
     Pause {
-        /// The condition's reason.
         reason: BlockedReason,
-        /// For a person.
         message: String,
     },
     /// It is paused, and stays so.
     Paused,
     /// Wait without the lock, which the configuration procedure needs to stage changes.
-    AwaitStaging {
-        /// The condition's message.
-        message: String,
-    },
+    AwaitStaging { message: String },
     /// Take the cluster lock.
     AcquireLock,
     /// Empty the Node.
     Drain,
     /// Have the machine give up etcd's leadership.
     Forfeit,
-    /// Send the call: intent, permit, one more look, call.
+    /// Send the reboot or shutdown.
     Send,
     /// Record that the call took effect, then that it is settled.
     Left {
         /// The boot that it ended.
         boot_id: String,
     },
-    /// Take the intent back: nothing came of the call.
-    WithdrawIntent {
-        /// For the log.
-        why: &'static str,
-    },
-    /// Look again in a moment; the lock is kept.
-    Wait {
-        /// For a person.
-        message: String,
-    },
-    /// Give the lock back: nothing more is done.
+    /// Clear the intent of a call that had no effect.
+    WithdrawIntent { why: &'static str },
+    /// Wait with the lock held.
+    Wait { message: String },
+    /// Release the lock and finish.
     End {
         /// `Complete` or `Failed`.
         phase: OperationPhase,
         /// Whether our cordon is undone.
         uncordon: bool,
-        /// For a person.
         message: String,
     },
 }

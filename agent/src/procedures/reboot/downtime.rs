@@ -5,23 +5,23 @@
 use ichor_api::operation::OperationPhase;
 use ichor_rules::shell::Command;
 
-use super::observe::Gathered;
-use super::record;
+use super::observe::Observed;
+use super::report::report;
 use crate::cluster::events;
-use crate::procedures::remove::drain::own_namespace;
+use crate::cluster::node::own_namespace;
 use crate::runtime::context::Context;
 
 /// The warning for the administrator, if the operation stops the agent's own API server.
-pub(super) fn notice(ctx: &Context, gathered: &Gathered) -> Option<String> {
-    if !gathered.is_sole_voter || own_namespace(ctx, gathered.cluster.as_ref()).is_empty() {
+pub(super) fn notice(ctx: &Context, observed: &Observed) -> Option<String> {
+    if !observed.is_sole_voter || own_namespace(ctx, observed.cluster.as_ref()).is_empty() {
         return None;
     }
-    let name = &gathered.snapshot.machine;
-    let endpoint = &gathered.machine.as_ref()?.spec.address;
+    let name = &observed.snapshot.machine;
+    let endpoint = &observed.machine.as_ref()?.spec.address;
     let talosctl = Command::new("talosctl")
         .flag("-e", endpoint)
         .flag("-n", ichor_rules::owners::host(endpoint));
-    let until = if gathered.snapshot.shutdown {
+    let until = if observed.snapshot.shutdown {
         "is powered on again"
     } else {
         "has rebooted"
@@ -33,11 +33,11 @@ pub(super) fn notice(ctx: &Context, gathered: &Gathered) -> Option<String> {
 }
 
 /// Writes the warning to the operation's status and to an Event.
-pub(super) async fn announce(ctx: &Context, gathered: &mut Gathered) -> Result<(), kube::Error> {
-    if let (Some(message), Some(machine)) = (notice(ctx, gathered), &gathered.machine) {
-        let (operation, phase) = (&mut gathered.operation, OperationPhase::Running);
-        *operation = record(ctx, operation, phase, "APIDowntime", &message, |_| {}).await?;
-        events::api_downtime(ctx, machine, operation, &message).await;
+pub(super) async fn announce(ctx: &Context, observed: &mut Observed) -> Result<(), kube::Error> {
+    if let (Some(message), Some(machine)) = (notice(ctx, observed), &observed.machine) {
+        let phase = OperationPhase::Running;
+        observed.operation = report(ctx, observed, phase, "APIDowntime", &message, None).await?;
+        events::api_downtime(ctx, machine, &observed.operation, &message).await;
     }
     Ok(())
 }

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use ichor_api::conditions::BlockedReason;
+use ichor_api::conditions::{BlockedReason, IntentStep};
 use ichor_api::operation::OperationPhase;
 use ichor_rules::{Check, Rule};
 use ichor_talos::Stage;
 
-use super::decide::{Limits, Seen, Snapshot, Step, next};
-use crate::cluster::facts::{Answer, DrainFact, IntentCall, IntentFacts};
+use super::decide::{Limits, MemberError, Seen, Snapshot, Step, next};
+use crate::cluster::facts::{Answer, DrainFact, IntentFacts};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -44,7 +44,7 @@ fn ready() -> Snapshot {
         member: Ok(()),
         tries: false,
         staging: None,
-        boot: crate::procedures::configure::BootOutcome::Settled,
+        boot: super::BootOutcome::Settled,
         checks: vec![Check::proceed(Rule::Away, None, "two are left")],
         intent: None,
         left_boot: None,
@@ -65,7 +65,7 @@ fn ready() -> Snapshot {
 /// Its call was sent to boot 1, and may have arrived.
 fn sent(change: impl FnOnce(&mut IntentFacts)) -> Snapshot {
     let mut intent = IntentFacts {
-        call: IntentCall::Other,
+        call: IntentStep::Unknown,
         member_id: None,
         node_id: None,
         boot_id: Some("boot-1".to_owned()),
@@ -180,7 +180,7 @@ fn it_is_back_when_its_node_and_its_member_are_well_in_another_boot() {
             ..told(answers("boot-2"))
         },
         Snapshot {
-            member: Err("a learner".to_owned()),
+            member: Err(MemberError::Unhealthy("a learner".to_owned())),
             ..told(answers("boot-2"))
         },
     ];

@@ -1,7 +1,6 @@
 //! Evaluates the safety rules for a removal.
 
-use ichor_api::conditions::BlockedReason;
-use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, names};
+use ichor_api::{TalosCluster, TalosMachine, names};
 use ichor_rules::Check;
 use ichor_rules::belonging::duplicate_of;
 use ichor_rules::count::{Basis, count};
@@ -10,9 +9,10 @@ use ichor_rules::etcd::{LiveEtcd, Target, live_etcd, member_owners};
 use ichor_rules::owners::member_id_of;
 use ichor_rules::reader::{FreshMachines, ReadError};
 
-use super::observe::Key;
-use crate::cluster::etcd::Observation;
+use crate::cluster::etcd::{self, Observation};
+use crate::cluster::key::Key;
 use crate::cluster::last_worker;
+use crate::cluster::owner::{self, duplicate_cluster};
 use crate::runtime::context::Context;
 
 pub(super) async fn checks(
@@ -48,11 +48,7 @@ pub(super) async fn checks(
     let member_id = member_id_of(machine);
     let cluster_uid = cluster.metadata.uid.as_deref().unwrap_or_default();
     let unhealthy_long = match member_id {
-        Some(id) => ctx
-            .etcd
-            .unhealthy_for(cluster_uid, id)
-            .await
-            .is_some_and(|d| d >= ctx.settings.unhealthy_after),
+        Some(id) => etcd::has_failed(ctx, cluster_uid, id).await,
         None => false,
     };
     let voters = match live {
@@ -91,22 +87,7 @@ pub(super) async fn checks(
     let members = observation.and_then(Observation::members);
     if let Some(members) = members.filter(|_| !lock_held) {
         let clusters = ctx.reader.list_all::<TalosCluster>().await?;
-        checks.extend(duplicate_of(&clusters, cluster, members).map(duplicate));
+        checks.extend(duplicate_of(&clusters, cluster, members).map(owner::duplicate));
     }
     Ok(checks)
-}
-
-fn duplicate(message: String) -> Check {
-    let rule = ichor_rules::Rule::MemberOwners;
-    Check::refuse(rule, BlockedReason::Held, None, message)
-}
-
-/// Nothing disruptive runs under a cluster whose etcd another TalosCluster reports too.
-pub(crate) fn duplicate_cluster(cluster: &TalosCluster) -> Option<Check> {
-    use ichor_api::conditions::{ClusterReason, HEALTHY};
-    let status = cluster.status.as_ref()?;
-    let healthy = ichor_api::common::find_condition(&status.conditions, HEALTHY)?;
-    (healthy.status == ConditionStatus::False
-        && healthy.reason == ClusterReason::DuplicateCluster.as_str())
-    .then(|| duplicate(healthy.message.clone()))
 }

@@ -87,7 +87,7 @@ mod tests {
             "spec": {"clusterRef": {"name": "demo"}, "role": "worker", "address": "192.0.2.1"},
         }))
         .unwrap();
-        crate::cluster::status::standing(
+        crate::cluster::removal_status::set_blocked(
             machine.status.get_or_insert_default(),
             None,
             "LocalData",

@@ -8,118 +8,23 @@ use ichor_rules::unique::same_address;
 use ichor_rules::{Rule, Verdict};
 
 use super::facts::{
-    Answer, Call, ClusterState, DrainFact, IntentCall, NodeFact, Snapshot, TargetFact,
+    Answer, Call, ClusterState, DrainFact, NodeFact, Snapshot, TargetFact, is_teardown,
+    same_machine, same_node,
 };
-use super::identity::{
-    another_machine, boot_id, identity, in_maintenance, owned, same_machine, same_node,
-    unidentified,
-};
+use super::identity::{another_machine, boot_id, identity, in_maintenance, owned, unidentified};
 use super::members::{
     is_own, joined_again, listed_members, looks_like_target, own_member, owned_by_another,
 };
 use super::settle::{configured_again, settle, skip_reset_ignored};
+use super::step::{LetGo, Step, blocked};
 use crate::cluster::commands::{annotate, talosctl};
-use crate::engine::minutes;
-
-/// Why a machine is let go without (further) work on it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LetGo {
-    /// A person took the removal back.
-    Cancelled,
-    /// The TalosCluster is being deleted and orphans its machines.
-    Orphaned,
-    /// The namespace is terminating.
-    NamespaceTerminating,
-    /// Nothing was ever recorded of it, or it belongs to another TalosMachine.
-    NeverSeen,
-}
-
-/// The one thing to do next.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step {
-    /// Stand still, say why, try again later.
-    Blocked {
-        /// The condition's reason.
-        reason: BlockedReason,
-        /// For a person.
-        message: String,
-        /// Whether the lock is kept: only for a drain that is blocked.
-        keep_lock: bool,
-        /// Whether our cordon is undone.
-        undo_cordon: bool,
-    },
-    /// Begin to hold the removal for a person: set a token.
-    BeginHold,
-    /// Take the cluster lock.
-    AcquireLock,
-    /// Empty the Node.
-    Drain,
-    /// Ask the target to give up etcd's leadership.
-    Forfeit,
-    /// Send an irreversible call: intent, permit, one more look, call.
-    Send(Call),
-    /// Record the hardware UUID that the machine was given since it was adopted without one.
-    Identified {
-        /// As it tells it now.
-        hardware_uuid: String,
-    },
-    /// Record that the machine is out of etcd.
-    LeaveConfirmed {
-        /// The boot it left in.
-        boot_id: Option<String>,
-    },
-    /// Record that the machine joined again under another member ID.
-    RejoinedAs {
-        /// Its new member ID.
-        member_id: u64,
-    },
-    /// Take the intent back: the call did not happen.
-    WithdrawIntent {
-        /// Repeat the leave by member ID only.
-        leave_by_id: bool,
-        /// For the log and the condition.
-        why: String,
-    },
-    /// Record that the machine is done with: wiped and seen, or let go by consent.
-    Wiped {
-        /// Whether the machine was seen in maintenance mode.
-        confirmed: bool,
-        /// Whether it is let go un-wiped.
-        not_wiped: bool,
-    },
-    /// Look again in a moment; the lock is kept.
-    Wait {
-        /// The step that is going on.
-        step: RemovalStep,
-        /// For a person.
-        message: String,
-    },
-    /// Delete the Node, clear the finalizer, release the lock.
-    Finish,
-    /// Undo our cordon, release the lock, clear the finalizer.
-    LetGo {
-        /// Why.
-        why: LetGo,
-        /// Whether that leaves a machine behind which was sent something that cannot be taken
-        /// back, and was not seen wiped: it is put on record.
-        not_wiped: bool,
-    },
-}
-
-pub(super) fn stand(reason: BlockedReason, message: impl Into<String>) -> Step {
-    Step::Blocked {
-        reason,
-        message: message.into(),
-        keep_lock: false,
-        undo_cordon: false,
-    }
-}
+use crate::runtime::time::minutes;
 
 fn let_go(s: &Snapshot, why: LetGo) -> Step {
     let sent = s
         .intent
         .as_ref()
-        .is_some_and(|intent| intent.call != IntentCall::Other && !intent.never_sent);
+        .is_some_and(|intent| intent.call.is_removal() && !intent.never_sent);
     Step::LetGo {
         why,
         not_wiped: why != LetGo::NeverSeen
@@ -149,7 +54,7 @@ pub fn next(s: &Snapshot) -> Step {
         }
         // Without the lock, which the workers need.
         ClusterState::TeardownReset { turn: false } => {
-            return stand(
+            return blocked(
                 BlockedReason::Yielded,
                 "the TalosCluster is being deleted; waiting for its workers to be reset first",
             );
@@ -184,7 +89,7 @@ pub fn next(s: &Snapshot) -> Step {
     }
     if let TargetFact::Credentials { why } = &s.target {
         let others_accept = matches!(&s.etcd, Some(LiveEtcd::Listed(_)));
-        return stand(
+        return blocked(
             BlockedReason::CredentialsInvalid,
             if others_accept {
                 format!(
@@ -214,7 +119,7 @@ pub fn next(s: &Snapshot) -> Step {
         && !past_leave(s)
         && !teardown
     {
-        return stand(BlockedReason::DrainFailed, message.clone());
+        return blocked(BlockedReason::DrainFailed, message.clone());
     }
     let step = if teardown {
         reset(s)
@@ -233,10 +138,6 @@ pub fn next(s: &Snapshot) -> Step {
     }
 }
 
-pub(super) fn is_teardown(s: &Snapshot) -> bool {
-    matches!(s.governing, ClusterState::TeardownReset { .. })
-}
-
 /// Whether the machine is out of etcd (workers: whether its reset has begun): from here
 /// on nothing refuses or cancels.
 fn past_leave(s: &Snapshot) -> bool {
@@ -252,7 +153,7 @@ fn without_cluster(s: &Snapshot) -> Step {
         s.machine.cancel()
     );
     match &s.governing {
-        ClusterState::Replaced { uid } => stand(
+        ClusterState::Replaced { uid } => blocked(
             BlockedReason::ClusterReplaced,
             format!(
                 "the TalosCluster was recreated after this machine was adopted (new UID {uid}). \
@@ -267,7 +168,7 @@ fn without_cluster(s: &Snapshot) -> Step {
                 .words("--overwrite")
             ),
         ),
-        _ => stand(
+        _ => blocked(
             BlockedReason::ClusterMissing,
             format!("the machine's TalosCluster does not exist. Recreate it, or {cancel}"),
         ),
@@ -280,7 +181,7 @@ fn taken_back_or_held(s: &Snapshot) -> Option<Step> {
         return Some(let_go(s, LetGo::Cancelled));
     }
     if !consent.allow_delete {
-        return Some(stand(
+        return Some(blocked(
             BlockedReason::Held,
             format!(
                 "the TalosMachine was deleted without the annotation {}: \"true\". Set the annotation to start the removal, or cancel the removal: {}",
@@ -292,7 +193,7 @@ fn taken_back_or_held(s: &Snapshot) -> Option<Step> {
     if let Some(hold) = &s.machine.hold
         && consent.continue_token.as_ref() != Some(hold)
     {
-        return Some(stand(
+        return Some(blocked(
             BlockedReason::Held,
             format!(
                 "the removal was blocked for {} and needs to be confirmed again. To continue: {}. To cancel: {}",
@@ -328,7 +229,7 @@ fn never_identified(s: &Snapshot) -> Step {
         return let_go(s, LetGo::NeverSeen);
     };
     if members.by_id(member.id).is_some_and(Member::healthy_voter) {
-        return stand(
+        return blocked(
             BlockedReason::IdentityMismatch,
             format!(
                 "etcd member {member} is healthy, but the Talos API at {} is unreachable. Correct spec.address, or cancel the removal: {}",
@@ -355,7 +256,7 @@ fn untold(s: &Snapshot, ran_at: &str) -> Step {
             not_wiped: true,
         };
     }
-    stand(
+    blocked(
         BlockedReason::IdentityMismatch,
         format!(
             "the machine at {} is in maintenance mode, but this TalosMachine last ran at {ran_at} and Ichor has not wiped it. \
@@ -381,7 +282,6 @@ fn refused(s: &Snapshot) -> Option<Step> {
     Some(Step::Blocked {
         reason: check.reason.unwrap_or(BlockedReason::Held),
         message: check.to_string(),
-        keep_lock: false,
         undo_cordon: true,
     })
 }
@@ -390,7 +290,7 @@ fn drain(s: &Snapshot) -> Step {
     match &s.drain {
         DrainFact::Blocked { message } => {
             if let Some(waiter) = &s.urgent_waiter {
-                return stand(
+                return blocked(
                     BlockedReason::Yielded,
                     format!(
                         "the drain is blocked, so {waiter} runs first and this removal restarts afterward: {message}"
@@ -401,13 +301,13 @@ fn drain(s: &Snapshot) -> Step {
         DrainFact::TimedOut { .. } | DrainFact::Open => {}
     }
     match &s.node {
-        NodeFact::Unknown { why } => stand(BlockedReason::NodeUnknown, why.clone()),
+        NodeFact::Unknown { why } => blocked(BlockedReason::NodeUnknown, why.clone()),
         NodeFact::Missing { name } if !s.dead => match &s.target {
             TargetFact::Answers(answer) if answer.node_name.as_deref() == Some(name.as_str()) => {
                 Step::Drain
             }
             TargetFact::Maintenance { .. } => Step::Drain,
-            _ => stand(
+            _ => blocked(
                 BlockedReason::NodeUnknown,
                 format!(
                     "Node {name} does not exist, and Talos does not confirm that Node name. Correct spec.nodeName, or power the machine off"
@@ -449,7 +349,7 @@ fn leave(s: &Snapshot) -> Step {
                 member_id: member.id,
             })
         }
-        TargetFact::Silent { why } if !s.dead => stand(
+        TargetFact::Silent { why } if !s.dead => blocked(
             BlockedReason::NodeUnreachable,
             format!(
                 "the machine's Talos API is unreachable ({why}). \
@@ -460,7 +360,7 @@ fn leave(s: &Snapshot) -> Step {
             ),
         ),
         _ if belongs => by_id,
-        _ => stand(
+        _ => blocked(
             BlockedReason::IdentityMismatch,
             format!(
                 "etcd member {member} was not removed: it has this machine's recorded ID, but neither its name ({}) nor its address. \
@@ -529,14 +429,14 @@ fn reset(s: &Snapshot) -> Step {
                     .as_ref()
                     .is_some_and(|boot| *boot != answer.boot_id);
                 if rebooted && !etcd_cannot_start(answer) {
-                    return stand(
+                    return blocked(
                         BlockedReason::Rejoining,
                         "the machine rebooted after leaving etcd and is about to rejoin. Ichor will remove the new member and continue",
                     );
                 }
             }
             if answer.partitions.is_empty() {
-                return stand(
+                return blocked(
                     BlockedReason::NoPartitions,
                     format!(
                         "the machine reports no partition to wipe, so its disk may have failed (to check: {}). If so, power the machine off, wait {}, and run: {}{}",
@@ -551,7 +451,7 @@ fn reset(s: &Snapshot) -> Step {
             if let Some(check) = s.checks.iter().find(|c| c.rule == Rule::LocalData)
                 && !check.passes()
             {
-                return stand(BlockedReason::LocalData, check.to_string());
+                return blocked(BlockedReason::LocalData, check.to_string());
             }
             Step::Send(Call::Reset {
                 wipe: answer.partitions.clone(),
@@ -584,7 +484,7 @@ fn etcd_cannot_start(answer: &Answer) -> bool {
 /// The machine does not answer before its reset was sent.
 fn gone_or_waiting(s: &Snapshot, why: &str) -> Step {
     if !s.dead {
-        return stand(
+        return blocked(
             BlockedReason::NodeUnreachable,
             format!(
                 "the machine cannot be wiped because its Talos API is unreachable ({why}). \
@@ -599,7 +499,7 @@ fn gone_or_waiting(s: &Snapshot, why: &str) -> Step {
             not_wiped: true,
         };
     }
-    stand(
+    blocked(
         BlockedReason::SkipResetNeeded,
         format!(
             "the machine is down and has not been wiped, so it could return with its old data and keys. \
@@ -647,7 +547,7 @@ fn last_leave(s: &Snapshot, etcd: &LiveEtcd, member_id: u64) -> Step {
     // The declared count was met when the machine first left.
     let check = live_etcd(etcd, target, 0);
     if !check.passes() {
-        return stand(
+        return blocked(
             check.reason.unwrap_or(BlockedReason::EtcdUnhealthy),
             check.to_string(),
         );

@@ -1,181 +1,97 @@
-//! The drain step of a removal, including the wait for volumes to detach.
-
-use std::time::Duration;
+//! Records the engine's drain step in the status of a removal.
 
 use futures::FutureExt as _;
-use ichor_api::TalosCluster;
+use ichor_api::TalosMachine;
 use ichor_api::conditions::{BlockedReason, REMOVAL, RemovalStep};
+use ichor_rules::text::count;
 use jiff::Timestamp;
 
-use super::execute::answering;
-use super::facts::{DrainFact, NodeFact, TargetFact};
-use super::observe::{Gathered, Key};
+use super::observe::Observed;
+use super::report::update_ready;
+use super::state::State;
 use super::waiting::drain_key;
-use crate::cluster::drain::{self, DrainLimits, DrainOutcome, DrainPass, DrainRequest};
+use crate::cluster::drain::{self, DrainPass};
+use crate::cluster::error::PassError;
+use crate::cluster::facts::{DrainFact, NodeFact, TargetFact};
+use crate::cluster::key::Key;
+use crate::cluster::node::own_namespace;
 use crate::cluster::probe::node_name;
-use crate::cluster::status::{begin, finish, moving, standing, write};
-use crate::engine::memory::Memory;
-use crate::engine::own_pods::{OwnPods, own_pods};
-use crate::engine::send::Pass;
-use crate::engine::{GatherError, Outcome, PassError};
+use crate::cluster::removal_status::{begin, finish, set_blocked, set_progressing};
+use crate::cluster::status::write;
+use crate::engine::Outcome;
+use crate::engine::drain::{Drain, DrainReport, Drained, limits};
+use crate::engine::procedure::Pass;
+use crate::engine::steps::Run;
 use crate::runtime::context::Context;
 use crate::runtime::failpoint;
 
-/// Makes drain passes for as long as pods go, and records where the drain stands.
+impl DrainReport for Observed {
+    const FAIL_POINT: &str = "after-cordon";
+
+    async fn report_drain(
+        &mut self,
+        ctx: &Context,
+        pass: &DrainPass,
+        detaching: Option<String>,
+    ) -> kube::Result<()> {
+        let generation = self.machine.metadata.generation;
+        self.machine = write(&ctx.client, &self.machine, |status| {
+            if detaching.is_none() {
+                finish(status, RemovalStep::Check);
+            }
+            begin(status, RemovalStep::Drain);
+            status.drain = Some(pass.status.clone());
+            let message = detaching.unwrap_or_else(|| progress(pass));
+            set_progressing(status, generation, RemovalStep::Drain, &message);
+            update_ready(status, generation, &self.snapshot);
+        })
+        .await?;
+        Ok(())
+    }
+}
+
 pub(super) async fn drain(
     ctx: &Context,
-    key: &Key,
-    memory: &mut Memory,
-    gathered: Gathered,
-) -> Result<Pass<Gathered>, PassError> {
-    let Some(client) = gathered.kubernetes.clone() else {
+    run: &mut Run<State>,
+    mut observed: Observed,
+) -> Result<Pass<Observed>, PassError> {
+    let Some(client) = observed.kubernetes.clone() else {
         let why = "the Node cannot be drained because the cluster's kubeconfig is unusable. Check the Secret in spec.kubernetes.credentialsSecretRef";
-        let outcome = blocked(ctx, memory, &gathered, None, why, Duration::ZERO).await?;
-        return Ok(outcome.into());
+        return blocked(ctx, run, &observed, None, why).await;
     };
-    let client = &client;
-    let name = match &gathered.snapshot.node {
-        NodeFact::Present { name, .. } => name.clone(),
-        // The decision has settled whose name that is. No kubelet runs what is bound to it in
-        // maintenance mode.
-        _ => match node_name(&gathered.machine, None) {
-            Some(name) if !matches!(gathered.snapshot.target, TargetFact::Maintenance { .. }) => {
-                name
-            }
-            _ => {
-                let machine = gathered.machine.clone();
-                return done(ctx, memory, gathered, &machine, None).await;
-            }
-        },
+    let (machine, cluster) = (&observed.machine, observed.cluster.as_ref());
+    let node = match (&observed.snapshot.node, &observed.snapshot.target) {
+        (NodeFact::Present { name, .. }, _) => Some(name.clone()),
+        // No kubelet runs in maintenance mode.
+        (_, TargetFact::Maintenance { .. }) => None,
+        // The decision has verified that this name is the machine's.
+        _ => node_name(machine, None),
     };
-    let looked = ctx.clock.now();
-    let began = *memory.drain_started.get_or_insert(looked);
-    let options = gathered
-        .cluster
-        .as_ref()
-        .map(|c| c.drain_options(&gathered.machine))
-        .unwrap_or_default();
-    let mut previous = gathered
-        .machine
-        .status
-        .as_ref()
-        .and_then(|s| s.drain.clone());
-    let mut machine = gathered.machine.clone();
-    // While pods go, pass follows pass without another look at everything else: the
-    // checks are made again before the leave anyway.
-    loop {
-        let Some(lock) = &memory.lock else {
-            return Ok(Outcome::Again.into());
-        };
-        let request = DrainRequest {
-            node: &name,
-            operation_uid: &key.uid,
-            options: &options,
-            dead: gathered.snapshot.dead,
-            agent_namespace: own_namespace(ctx, gathered.cluster.as_ref()),
-            previous: previous.as_ref(),
-            elapsed: ctx.clock.now().saturating_sub(began),
-            now: Timestamp::now(),
-            limits: limits(ctx),
-        };
-        let pass = drain::pass(lock, client, request).boxed().await?;
-        failpoint::hit("after-cordon");
-        match &pass.outcome {
-            DrainOutcome::Drained | DrainOutcome::NodeMissing => {
-                memory.drain = DrainFact::Open;
-                return volumes(ctx, memory, gathered, &machine, &name, client, Some(pass)).await;
+    let Some(node) = node else {
+        return done(ctx, run, observed, None).await;
+    };
+    let mut step = Drain {
+        client,
+        node,
+        operation_uid: &run.operation.uid,
+        options: cluster
+            .map(|c| c.drain_options(machine))
+            .unwrap_or_default(),
+        dead: observed.snapshot.dead,
+        agent_namespace: own_namespace(ctx, cluster),
+        previous: machine.status.as_ref().and_then(|s| s.drain.clone()),
+        state: &mut run.state.drain,
+    };
+    match step.run(ctx, &run.lock, &mut observed).await? {
+        Drained::Done(pass) => done(ctx, run, observed, Some(pass)).await,
+        Drained::Unfinished(outcome) => Ok(outcome.into()),
+        Drained::Blocked(pass, message) | Drained::AgentAlone(pass, message) => {
+            if matches!(run.state.drain.fact, DrainFact::TimedOut { .. }) {
+                let (machine, cluster) = (&observed.machine, observed.cluster.as_ref());
+                run.state.drain_key = Some(drain_key(machine, cluster, &pass.status.pods));
             }
-            DrainOutcome::Progressing => {
-                memory.drain = DrainFact::Open;
-                let generation = machine.metadata.generation;
-                machine = write(&ctx.client, &machine, |status| {
-                    finish(status, RemovalStep::Check);
-                    begin(status, RemovalStep::Drain);
-                    status.drain = Some(pass.status.clone());
-                    moving(status, generation, RemovalStep::Drain, &progress(&pass));
-                    answering(status, generation, &gathered.snapshot);
-                })
-                .await?;
-                previous = Some(pass.status.clone());
-                if ctx.stopping.is_cancelled()
-                    || memory
-                        .lock
-                        .as_ref()
-                        .is_some_and(ichor_lock::DisruptiveLock::is_lost)
-                {
-                    return Ok(Outcome::Again.into());
-                }
-                drain::settle(client, &name, &pass, &limits(ctx))
-                    .boxed()
-                    .await;
-                // Long drains look at everything again now and then: a person may have taken
-                // the removal back, or the node may have died.
-                if ctx.clock.now().saturating_sub(looked) > ctx.settings.retry {
-                    return Ok(Outcome::Again.into());
-                }
-            }
-            DrainOutcome::Blocked { message } | DrainOutcome::Refused { message } => {
-                let message = message.clone();
-                memory.drain = DrainFact::Blocked {
-                    message: message.clone(),
-                };
-                return blocked(ctx, memory, &gathered, Some(&pass), &message, pass.again)
-                    .await
-                    .map(Into::into);
-            }
-            DrainOutcome::TimedOut { message } => {
-                memory.drain = DrainFact::TimedOut {
-                    message: message.clone(),
-                };
-                memory.drain_key = Some(drain_key(
-                    &machine,
-                    gathered.cluster.as_ref(),
-                    &pass.status.pods,
-                ));
-                return blocked(ctx, memory, &gathered, Some(&pass), message, pass.again)
-                    .await
-                    .map(Into::into);
-            }
-            DrainOutcome::OnlyAgentPods { pods } => {
-                let message = match own_pods(ctx, client, memory, &name, pods).await? {
-                    OwnPods::Leaving => return Ok(Outcome::Again.into()),
-                    OwnPods::HandingOver => {
-                        memory.drain = DrainFact::Open;
-                        return Ok(Outcome::After(ctx.settings.retry).into());
-                    }
-                    OwnPods::Alone(message) => message,
-                };
-                memory.drain = DrainFact::Blocked {
-                    message: message.clone(),
-                };
-                let again = ctx.settings.drain_retry;
-                return blocked(ctx, memory, &gathered, Some(&pass), &message, again)
-                    .await
-                    .map(Into::into);
-            }
+            blocked(ctx, run, &observed, Some(&pass), &message).await
         }
-    }
-}
-
-/// Where the agent's own pods are, on this Node's cluster: nowhere on another one.
-pub(crate) fn own_namespace<'c>(ctx: &'c Context, cluster: Option<&TalosCluster>) -> &'c str {
-    let elsewhere = cluster.is_some_and(|c| {
-        c.spec
-            .kubernetes
-            .as_ref()
-            .is_some_and(|k| k.credentials_secret_ref.is_some())
-    });
-    if elsewhere {
-        ""
-    } else {
-        &ctx.instance.pod_namespace
-    }
-}
-
-pub(crate) fn limits(ctx: &Context) -> DrainLimits {
-    DrainLimits {
-        retry: ctx.settings.drain_retry,
-        ..DrainLimits::default()
     }
 }
 
@@ -183,7 +99,7 @@ fn progress(pass: &DrainPass) -> String {
     let counted = format!(
         "{} of {} evicted, {} remaining",
         pass.status.evicted,
-        ichor_rules::text::count(pass.status.total, "pod"),
+        count(pass.status.total, "pod"),
         pass.status.remaining
     );
     pass.came_back
@@ -191,24 +107,18 @@ fn progress(pass: &DrainPass) -> String {
         .fold(counted, |all, more| format!("{all}. {more}"))
 }
 
-/// One Event for an episode of blocking: it is named after the moment the removal came to
-/// stand, so that neither the next pass nor a restarted agent tells it again.
-async fn announce(
-    ctx: &Context,
-    memory: &mut Memory,
-    machine: &ichor_api::TalosMachine,
-    pass: &DrainPass,
-) {
+/// Records one Event per blocked period. It is named after the start, so a restart does not repeat it.
+async fn announce(ctx: &Context, run: &mut Run<State>, machine: &TalosMachine, pass: &DrainPass) {
     let Some(since) = machine.condition(REMOVAL).map(|c| c.last_transition_time.0) else {
         return;
     };
     let episode = since.to_string();
-    if memory.announced.as_ref() == Some(&episode) {
+    if run.state.announced.as_ref() == Some(&episode) {
         return;
     }
     let node = node_name(machine, None).unwrap_or_default();
     let note = drain::blocked_note(&node, &pass.status);
-    let told = drain::announce_blocked(
+    let recorded = drain::announce_blocked(
         &ctx.client,
         machine,
         &episode,
@@ -219,139 +129,54 @@ async fn announce(
     )
     .boxed()
     .await;
-    if let Err(error) = told {
+    if let Err(error) = recorded {
         tracing::warn!(error = %error, "failed to record an Event");
     }
-    memory.announced = Some(episode);
+    run.state.announced = Some(episode);
 }
 
+/// Reports a blocked drain, which keeps the lock.
 async fn blocked(
     ctx: &Context,
-    memory: &mut Memory,
-    gathered: &Gathered,
+    run: &mut Run<State>,
+    observed: &Observed,
     pass: Option<&DrainPass>,
     message: &str,
-    again: Duration,
-) -> Result<Outcome, PassError> {
-    let generation = gathered.machine.metadata.generation;
-    let drain = pass.map(|p| p.status.clone());
-    // On what stands there now: an earlier pass of this call may have written.
-    let current = ctx
-        .reader
-        .get::<ichor_api::TalosMachine>(
-            gathered
-                .machine
-                .metadata
-                .namespace
-                .as_deref()
-                .unwrap_or_default(),
-            gathered
-                .machine
-                .metadata
-                .name
-                .as_deref()
-                .unwrap_or_default(),
-        )
-        .await
-        .map_err(GatherError::from)?
-        .ok_or(GatherError::Gone)?;
-    let written = write(&ctx.client, &current, |status| {
+) -> Result<Pass<Observed>, PassError> {
+    let generation = observed.machine.metadata.generation;
+    let reason = BlockedReason::DrainFailed.as_str();
+    let key = Key::of(&observed.machine);
+    let current: Option<TalosMachine> = ctx.reader.get(&key.namespace, &key.name).await?;
+    let written = write(&ctx.client, &current.ok_or(PassError::Gone)?, |status| {
         finish(status, RemovalStep::Check);
         begin(status, RemovalStep::Drain);
-        if drain.is_some() {
-            status.drain = drain;
+        if let Some(pass) = pass {
+            status.drain = Some(pass.status.clone());
         }
-        standing(
-            status,
-            generation,
-            BlockedReason::DrainFailed.as_str(),
-            message,
-        );
-        answering(status, generation, &gathered.snapshot);
+        set_blocked(status, generation, reason, message);
+        update_ready(status, generation, &observed.snapshot);
     })
     .await?;
-    if let Some(pass) = pass
-        && matches!(memory.drain, DrainFact::Blocked { .. })
-    {
-        announce(ctx, memory, &written, pass).await;
+    let is_retrying = matches!(run.state.drain.fact, DrainFact::Blocked { .. });
+    if let Some(pass) = pass.filter(|_| is_retrying) {
+        announce(ctx, run, &written, pass).await;
     }
-    ctx.metrics.standing(BlockedReason::DrainFailed.as_str());
-    if memory.lock.is_some()
-        && gathered.snapshot.urgent_waiter.is_some()
-        && matches!(memory.drain, DrainFact::Blocked { .. })
-    {
+    ctx.metrics.count_blocked(reason);
+    if is_retrying && run.lock.holder().is_some() && observed.snapshot.urgent_waiter.is_some() {
         // The next pass yields.
-        return Ok(Outcome::Again);
-    }
-    Ok(Outcome::After(if again.is_zero() {
-        ctx.settings.drain_retry
-    } else {
-        again
-    }))
-}
-
-async fn volumes(
-    ctx: &Context,
-    memory: &mut Memory,
-    gathered: Gathered,
-    machine: &ichor_api::TalosMachine,
-    name: &str,
-    client: &kube::Client,
-    pass: Option<DrainPass>,
-) -> Result<Pass<Gathered>, PassError> {
-    let since = *memory.volumes_since.get_or_insert_with(|| ctx.clock.now());
-    let attached = if gathered.snapshot.dead {
-        Vec::new()
-    } else {
-        let options = gathered
-            .cluster
-            .as_ref()
-            .map(|c| c.drain_options(machine))
-            .unwrap_or_default();
-        drain::volume_attachments(client, name, &options, &limits(ctx)).await?
-    };
-    let waited = ctx.clock.now().saturating_sub(since);
-    if !attached.is_empty() && waited < ctx.settings.volume_wait {
-        let generation = machine.metadata.generation;
-        write(&ctx.client, machine, |status| {
-            begin(status, RemovalStep::Drain);
-            if let Some(pass) = &pass {
-                status.drain = Some(pass.status.clone());
-            }
-            moving(
-                status,
-                generation,
-                RemovalStep::Drain,
-                &format!(
-                    "all pods are evicted; waiting for these volumes to detach: {}",
-                    attached.join(", ")
-                ),
-            );
-            answering(status, generation, &gathered.snapshot);
-        })
-        .await?;
-        // Ever more rarely: each look is two reads, and detaching takes its time.
-        let pause = (waited / 2).clamp(Duration::from_secs(1), Duration::from_secs(10));
-        tokio::time::sleep(pause.min(ctx.settings.volume_wait)).await;
         return Ok(Outcome::Again.into());
     }
-    if !attached.is_empty() {
-        tracing::warn!(
-            node = name,
-            volumes = attached.join(", "),
-            "timed out waiting for volumes to detach; continuing the removal"
-        );
-    }
-    done(ctx, memory, gathered, machine, pass).await
+    Ok(Outcome::After(pass.map_or(ctx.settings.drain_retry, |pass| pass.again)).into())
 }
 
 async fn done(
     ctx: &Context,
-    memory: &mut Memory,
-    gathered: Gathered,
-    machine: &ichor_api::TalosMachine,
+    run: &mut Run<State>,
+    observed: Observed,
+
     pass: Option<DrainPass>,
-) -> Result<Pass<Gathered>, PassError> {
+) -> Result<Pass<Observed>, PassError> {
+    let machine = &observed.machine;
     let generation = machine.metadata.generation;
     let next = if machine.is_control_plane() {
         RemovalStep::LeaveEtcd
@@ -365,15 +190,15 @@ async fn done(
         if let Some(pass) = pass {
             status.drain = Some(pass.status);
         }
-        moving(status, generation, next, "the Node is drained");
+        set_progressing(status, generation, next, "the Node is drained");
     })
     .await?;
-    memory.volumes_since = None;
+    run.state.drain.volumes_since = None;
     failpoint::hit("after-drain");
-    let began = memory.drain_started.unwrap_or_default();
+    let began = run.state.drain.started.unwrap_or_default();
     if ctx.clock.now().saturating_sub(began) > ctx.settings.retry {
         return Ok(Outcome::Again.into());
     }
-    // What was read before so short a drain still tells what comes next, and that looks again.
-    Ok(Pass::Continue(Box::new(gathered.with_machine(written))))
+    // After a short drain, the observation is recent enough to choose the next step.
+    Ok(Pass::Continue(Box::new(observed.with_machine(written))))
 }

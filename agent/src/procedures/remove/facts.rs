@@ -9,7 +9,7 @@ use ichor_rules::Check;
 use ichor_rules::etcd::LiveEtcd;
 
 use crate::cluster::commands;
-pub use crate::cluster::facts::{Answer, DrainFact, IntentCall, IntentFacts, NodeFact, TargetFact};
+pub use crate::cluster::facts::{Answer, DrainFact, IntentFacts, NodeFact, TargetFact};
 
 /// The machine as its object stands.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -133,17 +133,6 @@ pub enum Call {
     },
 }
 
-impl Call {
-    /// The word in `status.intent.step`.
-    pub fn word(&self) -> &'static str {
-        match self {
-            Self::LeaveEtcd { .. } => "LeaveEtcd",
-            Self::RemoveMember { .. } => "RemoveMember",
-            Self::Reset { .. } => "Reset",
-        }
-    }
-}
-
 /// How long things have been so, on this process's clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Waits {
@@ -203,4 +192,36 @@ pub struct Snapshot {
     pub waits: Waits,
     /// What the waits are held against.
     pub limits: Limits,
+}
+
+pub(super) fn is_teardown(s: &Snapshot) -> bool {
+    matches!(s.governing, ClusterState::TeardownReset { .. })
+}
+
+/// Whether the recorded installation of Talos answers.
+pub(super) fn same_node(s: &Snapshot, answer: &Answer) -> bool {
+    let recorded = s.machine.identity.node_id.as_ref();
+    recorded.is_none_or(|id| *id == answer.node_id)
+}
+
+/// Whether the recorded machine answers.
+pub(super) fn same_machine(s: &Snapshot, answer: &Answer) -> bool {
+    is_recorded(s, Some(answer.hardware_uuid.as_str()))
+}
+
+/// Whether `uuid` is the recorded one.
+pub(super) fn is_recorded(s: &Snapshot, uuid: Option<&str>) -> bool {
+    uuid.is_some() && s.machine.identity.hardware_uuid.as_deref() == uuid
+}
+
+/// Whether the machine is still in the boot that the intent names. Otherwise, the outcome would be
+/// judged by a boot that never received the call.
+pub fn same_boot(intended: &TargetFact, now: &TargetFact) -> bool {
+    match (intended, now) {
+        (TargetFact::Answers(intended), TargetFact::Answers(now)) => {
+            (&intended.node_id, &intended.boot_id) == (&now.node_id, &now.boot_id)
+        }
+        // Whether it answers at all is the decision's business.
+        _ => true,
+    }
 }

@@ -5,9 +5,11 @@ use ichor_api::machine::MachineIdentity;
 use ichor_api::names;
 use ichor_rules::etcd::LiveEtcd;
 
-use super::decide::{Step, is_teardown, stand};
-use super::facts::{Answer, NodeFact, Snapshot, TargetFact};
+use super::facts::{
+    Answer, NodeFact, Snapshot, TargetFact, is_recorded, is_teardown, same_machine, same_node,
+};
 use super::members::{listed_members, own_member};
+use super::step::{Step, blocked};
 use crate::cluster::commands::talosctl;
 use crate::cluster::owner::uuid_override;
 
@@ -33,7 +35,7 @@ pub(super) fn acted_on(s: &Snapshot) -> MachineIdentity {
 
 pub(super) fn owned(s: &Snapshot) -> Option<Step> {
     let other = s.owner.as_ref()?;
-    Some(stand(
+    Some(blocked(
         BlockedReason::DuplicateMachine,
         format!(
             "TalosMachine {other} manages the same machine or Node, so Ichor will not drain or wipe it. To cancel the removal: {}",
@@ -63,7 +65,7 @@ pub(super) fn unidentified(s: &Snapshot) -> Step {
             not_wiped: true,
         };
     }
-    stand(
+    blocked(
         BlockedReason::NoHardwareUUID,
         format!(
             "the machine has no hardware UUID, which Ichor needs to confirm the wipe. \
@@ -85,7 +87,7 @@ pub(super) fn identity(s: &Snapshot) -> Option<Step> {
             }
             // In a teardown nothing can be taken back: the reset says what to do then.
             if !same_node(s, answer) && !is_teardown(s) {
-                return Some(stand(
+                return Some(blocked(
                     BlockedReason::Reinstalled,
                     format!(
                         "the machine was reinstalled after its removal was requested: its Talos node ID is {}, expected {}. \
@@ -97,7 +99,7 @@ pub(super) fn identity(s: &Snapshot) -> Option<Step> {
                 ));
             }
             if !role_matches(s, answer) {
-                return Some(stand(
+                return Some(blocked(
                     BlockedReason::RoleMismatch,
                     format!(
                         "Talos reports machine type {}, but spec.role is {}. The TalosMachine must be recreated with the correct role. First cancel the removal: {}",
@@ -124,7 +126,7 @@ fn not_itself(s: &Snapshot, hardware_uuid: Option<&str>) -> Option<Step> {
     match &s.node {
         NodeFact::Present {
             name, ready: true, ..
-        } => Some(stand(
+        } => Some(blocked(
             BlockedReason::IdentityMismatch,
             format!(
                 "the machine at {} is in maintenance mode, but Node {name} is still Ready. \
@@ -145,24 +147,8 @@ pub(super) fn in_maintenance(s: &Snapshot, hardware_uuid: Option<&str>) -> Step 
     })
 }
 
-/// Whether the recorded installation of Talos answers.
-pub(super) fn same_node(s: &Snapshot, answer: &Answer) -> bool {
-    let recorded = s.machine.identity.node_id.as_ref();
-    recorded.is_none_or(|id| *id == answer.node_id)
-}
-
-/// Whether the recorded machine answers.
-pub(super) fn same_machine(s: &Snapshot, answer: &Answer) -> bool {
-    is_recorded(s, Some(answer.hardware_uuid.as_str()))
-}
-
-/// Whether `uuid` is the recorded one.
-pub(super) fn is_recorded(s: &Snapshot, uuid: Option<&str>) -> bool {
-    uuid.is_some() && s.machine.identity.hardware_uuid.as_deref() == uuid
-}
-
 pub(super) fn another_machine(s: &Snapshot, uuid: Option<&str>) -> Step {
-    stand(
+    blocked(
         BlockedReason::IdentityMismatch,
         format!(
             "a different machine responds at spec.address: its hardware UUID is {}, expected {}. Correct spec.address",
@@ -182,8 +168,5 @@ fn role_matches(s: &Snapshot, answer: &Answer) -> bool {
 }
 
 pub(super) fn boot_id(s: &Snapshot) -> Option<String> {
-    match &s.target {
-        TargetFact::Answers(answer) => Some(answer.boot_id.clone()),
-        _ => None,
-    }
+    Some(s.target.answer()?.boot_id.clone())
 }

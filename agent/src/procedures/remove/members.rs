@@ -4,9 +4,8 @@ use ichor_api::conditions::BlockedReason;
 use ichor_api::names;
 use ichor_rules::etcd::{ListedMember, LiveEtcd, Members, Target, live_etcd};
 
-use super::decide::{Step, stand};
-use super::facts::{Snapshot, TargetFact};
-use super::identity::{same_machine, same_node};
+use super::facts::{Snapshot, TargetFact, same_machine, same_node};
+use super::step::{Step, blocked};
 
 /// The list, or why nothing can be done without one.
 pub(super) fn listed_members(s: &Snapshot) -> Result<&Members, Step> {
@@ -22,12 +21,12 @@ pub(super) fn listed_members(s: &Snapshot) -> Result<&Members, Step> {
                 },
                 0,
             );
-            Err(stand(
+            Err(blocked(
                 check.reason.unwrap_or(BlockedReason::EtcdUnreachable),
                 check.to_string(),
             ))
         }
-        None => Err(stand(
+        None => Err(blocked(
             BlockedReason::EtcdUnreachable,
             "cannot query etcd because the Talos credentials are unusable. Put a valid talosconfig in the Secret named by spec.talos.credentialsSecretRef",
         )),
@@ -85,7 +84,7 @@ pub(super) fn joined_again(s: &Snapshot, members: &Members, member: &ListedMembe
             member_id: member.id,
         };
     }
-    stand(
+    blocked(
         BlockedReason::IdentityMismatch,
         format!(
             "etcd member {member} has this machine's name or address, but not its recorded member ID ({}){}. \

@@ -1,28 +1,44 @@
 //! Removes a machine: drains its Node, removes its etcd member, wipes it and deletes the Node.
+//!
+//! The decision is public for the model checker.
 
-pub(crate) mod checks;
+mod assess;
+mod checks;
 mod data;
 pub mod decide;
-pub mod drain;
-pub mod execute;
+mod drain;
+mod execute;
 pub mod facts;
 mod identity;
 #[cfg(feature = "lying-etcd-rule")]
 mod lie;
 mod members;
-pub mod observe;
-pub mod send;
+mod observe;
+mod report;
+mod send;
 mod settle;
+mod state;
+pub mod step;
 #[cfg(test)]
 mod tests;
-pub(crate) mod waiting;
+mod waiting;
 
-pub use observe::Key;
-
-use crate::engine::{Outcome, PassError, send};
+use self::execute::Removal;
+use crate::cluster::error::PassError;
+use crate::cluster::key::Key;
+use crate::engine::Outcome;
+use crate::engine::procedure::drive;
+use crate::engine::steps::Run;
 use crate::runtime::context::Context;
 
-/// Runs passes of one machine's removal until it has to wait for something.
-pub async fn run(ctx: &Context, key: &Key) -> Result<Outcome, PassError> {
-    send::run(ctx, &send::Removal(key)).await
+/// Runs the removal until it ends or has to wait.
+pub(crate) async fn run(ctx: &Context, key: &Key) -> Result<Outcome, PassError> {
+    let mut run = Run::open(ctx, key.operation(Key::REMOVAL), &key.cluster).await;
+    let outcome = drive(ctx, &Removal(key), &mut run).await?;
+    if outcome != Outcome::Gone {
+        return Ok(outcome);
+    }
+    // After a forced deletion, the cluster controller records the Lease's notes and releases the lock.
+    ctx.wake_cluster(&key.namespace, &key.cluster);
+    Ok(Outcome::After(ctx.settings.retry))
 }

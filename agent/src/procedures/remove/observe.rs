@@ -3,9 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ichor_api::conditions::RemovalStep;
-use ichor_api::{TalosCluster, TalosMachine, names};
-use ichor_rules::belonging::{Belonging, belonging};
+use ichor_api::conditions::{IntentStep, RemovalStep};
+use ichor_api::{TalosCluster, TalosMachine};
 use ichor_rules::etcd::nobody_else_leaves;
 use ichor_rules::reader::{FreshMachines, ReadError};
 use ichor_rules::taken_back::with_taken_back;
@@ -14,48 +13,44 @@ use ichor_talos::config::TalosConfig;
 use k8s_openapi::api::core::v1::Namespace;
 use kube::Client;
 
+use super::assess::{Scope, cluster_state, counts_towards_hold, machine_facts};
 use super::checks::checks;
 use super::data;
-use super::facts::{
-    ClusterState, Consent, DrainFact, IntentCall, Limits, MachineFacts, NodeFact, Snapshot,
-    TargetFact, Waits,
-};
+use super::facts::{ClusterState, DrainFact, Limits, MachineFacts, NodeFact, Snapshot, TargetFact};
 use super::identity::acted_on;
+use super::state::State;
 use super::waiting::{drain_moved, urgent_waiter};
+use crate::cluster::error::PassError;
+use crate::cluster::etcd::{self, ever_listed};
+use crate::cluster::facts::IntentFacts;
 use crate::cluster::join_config::rejoin;
+use crate::cluster::key::Key;
+use crate::cluster::owner;
 use crate::cluster::peers::leaving;
-use crate::cluster::probe::{complete, look, node_fact};
-use crate::cluster::{etcd, owner};
-use crate::engine::intent::intent_facts;
-use crate::engine::memory::{Lasting, Memory};
-use crate::engine::{GatherError, elapsed};
+use crate::cluster::probe::{complete, look, read_node};
+use crate::engine::steps::Run;
 use crate::runtime::context::Context;
+use crate::runtime::time::elapsed;
 
-/// One pass' facts, and what the performer needs to act on them.
-pub struct Gathered {
-    /// What is decided by.
+/// The facts for one decision, and the objects and connections to act on.
+pub struct Observed {
     pub snapshot: Snapshot,
-    /// The machine as just read.
     pub machine: TalosMachine,
-    /// Its cluster as just read.
     pub cluster: Option<TalosCluster>,
-    /// All machines of the cluster, as just read.
     pub machines: FreshMachines,
-    /// The Talos credentials, where they can be used.
     pub config: Option<Arc<TalosConfig>>,
-    /// The connection over which the machine was looked at: what is sent over it reaches that very
-    /// machine, though its address may lead to another one by now.
+    /// The probed connection. It reaches the same machine even if the address has moved.
     pub talos: Option<TalosClient>,
-    /// The cluster whose Node this machine is.
+    /// A client for the cluster of the machine's Node.
     pub kubernetes: Option<Client>,
-    /// After how long the machine counts as dead, where it is silent and its Node is down.
+    /// The time until the machine counts as dead, if its Talos API and its Node are down.
     pub dead_in: Option<Duration>,
     /// Whether a rule blocks the removal, so that the time counts towards the hold.
     pub is_refused: bool,
 }
 
-impl Gathered {
-    /// The same facts, with the machine as this pass has just left it.
+impl Observed {
+    /// Replaces the machine after a status write.
     #[must_use]
     pub fn with_machine(mut self, machine: TalosMachine) -> Self {
         self.snapshot.machine = machine_facts(&machine);
@@ -64,58 +59,14 @@ impl Gathered {
     }
 }
 
-/// Which machine is looked at.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Key {
-    /// Namespace.
-    pub namespace: String,
-    /// Name.
-    pub name: String,
-    /// UID.
-    pub uid: String,
-    /// Name of its cluster; immutable.
-    pub cluster: String,
-}
-
-impl Key {
-    /// The key of `machine`.
-    pub fn of(machine: &TalosMachine) -> Self {
-        Self {
-            namespace: machine.metadata.namespace.clone().unwrap_or_default(),
-            name: machine.metadata.name.clone().unwrap_or_default(),
-            uid: machine.metadata.uid.clone().unwrap_or_default(),
-            cluster: machine.spec.cluster_ref.name.clone(),
-        }
-    }
-
-    /// The operation that the machine's removal is, in the lock's words.
-    pub fn operation(&self) -> ichor_lock::Operation {
-        ichor_lock::Operation {
-            kind: "TalosMachine".into(),
-            namespace: self.namespace.clone(),
-            name: self.name.clone(),
-            uid: self.uid.clone(),
-            purpose: "removal".into(),
-        }
-    }
-}
-
-/// Reads everything for one pass.
-pub async fn gather(
+pub(super) async fn observe(
     ctx: &Context,
     key: &Key,
-    memory: &mut Memory,
-) -> Result<Gathered, GatherError> {
+    run: &mut Run<State>,
+) -> Result<Observed, PassError> {
     let machines = ctx.reader.machines_of(&key.namespace, &key.cluster).await?;
-    let machine = machines
-        .iter()
-        .find(|m| m.metadata.uid.as_deref() == Some(key.uid.as_str()))
-        .cloned()
-        .ok_or(GatherError::Gone)?;
-    let cluster = ctx
-        .reader
-        .get::<TalosCluster>(&key.namespace, &key.cluster)
-        .await?;
+    let machine = key.find(&machines).ok_or(PassError::Gone)?;
+    let cluster = key.read_cluster(ctx).await?;
     let facts = machine_facts(&machine);
     let governing = governing(ctx, key, &machine, cluster.as_ref(), &machines, &facts).await?;
     let now = ctx.clock.now();
@@ -132,81 +83,44 @@ pub async fn gather(
         None => Ok(ctx.client.clone()),
     };
 
-    let talked_to = facts.identity.node_id.is_some();
-    let after_drain =
-        facts.did(RemovalStep::Drain) || matches!(governing, ClusterState::TeardownReset { .. });
-    let asks_etcd = !matches!(
-        governing,
-        ClusterState::NamespaceTerminating | ClusterState::Missing | ClusterState::Replaced { .. }
-    ) && (facts.is_control_plane() || after_drain)
-        // A cancellation asks nobody, unless it comes too late.
-        && (!facts.consent.cancel || has_begun_for_good(&machine));
-    let known = match &cluster {
-        Some(cluster) => with_taken_back(cluster, &machines),
-        None => machines.to_vec(),
-    };
-    let leaves = asks_etcd
-        && governing == ClusterState::Cluster
-        && facts.is_control_plane()
-        && !facts.did(RemovalStep::LeaveEtcd);
-    let ((target, talos), observation, kept, leaving) = tokio::join!(
-        async {
-            // A control plane that was never seen and runs has a member that stays.
-            if talked_to || facts.is_control_plane() {
-                look(
-                    ctx,
-                    &machine,
-                    config.as_deref(),
-                    credentials_error.as_ref(),
-                    after_drain,
-                )
-                .await
-            } else {
-                let why = "the agent has never reached the machine".into();
-                (TargetFact::Silent { why }, None)
-            }
-        },
-        async {
-            match (&config, asks_etcd) {
-                (Some(config), true) => Some(
-                    etcd::observe(
-                        config,
-                        &known,
-                        ever_listed(cluster.as_ref()),
-                        Some(&key.name),
-                        ctx.settings.etcd_deadline,
-                    )
-                    .await,
-                ),
-                _ => None,
-            }
-        },
-        data::seen(
-            kubernetes.as_ref().ok(),
-            &machine,
-            &facts,
-            &governing,
-            memory.holds_lock(),
-        ),
-        async {
-            match (&kubernetes, &config) {
-                (Ok(client), Some(config)) if leaves => {
-                    leaving(ctx, client, config, &machines, &key.name).await
-                }
-                (Err(error), _) if leaves => vec![format!("their Nodes cannot be read ({error})")],
-                _ => Vec::new(),
-            }
+    let was_reached = facts.identity.node_id.is_some();
+    let scope = Scope::of(&machine, &facts, &governing);
+    let probe = async {
+        // A control plane is probed even if it was never reached: if it runs, its member must stay.
+        if !was_reached && !facts.is_control_plane() {
+            let why = "the agent has never reached the machine".into();
+            return (TargetFact::Silent { why }, None);
         }
-    );
+        let error = credentials_error.as_ref();
+        look(ctx, &machine, config.as_deref(), error, scope.in_depth).await
+    };
+    let members = async {
+        let config = config.as_ref().filter(|_| scope.etcd)?;
+        let known = with_taken_back(cluster.as_ref()?, &machines);
+        let listed = ever_listed(cluster.as_ref());
+        Some(etcd::observe(ctx, config, &known, listed, Some(&key.name)).await)
+    };
+    let client = kubernetes.as_ref().ok();
+    let local_data = data::seen(client, &machine, &facts, &governing, run.lock.is_held());
+    let peers = async {
+        match (&kubernetes, &config) {
+            (Ok(client), Some(config)) if scope.peers => {
+                leaving(ctx, client, config, &machines, &key.name).await
+            }
+            (Err(error), _) if scope.peers => vec![format!("their Nodes cannot be read ({error})")],
+            _ => Vec::new(),
+        }
+    };
+    let ((target, talos), mut observation, kept, leaving) =
+        tokio::join!(probe, members, local_data, peers);
     let kept = kept?;
     let now_after = ctx.clock.now();
-    let mut observation = observation;
     let cluster_uid = cluster
         .as_ref()
         .and_then(|c| c.metadata.uid.clone())
         .unwrap_or_default();
     if let Some(observation) = &mut observation {
-        ctx.etcd.note(&cluster_uid, observation, now_after).await;
+        etcd::note(ctx, &cluster_uid, observation).await;
         #[cfg(feature = "lying-etcd-rule")]
         super::lie::about(observation);
     }
@@ -223,36 +137,20 @@ pub async fn gather(
         || facts.did(RemovalStep::Confirm);
     let node = match &kubernetes {
         Ok(_) if !needed => NodeFact::NotAsked,
-        Ok(client) => node_fact(client, &machine, &target).await,
-        Err(error) => NodeFact::Unknown {
-            why: error.to_string(),
-        },
+        client => read_node(client, &machine, &target).await,
     };
     let node_down = match &node {
         NodeFact::Present { ready, .. } => Some(!ready),
         NodeFact::Missing { .. } => Some(true),
         NodeFact::NotAsked | NodeFact::Unknown { .. } => None,
     };
-    let silent = talked_to.then_some(matches!(target, TargetFact::Silent { .. }));
+    let silent = was_reached.then_some(matches!(target, TargetFact::Silent { .. }));
     let dead_in = ctx.note_down(&key.uid, node_down, silent);
     let dead = dead_in == Some(Duration::ZERO);
 
-    let intent = intent_facts(ctx, &machine, memory, now).await?;
-    let resetting = intent.as_ref().is_some_and(|i| i.call == IntentCall::Reset);
-    let still_running = memory.lasting.note(
-        &Lasting::StillRunning,
-        resetting && matches!(&target, TargetFact::Answers(a) if a.running),
-        now_after,
-    );
-    let silent_since_reset = memory.lasting.note(
-        &Lasting::SilentSinceReset,
-        resetting
-            && !matches!(
-                &target,
-                TargetFact::Answers(_) | TargetFact::Maintenance { .. }
-            ),
-        now_after,
-    );
+    let intent = observe_intent(ctx, run, &machine, now).await?;
+    let resetting = intent.as_ref().is_some_and(|i| i.call == IntentStep::Reset);
+    let mut waits = run.state.note_probe(resetting, &target, now_after);
 
     let mut checks = match (&governing, &cluster) {
         (ClusterState::Cluster, Some(cluster)) => {
@@ -263,16 +161,16 @@ pub async fn gather(
                 &machines,
                 cluster,
                 observation.as_ref(),
-                memory.holds_lock(),
+                run.lock.is_held(),
             )
             .await?
         }
         _ => Vec::new(),
     };
-    // One that is no healthy voter goes however the others are: that is how the cluster heals.
+    // An unhealthy member may leave regardless of its peers, because that repairs the cluster.
     let members = observation.as_ref().and_then(|o| o.members());
     let mut members = members.into_iter().flat_map(|members| &members.all);
-    if leaves && members.any(|m| m.machine.as_ref() == Some(&key.name) && m.healthy_voter()) {
+    if scope.peers && members.any(|m| m.machine.as_ref() == Some(&key.name) && m.healthy_voter()) {
         checks.push(nobody_else_leaves(&key.name, &leaving));
     }
     if let (ClusterState::Cluster, Some(cluster), TargetFact::Answers(_)) =
@@ -284,24 +182,22 @@ pub async fn gather(
     if !dead && !matches!(target, TargetFact::Maintenance { .. }) {
         checks.extend(kept.map(|kept| data::check(&machine, &kept)));
     }
-    // Time on hold does not count: the limit starts again when the hold is released.
-    let is_held = facts.hold.is_some() && facts.hold != facts.consent.continue_token;
-    let is_refused = !is_held && checks.iter().any(|c| !c.passes());
+    let is_refused = counts_towards_hold(&facts, &checks);
     let removal = machine.status.as_ref().and_then(|s| s.removal.as_ref());
     let refused = removal.and_then(|r| r.blocked_since.as_ref()).map(elapsed);
-    let refused = refused.filter(|_| !data::defers_hold(&machine, &checks));
-    if matches!(memory.drain, DrainFact::TimedOut { .. })
-        && drain_moved(kubernetes.as_ref().ok(), &machine, cluster.as_ref(), memory).await
+    waits.refused = refused.filter(|_| !data::defers_hold(&machine, &checks));
+    let timed_out = run.state.drain_key.as_deref();
+    if matches!(run.state.drain.fact, DrainFact::TimedOut { .. })
+        && drain_moved(client, &machine, cluster.as_ref(), timed_out).await
     {
-        memory.drain = DrainFact::Open;
-        memory.drain_started = None;
+        run.state.drain.restart();
     }
     let urgent_waiter =
         urgent_waiter(ctx, &machine, &machines, cluster.as_ref(), &cluster_uid).await;
     let mut snapshot = Snapshot {
         machine: facts,
         governing,
-        lock_held: memory.holds_lock(),
+        lock_held: run.lock.is_held(),
         node,
         target,
         dead,
@@ -309,14 +205,10 @@ pub async fn gather(
         etcd: observation.map(|o| o.live),
         checks,
         intent,
-        drain: memory.drain.clone(),
+        drain: run.state.drain.fact.clone(),
         urgent_waiter,
-        forfeit_tried: memory.forfeit_tried,
-        waits: Waits {
-            still_running,
-            silent: silent_since_reset,
-            refused,
-        },
+        forfeit_tried: run.state.forfeit_tried,
+        waits,
         limits: Limits {
             reset_not_started: ctx.settings.reset_not_started,
             wipe_wait: ctx.settings.wipe_wait,
@@ -326,12 +218,12 @@ pub async fn gather(
         },
     };
     let acted_on = acted_on(&snapshot);
-    if !memory.holds_lock() || memory.contested || owner::is_doubtful(ctx, &machine, &acted_on) {
+    if !run.lock.is_held() || run.state.contested || owner::is_doubtful(ctx, &machine, &acted_on) {
         let owner = owner::read(ctx, &machine, &acted_on).await?;
-        memory.contested = owner.is_some();
+        run.state.contested = owner.is_some();
         snapshot.owner = owner.map(|owner| owner.name);
     }
-    Ok(Gathered {
+    Ok(Observed {
         snapshot,
         machine,
         cluster,
@@ -344,78 +236,6 @@ pub async fn gather(
     })
 }
 
-/// Whether the removal is past its leave, or has an intent that is to be settled first.
-pub fn has_begun_for_good(machine: &TalosMachine) -> bool {
-    machine.is_past_leave() || machine.status.as_ref().is_some_and(|s| s.intent.is_some())
-}
-
-/// Whether members of this cluster's etcd were ever recorded.
-pub fn ever_listed(cluster: Option<&TalosCluster>) -> bool {
-    cluster
-        .and_then(|c| c.status.as_ref())
-        .and_then(|s| s.etcd.as_ref())
-        .is_some_and(|etcd| !etcd.members.is_empty())
-}
-
-pub(crate) fn machine_facts(machine: &TalosMachine) -> MachineFacts {
-    let removal = machine
-        .status
-        .as_ref()
-        .and_then(|s| s.removal.clone())
-        .unwrap_or_default();
-    let mut identity = machine.identity();
-    if let Some(assigned) = ichor_rules::owners::assigned_member_id(machine) {
-        identity.etcd_member_id = Some(names::format_etcd_id(assigned));
-    }
-    if machine.is_control_plane() && identity.etcd_peer_urls.is_empty() {
-        // It was never seen as a member: one that listens at its address is its own.
-        identity.etcd_peer_urls = peer_urls_at(&machine.spec.address);
-    }
-    MachineFacts {
-        name: machine.metadata.name.clone().unwrap_or_default(),
-        namespace: machine.metadata.namespace.clone().unwrap_or_default(),
-        address: machine.spec.address.clone(),
-        role: machine.spec.role,
-        identity,
-        consent: Consent {
-            allow_delete: machine.consents(names::ALLOW_DELETE),
-            cancel: machine.consents(names::CANCEL_REMOVAL),
-            skip_reset: machine.consents(names::SKIP_RESET),
-            accept_rejoin: machine.consents(names::ACCEPT_REJOIN),
-            continue_token: machine
-                .annotation(names::CONTINUE_REMOVAL)
-                .map(str::to_owned),
-        },
-        done: removal
-            .steps
-            .iter()
-            .filter(|s| s.finished_at.is_some())
-            .filter_map(|s| RemovalStep::parse(&s.name))
-            .collect(),
-        leave_boot_id: removal.leave_boot_id,
-        leave_by_id: removal.leave_by_id,
-        hold: removal.hold,
-        not_wiped: removal.not_wiped,
-        confirmed: removal.confirmed,
-    }
-}
-
-/// Peer URLs that a member at `address` (`host[:port]`) has by default.
-fn peer_urls_at(address: &str) -> Vec<String> {
-    let Ok(address) = ichor_talos::address::NodeAddress::parse(address) else {
-        return Vec::new();
-    };
-    let host = if address.host.contains(':') {
-        format!("[{}]", address.host)
-    } else {
-        address.host
-    };
-    ["https", "http"]
-        .iter()
-        .map(|scheme| format!("{scheme}://{host}:2380"))
-        .collect()
-}
-
 async fn governing(
     ctx: &Context,
     key: &Key,
@@ -424,37 +244,29 @@ async fn governing(
     machines: &[TalosMachine],
     facts: &MachineFacts,
 ) -> Result<ClusterState, ReadError> {
-    let odd = cluster.is_none_or(TalosCluster::is_being_deleted) || !facts.consent.allow_delete;
-    if odd {
+    let may_be_terminating =
+        cluster.is_none_or(TalosCluster::is_being_deleted) || !facts.consent.allow_delete;
+    if may_be_terminating {
         let namespace = ctx.reader.get_cluster::<Namespace>(&key.namespace).await?;
         if namespace.is_none_or(|n| n.metadata.deletion_timestamp.is_some()) {
             return Ok(ClusterState::NamespaceTerminating);
         }
     }
-    let Some(cluster) = cluster else {
-        return Ok(ClusterState::Missing);
-    };
-    match belonging(machine, Some(cluster)) {
-        Belonging::Missing => return Ok(ClusterState::Missing),
-        Belonging::Replaced { uid } => return Ok(ClusterState::Replaced { uid }),
-        // A machine that recorded no cluster yet was never seen: the teardown deleted its
-        // object with the others, and there is nobody to ask the rules for.
-        Belonging::Governed | Belonging::TearingDown => {}
-    }
-    if !cluster.is_torn_down() {
-        return Ok(ClusterState::Cluster);
-    }
-    let teardown = cluster.status.as_ref().and_then(|s| s.teardown.as_ref());
-    let policy = teardown.map_or(cluster.spec.deletion_policy, |t| t.policy);
-    Ok(match policy {
-        ichor_api::cluster::DeletionPolicy::Orphan => ClusterState::TeardownOrphan {
-            may_finish: teardown.is_none_or(|t| t.may_finish),
-        },
-        ichor_api::cluster::DeletionPolicy::Reset => ClusterState::TeardownReset {
-            turn: !facts.is_control_plane()
-                || !machines
-                    .iter()
-                    .any(|m| !m.is_control_plane() && m.has_finalizer()),
-        },
-    })
+    Ok(cluster_state(machine, cluster, machines))
+}
+
+/// Evaluates the intent, adding what this process saw of a reset.
+pub(super) async fn observe_intent(
+    ctx: &Context,
+    run: &mut Run<State>,
+    machine: &TalosMachine,
+    now: Duration,
+) -> Result<Option<IntentFacts>, ReadError> {
+    let key = machine.intent().map(crate::engine::intent::intent_key);
+    let facts = run.intents.observe(ctx, machine, now).await?;
+    Ok(facts.map(|facts| IntentFacts {
+        locked: run.state.locked_out == key,
+        seen_stopping: facts.seen_stopping || run.state.seen_stopping == key,
+        ..facts
+    }))
 }

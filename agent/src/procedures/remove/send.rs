@@ -1,156 +1,110 @@
-//! Connects removals to the engine, and makes their Talos calls: leaving etcd and resetting.
+//! The Talos calls of a removal: leaving etcd and resetting.
 
 use std::time::Duration;
 
-use ichor_api::conditions::{BlockedReason, RemovalStep};
+use ichor_api::conditions::{BlockedReason, IntentStep, RemovalStep};
 use ichor_api::machine::{Intent, TalosMachineStatus};
 use ichor_api::{TalosMachine, names};
-use ichor_lock::{DisruptiveLock, Operation, Permit};
+use ichor_lock::Permit;
 use ichor_talos::{
     CallError, MemberId, Partitions, ResetRequest, ResetStart, ResetWatch, TalosClient,
 };
 use tokio::time::sleep;
 
-use super::decide::{Step, next};
-use super::execute::{call_begins, call_taken_back, can_reuse_snapshot, perform, release};
-use super::facts::{Call, TargetFact};
-use super::observe::{Gathered, Key, gather};
+use super::decide::next;
+use super::facts::{Call, same_boot};
+use super::observe::{Observed, observe, observe_intent};
+use super::report::{call_begins, call_taken_back};
+use super::state::State;
+use super::step::Step;
+use crate::cluster::error::PassError;
 use crate::cluster::etcd;
-use crate::cluster::status::{begin, finish, moving, standing, write};
-use crate::engine::intent::{intent_facts, new_intent};
-use crate::engine::memory::Memory;
-use crate::engine::send::{self, Looked, Pass, Procedure, Unsent};
-use crate::engine::{GatherError, Outcome, PassError};
+use crate::cluster::key::Key;
+use crate::cluster::removal_status::{begin, finish, set_blocked, set_progressing};
+use crate::cluster::status::write;
+use crate::engine::Outcome;
+use crate::engine::procedure::Pass;
+use crate::engine::send::{Rechecked, Request, Unsent, send};
+use crate::engine::steps::Run;
 use crate::runtime::context::Context;
 use crate::runtime::failpoint;
 
 /// A call, and the connection for it.
-pub(super) enum Ready {
+pub enum Ready {
     Leave(TalosClient),
     Remove(TalosClient, MemberId),
     Reset(TalosClient, ResetRequest),
 }
 
-/// The removal of one machine.
-pub(super) struct Removal<'a>(pub &'a Key);
-
-impl Procedure for Removal<'_> {
-    type Gathered = Gathered;
-    type Step = Step;
-    type Call = Call;
+impl Request for Call {
+    type State = State;
+    type Observed = Observed;
     type Ready = Ready;
-    /// Of a reset: who acts for it, and a watch that was open before.
-    type Answer = Option<(String, Option<ResetWatch>)>;
+    /// For a reset, its actor ID and a watch on the machine's events.
+    type Response = Option<(String, Option<ResetWatch>)>;
 
-    fn operation(&self) -> Operation {
-        self.0.operation()
-    }
-
-    async fn gather(&self, ctx: &Context, memory: &mut Memory) -> Result<Gathered, GatherError> {
-        Box::pin(gather(ctx, self.0, memory)).await
-    }
-
-    fn next(gathered: &Gathered) -> Step {
-        next(&gathered.snapshot)
-    }
-
-    fn can_reuse(step: &Step) -> bool {
-        can_reuse_snapshot(step)
-    }
-
-    async fn perform(
-        &self,
-        ctx: &Context,
-        memory: &mut Memory,
-        gathered: Gathered,
-        step: Step,
-    ) -> Result<Pass<Gathered>, PassError> {
-        perform(ctx, self.0, memory, gathered, step).await
-    }
-
-    async fn gone(&self, ctx: &Context, _: &mut Memory) -> Outcome {
-        // Somebody stripped the finalizer: the cluster's next look records what is left on the
-        // Lease, then the lock goes.
-        ctx.wake_cluster(&self.0.namespace, &self.0.cluster);
-        Outcome::After(ctx.settings.retry)
-    }
-
-    fn machine(gathered: &Gathered) -> Option<&TalosMachine> {
-        Some(&gathered.machine)
-    }
-
-    fn intent(
-        &self,
-        ctx: &Context,
-        lock: &DisruptiveLock,
-        gathered: &Gathered,
-        call: &Call,
-    ) -> Intent {
-        let answer = match &gathered.snapshot.target {
-            TargetFact::Answers(answer) => Some(answer.as_ref()),
-            _ => None,
-        };
-        let within = lasts(ctx, call);
-        Intent {
-            hardware_uuid: gathered.snapshot.machine.identity.hardware_uuid.clone(),
-            member_id: match call {
-                Call::LeaveEtcd { member_id } | Call::RemoveMember { member_id } => {
-                    Some(names::format_etcd_id(*member_id))
-                }
-                Call::Reset { .. } => None,
-            },
-            wipe: match call {
-                Call::Reset { wipe, .. } => wipe.clone(),
-                _ => Vec::new(),
-            },
-            reboot: matches!(call, Call::Reset { reboot: true, .. }),
-            ..new_intent(ctx, lock, &self.operation(), call.word(), within, answer)
+    fn step(&self, _: &Observed) -> IntentStep {
+        match self {
+            Self::LeaveEtcd { .. } => IntentStep::LeaveEtcd,
+            Self::RemoveMember { .. } => IntentStep::RemoveMember,
+            Self::Reset { .. } => IntentStep::Reset,
         }
     }
 
-    fn begin(gathered: &Gathered, call: &Call, status: &mut TalosMachineStatus) {
-        call_begins(status, gathered.machine.metadata.generation, call);
+    fn machine(observed: &Observed) -> Option<&TalosMachine> {
+        Some(&observed.machine)
     }
 
-    fn withdraw(before: &Gathered, why: &Unsent, status: &mut TalosMachineStatus) {
+    fn begin(&self, before: &Observed, intent: &mut Intent, status: &mut TalosMachineStatus) {
+        let answer = before.snapshot.target.answer();
+        intent.node_id = answer.map(|a| a.node_id.clone());
+        intent.boot_id = answer.map(|a| a.boot_id.clone());
+        intent.hardware_uuid = before.machine.identity().hardware_uuid;
+        match self {
+            Self::LeaveEtcd { member_id } | Self::RemoveMember { member_id } => {
+                intent.member_id = Some(names::format_etcd_id(*member_id));
+            }
+            Self::Reset { wipe, reboot } => (intent.wipe, intent.reboot) = (wipe.clone(), *reboot),
+        }
+        call_begins(status, before.machine.metadata.generation, self);
+    }
+
+    fn withdraw(before: &Observed, why: &Unsent, status: &mut TalosMachineStatus) {
         call_taken_back(status, before.machine.status.as_ref());
         if let Unsent::Refused(reason, why) = why {
             let message = format!("{why}. The agent keeps retrying");
             let generation = before.machine.metadata.generation;
-            standing(status, generation, reason.as_str(), &message);
+            set_blocked(status, generation, reason.as_str(), &message);
         }
     }
 
-    async fn look_again(
+    async fn recheck(
         &self,
         ctx: &Context,
-        memory: &mut Memory,
-        before: &Gathered,
-        call: &Call,
-    ) -> Looked<Self> {
-        let mut now = Box::pin(gather(ctx, self.0, memory)).await?;
+        run: &mut Run<State>,
+        before: &Observed,
+    ) -> Rechecked<Observed, Self::Ready> {
+        let key = &Key::of(&before.machine);
+        let mut now = Box::pin(observe(ctx, key, run)).await?;
         now.snapshot.lock_held = true;
         now.snapshot.intent = None;
         now.snapshot.forfeit_tried = true;
-        let ready = ready(ctx, self.0, before, &now, call);
+        let ready = ready(ctx, key, before, &now, self);
         Ok((now, ready))
     }
 
     async fn call(
-        &self,
-        ctx: &Context,
         ready: Ready,
         permit: Permit<'_>,
-        call: &Call,
-    ) -> Result<Self::Answer, CallError> {
-        let within = lasts(ctx, call);
+        timeout: Duration,
+    ) -> Result<Self::Response, CallError> {
         let left = match ready {
-            Ready::Leave(client) => client.leave_etcd(permit, within).await,
-            Ready::Remove(client, member) => client.remove_member(permit, member, within).await,
+            Ready::Leave(client) => client.leave_etcd(permit, timeout).await,
+            Ready::Remove(client, member) => client.remove_member(permit, member, timeout).await,
             Ready::Reset(client, request) => {
                 // Opened before the call, so that a notice that it did not start is seen.
                 let watch = ResetWatch::open(&client).await.ok();
-                let actor = client.reset(permit, &request, within).await?;
+                let actor = client.reset(permit, &request, timeout).await?;
                 return Ok(Some((actor, watch)));
             }
         };
@@ -161,29 +115,21 @@ impl Procedure for Removal<'_> {
         }
     }
 
-    fn refused(call: &Call, error: &CallError) -> Option<BlockedReason> {
-        Some(match (call, error) {
+    fn refused(&self, error: &CallError) -> Option<BlockedReason> {
+        Some(match (self, error) {
             (Call::LeaveEtcd { .. } | Call::RemoveMember { .. }, _) => BlockedReason::LeaveFailed,
             (_, CallError::Unreachable(_)) => BlockedReason::NodeUnreachable,
             _ => BlockedReason::ResetFailed,
         })
     }
-
-    fn point(call: &Call) -> &'static str {
-        if let Call::Reset { .. } = call {
-            "reset"
-        } else {
-            "leave"
-        }
-    }
 }
 
-/// What `call` is made with, if what was read last still decides for it.
+/// Prepares `call` if the latest observation still leads to it.
 fn ready(
     ctx: &Context,
     key: &Key,
-    before: &Gathered,
-    now: &Gathered,
+    before: &Observed,
+    now: &Observed,
     call: &Call,
 ) -> Result<Ready, Unsent> {
     let decision = next(&now.snapshot);
@@ -197,7 +143,7 @@ fn ready(
             "the machine rebooted during the final check".to_owned(),
         ));
     }
-    // The very connection over which the machine was looked at.
+    // Use the connection on which the machine was identified.
     let own = now.talos.clone();
     let ready = match call {
         Call::LeaveEtcd { .. } => own.map(Ready::Leave),
@@ -221,50 +167,48 @@ fn ready(
     ready.ok_or_else(|| {
         let why = format!(
             "{} was not sent because no other healthy control plane is available to receive it",
-            call.word()
+            call.step(now)
         );
         Unsent::Refused(BlockedReason::EtcdUnreachable, why)
     })
 }
 
 /// Sends an irreversible call.
-pub(super) async fn send(
+pub(super) async fn send_call(
     ctx: &Context,
-    key: &Key,
-    memory: &mut Memory,
-    gathered: &Gathered,
+    run: &mut Run<State>,
+    observed: &Observed,
     call: Call,
-) -> Result<Pass<Gathered>, PassError> {
-    // Whoever ends the term also waits for what is seen of the reset.
+) -> Result<Pass<Observed>, PassError> {
+    // A shutdown also waits while the reset's events are followed.
     let _in_flight = ctx.calls.token();
-    let sent = send::send(ctx, &Removal(key), memory, gathered, &call).await?;
+    let sent = send(ctx, run, &call, observed).await?;
     let (mut now, answer) = match sent {
         Ok(sent) => sent,
         Err(Unsent::Changed(_)) => return Ok(Outcome::Again.into()),
         Err(Unsent::Refused(reason, _)) => {
-            ctx.metrics.standing(reason.as_str());
-            // It stands still, and that never holds the lock.
-            let _ = release(ctx, key, memory).await;
+            ctx.metrics.count_blocked(reason.as_str());
+            run.release(ctx).await;
             return Ok(Outcome::After(ctx.settings.retry).into());
         }
     };
     let Some(Some((actor, watch))) = answer else {
         return Ok(Outcome::Again.into());
     };
-    let this = memory.accepted.clone().unwrap_or_default();
+    let intent_key = run.intents.accepted.clone().unwrap_or_default();
     if let Some(watch) = watch {
-        follow_reset(ctx, memory, watch, &actor, &this).await;
+        follow_reset(ctx, run, watch, &actor, &intent_key).await;
     }
     let generation = now.machine.metadata.generation;
     let written = write(&ctx.client, &now.machine, |status| {
-        // Nothing else will ever tell that a machine which stays off was wiped.
-        let stopped = memory.seen_stopping.as_ref() == Some(&this);
+        // This is the only evidence of the wipe if the machine stays off.
+        let stopped = run.state.seen_stopping.as_ref() == Some(&intent_key);
         if let Some(intent) = &mut status.intent {
             intent.services_stopped = stopped;
         }
         finish(status, RemovalStep::Reset);
         begin(status, RemovalStep::Confirm);
-        moving(
+        set_progressing(
             status,
             generation,
             RemovalStep::Confirm,
@@ -273,55 +217,20 @@ pub(super) async fn send(
     })
     .await?;
     failpoint::hit("reset-after-services-stopped");
-    let facts = intent_facts(ctx, &written, memory, ctx.clock.now()).await;
-    now.snapshot.intent = facts.map_err(GatherError::from)?;
+    now.snapshot.intent = observe_intent(ctx, run, &written, ctx.clock.now()).await?;
     Ok(Pass::Continue(Box::new(now.with_machine(written))))
 }
 
-/// Asks a machine to give up etcd's leadership. Where it does not, what follows goes on: etcd elects
-/// by itself.
-pub async fn forfeit(ctx: &Context, lock: &DisruptiveLock, client: &TalosClient) {
-    let address = client.address();
-    match client
-        .forfeit_leadership(lock, ctx.settings.forfeit_deadline)
-        .await
-    {
-        Ok(leader) => tracing::info!(%address, ?leader, "transferred etcd leadership"),
-        Err(error) => {
-            tracing::warn!(%address, error = %error, "failed to transfer etcd leadership; etcd will elect a new leader");
-        }
-    }
-}
-
-fn lasts(ctx: &Context, call: &Call) -> Duration {
-    match call {
-        Call::LeaveEtcd { .. } | Call::RemoveMember { .. } => ctx.settings.leave_deadline,
-        Call::Reset { .. } => ctx.settings.reset_deadline,
-    }
-}
-
-/// Whether the node and the boot that an intent was written for are those that `now`
-/// answer, where the call goes to the machine's own Talos API or is settled by its boot. The intent would be settled by a boot that never got the call.
-pub fn same_boot(intended: &TargetFact, now: &TargetFact) -> bool {
-    match (intended, now) {
-        (TargetFact::Answers(intended), TargetFact::Answers(now)) => {
-            (&intended.node_id, &intended.boot_id) == (&now.node_id, &now.boot_id)
-        }
-        // Whether it answers at all is the decision's business.
-        _ => true,
-    }
-}
-
-/// How long this process stays to see the services of a machine stop that is being reset.
+/// How long a shutdown waits to see a reset stop the machine's services.
 const STOPPING_ENDS_WITHIN: Duration = Duration::from_secs(60);
 
 /// Learns from the machine's events whether the reset started, and how far it got.
 async fn follow_reset(
     ctx: &Context,
-    memory: &mut Memory,
+    run: &mut Run<State>,
     mut watch: ResetWatch,
     actor: &str,
-    this: &str,
+    intent_key: &str,
 ) {
     use ichor_talos::events::ResetProgress;
     match watch
@@ -330,14 +239,14 @@ async fn follow_reset(
     {
         ResetStart::Locked(notice) => {
             tracing::warn!(notice, "Talos did not start the reset");
-            memory.locked_out = Some(this.to_owned());
+            run.state.locked_out = Some(intent_key.to_owned());
         }
         ResetStart::Started => tokio::select! {
             // Nobody after this process can see it.
             () = async { ctx.stopping.cancelled().await; sleep(STOPPING_ENDS_WITHIN).await } => {}
             progress = watch.services_stopping(actor, ctx.settings.wipe_wait) => {
                 if progress == ResetProgress::ServicesStopping {
-                    memory.seen_stopping = Some(this.to_owned());
+                    run.state.seen_stopping = Some(intent_key.to_owned());
                 }
             }
         },
@@ -352,8 +261,8 @@ async fn follow_reset(
 }
 
 /// Another control plane that is a healthy voter, to act through.
-fn survivor(ctx: &Context, gathered: &Gathered, key: &Key) -> Option<TalosClient> {
-    let healthy: Vec<&str> = match &gathered.snapshot.etcd {
+fn survivor(ctx: &Context, observed: &Observed, key: &Key) -> Option<TalosClient> {
+    let healthy: Vec<&str> = match &observed.snapshot.etcd {
         Some(ichor_rules::etcd::LiveEtcd::Listed(members)) => members
             .all
             .iter()
@@ -362,11 +271,11 @@ fn survivor(ctx: &Context, gathered: &Gathered, key: &Key) -> Option<TalosClient
             .collect(),
         _ => Vec::new(),
     };
-    let machine = gathered
+    let machine = observed
         .machines
         .iter()
         .filter(|m| m.metadata.name.as_deref() != Some(key.name.as_str()))
         .find(|m| healthy.contains(&m.metadata.name.as_deref().unwrap_or_default()))?;
     let options = etcd::options(ctx.settings.etcd_deadline);
-    TalosClient::connect_with(gathered.config.as_deref()?, &machine.spec.address, options).ok()
+    TalosClient::connect_with(observed.config.as_deref()?, &machine.spec.address, options).ok()
 }

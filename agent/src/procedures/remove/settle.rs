@@ -1,14 +1,16 @@
 //! Determines the outcome of a removal's Talos call from the machine and etcd. No I/O.
 
-use ichor_api::conditions::{BlockedReason, RemovalStep};
+use ichor_api::conditions::{BlockedReason, IntentStep, RemovalStep};
 use ichor_api::names;
 use ichor_rules::etcd::LiveEtcd;
 use ichor_rules::shell::Command;
 
-use super::decide::{Step, is_teardown, stand};
-use super::facts::{Answer, IntentCall, IntentFacts, NodeFact, Snapshot, TargetFact};
-use super::identity::{another_machine, boot_id, in_maintenance, is_recorded, same_machine};
+use super::facts::{
+    Answer, IntentFacts, NodeFact, Snapshot, TargetFact, is_recorded, is_teardown, same_machine,
+};
+use super::identity::{another_machine, boot_id, in_maintenance};
 use super::members::{joined_again, listed_members, own_member};
+use super::step::{Step, blocked};
 
 /// Settling: what became of a call whose outcome is not recorded.
 pub(super) fn settle(s: &Snapshot, intent: &IntentFacts) -> Step {
@@ -19,14 +21,14 @@ pub(super) fn settle(s: &Snapshot, intent: &IntentFacts) -> Step {
         };
     }
     match intent.call {
-        IntentCall::Leave | IntentCall::Remove => settle_leave(s, intent),
-        IntentCall::Reset => settle_reset(s, intent),
+        IntentStep::LeaveEtcd | IntentStep::RemoveMember => settle_leave(s, intent),
+        IntentStep::Reset => settle_reset(s, intent),
         // The removal has taken it over; what it did changes nothing for it.
-        IntentCall::Other if intent.settle_due && !intent.sender_may_live => Step::WithdrawIntent {
+        _ if intent.settle_due && !intent.sender_may_live => Step::WithdrawIntent {
             leave_by_id: s.machine.leave_by_id,
             why: "another operation's request has expired".into(),
         },
-        IntentCall::Other => stand(
+        _ => blocked(
             BlockedReason::OutcomeUnknown,
             "waiting for another operation's request to this machine to take effect or expire",
         ),
@@ -58,7 +60,7 @@ fn settle_leave(s: &Snapshot, intent: &IntentFacts) -> Step {
     }
     // A call to the target dies with the boot that it was sent to. A removal by ID runs on a
     // survivor, whatever the target's boot: what another pod may yet send still removes.
-    let died_with_its_boot = intent.call == IntentCall::Leave
+    let died_with_its_boot = intent.call == IntentStep::LeaveEtcd
         && match &s.target {
             TargetFact::Answers(answer) if same_machine(s, answer) => intent
                 .boot_id
@@ -81,12 +83,12 @@ fn settle_leave(s: &Snapshot, intent: &IntentFacts) -> Step {
         };
     }
     if intent.settle_due {
-        return stand(
+        return blocked(
             BlockedReason::OutcomeUnknown,
             format!(
                 "another agent pod (UID in status.intent.instance) may still be removing the machine from etcd. \
                  The removal continues when the etcd member or that pod is gone{}",
-                if intent.call == IntentCall::Leave {
+                if intent.call == IntentStep::LeaveEtcd {
                     ", or the machine has rebooted"
                 } else {
                     ""
@@ -94,7 +96,7 @@ fn settle_leave(s: &Snapshot, intent: &IntentFacts) -> Step {
             ),
         );
     }
-    stand(
+    blocked(
         BlockedReason::OutcomeUnknown,
         "the request to leave etcd got no response, and the machine is still a member. Ichor retries when the request has expired",
     )
@@ -210,8 +212,8 @@ fn settle_silent(s: &Snapshot, intent: &IntentFacts, why: &str) -> Step {
         .namespace(&s.machine.namespace)
         .words(r#"--type=merge -p '{"spec":{"address":"ADDRESS"}}'"#);
     let moved = format!("If its address has changed: {patch}");
-    let minutes = crate::engine::minutes(done_after);
-    stand(
+    let minutes = crate::runtime::time::minutes(done_after);
+    blocked(
         BlockedReason::AwaitingWipe,
         if stays_off {
             format!(
@@ -259,7 +261,7 @@ pub(super) fn configured_again(s: &Snapshot, answer: &Answer) -> Step {
             not_wiped: false,
         };
     }
-    stand(
+    blocked(
         BlockedReason::Rejoined,
         format!(
             "the machine was wiped, but then rejoined this cluster (Talos node ID {}){}. \

@@ -1,6 +1,5 @@
 //! Decides when a timed-out drain is retried, and which operations take priority over a blocked drain.
 
-use ichor_api::conditions::{BlockedReason, REMOVAL};
 use ichor_api::machine::DrainPodStatus;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_rules::count::leave_confirmed;
@@ -9,8 +8,8 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::Client;
 
-use crate::engine::memory::Memory;
-use crate::procedures::join;
+use crate::cluster::activity::{self, waits_for_lock};
+use crate::cluster::etcd;
 use crate::runtime::context::Context;
 
 /// What a drain that timed out waits for: its options, and the pods and budgets that
@@ -33,7 +32,7 @@ pub(super) async fn drain_moved(
     client: Option<&Client>,
     machine: &TalosMachine,
     cluster: Option<&TalosCluster>,
-    memory: &Memory,
+    key: Option<&str>,
 ) -> bool {
     let Some(client) = client else { return false };
     let reader = ichor_rules::DirectReader::new(client.clone());
@@ -65,15 +64,7 @@ pub(super) async fn drain_moved(
             }
         }
     }
-    memory.drain_key.as_deref() != Some(drain_key(machine, cluster, &pods).as_str())
-}
-
-/// Whether the removal of this machine waits for the lock.
-pub(crate) fn waits_for_lock(machine: &TalosMachine) -> bool {
-    let held = BlockedReason::ClusterLockHeld.as_str();
-    machine.is_being_deleted()
-        && machine.has_finalizer()
-        && machine.condition(REMOVAL).is_some_and(|c| c.reason == held)
+    key != Some(drain_key(machine, cluster, &pods).as_str())
 }
 
 /// A more urgent operation that waits for the lock, in words.
@@ -88,7 +79,7 @@ pub(crate) async fn urgent_waiter(
         return Some("the deletion of the TalosCluster".into());
     }
     for other in machines {
-        if other.is_control_plane() && join::is_under_way(other) {
+        if other.is_control_plane() && activity::is_joining(other) {
             let name = other.metadata.name.as_deref().unwrap_or_default();
             return Some(format!("the join of control plane {name}"));
         }
@@ -108,11 +99,7 @@ pub(crate) async fn urgent_waiter(
             return Some(format!("the removal of control plane {name}"));
         }
         if let Some(id) = member_id_of(other)
-            && ctx
-                .etcd
-                .unhealthy_for(cluster_uid, id)
-                .await
-                .is_some_and(|d| d >= ctx.settings.unhealthy_after)
+            && etcd::has_failed(ctx, cluster_uid, id).await
         {
             return Some(format!("the removal of the unhealthy control plane {name}"));
         }

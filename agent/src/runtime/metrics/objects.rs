@@ -335,7 +335,7 @@ mod tests {
         let webhook = ichor_webhook::metrics::Metrics::default();
         webhook.register(&mut registry);
         // A family says nothing before it has a member.
-        metrics.standing("");
+        metrics.count_blocked("");
         let (path, answer, result) = ("", "", "");
         drop(
             webhook

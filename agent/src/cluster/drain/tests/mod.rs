@@ -79,7 +79,7 @@ impl Ask {
     async fn run_while(
         &self,
         fake: &Fake,
-        held: super::pass::Held<'_>,
+        held: super::Held<'_>,
     ) -> Result<DrainPass, super::DrainError> {
         super::pass::run(held, &fake.client(), &self.request()).await
     }

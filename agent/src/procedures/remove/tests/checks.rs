@@ -15,7 +15,6 @@ fn a_refusal_stands_with_the_rules_reason_and_text_undoes_the_cordon_and_gives_t
                     reason: *reason,
                     message: "4 now, 3 after: this continues automatically [rule: live-etcd]"
                         .into(),
-                    keep_lock: false,
                     undo_cordon: true,
                 },
             );

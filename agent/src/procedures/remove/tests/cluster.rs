@@ -122,7 +122,7 @@ fn what_was_sent_and_is_not_settled_is_let_go_as_not_wiped() {
         // One that never went out changed nothing; neither did another operation's reboot.
         let never = intents(sent.clone(), |i| i.never_sent = true);
         gives(&orphaned(never), let_go(LetGo::Orphaned, false));
-        let other = intents(sent, |i| i.call = IntentCall::Other);
+        let other = intents(sent, |i| i.call = IntentStep::Unknown);
         gives(&orphaned(other), let_go(LetGo::Orphaned, false));
     }
     // Its reset was answered.

@@ -24,11 +24,10 @@ fn a_blocked_drain_yields_to_what_is_more_urgent_and_stays_cordoned() {
         Step::Blocked {
             reason,
             message,
-            keep_lock,
             undo_cordon,
         } => {
             assert_eq!(reason, BlockedReason::Yielded);
-            assert!(!keep_lock && !undo_cordon);
+            assert!(!undo_cordon);
             assert!(message.contains("cp-3") && message.contains("budget web"));
         }
         other => panic!("{other:?}"),
@@ -58,7 +57,6 @@ fn a_drain_that_timed_out_stands_without_the_lock_and_without_taking_it_again() 
             Step::Blocked {
                 reason: BlockedReason::DrainFailed,
                 message: message.into(),
-                keep_lock: false,
                 undo_cordon: false,
             },
         );
@@ -125,7 +123,7 @@ fn a_machine_whose_talos_answers_and_whose_kubelet_is_dead_is_not_called_ready()
     let mut status = ichor_api::machine::TalosMachineStatus::default();
     let mut seen = |change: &dyn Fn(&mut Snapshot)| {
         let s = with(at(Phase::Locked), change);
-        crate::procedures::remove::execute::answering(&mut status, Some(1), &s);
+        crate::procedures::remove::report::update_ready(&mut status, Some(1), &s);
         find_condition(&status.conditions, READY).map(|ready| ready.reason.clone())
     };
     let kubelet = |up: bool| {

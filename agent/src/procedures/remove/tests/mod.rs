@@ -17,17 +17,18 @@ mod settling;
 use std::time::Duration;
 
 use ichor_api::MachineRole;
-use ichor_api::conditions::{BlockedReason, RemovalStep};
+use ichor_api::conditions::{BlockedReason, IntentStep, RemovalStep};
 use ichor_api::machine::MachineIdentity;
 use ichor_api::names::format_etcd_id;
 use ichor_rules::Check;
 use ichor_rules::etcd::{Health, ListedMember, LiveEtcd, Member, Members, Target, live_etcd};
 
-use super::decide::{LetGo, Step, next};
+use super::decide::next;
 use super::facts::{
-    Answer, Call, ClusterState, Consent, DrainFact, IntentCall, IntentFacts, Limits, MachineFacts,
-    NodeFact, Snapshot, TargetFact, Waits,
+    Answer, Call, ClusterState, Consent, DrainFact, IntentFacts, Limits, MachineFacts, NodeFact,
+    Snapshot, TargetFact, Waits,
 };
+use super::step::{LetGo, Step};
 
 const MINUTE: Duration = Duration::from_mins(1);
 const BOX: &str = "11111111-0000-0000-0000-000000000001";
@@ -176,7 +177,7 @@ fn maintenance(uuid: Option<&str>) -> TargetFact {
 
 fn leave_intent() -> IntentFacts {
     IntentFacts {
-        call: IntentCall::Leave,
+        call: IntentStep::LeaveEtcd,
         member_id: Some(ID),
         node_id: Some(NODE_ID.into()),
         boot_id: Some(BOOT.into()),
@@ -192,7 +193,7 @@ fn leave_intent() -> IntentFacts {
 
 fn reset_intent() -> IntentFacts {
     IntentFacts {
-        call: IntentCall::Reset,
+        call: IntentStep::Reset,
         member_id: None,
         reboots: true,
         ..leave_intent()
@@ -349,11 +350,9 @@ fn stands(s: &Snapshot, reason: BlockedReason, words: &[&str]) {
         Step::Blocked {
             reason: found,
             message,
-            keep_lock,
             ..
         } => {
             assert_eq!(found, reason, "{message}");
-            assert!(!keep_lock, "standing still gives the lock back: {message}");
             for word in words {
                 assert!(message.contains(word), "{word:?} is not in: {message}");
             }

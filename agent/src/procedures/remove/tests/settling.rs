@@ -196,7 +196,7 @@ fn a_leave_of_another_instance_is_settled_only_once_its_pod_is_gone_or_the_targe
 #[test]
 fn a_removal_by_id_runs_on_a_survivor_so_the_targets_boot_never_settles_it() {
     let removal = |i: &mut IntentFacts| {
-        i.call = IntentCall::Remove;
+        i.call = IntentStep::RemoveMember;
         i.settle_due = true;
         i.sender_may_live = true;
     };
@@ -319,7 +319,7 @@ fn a_call_of_another_kind_that_this_removal_took_over_ends_with_its_settling_tim
     let other = |settle_due, sender_may_live| {
         with(at(Phase::Locked), |s| {
             s.intent = Some(IntentFacts {
-                call: IntentCall::Other,
+                call: IntentStep::Unknown,
                 settle_due,
                 sender_may_live,
                 ..leave_intent()
@@ -343,7 +343,7 @@ fn nothing_is_ever_sent_on_top_of_an_unsettled_call() {
 
 #[test]
 fn a_call_goes_only_to_the_boot_and_the_node_that_its_intent_names() {
-    use crate::procedures::remove::send::same_boot;
+    use crate::procedures::remove::facts::same_boot;
     let intended = answers(|_| {});
     assert!(same_boot(&intended, &answers(|a| a.running = false)));
     assert!(!same_boot(

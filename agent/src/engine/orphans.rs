@@ -1,0 +1,110 @@
+//! Cleans up the locks and intents of operations that no longer run.
+
+use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
+use ichor_lock::{Holder, LeaseRecord, Operation};
+
+use super::intent::IntentLog;
+use super::lock::LockState;
+use super::view::ClusterView;
+use crate::cluster::abandoned::vanished_holder;
+use crate::cluster::activity;
+use crate::cluster::error::PassError;
+use crate::cluster::key::Key;
+use crate::runtime::context::Context;
+
+/// Releases the lock of a finished or force-deleted operation. An abandoned removal must be recorded first.
+pub async fn clear_vanished(
+    ctx: &Context,
+    cluster: &TalosCluster,
+    machines: &[TalosMachine],
+    lease: Option<&LeaseRecord>,
+) {
+    let Some(seen) = lease else { return };
+    let operation = vanished_operation(ctx, cluster, seen).await;
+    let Some(holder) = vanished_holder(cluster, machines, seen).or(operation) else {
+        return;
+    };
+    let state = ctx.state::<LockState>(&holder.operation.uid);
+    if let Ok(mut state) = state.try_lock()
+        && let Some(lock) = state
+            .held
+            .take_if(|lock| lock.operation().same(&holder.operation))
+    {
+        let _ = lock.release().await;
+    }
+    let namespace = cluster.metadata.namespace.as_deref().unwrap_or_default();
+    let name = cluster.metadata.name.as_deref().unwrap_or_default();
+    let store = ctx.lease(namespace, name);
+    let view = ClusterView::new(ctx, namespace, name);
+    match ichor_lock::clear_abandoned(&ctx.locks, &store, &view, seen, &holder.operation).await {
+        Ok(()) => {
+            ctx.forget(&holder.operation.uid);
+            activity::wake_removals(ctx, namespace, name);
+        }
+        Err(error) => {
+            tracing::warn!(cluster = name, error = %error, "failed to release the cluster lock of a deleted TalosMachine");
+        }
+    }
+}
+
+/// The holder of `lease`, if it is a TalosOperation or a join that has ended.
+async fn vanished_operation(
+    ctx: &Context,
+    cluster: &TalosCluster,
+    lease: &LeaseRecord,
+) -> Option<Holder> {
+    let namespace = cluster.metadata.namespace.as_deref().unwrap_or_default();
+    let holder = Holder::parse(lease.held_by()?, namespace)?;
+    let of = &holder.operation;
+    let over = if of.kind == "TalosOperation" {
+        is_over(ctx, of).await
+    } else {
+        of.purpose == Key::JOIN && is_joined(ctx, of).await
+    };
+    over.then_some(holder)
+}
+
+async fn is_joined(ctx: &Context, join: &Operation) -> bool {
+    let found = ctx.reader.get::<TalosMachine>(&join.namespace, &join.name);
+    let is_due =
+        |m: &TalosMachine| m.metadata.uid.as_ref() == Some(&join.uid) && activity::needs_join(m);
+    found
+        .await
+        .is_ok_and(|found| !found.as_ref().is_some_and(is_due))
+}
+
+/// Whether the TalosOperation has ended or was force-deleted.
+async fn is_over(ctx: &Context, operation: &Operation) -> bool {
+    let Operation {
+        namespace, name, ..
+    } = operation;
+    let found = ctx.reader.get::<TalosOperation>(namespace, name).await;
+    found.is_ok_and(|found| {
+        found
+            .filter(|found| found.metadata.uid.as_deref() == Some(&operation.uid))
+            .is_none_or(|found| found.phase().is_over())
+    })
+}
+
+/// Whether the machine's intent has expired and its operation is over. Nothing else would clear it.
+pub async fn forgotten_intent(
+    ctx: &Context,
+    key: &Key,
+    machine: &TalosMachine,
+) -> Result<bool, PassError> {
+    let intent = machine.intent();
+    let operation = intent.and_then(|i| Operation::parse(&i.operation, &key.namespace));
+    let Some(operation) = operation.filter(|o| o.kind == "TalosOperation") else {
+        return Ok(false);
+    };
+    if !is_over(ctx, &operation).await {
+        return Ok(false);
+    }
+    let (intents, now) = (ctx.state::<IntentLog>(&operation.uid), ctx.clock.now());
+    let facts = intents.lock().await.observe(ctx, machine, now).await?;
+    let over = facts.is_some_and(|intent| intent.settle_due && !intent.sender_may_live);
+    if over {
+        ctx.forget(&operation.uid);
+    }
+    Ok(over)
+}

@@ -1,0 +1,96 @@
+//! The loop that runs every procedure: observe, decide, and execute one step.
+
+use super::Outcome;
+use super::steps::Run;
+use crate::cluster::error::PassError;
+use crate::runtime::context::{Context, ObjectState};
+use crate::runtime::errors::is_conflict;
+
+/// After this many passes without a wait, a procedure returns to its controller.
+const PASS_LIMIT: usize = 64;
+
+/// Disruptive work on one machine.
+pub trait Procedure: Sync {
+    type State: ObjectState;
+    /// The facts for one decision, and the objects and connections to act on.
+    type Observed: Send + Sync;
+    type Step: std::fmt::Debug + Send;
+
+    /// Reads the current state. Writes nothing to the machine or its objects.
+    fn observe(
+        &self,
+        ctx: &Context,
+        run: &mut Run<Self::State>,
+    ) -> impl Future<Output = Result<Self::Observed, PassError>> + Send;
+
+    /// Chooses one step, without I/O.
+    fn decide(observed: &Self::Observed) -> Self::Step;
+
+    fn execute(
+        &self,
+        ctx: &Context,
+        run: &mut Run<Self::State>,
+        observed: Self::Observed,
+        step: Self::Step,
+    ) -> impl Future<Output = Result<Pass<Self::Observed>, PassError>> + Send;
+
+    /// Whether `step` may use the previous pass's observation. Sending always observes again.
+    fn can_reuse(_step: &Self::Step) -> bool {
+        false
+    }
+
+    /// Discards the progress that is valid only while the lock is held.
+    fn on_unlocked(_state: &mut Self::State) {}
+}
+
+/// How a pass ends.
+pub enum Pass<O> {
+    Over(Outcome),
+    /// The next pass may reuse this observation.
+    Continue(Box<O>),
+}
+
+impl<O> From<Outcome> for Pass<O> {
+    fn from(outcome: Outcome) -> Self {
+        Self::Over(outcome)
+    }
+}
+
+/// Runs passes until the procedure ends or has to wait.
+pub async fn drive<P: Procedure>(
+    ctx: &Context,
+    procedure: &P,
+    run: &mut Run<P::State>,
+) -> Result<Outcome, PassError> {
+    let mut previous: Option<Box<P::Observed>> = None;
+    for _ in 0..PASS_LIMIT {
+        if ctx.stopping.is_cancelled() {
+            break;
+        }
+        if !run.lock.is_held() {
+            if run.lock.held.take().is_some() {
+                tracing::warn!(operation = %run.operation, "lost the cluster lock; restarting the operation from its first step");
+                ctx.metrics.locks_lost.inc();
+            }
+            P::on_unlocked(&mut run.state);
+        }
+        let observed = match previous.take() {
+            Some(known) if run.lock.is_held() && P::can_reuse(&P::decide(&known)) => *known,
+            _ => match Box::pin(procedure.observe(ctx, run)).await {
+                Err(PassError::Gone) => return Ok(Outcome::Gone),
+                observed => observed?,
+            },
+        };
+        let step = P::decide(&observed);
+        tracing::debug!(operation = %run.operation, ?step, "pass");
+        match Box::pin(procedure.execute(ctx, run, observed, step)).await {
+            Ok(Pass::Over(Outcome::Again)) => {}
+            Ok(Pass::Over(outcome)) => return Ok(outcome),
+            Ok(Pass::Continue(observed)) => previous = Some(observed),
+            // The object has changed, so decide again.
+            Err(PassError::Write(error)) if is_conflict(&error) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(Outcome::After(ctx.settings.retry))
+}

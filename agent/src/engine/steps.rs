@@ -1,0 +1,145 @@
+//! The steps that lock, block, wait and settle. The procedure supplies the status write as `report`.
+
+use std::time::Duration;
+
+use ichor_api::TalosMachine;
+use ichor_api::machine::TalosMachineStatus;
+use ichor_lock::{AcquireError, DisruptiveLock, Operation};
+use ichor_talos::TalosClient;
+use tokio::sync::OwnedMutexGuard;
+
+use super::Outcome;
+use super::intent::IntentLog;
+use super::lock::{self, LockState, Refused};
+use crate::cluster::error::PassError;
+use crate::cluster::status::write;
+use crate::runtime::context::{Context, ObjectState};
+
+/// Exclusive access to an operation's in-memory state, for one reconcile.
+pub struct Run<S> {
+    pub operation: Operation,
+    pub cluster: String,
+    pub lock: OwnedMutexGuard<LockState>,
+    pub intents: OwnedMutexGuard<IntentLog>,
+    pub state: OwnedMutexGuard<S>,
+}
+
+/// What a waiting procedure does with the lock.
+#[derive(Clone, Copy)]
+pub enum WhileWaiting {
+    Release,
+    /// Keeps the lock, and tries to get it back after a restart. See [`Run::acquire`].
+    Keep {
+        completes: bool,
+    },
+}
+
+impl<S: ObjectState> Run<S> {
+    pub async fn open(ctx: &Context, operation: Operation, cluster: &str) -> Self {
+        let uid = &operation.uid;
+        Self {
+            lock: ctx.state(uid).lock_owned().await,
+            intents: ctx.state(uid).lock_owned().await,
+            state: ctx.state(uid).lock_owned().await,
+            cluster: cluster.to_owned(),
+            operation,
+        }
+    }
+
+    /// Takes the cluster lock. `completes`: the operation may run while the cluster is transitioning.
+    pub async fn acquire(&mut self, ctx: &Context, completes: bool) -> Result<(), Refused> {
+        let lock = self.request_lock(ctx, completes).await?;
+        self.hold(ctx, lock);
+        Ok(())
+    }
+
+    /// Takes the lock, but no step can use it before [`Self::hold`].
+    pub async fn request_lock(
+        &mut self,
+        ctx: &Context,
+        completes: bool,
+    ) -> Result<DisruptiveLock, Refused> {
+        // A lost lock would block its own replacement.
+        self.lock.held = None;
+        lock::acquire(ctx, &self.cluster, &self.operation, completes).await
+    }
+
+    pub fn hold(&mut self, ctx: &Context, lock: DisruptiveLock) {
+        self.lock.held = Some(lock);
+        self.lock.may_be_named = false;
+        ctx.metrics.locks_taken.inc();
+    }
+
+    pub async fn try_release(&mut self, ctx: &Context) -> Result<(), AcquireError> {
+        lock::release(ctx, &self.cluster, &self.operation, &mut self.lock).await
+    }
+
+    /// Releases the lock. After a failure, the next release tries again or the Lease expires.
+    pub async fn release(&mut self, ctx: &Context) {
+        let _ = self.try_release(ctx).await;
+    }
+
+    /// Reports why the work cannot continue, then releases the lock.
+    pub async fn block<T>(
+        &mut self,
+        ctx: &Context,
+        report: impl Future<Output = kube::Result<T>>,
+    ) -> Result<Outcome, PassError> {
+        self.wait(ctx, report, WhileWaiting::Release).await?;
+        Ok(Outcome::After(ctx.settings.retry))
+    }
+
+    /// Reports what the work waits for, then keeps or releases the lock.
+    pub async fn wait<T>(
+        &mut self,
+        ctx: &Context,
+        report: impl Future<Output = kube::Result<T>>,
+        lock: WhileWaiting,
+    ) -> Result<(), PassError> {
+        report.await?;
+        match lock {
+            WhileWaiting::Release => self.release(ctx).await,
+            WhileWaiting::Keep { .. } if self.lock.is_held() => {}
+            WhileWaiting::Keep { completes } => drop(self.acquire(ctx, completes).await),
+        }
+        Ok(())
+    }
+
+    /// Clears the intent, and records the call's outcome with `change` in the same write.
+    pub async fn settle(
+        &mut self,
+        ctx: &Context,
+        machine: &TalosMachine,
+        change: impl FnOnce(&mut TalosMachineStatus),
+    ) -> Result<Outcome, PassError> {
+        write(&ctx.client, machine, |status| {
+            status.intent = None;
+            change(status);
+        })
+        .await?;
+        self.intents.never_sent = None;
+        self.intents.accepted = None;
+        Ok(Outcome::Again)
+    }
+}
+
+/// Asks a machine to transfer etcd leadership. A failure is harmless, because etcd then holds an election.
+pub async fn forfeit(ctx: &Context, lock: &LockState, talos: Option<&TalosClient>) {
+    let (Some(lock), Some(talos)) = (&lock.held, talos) else {
+        return;
+    };
+    let (address, timeout) = (talos.address(), ctx.settings.forfeit_deadline);
+    match talos.forfeit_leadership(lock, timeout).await {
+        Ok(leader) => tracing::info!(%address, ?leader, "transferred etcd leadership"),
+        Err(error) => {
+            tracing::warn!(%address, error = %error, "failed to transfer etcd leadership; etcd will elect a new leader");
+        }
+    }
+}
+
+/// Sleeps until the next probe of a wait. Returns false when a full pass is due or the agent stops.
+pub async fn next_probe(ctx: &Context, started: Duration) -> bool {
+    let pause = tokio::time::sleep(ctx.settings.wipe_poll);
+    ctx.clock.now().saturating_sub(started) < ctx.settings.retry
+        && ctx.stopping.run_until_cancelled(pause).await.is_some()
+}

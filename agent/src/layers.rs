@@ -1,0 +1,77 @@
+//! Checks that each layer imports only lower layers, and that procedures do not import each other.
+
+use std::path::Path;
+
+/// From lowest to highest.
+const LAYERS: [&str; 6] = [
+    "runtime",
+    "cluster",
+    "engine",
+    "procedures",
+    "rollout",
+    "controllers",
+];
+
+/// The forbidden paths in `source`, the text of `module`. Groups such as `crate::{a, b}` and
+/// re-exports from the crate root hide their layer, so they are forbidden too.
+fn violations(module: &[&str], source: &str) -> Vec<String> {
+    let rank = |name: &str| LAYERS.iter().position(|layer| *layer == name);
+    let Some(own) = rank(module[0]) else {
+        return Vec::new();
+    };
+    let production = source.split("#[cfg(test)]\nmod tests {").next().unwrap();
+    let code = production.lines().filter(|l| !l.trim().starts_with("//"));
+    let words = code.flat_map(|l| l.split(|c: char| !c.is_alphanumeric() && !"_:".contains(c)));
+    let is_forbidden = |path: &&str| {
+        let mut target = module.to_vec();
+        for segment in path.split("::") {
+            match segment {
+                "crate" => target.clear(),
+                "super" => {
+                    target.pop();
+                }
+                name => target.push(name),
+            }
+        }
+        rank(target[0]).is_none_or(|rank| rank > own)
+            || (module[0] == "procedures"
+                && target[0] == module[0]
+                && target.get(1) != module.get(1))
+    };
+    let paths = words.filter(|w| w.starts_with("crate::") || w.starts_with("super::"));
+    paths.filter(is_forbidden).map(str::to_owned).collect()
+}
+
+#[test]
+fn layers_import_only_downward() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    let mut paths = LAYERS.map(|layer| root.join(layer)).to_vec();
+    assert!(paths.iter().all(|path| path.is_dir()), "{paths:?}");
+    paths.push(root.join("controllers.rs"));
+    while let Some(path) = paths.pop() {
+        let name = path.strip_prefix(&root).unwrap().to_str().unwrap();
+        if path.is_dir() {
+            paths.extend(path.read_dir().unwrap().map(|entry| entry.unwrap().path()));
+        } else if let Some(module) = name.strip_suffix(".rs") {
+            let module: Vec<_> = module.trim_end_matches("/mod").split('/').collect();
+            let found = violations(&module, &std::fs::read_to_string(&path).unwrap());
+            assert!(found.is_empty(), "{name} must not import {found:?}");
+        }
+    }
+}
+
+#[test]
+fn upward_and_sideways_imports_are_detected() {
+    for (source, expected) in [
+        ("use crate::engine::{Outcome, lock};", 0),
+        ("use super::state::State;", 0),
+        ("crate::rollout::describe(status);", 1),
+        ("use crate::procedures::remove::facts;", 1),
+        ("use super::super::reboot::Reboot;", 1),
+        ("use crate::{controllers, engine};", 1),
+        ("use crate::remove;", 1),
+    ] {
+        let found = violations(&["procedures", "join", "send"], source);
+        assert_eq!(found.len(), expected, "{source}");
+    }
+}

@@ -1,0 +1,285 @@
+//! Derives the facts of a configuration step from what was read, and advances its timers. No I/O.
+
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::time::Duration;
+
+use ichor_api::conditions::{ConfigurationReason, IntentStep};
+use ichor_api::machine::{ConfigurationEntry, EntryState};
+use ichor_api::{TalosCluster, TalosMachine};
+use ichor_machine_config::{Change, Effect, Plan, Said, Trial, Wanted, boot, on_record};
+use ichor_talos::TalosClient;
+use jiff::Timestamp;
+
+use super::contract::Order;
+use super::decide::Snapshot;
+use super::health::{Unhealthy, restarts_one};
+use super::planning::{PlanError, Planned};
+use super::record::{Record, Warning};
+use super::report::{Withheld, reported_reason, reverted, waits_for};
+use super::state::{State, Timer};
+use super::trial::{self, Verdict};
+use crate::cluster::key::Key;
+use crate::runtime::settings::Settings;
+
+const CONTENDED: &str = "waiting for a trial or staged change that was made outside Ichor. Patches are applied when that trial ends or the machine reboots";
+
+/// The facts for one decision, and the objects and connections to act on.
+pub(super) struct Observed {
+    pub snapshot: Snapshot,
+    pub order: &'static dyn Order,
+    pub machine: TalosMachine,
+    /// The connection on which the machine was identified, and its boot configuration.
+    pub talos: Option<(TalosClient, String)>,
+    /// Whether the plan reverts a failing trial.
+    pub reverts: bool,
+    /// Whether the plan has the machine's secrets sealed.
+    pub is_sealed: bool,
+    /// Why the machine does not receive some of its patches' values.
+    pub withheld: Withheld,
+    /// The record as it should be stored, and the Event that announces it.
+    pub record: Record,
+    pub warning: Option<Warning>,
+    /// Whether the cluster's work is held after an etcd restore.
+    pub is_restored: bool,
+    /// The time until the patches count as settled.
+    pub settles_in: Option<Duration>,
+}
+
+impl Observed {
+    pub fn is_in_trial(&self) -> bool {
+        matches!(&self.snapshot.plan, Ok(plan) if plan.trial == Trial::Runs)
+    }
+}
+
+/// The results of one pass's reads.
+pub(super) struct Readings<'a> {
+    pub order: &'static dyn Order,
+    pub machine: TalosMachine,
+    pub all: &'a [&'a TalosMachine],
+    pub patches: &'a [Said],
+    pub wanted: Wanted,
+    pub recorded: Vec<ConfigurationEntry>,
+    pub changes: Vec<Change>,
+    pub settle: Duration,
+    pub settles_in: Duration,
+    pub settled: bool,
+    pub record: Record,
+    pub planned: Result<Planned, PlanError>,
+    pub health: Result<(), Unhealthy>,
+    pub boot_id: Option<&'a str>,
+    pub talos: Option<TalosClient>,
+    pub is_sealed: bool,
+    pub is_restored: bool,
+}
+
+/// Also returns whether a new change may start, in which case the caller must verify the cached
+/// patches. The caller adds the intent and the lock.
+pub(super) fn assess(
+    read: Readings<'_>,
+    state: &mut State,
+    settings: &Settings,
+    now: Duration,
+) -> (Observed, bool) {
+    let (machine, recorded, mut record) = (read.machine, read.recorded, read.record);
+    let (order, planned, health, boot_id) = (read.order, read.planned, read.health, read.boot_id);
+    let is_reverting = boot::is_reverting(&machine);
+    let is_verifying = recorded.iter().any(boot::is_verifying);
+    let is_contended = planned.as_ref().is_ok_and(|planned| planned.is_contended);
+    let (mut plan, persistent, base, hold, mut warning) = match planned {
+        Ok(p) => (
+            Ok(p.plan),
+            Some(p.persistent),
+            Some(p.base),
+            p.hold,
+            p.warning,
+        ),
+        Err(why) => (Err(why), None, None, None, None),
+    };
+
+    let is_observable = matches!(health, Ok(()) | Err(Unhealthy::Machine(_)));
+    let booted_for = state.timers.note(
+        &Timer::Booted,
+        is_verifying && is_observable && !is_reverting,
+        now,
+    );
+    record.advance_failure(&machine, boot_id);
+    if let (Err(Unhealthy::Machine(cause)), Some(boot_id)) = (&health, boot_id)
+        && booted_for >= Some(settings.configuration_boot)
+    {
+        warning = Some(record.fail_boot(boot_id, cause));
+    }
+
+    let tries = plan.as_ref().is_ok_and(|plan| plan.trial == Trial::Runs);
+    let verdict = trial::assess(
+        &mut state.timers,
+        settings,
+        tries.then_some(health.is_ok()),
+        now,
+    );
+    // A revert applies the boot configuration, which would activate somebody else's staged change.
+    let reverts = verdict == Some(Verdict::Revert) && !is_contended;
+    let intent = machine.intent();
+    let (mut repairs, mut replaces_unverified) = (true, false);
+    if let Ok(plan) = &mut plan {
+        if reverts {
+            // The entries stay `Tried` until the machine is healthy again, as when Talos reverts them.
+            plan.entries.clone_from(&recorded);
+            (plan.trial, plan.text) = (Trial::Over, base);
+        }
+        match intent {
+            Some(sent) if sent.call() == IntentStep::RevertTrial => {
+                plan.arrived = plan.trial == Trial::None;
+            }
+            Some(sent) => {
+                let trial = settings.configuration_trial;
+                let ends = sent.deadline.0 + trial.saturating_sub(settings.reset_deadline);
+                state.untried |= Timestamp::now() < ends && !plan.arrived;
+            }
+            None => {}
+        }
+        repairs = may_repair(plan, &recorded, &health);
+        let is_replaced = |own: &ConfigurationEntry| {
+            plan.entries
+                .iter()
+                .any(|new| new.is_open() && new.is_of(own))
+        };
+        replaces_unverified = recorded.iter().any(|own| own.is_open() && is_replaced(own));
+        // These plans are carried out without a health check, because they may be the repair.
+        if is_reverting || (plan.text.is_some() && plan.effect == Effect::Live) {
+            plan.keep_unverified(&recorded);
+        }
+    }
+    let given = on_record(&machine).iter().any(ConfigurationEntry::is_open);
+    let settled = read.settled || (health.is_err() && replaces_unverified);
+    let sent = plan.as_ref().ok().and_then(|plan| plan.text.as_ref());
+    let is_trial = plan.as_ref().is_ok_and(|plan| plan.trial != Trial::None);
+    let mut is_starting = false;
+    let blocked = if is_contended {
+        Some(CONTENDED.to_owned())
+    } else if is_reverting
+        && machine
+            .boot_failure()
+            .is_some_and(|f| f.operation.is_none())
+    {
+        None
+    } else if let Some(first) = order.ahead(&machine, &read.changes, read.patches, read.all) {
+        Some(waits_for(first))
+    } else if let Some(why) = health.as_ref().err().filter(|_| !given && !repairs) {
+        Some(format!(
+            "waiting for the health check to pass before applying patches: {why}"
+        ))
+    } else {
+        is_starting = settled && !is_trial && sent.is_some();
+        None
+    };
+    let refused = state.refused.as_ref().filter(|(text, at, _)| {
+        sent == Some(text) && now.saturating_sub(*at) < settings.return_wait
+    });
+    let refused = refused.map(|(.., why)| why.clone());
+
+    // Staging has no effect to monitor. The components of two control planes never restart together.
+    let mut open = recorded
+        .iter()
+        .filter(|own| own.is_open() && own.boot_id.is_none());
+    let is_monitored = open.any(|own| {
+        (machine.is_control_plane() && restarts_one(own))
+            || order.is_canary(&machine, own, read.all)
+    });
+    let waited = state
+        .timers
+        .note(&Timer::Unhealthy, given && health.is_err(), now);
+    // Health after a boot must be continuous, because a crashing service runs briefly.
+    let monitored = state.timers.note(
+        &Timer::Monitored,
+        given && (!is_verifying || health.is_ok()),
+        now,
+    );
+    let watch = settings.configuration_watch.min(read.settle);
+    let watched = watch.saturating_sub(monitored.unwrap_or_default());
+    let observed = Observed {
+        order,
+        snapshot: Snapshot {
+            recorded,
+            is_outdated: record != Record::of(&machine),
+            is_reverting,
+            is_held: hold.is_some(),
+            plan,
+            settled,
+            intent: None,
+            blocked,
+            refused,
+            lock_held: false,
+            health,
+            // The previous leader's wait counts too.
+            waited: if !tries && reported_reason(&machine) == Some(ConfigurationReason::NotWell) {
+                settings.return_wait
+            } else {
+                waited.unwrap_or_default()
+            },
+            patience: settings.return_wait,
+            watched: match verdict {
+                Some(Verdict::KeepIn(left)) => left,
+                _ if !is_monitored => Duration::ZERO,
+                _ => watched,
+            },
+        },
+        withheld: Withheld {
+            hold,
+            reverted: boot::rejected_by(read.patches, &machine, read.all).and_then(reverted),
+            by_trial: !is_verifying
+                && read.wanted != ichor_machine_config::wanted(read.patches, &machine),
+        },
+        record,
+        warning,
+        is_restored: read.is_restored,
+        machine,
+        talos: read.talos.zip(persistent),
+        reverts,
+        is_sealed: read.is_sealed,
+        settles_in: Some(read.settles_in).filter(|left| !left.is_zero()),
+    };
+    (observed, is_starting)
+}
+
+/// How long patches must stay unchanged before they are applied.
+pub fn settle_time(
+    settings: &Settings,
+    key: &Key,
+    cluster: &TalosCluster,
+    patches: &[Said],
+) -> Duration {
+    let configuration = cluster.spec.configuration.as_ref();
+    let settle = configuration.and_then(|c| c.settle.as_deref());
+    let settle = settle.and_then(|text| crate::runtime::settings::duration(text).ok());
+    let of_cluster = |said: &Said| {
+        let namespace = said.patch.metadata.namespace.as_ref();
+        namespace == Some(&key.namespace) && said.patch.spec.cluster_ref.name == key.cluster
+    };
+    settle.unwrap_or(if patches.iter().any(of_cluster) {
+        settings.configuration_settle
+    } else {
+        // If all patches are gone, their CRD may have been recreated, and Git will bring them back.
+        settings.return_wait
+    })
+}
+
+pub fn unchanged_for(state: &mut State, wanted: &Wanted, now: Duration) -> Duration {
+    let mut hasher = DefaultHasher::new();
+    wanted.hash(&mut hasher);
+    let hash = hasher.finish();
+    let known = state.settled.filter(|(before, _)| *before == hash);
+    now.saturating_sub(state.settled.insert(known.unwrap_or((hash, now))).1)
+}
+
+/// Whether `plan` only changes or removes entries that may be the cause of the failed health check.
+fn may_repair(
+    plan: &Plan,
+    recorded: &[ConfigurationEntry],
+    health: &Result<(), Unhealthy>,
+) -> bool {
+    let is_own_fault = matches!(health, Err(Unhealthy::Machine(_) | Unhealthy::Unknown(_)));
+    plan.entries.iter().filter(|new| new.is_open()).all(|new| {
+        recorded.iter().any(|own| own.is_of(new))
+            && (is_own_fault || new.state == EntryState::TakenBack)
+    })
+}

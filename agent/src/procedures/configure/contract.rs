@@ -1,0 +1,36 @@
+//! What a configuration change needs from the rollout that runs it. `all` are the cluster's machines.
+
+use ichor_api::TalosMachine;
+use ichor_api::machine::ConfigurationEntry;
+use ichor_machine_config::{Change, Said};
+
+use crate::cluster::error::PassError;
+use crate::runtime::context::Context;
+
+#[async_trait::async_trait]
+pub trait Order: Sync {
+    /// The machine that has to finish before `machine` receives `changes`.
+    fn ahead<'m>(
+        &self,
+        machine: &TalosMachine,
+        changes: &[Change],
+        patches: &[Said],
+        all: &[&'m TalosMachine],
+    ) -> Option<&'m TalosMachine>;
+
+    /// Whether `machine` is the first to run with `entry`.
+    fn is_canary(
+        &self,
+        machine: &TalosMachine,
+        entry: &ConfigurationEntry,
+        all: &[&TalosMachine],
+    ) -> bool;
+
+    /// Requests the reboot that activates the staged revert of the failed boot `boot_id`.
+    async fn request_revert(
+        &self,
+        ctx: &Context,
+        machine: &TalosMachine,
+        boot_id: &str,
+    ) -> Result<(), PassError>;
+}

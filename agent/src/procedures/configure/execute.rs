@@ -1,0 +1,255 @@
+//! Executes one configuration step.
+
+use ichor_api::TalosMachine;
+use ichor_api::conditions::{BlockedReason, ConfigurationReason as Reason, IntentStep};
+use ichor_api::machine::{EntryState, Intent};
+use ichor_machine_config::Effect;
+
+use super::assess::Observed;
+use super::contract::Order;
+use super::decide::{Step, next};
+use super::observe::observe;
+use super::overwrite::Overwritten;
+use super::record::{Record, is_in_progress};
+use super::report::{OUTDATED_CRD, report, set_applied, verdict};
+use super::send::Reconfigure;
+use super::state::{State, Timer};
+use crate::cluster::error::PassError;
+use crate::cluster::events;
+use crate::cluster::key::Key;
+use crate::cluster::status::write;
+use crate::engine::Outcome;
+use crate::engine::procedure::{Pass, Procedure};
+use crate::engine::send::{TALOS_REFUSED, Unsent, send};
+use crate::engine::steps::{Run, WhileWaiting};
+use crate::runtime::context::Context;
+use crate::runtime::failpoint;
+
+pub(super) struct Configure<'a>(pub &'a Key, pub &'static dyn Order);
+
+impl Procedure for Configure<'_> {
+    type State = State;
+    type Observed = Observed;
+    type Step = Step;
+
+    async fn observe(&self, ctx: &Context, run: &mut Run<State>) -> Result<Observed, PassError> {
+        // A thousand machines may need the same change, and each pass lists them all.
+        let _permit = if run.lock.is_held() {
+            None
+        } else {
+            ctx.room.acquire().await.ok()
+        };
+        observe(ctx, self.0, self.1, run).await
+    }
+
+    fn decide(observed: &Observed) -> Step {
+        next(&observed.snapshot)
+    }
+
+    fn can_reuse(step: &Step) -> bool {
+        *step == Step::Send
+    }
+
+    async fn execute(
+        &self,
+        ctx: &Context,
+        run: &mut Run<State>,
+        mut observed: Observed,
+        step: Step,
+    ) -> Result<Pass<Observed>, PassError> {
+        let (key, machine) = (self.0, &observed.machine);
+        let outcome = match step {
+            Step::Done => {
+                run.release(ctx).await;
+                run.state.was_late = false;
+                if let Some(failure) = machine.boot_failure()
+                    && !failure.reverted
+                    && failure.operation.is_none()
+                    && !observed.is_restored
+                {
+                    self.1
+                        .request_revert(ctx, machine, &failure.boot_id)
+                        .await?;
+                    return Ok(Outcome::Again.into());
+                }
+                let (reason, message) =
+                    verdict(&observed.snapshot.recorded, machine, &observed.withheld);
+                report(ctx, machine, reason, &message).await?;
+                ctx.wake_queue(&key.namespace, &key.cluster);
+                let waits = reason != Reason::Applied;
+                Ok(if waits {
+                    Outcome::After(ctx.settings.observe)
+                } else {
+                    Outcome::Done
+                })
+            }
+            Step::Record(entries) => {
+                run.state.was_late |= observed.is_in_trial();
+                let (reason, message) = verdict(&entries, machine, &observed.withheld);
+                write(&ctx.client, machine, |status| {
+                    status.configuration = entries;
+                    set_applied(status, machine.metadata.generation, reason, &message);
+                })
+                .await?;
+                failpoint::hit("configure-after-record");
+                Ok(Outcome::Again)
+            }
+            Step::UpdateRecord => {
+                let written =
+                    write(&ctx.client, machine, |status| observed.record.store(status)).await?;
+                // The API server silently drops the fields that a CRD does not define.
+                if Record::of(&written) != observed.record {
+                    let status = report(ctx, &written, Reason::Refused, OUTDATED_CRD);
+                    return Ok(run.block(ctx, status).await?.into());
+                }
+                if let Some(warning) = &observed.warning {
+                    events::configuration_warning(ctx, machine, warning.reason, &warning.note)
+                        .await;
+                }
+                Ok(Outcome::Again)
+            }
+            Step::AcquireLock => match run.acquire(ctx, false).await {
+                // Confirming a trial is urgent. A new change checks its turn again under the lock.
+                Ok(()) if observed.is_in_trial() => {
+                    observed.snapshot.lock_held = true;
+                    return Ok(Pass::Continue(Box::new(observed)));
+                }
+                Ok(()) => Ok(Outcome::Again),
+                Err(refused) => {
+                    report(ctx, machine, Reason::Waiting, &refused.message).await?;
+                    Ok(Outcome::After(if observed.is_in_trial() {
+                        ctx.settings.wipe_poll
+                    } else {
+                        refused.again
+                    }))
+                }
+            },
+            Step::Send => apply(ctx, key, run, &observed).await,
+            Step::Settle => {
+                let accepted = observed.snapshot.intent.as_ref();
+                let accepted = accepted.is_some_and(|(intent, _)| intent.accepted);
+                let plan = observed.snapshot.plan.as_ref();
+                // Otherwise, the trial may have run and been reverted.
+                let untried =
+                    std::mem::take(&mut run.state.untried) || run.intents.never_sent.is_some();
+                let is_lost = !accepted
+                    && untried
+                    && !plan.is_ok_and(|plan| plan.arrived)
+                    && machine.intent().map(Intent::call) == Some(IntentStep::Configure);
+                run.settle(ctx, machine, |status| {
+                    for own in &mut status.configuration {
+                        // The request never arrived, so the trial is repeated.
+                        if is_lost && own.state == EntryState::Tried {
+                            own.state = EntryState::Sending;
+                        }
+                    }
+                })
+                .await
+            }
+            Step::Wait(message) => {
+                let is_urgent = run.state.was_late && observed.is_in_trial();
+                // Workers need no lock here, because the rollout order holds the others back.
+                let lock = if machine.is_control_plane() || is_urgent {
+                    WhileWaiting::Keep { completes: false }
+                } else {
+                    WhileWaiting::Release
+                };
+                run.wait(ctx, report(ctx, machine, Reason::Sending, &message), lock)
+                    .await?;
+                // Return to the controller, which keeps the machine's `Ready` condition current.
+                Ok(Outcome::After(ctx.settings.wipe_poll))
+            }
+            Step::Blocked(reason, message) => {
+                let retry = run
+                    .block(ctx, report(ctx, machine, reason, &message))
+                    .await?;
+                Ok(observed.settles_in.map_or(retry, Outcome::After))
+            }
+        };
+        outcome.map(Pass::Over)
+    }
+}
+
+async fn apply(
+    ctx: &Context,
+    key: &Key,
+    run: &mut Run<State>,
+    observed: &Observed,
+) -> Result<Outcome, PassError> {
+    let machine = &observed.machine;
+    match send(ctx, run, &Reconfigure, observed).await? {
+        Ok((now, Some(overwritten))) => {
+            let overwritten =
+                overwritten.map(|(ours, theirs)| Overwritten::new(machine, &ours, theirs));
+            let stored = match &overwritten {
+                Some(overwritten) => ctx
+                    .encryption_key()
+                    .await
+                    .ok()
+                    .and_then(|key| overwritten.encrypt(key)),
+                None => None,
+            };
+            run.state.overwritten = overwritten;
+            run.state
+                .timers
+                .note(&Timer::Monitored, false, ctx.clock.now());
+            // Immediately, because the change may stop the API server.
+            run.settle(ctx, &now.machine, |status| {
+                status.overwritten_configuration = stored;
+            })
+            .await?;
+            if run.state.overwritten.is_some() {
+                tracing::warn!(
+                    machine = key.name,
+                    "overwrote a concurrent configuration change; restoring it"
+                );
+                failpoint::hit("configure-after-record");
+            }
+            let plan = observed.snapshot.plan.as_ref();
+            let is_trial = plan.is_ok_and(|plan| plan.effect == Effect::Tried);
+            if let (true, Err(cause)) = (observed.reverts, &observed.snapshot.health) {
+                let note =
+                    format!("configuration reverted because the machine stayed unhealthy: {cause}");
+                events::configuration_warning(ctx, &now.machine, "TrialReverted", &note).await;
+            }
+            // A healthy trial that was confirmed too late keeps the lock when it is repeated.
+            run.state.was_late &= is_trial;
+            let is_done = run.state.overwritten.is_none() && !run.state.was_late;
+            if !machine.is_control_plane() && is_done {
+                run.release(ctx).await;
+            }
+            Ok(Outcome::Again)
+        }
+        Ok(_) | Err(Unsent::Changed(_)) => Ok(Outcome::Again),
+        Err(Unsent::Refused(reason, why)) => {
+            let plan = observed.snapshot.plan.as_ref().ok();
+            if let Some(text) = plan.and_then(|plan| plan.text.clone())
+                && matches!(reason, TALOS_REFUSED | BlockedReason::OutcomeUnknown)
+            {
+                run.state.refused = Some((text, ctx.clock.now(), why));
+                return Ok(Outcome::Again);
+            }
+            if !keeps_lock(ctx, key, machine).await {
+                run.release(ctx).await;
+            }
+            tracing::warn!(
+                machine = key.name,
+                why,
+                "failed to send the configuration; retrying"
+            );
+            Ok(Outcome::After(ctx.settings.retry))
+        }
+    }
+}
+
+/// Whether the lock must outlast a failed pass, because the control plane may be restarting.
+pub async fn keeps_lock(ctx: &Context, key: &Key, machine: &TalosMachine) -> bool {
+    if !machine.is_control_plane() {
+        return false;
+    }
+    // The pass may have sent a change since `machine` was read.
+    match ctx.reader.get(&key.namespace, &key.name).await {
+        Ok(current) => current.as_ref().is_some_and(is_in_progress),
+        Err(_) => true,
+    }
+}

@@ -1,0 +1,92 @@
+//! Derives the facts of a join from the machine and etcd. No I/O.
+
+use ichor_api::conditions::{JOINING, JoiningReason, MachineReadyReason, READY};
+use ichor_api::{TalosMachine, names};
+use ichor_rules::etcd::{Member, why_unhealthy};
+use ichor_rules::shell::Command;
+use ichor_rules::unique::canonical;
+
+use crate::cluster::etcd::Observation;
+
+pub type Refused = (JoiningReason, String);
+
+pub fn was_configured(machine: &TalosMachine) -> bool {
+    use JoiningReason::{CatchingUp, Starting, TakesLong};
+    machine.condition(JOINING).is_some_and(|joining| {
+        let reason = JoiningReason::parse(&joining.reason);
+        matches!(reason, Some(Starting | CatchingUp | TakesLong))
+    })
+}
+
+pub fn votes(member: Option<u64>, observation: Option<&Observation>) -> bool {
+    let members = observation.and_then(Observation::members);
+    let own = members.and_then(|members| members.by_id(member?));
+    own.is_some_and(Member::healthy_voter)
+}
+
+/// Whether the control plane's pods are not ready, or have not been checked since it booted. This
+/// reads the status, so that a plan made right after the join agrees with it.
+pub fn awaits_pods(machine: &TalosMachine) -> bool {
+    use MachineReadyReason::{CredentialsInvalid, Maintenance, NodeUnreachable};
+    let reason = machine
+        .condition(READY)
+        .and_then(|c| MachineReadyReason::parse(&c.reason));
+    machine.unready_control_plane().is_some()
+        || matches!(
+            reason,
+            Some(Maintenance | NodeUnreachable | CredentialsInvalid)
+        )
+}
+
+/// Why etcd cannot accept this control plane now.
+pub fn etcd_refusal(machine: &TalosMachine, observation: Option<&Observation>) -> Option<Refused> {
+    if !machine.is_control_plane() {
+        return None;
+    }
+    let members = observation.and_then(Observation::members);
+    let Some(members) = members.filter(|members| !members.all.is_empty()) else {
+        return Some((
+            JoiningReason::EtcdUnhealthy,
+            "cannot join etcd: no control plane reports an etcd leader".to_owned(),
+        ));
+    };
+    let (host, _) = canonical(&machine.spec.address);
+    let has_its_place = |member: &&Member| {
+        let mut urls = member.listed.peer_urls.iter();
+        let name = machine.spec.node_name.as_ref();
+        name == Some(&member.listed.name)
+            || urls.any(|url| {
+                let at = url.split_once("://").map_or(url.as_str(), |(_, at)| at);
+                canonical(at).0 == host
+            })
+    };
+    if let Some(member) = members.all.iter().find(has_its_place) {
+        // Talos takes a member of its name out of etcd before it joins.
+        let own = machine.metadata.name.as_ref() == member.machine.as_ref();
+        let way_out = match &member.machine {
+            Some(owner) if !own => Command::new("kubectl ichor remove")
+                .arg(owner)
+                .namespace(machine.metadata.namespace.as_deref().unwrap_or_default()),
+            _ => Command::new("talosctl etcd remove-member")
+                .arg(names::format_etcd_id(member.listed.id))
+                .words("-n HEALTHY_CONTROL_PLANE"),
+        };
+        return Some((
+            JoiningReason::NameTaken,
+            format!(
+                "etcd member {} already has this machine's name or address. Remove that member first: {way_out}",
+                member.listed
+            ),
+        ));
+    }
+    let ill: Vec<&Member> = members.all.iter().filter(|m| !m.healthy_voter()).collect();
+    (!ill.is_empty()).then(|| {
+        (
+            JoiningReason::EtcdUnhealthy,
+            format!(
+                "cannot join etcd while a member is unhealthy: {}. The join continues when the member recovers or is removed",
+                why_unhealthy(&ill)
+            ),
+        )
+    })
+}

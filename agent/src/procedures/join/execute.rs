@@ -1,0 +1,141 @@
+//! Executes one step of a join, and records it in the `Joining` condition.
+
+use std::time::Duration;
+
+use ichor_api::TalosMachine;
+use ichor_api::common::set_condition;
+use ichor_api::conditions::{BlockedReason, JOINING, JoiningReason};
+use jiff::Timestamp;
+
+use super::decide::{Found, Step, next};
+use super::observe::{Observed, observe};
+use super::send::FirstConfiguration;
+use super::state::State;
+use crate::cluster::error::PassError;
+use crate::cluster::key::Key;
+use crate::cluster::status::write;
+use crate::cluster::{activity, events};
+use crate::engine::Outcome;
+use crate::engine::procedure::{Pass, Procedure};
+use crate::engine::send::{Unsent, send};
+use crate::engine::steps::{Run, WhileWaiting};
+use crate::runtime::context::Context;
+use crate::runtime::failpoint;
+
+pub(super) struct Join<'a>(pub &'a Key);
+
+impl Procedure for Join<'_> {
+    type State = State;
+    type Observed = Observed;
+    type Step = Step;
+
+    async fn observe(&self, ctx: &Context, run: &mut Run<State>) -> Result<Observed, PassError> {
+        observe(ctx, self.0, run, None).await
+    }
+
+    fn decide(observed: &Observed) -> Step {
+        next(&observed.snapshot)
+    }
+
+    async fn execute(
+        &self,
+        ctx: &Context,
+        run: &mut Run<State>,
+        observed: Observed,
+        step: Step,
+    ) -> Result<Pass<Observed>, PassError> {
+        let (key, machine) = (self.0, &observed.machine);
+        let outcome = match step {
+            Step::Done => {
+                run.release(ctx).await;
+                let joined = machine.condition(JOINING).is_some()
+                    && matches!(observed.snapshot.found, Found::Joined { .. });
+                write(&ctx.client, machine, |status| {
+                    status.conditions.retain(|c| c.type_ != JOINING);
+                })
+                .await?;
+                if joined {
+                    tracing::info!(machine = key.name, "machine joined the cluster");
+                    events::joined(ctx, machine).await;
+                    activity::wake_siblings(ctx, machine);
+                }
+                Outcome::Done
+            }
+            Step::AcquireLock => match run.acquire(ctx, true).await {
+                Ok(()) => {
+                    failpoint::hit("join-after-acquire");
+                    let (reason, what) =
+                        (JoiningReason::Sending, "applying the machine configuration");
+                    report(ctx, machine, reason, true, what).await?;
+                    Outcome::Again
+                }
+                Err(refused) => {
+                    let reason = match refused.reason {
+                        BlockedReason::Restored => JoiningReason::Restored,
+                        _ => JoiningReason::ClusterLockHeld,
+                    };
+                    report(ctx, machine, reason, false, &refused.message).await?;
+                    Outcome::After(refused.again)
+                }
+            },
+            Step::Send => match send(ctx, run, &FirstConfiguration, &observed).await? {
+                Ok(_) | Err(Unsent::Changed(_)) => Outcome::Again,
+                Err(Unsent::Refused(reason, why)) => {
+                    run.release(ctx).await;
+                    let machine = ctx.reader.get(&key.namespace, &key.name).await;
+                    if let Some(machine) = machine? {
+                        let (reason, why) = match reason {
+                            BlockedReason::Restored => (JoiningReason::Restored, why),
+                            _ => (
+                                JoiningReason::Refused,
+                                format!("{why}. The agent will retry"),
+                            ),
+                        };
+                        report(ctx, &machine, reason, false, &why).await?;
+                    }
+                    Outcome::After(ctx.settings.retry)
+                }
+            },
+            Step::Settle { why } => {
+                tracing::info!(
+                    machine = key.name,
+                    why,
+                    "determined the result of the join request"
+                );
+                run.settle(ctx, machine, |_| {}).await?;
+                failpoint::hit("join-after-settled");
+                Outcome::Again
+            }
+            Step::Wait { reason, message } => {
+                let lock = if machine.is_control_plane() {
+                    WhileWaiting::Keep { completes: true }
+                } else {
+                    WhileWaiting::Release
+                };
+                run.wait(ctx, report(ctx, machine, reason, true, &message), lock)
+                    .await?;
+                Outcome::After(ctx.settings.retry.min(Duration::from_secs(5)))
+            }
+            Step::Blocked { reason, message } => {
+                run.block(ctx, report(ctx, machine, reason, false, &message))
+                    .await?
+            }
+        };
+        Ok(outcome.into())
+    }
+}
+
+async fn report(
+    ctx: &Context,
+    machine: &TalosMachine,
+    reason: JoiningReason,
+    is_progressing: bool,
+    message: &str,
+) -> kube::Result<TalosMachine> {
+    let (generation, value) = (machine.metadata.generation, is_progressing.into());
+    write(&ctx.client, machine, |status| {
+        let (all, reason, now) = (&mut status.conditions, reason.as_str(), Timestamp::now());
+        set_condition(all, JOINING, value, reason, message, generation, now);
+    })
+    .await
+}

@@ -1,0 +1,114 @@
+//! Runs the engine's drain step for a reboot or shutdown, and handles pods that cannot move.
+
+use std::time::Duration;
+
+use ichor_api::operation::OperationPhase::Running;
+use ichor_rules::text::count;
+
+use super::observe::Observed;
+use super::report::report;
+use super::state::State;
+use crate::cluster::drain::{self, DrainPass};
+use crate::cluster::error::PassError;
+use crate::cluster::facts::DrainFact;
+use crate::cluster::node::own_namespace;
+use crate::engine::drain::{Drain, DrainReport, Drained, limits};
+use crate::engine::steps::Run;
+use crate::engine::{Outcome, is_rescheduled};
+use crate::runtime::context::Context;
+
+impl DrainReport for Observed {
+    const FAIL_POINT: &str = "reboot-after-cordon";
+
+    async fn report_drain(
+        &mut self,
+        ctx: &Context,
+        pass: &DrainPass,
+        detaching: Option<String>,
+    ) -> kube::Result<()> {
+        let message = detaching.unwrap_or_else(|| {
+            let node = self.node.as_deref().unwrap_or_default();
+            let (evicted, total) = (pass.status.evicted, count(pass.status.total, "pod"));
+            format!("draining Node {node}: {evicted} of {total} evicted")
+        });
+        self.operation = report(ctx, self, Running, "Drain", &message, None).await?;
+        Ok(())
+    }
+}
+
+pub(super) async fn drain(
+    ctx: &Context,
+    run: &mut Run<State>,
+    observed: &mut Observed,
+) -> Result<Outcome, PassError> {
+    let (Some(client), Some(node), Some(machine), Some(cluster)) = (
+        observed.kubernetes.clone(),
+        observed.node.clone(),
+        &observed.machine,
+        &observed.cluster,
+    ) else {
+        return Ok(Outcome::After(ctx.settings.retry));
+    };
+    if drain::is_only_node(&client, &node, &limits(ctx)).await? {
+        return skip_drain(run, observed).await;
+    }
+    let mut step = Drain {
+        client,
+        node,
+        operation_uid: &run.operation.uid,
+        options: cluster.drain_options(machine),
+        dead: false,
+        agent_namespace: own_namespace(ctx, Some(cluster)),
+        previous: None,
+        state: &mut run.state.drain,
+    };
+    let (pass, message) = match step.run(ctx, &run.lock, observed).await? {
+        Drained::Done(_) => {
+            run.state.drained = true;
+            return Ok(Outcome::Again);
+        }
+        Drained::Unfinished(outcome) => return Ok(outcome),
+        Drained::Blocked(pass, message) => (pass, message),
+        Drained::AgentAlone(pass, message) => {
+            let moves = is_rescheduled(ctx, step.state.standby_awaited).await?;
+            // After a shutdown, an agent that cannot move would stay down, with its webhook.
+            if moves || !observed.snapshot.shutdown || observed.request.is_override() {
+                let detached = step.await_volumes(ctx, &pass, observed).await?;
+                if detached && !moves {
+                    return skip_drain(run, observed).await;
+                }
+                run.state.drained = detached;
+                return Ok(Outcome::Again);
+            }
+            (pass, message)
+        }
+    };
+    report(ctx, observed, Running, "DrainFailed", &message, None).await?;
+    let timed_out = matches!(run.state.drain.fact, DrainFact::TimedOut { .. });
+    Ok(if timed_out || observed.snapshot.removal_waits.is_some() {
+        // The next pass pauses or yields.
+        Outcome::Again
+    } else {
+        Outcome::After(pass.again.max(Duration::from_secs(1)))
+    })
+}
+
+/// Continues with pods that have nowhere else to run. The Node must be schedulable: a reboot
+/// terminates its pods, and if the agent's replacement stayed Pending, nothing would uncordon it.
+async fn skip_drain(run: &mut Run<State>, observed: &Observed) -> Result<Outcome, PassError> {
+    undo_cordon(observed).await?;
+    run.state.drain.fact = DrainFact::Open;
+    run.state.drained = true;
+    Ok(Outcome::Again)
+}
+
+pub async fn undo_cordon(observed: &Observed) -> Result<(), PassError> {
+    if let (Some(client), Some(node), Some(uid)) = (
+        &observed.kubernetes,
+        &observed.node,
+        &observed.operation.metadata.uid,
+    ) {
+        drain::uncordon(client, node, None, uid, Duration::from_secs(10)).await?;
+    }
+    Ok(())
+}

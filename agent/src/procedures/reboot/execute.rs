@@ -1,0 +1,243 @@
+//! Executes one step of a reboot or shutdown.
+
+use std::time::Duration;
+
+use ichor_api::conditions::BlockedReason;
+use ichor_api::operation::OperationPhase::{self, Paused, Pending, Running};
+
+use super::assess::node_ready;
+use super::contract::Rollout;
+use super::decide::{Seen, Step, next};
+use super::downtime;
+use super::drain::{drain, undo_cordon};
+use super::observe::{Observed, observe};
+use super::report::report;
+use super::send::EndBoot;
+use super::state::State;
+use crate::cluster::error::PassError;
+use crate::cluster::events;
+use crate::cluster::facts::{Answer, TargetFact};
+use crate::cluster::probe::{look, node_fact};
+use crate::engine::Outcome;
+use crate::engine::procedure::{Pass, Procedure};
+use crate::engine::send::{Unsent, send};
+use crate::engine::steps::{Run, WhileWaiting, forfeit, next_probe};
+use crate::runtime::context::Context;
+use crate::runtime::failpoint;
+
+pub struct Reboot(pub &'static dyn Rollout);
+
+impl Procedure for Reboot {
+    type State = State;
+    type Observed = Observed;
+    type Step = Step;
+
+    async fn observe(&self, ctx: &Context, run: &mut Run<State>) -> Result<Observed, PassError> {
+        Box::pin(observe(ctx, self.0, run)).await
+    }
+
+    fn decide(observed: &Observed) -> Step {
+        next(&observed.snapshot)
+    }
+
+    fn can_reuse(step: &Step) -> bool {
+        matches!(step, Step::Forfeit | Step::Send)
+    }
+
+    fn on_unlocked(state: &mut State) {
+        state.drained = false;
+        state.drain.standby_awaited = None;
+        state.drain.volumes_since = None;
+        state.forfeit_tried = false;
+    }
+
+    async fn execute(
+        &self,
+        ctx: &Context,
+        run: &mut Run<State>,
+        mut observed: Observed,
+        step: Step,
+    ) -> Result<Pass<Observed>, PassError> {
+        let prepares = matches!(step, Step::Drain | Step::Forfeit);
+        let outcome = Box::pin(execute(ctx, run, &mut observed, step)).await?;
+        if prepares && outcome == Outcome::Again {
+            observed.snapshot.drained = run.state.drained;
+            observed.snapshot.drain = run.state.drain.fact.clone();
+            observed.snapshot.forfeit_tried = run.state.forfeit_tried;
+            return Ok(Pass::Continue(Box::new(observed)));
+        }
+        Ok(outcome.into())
+    }
+}
+
+async fn execute(
+    ctx: &Context,
+    run: &mut Run<State>,
+    observed: &mut Observed,
+    step: Step,
+) -> Result<Outcome, PassError> {
+    if observed.operation.phase().is_over() {
+        return observed.rollout.advance(ctx, &observed.operation).await;
+    }
+    let retry = ctx.settings.retry;
+    match step {
+        Step::Blocked { reason, message } => {
+            block(ctx, run, observed, Pending, reason.as_str(), &message).await
+        }
+        Step::Pause { reason, message } => {
+            block(ctx, run, observed, Paused, reason.as_str(), &message).await
+        }
+        Step::Paused => Ok(Outcome::After(retry)),
+        Step::AwaitStaging { message } => {
+            block(ctx, run, observed, Running, "Staging", &message).await?;
+            Ok(Outcome::After(retry.min(Duration::from_secs(2))))
+        }
+        Step::AcquireLock => {
+            let Err(refused) = run.acquire(ctx, false).await else {
+                failpoint::hit("reboot-after-acquire");
+                return Ok(Outcome::Again);
+            };
+            let reason = refused.reason.as_str();
+            block(ctx, run, observed, Pending, reason, &refused.message).await?;
+            Ok(Outcome::After(refused.again))
+        }
+        Step::Drain => Box::pin(drain(ctx, run, observed)).await,
+        Step::Forfeit => {
+            run.state.forfeit_tried = true;
+            if !observed.is_sole_voter {
+                forfeit(ctx, &run.lock, observed.talos.as_ref()).await;
+            }
+            Ok(Outcome::Again)
+        }
+        Step::Send => {
+            downtime::announce(ctx, observed).await?;
+            // Before the call, which may stop the API server.
+            if observed.request.is_override() {
+                events::override_used(ctx, &observed.operation, &observed.snapshot.machine).await;
+            }
+            match send(ctx, run, &EndBoot, observed).await? {
+                Ok((now, Some(()))) => match &now.snapshot.seen {
+                    Seen::Machine(answer) => record_sent(ctx, run, &now, &answer.boot_id).await,
+                    _ => Ok(Outcome::Again),
+                },
+                Ok((_, None)) | Err(Unsent::Changed(_)) => Ok(Outcome::Again),
+                // The lock could not be renewed.
+                Err(Unsent::Refused(BlockedReason::ClusterLockHeld, _)) => {
+                    Ok(Outcome::After(retry))
+                }
+                Err(Unsent::Refused(reason @ BlockedReason::Restored, why)) => {
+                    block(ctx, run, observed, Pending, reason.as_str(), &why).await
+                }
+                Err(Unsent::Refused(reason, why)) => {
+                    block(ctx, run, observed, Paused, reason.as_str(), &why).await
+                }
+            }
+        }
+        Step::Left { boot_id } => record_sent(ctx, run, observed, &boot_id).await,
+        Step::WithdrawIntent { why } => {
+            tracing::info!(
+                operation = observed.operation.metadata.name,
+                why,
+                "cleared the record of a request that had no effect"
+            );
+            let machine = observed.machine.as_ref().ok_or(PassError::Gone)?;
+            run.settle(ctx, machine, |_| {}).await
+        }
+        Step::Wait { message } => {
+            let status = report(ctx, observed, Running, "ComingBack", &message, None);
+            run.wait(ctx, status, WhileWaiting::Keep { completes: true })
+                .await?;
+            let intent = observed.snapshot.intent.as_ref();
+            let sent_to = intent.and_then(|(intent, _)| intent.boot_id.as_deref());
+            let left = observed.snapshot.left_boot.as_deref().or(sent_to);
+            Ok(await_boot(ctx, observed, left.unwrap_or_default()).await)
+        }
+        Step::End {
+            phase,
+            uncordon,
+            message,
+        } => {
+            if uncordon && let Err(error) = undo_cordon(observed).await {
+                // The machine controller uncordons the Node once the machine is healthy.
+                tracing::warn!(error = %error, "failed to uncordon the Node");
+            }
+            failpoint::hit("reboot-after-uncordon");
+            // A finished operation is not run again, so release first.
+            run.release(ctx).await;
+            let ended = report(ctx, observed, phase, phase.as_str(), &message, None).await?;
+            if let Some(machine) = &observed.machine {
+                events::operation_ended(ctx, machine, &observed.operation, phase, &message).await;
+                // The machine's status still reports it as down.
+                ctx.wake(machine);
+            }
+            observed.rollout.advance(ctx, &ended).await
+        }
+    }
+}
+
+/// Records that the call took effect and ends the boot `boot_id`.
+async fn record_sent(
+    ctx: &Context,
+    run: &mut Run<State>,
+    observed: &Observed,
+    boot_id: &str,
+) -> Result<Outcome, PassError> {
+    let message = downtime::notice(ctx, observed)
+        .unwrap_or_else(|| "request sent; waiting for the machine".to_owned());
+    // Before the intent is cleared, because it is the only other record of the call.
+    report(ctx, observed, Running, "Sent", &message, Some(boot_id)).await?;
+    failpoint::hit("reboot-after-left");
+    if let Some(machine) = &observed.machine {
+        run.settle(ctx, machine, |_| {}).await?;
+    }
+    Ok(await_boot(ctx, observed, boot_id).await)
+}
+
+/// Blocks, and uncordons the Node unless the call may have been sent.
+async fn block(
+    ctx: &Context,
+    run: &mut Run<State>,
+    observed: &Observed,
+    phase: OperationPhase,
+    reason: &str,
+    message: &str,
+) -> Result<Outcome, PassError> {
+    let status = report(ctx, observed, phase, reason, message, None);
+    let outcome = run.block(ctx, status).await?;
+    if observed.snapshot.left_boot.is_none() && observed.snapshot.intent.is_none() {
+        run.state.drain.started = None;
+        undo_cordon(observed).await?;
+    }
+    Ok(outcome)
+}
+
+/// Polls until the machine and its Node are ready in a boot other than `left`, or a full pass is due.
+async fn await_boot(ctx: &Context, observed: &Observed, left: &str) -> Outcome {
+    let (Some(machine), Some(config), Some(client)) =
+        (&observed.machine, &observed.config, &observed.kubernetes)
+    else {
+        return Outcome::After(ctx.settings.retry);
+    };
+    let snapshot = &observed.snapshot;
+    let runs = |answer: &Answer| answer.running && answer.boot_id != left;
+    if matches!(&snapshot.seen, Seen::Machine(answer) if runs(answer))
+        && snapshot.node_ready == Some(true)
+    {
+        // Only a full pass checks the etcd member.
+        let pause = snapshot.away / 10;
+        let pause = pause.clamp(ctx.settings.wipe_poll, Duration::from_secs(5));
+        tokio::time::sleep(pause).await;
+        return Outcome::Again;
+    }
+    let began = ctx.clock.now();
+    while next_probe(ctx, began).await {
+        let target = look(ctx, machine, Some(config), None, false).await.0;
+        if matches!(&target, TargetFact::Answers(answer) if runs(answer)) {
+            let node = node_fact(client, machine, &target).await;
+            if node_ready(&node, &target) == Some(true) {
+                break;
+            }
+        }
+    }
+    Outcome::Again
+}

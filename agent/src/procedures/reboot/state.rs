@@ -1,0 +1,42 @@
+//! The in-memory state of one machine's reboot. After a restart, every wait starts again.
+
+use crate::engine::drain::DrainState;
+use crate::runtime::context::ObjectState;
+use crate::runtime::settings::Settings;
+use crate::runtime::timers::Timers;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Timer {
+    /// The call has taken effect.
+    Away,
+    /// The machine runs a configuration trial.
+    Trial,
+}
+
+pub struct State {
+    pub timers: Timers<Timer>,
+    /// The wait for configuration changes to be staged.
+    pub staging: Timers<()>,
+    pub drain: DrainState,
+    /// The Node was drained under the current lock.
+    pub drained: bool,
+    pub forfeit_tried: bool,
+    /// The last check found that another TalosMachine owns the machine.
+    pub contested: bool,
+    /// The token of the last pause that was resumed.
+    pub continued: Option<String>,
+}
+
+impl ObjectState for State {
+    fn new(settings: &Settings) -> Self {
+        Self {
+            timers: Timers::new(settings.timer_gap()),
+            staging: Timers::new(settings.timer_gap()),
+            drain: DrainState::default(),
+            drained: false,
+            forfeit_tried: false,
+            contested: false,
+            continued: None,
+        }
+    }
+}

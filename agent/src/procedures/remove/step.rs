@@ -1,0 +1,95 @@
+//! The steps of a removal.
+
+use ichor_api::conditions::{BlockedReason, RemovalStep};
+
+use super::facts::Call;
+
+/// Why the TalosMachine is released without further work on the machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LetGo {
+    /// The removal was canceled.
+    Cancelled,
+    /// The TalosCluster is being deleted and orphans its machines.
+    Orphaned,
+    /// The namespace is terminating.
+    NamespaceTerminating,
+    /// Nothing was ever recorded of it, or it belongs to another TalosMachine.
+    NeverSeen,
+}
+
+/// The one thing to do next.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Report the cause, release the lock and retry later.
+    Blocked {
+        /// The condition's reason.
+        reason: BlockedReason,
+        /// The condition's message.
+        message: String,
+        /// Whether our cordon is undone.
+        undo_cordon: bool,
+    },
+    /// Set a token that an administrator must repeat to continue.
+    BeginHold,
+    /// Take the cluster lock.
+    AcquireLock,
+    /// Empty the Node.
+    Drain,
+    /// Ask the target to give up etcd's leadership.
+    Forfeit,
+    /// Send an irreversible call.
+    Send(Call),
+    /// Record the hardware UUID that the machine was given since it was adopted without one.
+    Identified {
+        /// The UUID that Talos reports.
+        hardware_uuid: String,
+    },
+    /// Record that the machine is out of etcd.
+    LeaveConfirmed {
+        /// The boot it left in.
+        boot_id: Option<String>,
+    },
+    /// Record that the machine joined again under another member ID.
+    RejoinedAs {
+        /// Its new member ID.
+        member_id: u64,
+    },
+    /// Clear the intent of a call that had no effect.
+    WithdrawIntent {
+        /// Repeat the leave by member ID only.
+        leave_by_id: bool,
+        /// For the log and the condition.
+        why: String,
+    },
+    /// Record that the machine is wiped, or that the wipe is skipped by consent.
+    Wiped {
+        /// Whether the machine was seen in maintenance mode.
+        confirmed: bool,
+        /// Whether the wipe is skipped.
+        not_wiped: bool,
+    },
+    /// Wait with the lock held.
+    Wait {
+        /// The step that is going on.
+        step: RemovalStep,
+        /// The condition's message.
+        message: String,
+    },
+    /// Delete the Node, clear the finalizer, release the lock.
+    Finish,
+    /// Undo our cordon, release the lock, clear the finalizer.
+    LetGo {
+        /// Why.
+        why: LetGo,
+        /// Whether the machine received an irreversible call but was not seen wiped.
+        not_wiped: bool,
+    },
+}
+
+pub(super) fn blocked(reason: BlockedReason, message: impl Into<String>) -> Step {
+    Step::Blocked {
+        reason,
+        message: message.into(),
+        undo_cordon: false,
+    }
+}
