@@ -33,9 +33,7 @@ use crate::runtime::lease::{self, LOCK_LABEL};
 
 /// What wakes the controllers besides their watches.
 pub struct Wakes {
-    /// Machines.
     pub machines: mpsc::UnboundedReceiver<ObjectRef<TalosMachine>>,
-    /// Clusters.
     pub clusters: mpsc::UnboundedReceiver<ObjectRef<TalosCluster>>,
 }
 
@@ -46,7 +44,6 @@ const CONCURRENCY: u16 = 64;
 /// or another connection, may get one.
 const LISTED_WITHIN: Duration = Duration::from_secs(60);
 
-/// What a controller answers.
 pub(crate) type Ended = Result<Action, PassError>;
 
 /// One pass. One that panics breaks off like any other: it does not end those of other objects.

@@ -13,15 +13,12 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::error::PassError;
 use super::key::Key;
-use crate::cluster::etcd;
 use crate::cluster::status::write;
 use crate::runtime::context::Context;
 
 /// What one look at the cluster tells of them.
 pub struct Abandoned<'f> {
-    /// The cluster as just read.
     pub cluster: &'f TalosCluster,
-    /// Its machines as just read.
     pub machines: &'f [TalosMachine],
     /// Removals whose object vanished.
     pub vanished: &'f [AbandonedRemoval],
@@ -42,9 +39,7 @@ pub fn keep(status: &mut TalosClusterStatus, facts: &Abandoned<'_>, now: Timesta
         })
     };
     for vanished in facts.vanished {
-        if !status.abandoned.iter().any(|a| a.uid == vanished.uid) {
-            status.abandoned.push(vanished.clone());
-        }
+        add(status, vanished.clone());
     }
     let in_maintenance = |uuid: &str| {
         facts
@@ -122,7 +117,6 @@ pub async fn machines_left(
     };
     let mut seen = Vec::new();
     let config = ctx.credentials.talos(cluster).await.ok();
-    let deadline = ctx.settings.etcd_deadline;
     for (address, hardware_uuid) in left_at(status) {
         if machines.iter().any(|m| m.spec.address == address) {
             continue;
@@ -134,8 +128,7 @@ pub async fn machines_left(
             continue;
         }
         let Some(config) = &config else { continue };
-        if let Ok(client) =
-            ichor_talos::TalosClient::connect_with(config, address, etcd::options(deadline))
+        if let Ok(client) = ctx.connect(config, address)
             && let Ok(Some(uuid)) = client.hardware_uuid().await
             && uuid == hardware_uuid
         {
@@ -296,9 +289,7 @@ pub async fn record_predecessor(
     }
     write(&ctx.client, cluster, |status| {
         for entry in vanished {
-            if !status.abandoned.iter().any(|a| a.uid == entry.uid) {
-                status.abandoned.push(entry);
-            }
+            add(status, entry);
         }
     })
     .await?;
@@ -357,12 +348,7 @@ pub async fn record_unseen(
             dismiss(&key.namespace, &key.cluster, &key.uid)
         ),
     };
-    write(&ctx.client, &cluster, |status| {
-        if !status.abandoned.iter().any(|a| a.uid == entry.uid) {
-            status.abandoned.push(entry);
-        }
-    })
-    .await?;
+    write(&ctx.client, &cluster, |status| add(status, entry)).await?;
     Ok(())
 }
 
@@ -373,6 +359,12 @@ fn dismiss(namespace: &str, cluster: &str, id: &str) -> Command {
         .arg(format_args!("{}={id}", names::FORGET))
         .words("--overwrite")
         .namespace(namespace)
+}
+
+fn add(status: &mut TalosClusterStatus, entry: AbandonedRemoval) {
+    if !status.abandoned.iter().any(|a| a.uid == entry.uid) {
+        status.abandoned.push(entry);
+    }
 }
 
 #[cfg(test)]

@@ -22,16 +22,12 @@ const DEADLINE: Duration = Duration::from_secs(10);
 /// Why a control plane is not known to be ready.
 #[derive(Debug, thiserror::Error)]
 pub enum NotReady {
-    /// Talos reports these static pods as not ready.
     #[error("Talos reports {0}")]
     StaticPods(String),
-    /// The Node has no ready API server pod.
     #[error("pod kube-system/kube-apiserver-{0} has not started, or is not ready")]
     ApiServer(String),
-    /// The pods could not be listed.
     #[error("failed to list the API server pods: {}", chain(.0))]
     List(Box<kube::Error>),
-    /// Listing the pods timed out.
     #[error("failed to list the API server pods within {DEADLINE:?}")]
     Timeout,
 }

@@ -12,14 +12,14 @@ use ichor_rules::etcd::{Alarm, Health, ListedMember, LiveEtcd, Members, NodeRepo
 use ichor_rules::owners::{
     Contested, add_joining, host, listens_at, member_id_of, owners_on_record,
 };
-use ichor_talos::client::{ClientOptions, TalosClient};
+use ichor_talos::client::TalosClient;
 use ichor_talos::config::TalosConfig;
 use ichor_talos::error::CallError;
 use ichor_talos::maintenance;
 use ichor_talos::model::{EtcdAlarm, EtcdMember};
 
 use crate::cluster::commands::talosctl;
-use crate::runtime::context::{Context, ObjectState};
+use crate::runtime::context::{Context, ObjectState, talos_options};
 use crate::runtime::settings::Settings;
 use crate::runtime::timers::Timers;
 
@@ -282,7 +282,7 @@ async fn ask(
     list_too: bool,
     deadline: Duration,
 ) -> NodeAnswer {
-    let client = match TalosClient::connect_with(&config, &address, options(deadline)) {
+    let client = match TalosClient::connect_with(&config, &address, talos_options(deadline)) {
         Ok(client) => client,
         Err(error) => {
             return NodeAnswer {
@@ -374,14 +374,6 @@ fn alarm(alarm: EtcdAlarm) -> Alarm {
             ichor_talos::model::AlarmKind::Corrupt => AlarmKind::Corrupt,
             ichor_talos::model::AlarmKind::Other(_) => AlarmKind::Unknown,
         },
-    }
-}
-
-/// Client options for a read that has to be answered within `deadline`.
-pub fn options(deadline: Duration) -> ClientOptions {
-    ClientOptions {
-        connect_timeout: deadline.mul_f64(0.8),
-        read_deadline: deadline,
     }
 }
 

@@ -113,7 +113,6 @@ pub async fn step(ctx: &Context, machine: &TalosMachine, reason: &str) {
     record(ctx, machine.object_ref(&()), event).await;
 }
 
-/// Tells that `machine` has joined.
 pub async fn joined(ctx: &Context, machine: &TalosMachine) {
     let uid = machine.metadata.uid.as_deref().unwrap_or_default();
     let event = NewEvent {

@@ -3,9 +3,10 @@
 //! A worker's conditions can be a minute old, which is long enough to shut down the next worker.
 
 use ichor_api::conditions::{BlockedReason, READY, SCHEDULABLE};
-use ichor_api::{ConditionStatus, TalosCluster, TalosMachine};
+use ichor_api::{TalosCluster, TalosMachine};
 use ichor_rules::{Check, Rule, workers};
 
+use super::status::is_true;
 use crate::cluster::node::{self, node};
 use crate::runtime::context::Context;
 
@@ -20,16 +21,11 @@ pub(crate) async fn check(
     let rule = |read: &[TalosMachine]| {
         workers::last_worker(read, target, cluster.spec.schedulable, waived)
     };
-    let is = |machine: &TalosMachine, type_| {
-        machine
-            .condition(type_)
-            .is_some_and(|c| c.status == ConditionStatus::True)
-    };
     let mut others: Vec<&TalosMachine> = machines
         .iter()
-        .filter(|m| m.metadata.name != target.metadata.name && is(m, READY))
+        .filter(|m| m.metadata.name != target.metadata.name && is_true(m, READY))
         .collect();
-    others.sort_by_key(|m| (!is(m, SCHEDULABLE), m.is_control_plane()));
+    others.sort_by_key(|m| (!is_true(m, SCHEDULABLE), m.is_control_plane()));
     let mut read = vec![target.clone()];
     for other in others {
         if rule(&read).passes() {

@@ -1,12 +1,11 @@
 //! Reads a machine's Node and reports its state in the `NodeReady` and `Schedulable` conditions.
 
-use ichor_api::common::set_condition;
 use ichor_api::conditions::{NODE_READY, NodeReadyReason, SCHEDULABLE, SchedulableReason};
 use ichor_api::{Condition, TalosCluster, names};
 use ichor_rules::reader::ReadError;
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, NodeSpec};
 
+use super::status::Conditions;
 use crate::runtime::context::Context;
 use crate::runtime::credentials::CredentialsError;
 use crate::runtime::errors::chain;
@@ -47,17 +46,14 @@ pub(crate) async fn node(
     let Some(node) = node? else {
         return Ok(None);
     };
+    let ready = is_ready(&node);
     let annotations = node.metadata.annotations.unwrap_or_default();
     let status = node.status.unwrap_or_default();
     Ok(Some(NodeSeen {
         cordoned_by: annotations.get(names::CORDONED_BY).cloned(),
         schedulable: schedulable(&node.spec.unwrap_or_default()),
         uid: node.metadata.uid.unwrap_or_default(),
-        ready: status
-            .conditions
-            .unwrap_or_default()
-            .iter()
-            .any(|c| c.type_ == "Ready" && c.status == "True"),
+        ready,
         kubelet_version: status
             .node_info
             .map(|i| i.kubelet_version)
@@ -87,19 +83,13 @@ pub(crate) fn set_conditions(
     schedulable: Option<SchedulableReason>,
 ) {
     let ready = ready.map(|ready| {
-        if ready {
-            (
-                true,
-                NodeReadyReason::KubeletReady.as_str(),
-                "the Node is Ready",
-            )
+        use NodeReadyReason::{KubeletNotReady, KubeletReady};
+        let (reason, message) = if ready {
+            (KubeletReady, "the Node is Ready")
         } else {
-            (
-                false,
-                NodeReadyReason::KubeletNotReady.as_str(),
-                "the Node is not Ready or does not exist",
-            )
-        }
+            (KubeletNotReady, "the Node is not Ready or does not exist")
+        };
+        (ready, reason.as_str(), message)
     });
     let schedulable = schedulable.map(|reason| {
         let message = match reason {
@@ -113,18 +103,9 @@ pub(crate) fn set_conditions(
             message,
         )
     });
-    let now = Timestamp::now();
     for (type_, state) in [(NODE_READY, ready), (SCHEDULABLE, schedulable)] {
         if let Some((status, reason, message)) = state {
-            set_condition(
-                conditions,
-                type_,
-                status.into(),
-                reason,
-                message,
-                generation,
-                now,
-            );
+            Conditions(conditions, generation).set(type_, status.into(), reason, message);
         } else {
             conditions.retain(|condition| condition.type_ != type_);
         }
@@ -138,4 +119,11 @@ pub fn own_namespace<'c>(ctx: &'c Context, cluster: Option<&TalosCluster>) -> &'
         Some(_) => "",
         None => &ctx.instance.pod_namespace,
     }
+}
+
+pub fn is_ready(node: &Node) -> bool {
+    let conditions = node.status.iter().flat_map(|s| &s.conditions);
+    conditions
+        .flatten()
+        .any(|c| c.type_ == "Ready" && c.status == "True")
 }

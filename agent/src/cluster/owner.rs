@@ -12,9 +12,7 @@ use ichor_rules::reader::ReadError;
 use ichor_rules::shell::Command;
 use ichor_rules::taken_back::with_taken_back;
 use ichor_rules::unique::{Same, is_of_one_cluster, older, recorded_by};
-use ichor_talos::TalosClient;
 
-use crate::cluster::etcd;
 use crate::runtime::context::Context;
 
 /// Another TalosMachine that has the machine which this one names.
@@ -164,8 +162,7 @@ async fn answer(
             && cluster.metadata.name.as_ref() == Some(&machine.spec.cluster_ref.name)
     })?;
     let config = ctx.credentials.talos(cluster).await.ok()?;
-    let options = etcd::options(ctx.settings.etcd_deadline);
-    let client = TalosClient::connect_with(&config, &machine.spec.address, options).ok()?;
+    let client = ctx.connect(&config, &machine.spec.address).ok()?;
     client.identity().await.ok()
 }
 

@@ -5,13 +5,11 @@ use ichor_api::{TalosMachine, names};
 use ichor_rules::DirectReader;
 use ichor_rules::count::counts_as_approved;
 use ichor_rules::shell::Command;
-use ichor_talos::TalosClient;
 use ichor_talos::config::TalosConfig;
 use k8s_openapi::api::core::v1::Node;
 use kube::{Client, ResourceExt as _};
 
 use crate::cluster::control_plane::{self, NotReady};
-use crate::cluster::etcd;
 use crate::cluster::facts::Answer;
 use crate::cluster::probe::{node_name, who};
 use crate::runtime::context::Context;
@@ -64,7 +62,7 @@ pub(crate) async fn leaving(
 
 async fn probe(ctx: &Context, config: &TalosConfig, machine: &TalosMachine) -> Option<Answer> {
     let deadline = ctx.settings.etcd_deadline;
-    let talos = TalosClient::connect_with(config, &machine.spec.address, etcd::options(deadline));
+    let talos = ctx.connect(config, &machine.spec.address);
     who(&talos.ok()?, false, deadline).await.ok()
 }
 

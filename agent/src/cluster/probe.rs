@@ -14,7 +14,7 @@ use kube::{Client, ResourceExt as _};
 use tokio::time::timeout;
 
 use crate::cluster::commands::cancel_removal;
-use crate::cluster::etcd::{self, Observation};
+use crate::cluster::etcd::Observation;
 use crate::cluster::facts::{Answer, NodeFact, TargetFact};
 use crate::runtime::context::Context;
 use crate::runtime::credentials::CredentialsError;
@@ -23,20 +23,19 @@ use crate::runtime::credentials::CredentialsError;
 pub(crate) async fn look(
     ctx: &Context,
     machine: &TalosMachine,
-    config: Option<&TalosConfig>,
-    credentials: Option<&CredentialsError>,
+    config: Result<&TalosConfig, &CredentialsError>,
     in_depth: bool,
 ) -> (TargetFact, Option<TalosClient>) {
     let address = &machine.spec.address;
-    let Some(config) = config else {
-        let why = credentials.map_or_else(
-            || "the machine's TalosCluster does not exist".to_owned(),
-            ToString::to_string,
-        );
-        return (TargetFact::Credentials { why }, None);
+    let config = match config {
+        Ok(config) => config,
+        Err(why) => {
+            let why = why.to_string();
+            return (TargetFact::Credentials { why }, None);
+        }
     };
     let deadline = ctx.settings.etcd_deadline;
-    let client = match TalosClient::connect_with(config, address, etcd::options(deadline)) {
+    let client = match ctx.connect(config, address) {
         Ok(client) => client,
         Err(error) => {
             let why = error.to_string();
@@ -226,21 +225,12 @@ pub(crate) async fn node_fact(
     match reader.get_cluster::<Node>(&name).await {
         Ok(None) => NodeFact::Missing { name },
         Ok(Some(node)) => {
+            let ready = super::node::is_ready(&node);
             let uid = node.metadata.uid.unwrap_or_default();
             let recorded = machine.identity().node_uid;
-            let system_uuid = node
-                .status
-                .as_ref()
-                .and_then(|s| s.node_info.as_ref())
-                .map(|i| i.system_uuid.to_lowercase());
             let info = node.status.as_ref().and_then(|s| s.node_info.as_ref());
+            let system_uuid = info.map(|i| i.system_uuid.to_lowercase());
             let boot_id = info.map(|i| i.boot_id.clone()).unwrap_or_default();
-            let ready = node
-                .status
-                .and_then(|s| s.conditions)
-                .unwrap_or_default()
-                .iter()
-                .any(|c| c.type_ == "Ready" && c.status == "True");
             let own = machine.identity().hardware_uuid;
             let other_machine = matches!((&system_uuid, &own),
                 (Some(node), Some(own)) if !node.is_empty() && *node != own.to_lowercase());

@@ -1,9 +1,11 @@
 //! Writes an object's status, conditional on the resourceVersion that was read.
 
-use ichor_api::TalosClusterStatus;
+use ichor_api::common::set_condition;
 use ichor_api::config_patch::TalosConfigPatchStatus;
 use ichor_api::machine::TalosMachineStatus;
 use ichor_api::operation::TalosOperationStatus;
+use ichor_api::{Condition, ConditionStatus, TalosClusterStatus, TalosMachine};
+use jiff::Timestamp;
 use kube::api::{Api, PostParams};
 use kube::core::NamespaceResourceScope;
 use kube::core::object::HasStatus;
@@ -20,7 +22,6 @@ fn params() -> PostParams {
 
 /// A status that says for which generation of its object it was written.
 pub trait ObservedGeneration {
-    /// That generation.
     fn observed_generation(&mut self) -> &mut Option<i64>;
 }
 
@@ -78,4 +79,18 @@ where
         &changed,
     )
     .await
+}
+
+/// Sets the conditions of an object at one generation.
+pub struct Conditions<'a>(pub &'a mut Vec<Condition>, pub Option<i64>);
+
+impl Conditions<'_> {
+    pub fn set(&mut self, type_: &str, value: ConditionStatus, reason: &str, message: &str) {
+        let now = Timestamp::now();
+        set_condition(self.0, type_, value, reason, message, self.1, now);
+    }
+}
+
+pub fn is_true(machine: &TalosMachine, condition: &str) -> bool {
+    machine.condition(condition).map(|c| c.status) == Some(ConditionStatus::True)
 }

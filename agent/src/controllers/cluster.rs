@@ -9,7 +9,7 @@ use std::time::Duration;
 use ichor_api::cluster::{
     EtcdAlarm, EtcdMemberStatus, EtcdStatus, LockStatus, RoleCounts, TalosClusterStatus,
 };
-use ichor_api::common::{MESSAGE, one_line, set_condition};
+use ichor_api::common::{MESSAGE, one_line};
 use ichor_api::conditions::{ClusterReason, HEALTHY, READY, TRANSITIONING, TransitioningReason};
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, names};
 use ichor_lock::{Holder, LeaseRecord, LeaseStore};
@@ -29,7 +29,7 @@ use crate::cluster::commands::talosctl;
 use crate::cluster::error::PassError;
 use crate::cluster::etcd::{self, Observation, ever_listed};
 use crate::cluster::recreate::recreate_all;
-use crate::cluster::status::write;
+use crate::cluster::status::{Conditions, is_true, write};
 use crate::cluster::{activity, finalizers, overrides};
 use crate::engine::orphans::clear_vanished;
 use crate::rollout;
@@ -165,12 +165,6 @@ fn count(n: usize) -> i32 {
     i32::try_from(n).unwrap_or(i32::MAX)
 }
 
-fn is_ready(machine: &TalosMachine) -> bool {
-    machine
-        .condition(READY)
-        .is_some_and(|c| c.status == ConditionStatus::True)
-}
-
 fn fill(status: &mut TalosClusterStatus, facts: &Facts<'_>) {
     let generation = facts.cluster.metadata.generation;
     let now = Timestamp::now();
@@ -187,12 +181,12 @@ fn fill(status: &mut TalosClusterStatus, facts: &Facts<'_>) {
     status.control_planes = Some(RoleCounts {
         declared: Some(facts.cluster.spec.control_plane.count),
         approved: count(control_planes.len()),
-        healthy: count(control_planes.iter().filter(|m| is_ready(m)).count()),
+        healthy: count(control_planes.iter().filter(|m| is_true(m, READY)).count()),
     });
     status.workers = Some(RoleCounts {
         declared: None,
         approved: count(workers.len()),
-        healthy: count(workers.iter().filter(|m| is_ready(m)).count()),
+        healthy: count(workers.iter().filter(|m| is_true(m, READY)).count()),
     });
     if let Some(observation) = facts.observation {
         status.etcd = Some(etcd_status(observation, status.etcd.as_ref(), now));
@@ -215,26 +209,12 @@ fn fill(status: &mut TalosClusterStatus, facts: &Facts<'_>) {
             ),
         ),
     };
-    set_condition(
-        &mut status.conditions,
-        TRANSITIONING,
-        transition,
-        reason.as_str(),
-        &message,
-        generation,
-        now,
-    );
+    let all = &mut status.conditions;
+    Conditions(all, generation).set(TRANSITIONING, transition, reason.as_str(), &message);
 
     let (healthy, reason, message) = health(status, facts, members);
-    set_condition(
-        &mut status.conditions,
-        HEALTHY,
-        healthy,
-        reason.as_str(),
-        &message,
-        generation,
-        now,
-    );
+    let all = &mut status.conditions;
+    Conditions(all, generation).set(HEALTHY, healthy, reason.as_str(), &message);
     let (ready, reason, message) = if let Some(why) = facts.credentials {
         (
             ConditionStatus::False,
@@ -264,15 +244,8 @@ fn fill(status: &mut TalosClusterStatus, facts: &Facts<'_>) {
             "etcd is reachable and has a leader".to_owned(),
         )
     };
-    set_condition(
-        &mut status.conditions,
-        READY,
-        ready,
-        reason.as_str(),
-        &message,
-        generation,
-        now,
-    );
+    let all = &mut status.conditions;
+    Conditions(all, generation).set(READY, ready, reason.as_str(), &message);
 }
 
 fn etcd_status(

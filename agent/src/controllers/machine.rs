@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use ichor_api::common::{find_condition, one_line, set_condition};
+use ichor_api::common::one_line;
 use ichor_api::conditions::{
     CONFIG_APPLIED, CONTROL_PLANE_READY, JOINED, JOINING, MachineReadyReason, NotJoinedReason,
     READY, REMOVAL, RemovalStep, SchedulableReason,
@@ -15,7 +15,6 @@ use ichor_rules::unique::Same;
 use ichor_talos::maintenance::{Maintenance, meet};
 use ichor_talos::model::Disk;
 use ichor_talos::{CallError, TalosClient};
-use jiff::Timestamp;
 
 use crate::cluster::error::PassError;
 use crate::cluster::facts::Answer;
@@ -25,8 +24,8 @@ use crate::cluster::node::{self, NodeSeen, is_down, node};
 use crate::cluster::owner::{self, Owner};
 use crate::cluster::probe::{NoAnswer, may_reconfigure, node_name, who};
 use crate::cluster::removal_status::set_progressing;
-use crate::cluster::status::write;
-use crate::cluster::{activity, commands, control_plane, drain, etcd, finalizers};
+use crate::cluster::status::{Conditions, is_true, write};
+use crate::cluster::{activity, commands, control_plane, drain, finalizers};
 use crate::engine::Outcome;
 use crate::engine::orphans::forgotten_intent;
 use crate::procedures::{join, remove};
@@ -243,7 +242,6 @@ async fn observe(
 }
 
 fn apply(status: &mut TalosMachineStatus, generation: Option<i64>, found: Found) {
-    let now = Timestamp::now();
     if let Some(identity) = found.identity {
         let before = status.identity.as_ref().and_then(|i| i.node_id.as_ref());
         if before.is_some() && identity.node_id.is_some() && before != identity.node_id.as_ref() {
@@ -268,39 +266,15 @@ fn apply(status: &mut TalosMachineStatus, generation: Option<i64>, found: Found)
     if found.kubernetes_version.is_some() {
         status.kubernetes_version = found.kubernetes_version.map(plain);
     }
-    set_condition(
-        &mut status.conditions,
-        READY,
-        found.ready,
-        found.reason.as_str(),
-        &found.message,
-        generation,
-        now,
-    );
-    if let Some((joined, reason, message)) = found.joined {
-        set_condition(
-            &mut status.conditions,
-            JOINED,
-            joined,
-            reason,
-            &message,
-            generation,
-            now,
-        );
-    }
     let all = &mut status.conditions;
+    Conditions(all, generation).set(READY, found.ready, found.reason.as_str(), &found.message);
+    if let Some((joined, reason, message)) = found.joined {
+        Conditions(all, generation).set(JOINED, joined, reason, &message);
+    }
     node::set_conditions(all, generation, found.node_ready, found.schedulable);
     if let Some(checked) = &found.control_plane {
         let (ready, reason, message) = control_plane::condition(checked);
-        set_condition(
-            all,
-            CONTROL_PLANE_READY,
-            ready,
-            reason.as_str(),
-            &message,
-            generation,
-            now,
-        );
+        Conditions(all, generation).set(CONTROL_PLANE_READY, ready, reason.as_str(), &message);
     } else {
         all.retain(|c| c.type_ != CONTROL_PLANE_READY);
     }
@@ -368,13 +342,12 @@ async fn look(ctx: &Context, key: &Key, machine: &TalosMachine) -> Result<Found,
         }
     };
     let deadline = ctx.settings.etcd_deadline;
-    let asked =
-        match TalosClient::connect_with(&config, &machine.spec.address, etcd::options(deadline)) {
-            Ok(client) => who(&client, false, deadline)
-                .await
-                .map(|answer| (client, answer)),
-            Err(error) => Err(NoAnswer::Failed(error)),
-        };
+    let asked = match ctx.connect(&config, &machine.spec.address) {
+        Ok(client) => who(&client, false, deadline)
+            .await
+            .map(|answer| (client, answer)),
+        Err(error) => Err(NoAnswer::Failed(error)),
+    };
     let (client, answered) = match asked {
         Ok(found) => found,
         Err(error) => return Ok(unanswered(ctx, key, machine, &cluster, identity, error).await),
@@ -591,65 +564,33 @@ async fn membership(
     };
     let own = answered.member_id;
     let listed = own.and_then(|id| list.iter().find(|m| m.id.0 == id));
-    #[allow(clippy::single_match_else)] // two equal cases
-    match listed {
-        Some(member) => {
-            identity.etcd_member_id = Some(names::format_etcd_id(member.id.0));
-            identity.etcd_member_name = Some(member.name.clone());
-            identity.etcd_peer_urls.clone_from(&member.peer_urls);
-            if member.learner {
-                (
-                    Some((
-                        ConditionStatus::False,
-                        NotJoinedReason::NeverVoter.as_str(),
-                        "the machine's etcd member is a learner and cannot vote yet".into(),
-                    )),
-                    false,
-                )
-            } else {
-                (
-                    Some((
-                        ConditionStatus::True,
-                        "Member",
-                        format!(
-                            "the machine is voting etcd member {}",
-                            names::format_etcd_id(member.id.0)
-                        ),
-                    )),
-                    true,
-                )
-            }
+    let not_joined = |reason: NotJoinedReason, message: &str| {
+        let joined = (ConditionStatus::False, reason.as_str(), message.to_owned());
+        (Some(joined), false)
+    };
+    if let Some(member) = listed {
+        let id = names::format_etcd_id(member.id.0);
+        identity.etcd_member_id = Some(id.clone());
+        identity.etcd_member_name = Some(member.name.clone());
+        identity.etcd_peer_urls.clone_from(&member.peer_urls);
+        if member.learner {
+            let message = "the machine's etcd member is a learner and cannot vote yet";
+            return not_joined(NotJoinedReason::NeverVoter, message);
         }
-        None => {
-            let recorded = identity
-                .etcd_member_id
-                .as_deref()
-                .and_then(names::parse_etcd_id);
-            let still_listed = recorded.is_some_and(|id| list.iter().any(|m| m.id.0 == id));
-            if still_listed {
-                // Its own etcd is down; the record stands.
-                return (None, false);
-            }
-            let was_joined = machine
-                .condition(JOINED)
-                .is_some_and(|c| c.status == ConditionStatus::True)
-                || recorded.is_some();
-            let (reason, message) = if was_joined {
-                (
-                    NotJoinedReason::MemberGone,
-                    "the machine is no longer an etcd member",
-                )
-            } else {
-                (
-                    NotJoinedReason::NeverVoter,
-                    "the machine has not joined etcd",
-                )
-            };
-            (
-                Some((ConditionStatus::False, reason.as_str(), message.into())),
-                false,
-            )
-        }
+        let message = format!("the machine is voting etcd member {id}");
+        return (Some((ConditionStatus::True, "Member", message)), true);
+    }
+    let recorded = identity.etcd_member_id.as_deref();
+    let recorded = recorded.and_then(names::parse_etcd_id);
+    if recorded.is_some_and(|id| list.iter().any(|m| m.id.0 == id)) {
+        // The machine's own etcd is down, so keep the condition.
+        (None, false)
+    } else if recorded.is_some() || is_true(machine, JOINED) {
+        let message = "the machine is no longer an etcd member";
+        not_joined(NotJoinedReason::MemberGone, message)
+    } else {
+        let message = "the machine has not joined etcd";
+        not_joined(NotJoinedReason::NeverVoter, message)
     }
 }
 
@@ -724,10 +665,7 @@ async fn unanswered(
         let node = node(ctx, cluster, Some(name)).await;
         node.ok().flatten().map(|node| node.ready)
     };
-    let recorded = machine
-        .status
-        .as_ref()
-        .is_some_and(|s| find_condition(&s.conditions, JOINED).is_some());
+    let recorded = machine.condition(JOINED).is_some();
     if never_voter && !recorded {
         found.joined = Some((
             ConditionStatus::False,

@@ -20,6 +20,7 @@ use crate::engine::Outcome;
 use crate::rollout;
 use crate::runtime::context::Context;
 use crate::runtime::errors::is_not_found;
+use crate::runtime::time::elapsed;
 
 /// Why the operation must never start, if it must not.
 fn why_declined(operation: &TalosOperation) -> Option<&'static str> {
@@ -106,8 +107,7 @@ async fn tidy(ctx: &Context, operation: &TalosOperation) -> Result<Option<Durati
     if meta.generate_name.is_none() {
         return Ok(None);
     }
-    let age = Timestamp::now().duration_since(ended.0);
-    let age = Duration::try_from(age).unwrap_or_default();
+    let age = elapsed(ended);
     let left = ctx.settings.keep_operations.saturating_sub(age);
     if !left.is_zero() {
         return Ok(Some(left));

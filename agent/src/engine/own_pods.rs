@@ -12,7 +12,6 @@ use crate::cluster::drain::{self, AgentPod, DrainLimits};
 use crate::cluster::error::PassError;
 use crate::runtime::context::Context;
 
-/// The progress of the move.
 pub(crate) enum OwnPods {
     /// Pods are terminating, or a replacement is starting on another Node.
     Leaving,

@@ -168,23 +168,16 @@ async fn fenced<R: Request>(
     let renewed = ctx.clock.now();
 
     let namespace = machine.metadata.namespace.as_deref().unwrap_or_default();
+    let cluster = &machine.spec.cluster_ref.name;
     let (rechecked, restored) = tokio::join!(
         Box::pin(request.recheck(ctx, run, before)),
-        Box::pin(restore::check(
-            ctx,
-            namespace,
-            &machine.spec.cluster_ref.name
-        ))
+        Box::pin(restore::check(ctx, namespace, cluster))
     );
     let (now, ready) = match rechecked {
         Ok(rechecked) => rechecked,
         Err(error) => {
-            let _ = withdraw(
-                &mut run.intents,
-                &written,
-                Unsent::Changed(error.to_string()),
-            )
-            .await?;
+            let why = Unsent::Changed(error.to_string());
+            let _ = withdraw(&mut run.intents, &written, why).await?;
             return Err(error);
         }
     };

@@ -19,7 +19,6 @@ use crate::cluster::key::Key;
 use crate::cluster::removal_status::record_left;
 use crate::runtime::context::Context;
 
-/// The view of one cluster.
 pub struct ClusterView<'c> {
     ctx: &'c Context,
     namespace: String,
@@ -31,7 +30,6 @@ pub struct ClusterView<'c> {
 }
 
 impl<'c> ClusterView<'c> {
-    /// Of `cluster` in `namespace`.
     pub fn new(ctx: &'c Context, namespace: &str, cluster: &str) -> Self {
         Self {
             ctx,

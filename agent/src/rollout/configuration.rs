@@ -12,6 +12,7 @@ use ichor_rules::unique::is_of_one_cluster;
 use super::order::CanaryFirst;
 use crate::cluster::error::PassError;
 use crate::cluster::key::{Key, lock_of};
+use crate::cluster::status::is_true;
 use crate::procedures::configure::{
     self, Order as _, is_in_progress, is_resumed, lacks, outstanding, overwritten, report,
     waits_for,
@@ -88,7 +89,7 @@ pub fn wake_queue(ctx: &Context, namespace: &str, cluster: &str) {
     for machine in ctx.watched() {
         if machine.metadata.namespace.as_deref() == Some(namespace)
             && machine.spec.cluster_ref.name == cluster
-            && machine.condition(READY).map(|c| c.status) == Some(ConditionStatus::True)
+            && is_true(&machine, READY)
             && let Some(applied) = machine.condition(CONFIG_APPLIED)
             && applied.reason == ConfigurationReason::Waiting.as_str()
         {

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use ichor_api::common::set_condition;
 use ichor_api::conditions::{BlockedReason, PROGRESSING};
 use ichor_api::operation::{OperationMachine, OperationPhase, TalosOperationStatus};
 use ichor_api::{ConditionStatus, TalosOperation, names};
@@ -11,6 +10,7 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
+use crate::cluster::status::Conditions;
 use crate::procedures::reboot::Progress;
 use crate::runtime::time::deadline;
 
@@ -148,17 +148,9 @@ pub(crate) fn describe(
     message.clone_into(&mut status.message);
     let all = &mut status.conditions;
     let moves = (phase == OperationPhase::Running).into();
-    set_condition(all, PROGRESSING, moves, reason, message, generation, now);
+    Conditions(all, generation).set(PROGRESSING, moves, reason, message);
     if phase.is_over() {
-        set_condition(
-            all,
-            phase.as_str(),
-            ConditionStatus::True,
-            reason,
-            message,
-            generation,
-            now,
-        );
+        Conditions(all, generation).set(phase.as_str(), ConditionStatus::True, reason, message);
     }
 }
 

@@ -10,6 +10,9 @@ use ichor_lock::LockManager;
 use ichor_lock::clock::Clock;
 use ichor_machine_config::Said;
 use ichor_rules::{DirectReader, unique};
+use ichor_talos::client::ClientOptions;
+use ichor_talos::config::TalosConfig;
+use ichor_talos::{CallError, TalosClient};
 use kube::Client;
 use kube::runtime::reflector::{ObjectRef, Store};
 use tokio::sync::{Mutex, mpsc};
@@ -35,7 +38,6 @@ type AnyState = Arc<dyn std::any::Any + Send + Sync>;
 #[derive(Clone)]
 pub struct Context(Arc<Inner>);
 
-/// What [`Context`] derefs to.
 pub struct Inner {
     /// The cluster that the agent runs in. Writes are never retried: see `ichor_rules::connect`.
     pub client: Client,
@@ -155,6 +157,10 @@ impl Context {
 
     pub fn has_state(&self, uid: &str) -> bool {
         locked(&self.states).contains_key(uid)
+    }
+
+    pub fn connect(&self, config: &TalosConfig, address: &str) -> Result<TalosClient, CallError> {
+        TalosClient::connect_with(config, address, talos_options(self.settings.etcd_deadline))
     }
 
     /// Loads the key on first use.
@@ -322,6 +328,14 @@ fn may_wait(last: Duration, now: Duration, observe: Duration, woken: bool) -> Op
 
 fn locked<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Options for Talos reads that time out after `deadline`.
+pub fn talos_options(deadline: Duration) -> ClientOptions {
+    ClientOptions {
+        connect_timeout: deadline.mul_f64(0.8),
+        read_deadline: deadline,
+    }
 }
 
 #[cfg(test)]

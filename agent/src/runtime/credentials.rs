@@ -30,6 +30,8 @@ fn grant(secret: &str) -> Command {
 /// Why credentials cannot be used. `secret` is `namespace/name`.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum CredentialsError {
+    #[error("the machine's TalosCluster does not exist")]
+    NoCluster,
     #[error(
         "failed to read Secret {secret}: {why}. If the agent lacks permission, grant it: {}", grant(.secret)
     )]
@@ -46,13 +48,8 @@ pub enum CredentialsError {
     },
 }
 
-struct Kept<T> {
-    at: Duration,
-    value: T,
-}
-
-/// By namespace and name of the Secret.
-type BySecret<T> = HashMap<(String, String), Kept<T>>;
+/// Values and the time of their read, by namespace and name of the Secret.
+type BySecret<T> = HashMap<(String, String), (Duration, T)>;
 
 /// The credentials of every cluster, as last read.
 pub struct Credentials {
@@ -85,10 +82,10 @@ impl Credentials {
         let key = (namespace, name);
         let mut talos = self.talos.lock().await;
         let now = self.clock.now();
-        if let Some(kept) = talos.get(&key)
-            && now.saturating_sub(kept.at) < KEPT
+        if let Some((at, value)) = talos.get(&key)
+            && now.saturating_sub(*at) < KEPT
         {
-            return Ok(kept.value.clone());
+            return Ok(value.clone());
         }
         let text = self
             .read(&key.0, &key.1, Purpose::Talos, &["talosconfig", "config"])
@@ -99,13 +96,7 @@ impl Credentials {
                 why,
             })?;
         let config = Arc::new(config);
-        talos.insert(
-            key,
-            Kept {
-                at: now,
-                value: config.clone(),
-            },
-        );
+        talos.insert(key, (now, config.clone()));
         Ok(config)
     }
 
@@ -134,10 +125,10 @@ impl Credentials {
         );
         let mut kubernetes = self.kubernetes.lock().await;
         let now = self.clock.now();
-        if let Some(kept) = kubernetes.get(&key)
-            && now.saturating_sub(kept.at) < KEPT
+        if let Some((at, value)) = kubernetes.get(&key)
+            && now.saturating_sub(*at) < KEPT
         {
-            return Ok(kept.value.clone());
+            return Ok(value.clone());
         }
         let text = self
             .read(
@@ -155,13 +146,7 @@ impl Credentials {
         // Why it cannot be used may be told with a piece of it.
         let client =
             ichor_rules::connect::client(config).map_err(|_| bad(KubeconfigError::Malformed))?;
-        kubernetes.insert(
-            key,
-            Kept {
-                at: now,
-                value: client.clone(),
-            },
-        );
+        kubernetes.insert(key, (now, client.clone()));
         Ok(client)
     }
 

@@ -14,9 +14,7 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// What the port tells of.
 pub struct Health {
-    /// All metrics.
     pub registry: Registry,
     /// The webhook's certificate. Leading or holding a lock never gates readiness: the
     /// webhook serves on every replica.

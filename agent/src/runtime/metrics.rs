@@ -12,7 +12,6 @@ use prometheus_client::registry::Registry;
 
 use self::objects::Objects;
 
-/// A reason.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct ReasonLabel {
     reason: String,
@@ -21,29 +20,19 @@ pub struct ReasonLabel {
 /// Counters and gauges of the agent.
 #[derive(Debug, Default)]
 pub struct Metrics {
-    /// Locks taken.
     pub locks_taken: Counter,
-    /// Locks lost while they were held.
     pub locks_lost: Counter,
-    /// Irreversible calls sent.
     pub calls_sent: Counter,
-    /// Irreversible calls whose outcome was not known.
     pub outcomes_unknown: Counter,
-    /// Members that left etcd.
     pub members_left: Counter,
-    /// Removals that came to their end.
     pub removals_finished: Counter,
-    /// Passes that broke off with an error.
     pub reconcile_errors: Counter,
-    /// 1 while this replica leads.
     pub leader: Gauge,
-    /// Gauges of machines and clusters.
     pub objects: Arc<Objects>,
     standstills: Family<ReasonLabel, Counter>,
 }
 
 impl Metrics {
-    /// Registers everything in `registry`.
     pub fn register(&self, registry: &mut Registry) {
         let sub = registry.sub_registry_with_prefix("ichor");
         sub.register(

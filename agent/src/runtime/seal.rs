@@ -16,7 +16,6 @@ use ring::rand::{SecureRandom as _, SystemRandom};
 const SECRET: &str = "ichor-records";
 const KEY: &str = "key";
 
-/// The key.
 #[derive(Debug)]
 pub struct Key {
     cipher: LessSafeKey,

@@ -112,7 +112,6 @@ impl Deaths {
         Some(node?.max(talos?))
     }
 
-    /// Forgets a machine.
     pub fn forget(&mut self, uid: &str) {
         self.gone.retain(|(machine, _)| machine != uid);
     }

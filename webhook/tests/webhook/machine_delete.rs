@@ -587,7 +587,7 @@ async fn under_auto_the_last_worker_goes_only_if_a_control_plane_accepts_pods() 
         LAST_WORKER,
     );
     api.change_machine("cp-1", |m| {
-        m["status"]["conditions"] = worker["status"]["conditions"].clone()
+        m["status"]["conditions"] = worker["status"]["conditions"].clone();
     });
     assert_allowed("schedulable", &delete(&api, EVE, &worker).await);
 }

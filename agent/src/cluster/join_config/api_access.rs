@@ -13,12 +13,11 @@ use futures::future::try_join_all;
 use ichor_api::TalosMachine;
 use ichor_machine_config::patch_text::documents;
 use ichor_rules::etcd::Members;
+use ichor_talos::CallError;
 use ichor_talos::config::TalosConfig;
-use ichor_talos::{CallError, TalosClient};
 use ichor_yaml_edit::File;
 use serde_json::{Value, json};
 
-use crate::cluster::etcd;
 use crate::runtime::context::Context;
 
 const KIND: &str = "KubeTalosAPIAccessConfig";
@@ -106,8 +105,7 @@ pub(crate) async fn inherit(
         let machine = machines.iter().find(|m| m.metadata.name == member.machine);
         let machine = machine.ok_or_else(|| Error::NoMachine(name.clone()))?;
         let failed = |error| Error::Read(name.clone(), error);
-        let options = etcd::options(ctx.settings.etcd_deadline);
-        let client = TalosClient::connect_with(credentials, &machine.spec.address, options);
+        let client = ctx.connect(credentials, &machine.spec.address);
         client
             .map_err(failed)?
             .configuration()

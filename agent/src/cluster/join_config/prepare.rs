@@ -1,17 +1,17 @@
 //! Reads a machine's join configuration from the Secret, and the facts that it must fit.
 
 use ichor_api::conditions::READY;
-use ichor_api::{ConditionStatus, TalosCluster, TalosMachine};
+use ichor_api::{TalosCluster, TalosMachine};
 use ichor_rules::text::printable;
 use ichor_talos::config::TalosConfig;
 use ichor_talos::maintenance::ProbeError;
 use ichor_talos::{CallError, TalosClient};
 use kube::ResourceExt as _;
 
-use crate::cluster::etcd;
 use crate::cluster::join_config::api_access;
 use crate::cluster::join_config::fit::{Fit, Minor, Misfit, fitted};
 use crate::cluster::probe::node_name;
+use crate::cluster::status::is_true;
 use crate::runtime::context::Context;
 use crate::runtime::credentials::CredentialsError;
 
@@ -90,9 +90,8 @@ async fn peer_configuration(
     peers.sort_by_key(|peer| peer.spec.role != machine.spec.role);
     let mut failure = None;
     for peer in peers.into_iter().take(2) {
-        let options = etcd::options(ctx.settings.etcd_deadline);
         let read = async {
-            let client = TalosClient::connect_with(credentials, &peer.spec.address, options)?;
+            let client = ctx.connect(credentials, &peer.spec.address)?;
             client.configuration().await
         };
         match read.await {
@@ -104,8 +103,5 @@ async fn peer_configuration(
 }
 
 fn healthy(machines: &[TalosMachine]) -> impl Iterator<Item = &TalosMachine> {
-    machines.iter().filter(|machine| {
-        let ready = machine.condition(READY);
-        ready.is_some_and(|ready| ready.status == ConditionStatus::True)
-    })
+    machines.iter().filter(|m| is_true(m, READY))
 }

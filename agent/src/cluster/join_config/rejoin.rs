@@ -8,12 +8,10 @@ use ichor_api::conditions::BlockedReason;
 use ichor_api::machine::RejoinCheck;
 use ichor_api::{TalosCluster, TalosMachine, names};
 use ichor_rules::{Check, Rule};
-use ichor_talos::TalosClient;
 use ichor_talos::maintenance::meet;
 use kube::ResourceExt as _;
 
 use crate::cluster::error::PassError;
-use crate::cluster::etcd;
 use crate::cluster::join_config::prepare::{self, Error};
 use crate::cluster::key::Key;
 use crate::cluster::status::write;
@@ -95,8 +93,7 @@ async fn check(
         .is_some_and(|s| s.maintenance.is_some());
     // The agent presents its Talos credentials only to machines that it has adopted.
     let client = if machine.has_finalizer() && (!waits || machine.is_being_deleted()) {
-        TalosClient::connect_with(&credentials, address, etcd::options(deadline))
-            .map_err(Error::Disks)?
+        ctx.connect(&credentials, address).map_err(Error::Disks)?
     } else {
         meet(address, deadline).await?.1
     };

@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ichor_api::common::{find_condition, set_condition};
+use ichor_api::common::find_condition;
 use ichor_api::conditions::{RESTORED, RestoredReason};
 use ichor_api::restore::{HeldWork, RecordedBoot, RestoreDetection};
 use ichor_api::{ConditionStatus, TalosCluster, TalosClusterStatus, names};
 use ichor_rules::shell::Command;
-use jiff::Timestamp;
 use kube::ResourceExt as _;
 
+use crate::cluster::status::Conditions;
 use crate::runtime::time::hold_token;
 
 /// The current state of the control planes.
@@ -146,16 +146,8 @@ pub(crate) fn update(
         );
         (value, suspicion.reason(), message)
     };
-    let (generation, now) = (cluster.metadata.generation, Timestamp::now());
-    set_condition(
-        conditions,
-        RESTORED,
-        value,
-        reason.as_str(),
-        &message,
-        generation,
-        now,
-    );
+    let generation = cluster.metadata.generation;
+    Conditions(conditions, generation).set(RESTORED, value, reason.as_str(), &message);
 }
 
 /// The record after `evidence`. Values that could not be read are kept.

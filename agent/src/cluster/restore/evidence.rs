@@ -106,9 +106,8 @@ async fn read(
     let mut responses = FuturesUnordered::new();
     for machine in etcd::asked(machines) {
         evidence.boots.insert(machine.name_any(), None);
-        let options = etcd::options(ctx.settings.etcd_deadline);
         if let Some(config) = &config
-            && let Ok(client) = TalosClient::connect_with(config, &machine.spec.address, options)
+            && let Ok(client) = ctx.connect(config, &machine.spec.address)
         {
             responses.push(read_one(machine.name_any(), client));
         }

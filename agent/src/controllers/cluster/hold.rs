@@ -79,7 +79,7 @@ pub(super) async fn during_teardown(
         check => check?,
     };
     let written = write(&ctx.client, &cluster, |status| {
-        check.apply(status, &cluster)
+        check.apply(status, &cluster);
     })
     .await?;
     check.react(ctx, &cluster, &written).await;

@@ -5,7 +5,6 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use ichor_api::cluster::{DeletionPolicy, TeardownStatus};
-use ichor_api::common::set_condition;
 use ichor_api::conditions::{ClusterReason, READY};
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_rules::shell::Command;
@@ -17,7 +16,7 @@ use kube::api::Api;
 use crate::cluster::activity;
 use crate::cluster::error::PassError;
 use crate::cluster::finalizers::{self, delete_by_uid};
-use crate::cluster::status::write;
+use crate::cluster::status::{Conditions, write};
 use crate::runtime::context::Context;
 use crate::runtime::errors::{is_conflict, is_not_found};
 
@@ -55,15 +54,8 @@ pub async fn reconcile(
         .collect();
     if let Some((reason, why)) = must_not(ctx, &cluster, &own).await {
         write(&ctx.client, &cluster, |status| {
-            set_condition(
-                &mut status.conditions,
-                READY,
-                ConditionStatus::False,
-                reason.as_str(),
-                &why,
-                cluster.metadata.generation,
-                Timestamp::now(),
-            );
+            let mut conditions = Conditions(&mut status.conditions, cluster.metadata.generation);
+            conditions.set(READY, ConditionStatus::False, reason.as_str(), &why);
         })
         .await?;
         return Ok(Some(ctx.settings.retry));
@@ -125,14 +117,12 @@ pub async fn reconcile(
             teardown.may_finish = may_finish;
             teardown.message.clone_from(&message);
         }
-        set_condition(
-            &mut status.conditions,
+        let mut conditions = Conditions(&mut status.conditions, cluster.metadata.generation);
+        conditions.set(
             READY,
             ConditionStatus::False,
             ClusterReason::TearingDown.as_str(),
             &message,
-            cluster.metadata.generation,
-            Timestamp::now(),
         );
     })
     .await?;

@@ -62,7 +62,6 @@ pub enum Step {
     Blocked(Reason, String),
 }
 
-/// Decides what this pass does.
 pub(super) fn next(s: &Snapshot) -> Step {
     let given = s.recorded.iter().any(ConfigurationEntry::is_open);
     let unhealthy = |why: &dyn std::error::Error| {

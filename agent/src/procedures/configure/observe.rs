@@ -70,19 +70,16 @@ pub(super) async fn observe(
         Reboots::default()
     };
 
-    let credentials = ctx.credentials.talos(&cluster).await;
-    let (config, refused) = match credentials {
-        Ok(config) => (Some(config), None),
-        Err(error) => (None, Some(error)),
-    };
-    let ((target, talos), observation) = tokio::join!(
-        look(ctx, &machine, config.as_deref(), refused.as_ref(), false),
-        async {
-            let config = config.as_ref().filter(|_| machine.is_control_plane())?;
+    let config = ctx.credentials.talos(&cluster).await;
+    let ((target, talos), observation) =
+        tokio::join!(look(ctx, &machine, config.as_deref(), false), async {
+            let config = config
+                .as_ref()
+                .ok()
+                .filter(|_| machine.is_control_plane())?;
             let known = with_taken_back(&cluster, &machines);
             Some(etcd::observe(ctx, config, &known, ever_listed(Some(&cluster)), None).await)
-        }
-    );
+        });
     let node = read_node(
         &ctx.credentials.kubernetes(&cluster).await,
         &machine,

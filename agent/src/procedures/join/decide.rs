@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use ichor_api::conditions::JoiningReason;
-use ichor_rules::text::{count, printable};
+use ichor_rules::text::printable;
 
 use crate::cluster::facts::IntentFacts;
+use crate::runtime::time::minutes;
 
 /// Who answers at the machine's address.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,10 +58,9 @@ pub enum Step {
     },
 }
 
-/// Decides what this pass does.
 pub fn next(s: &Snapshot) -> Step {
     let late = s.waited >= s.patience;
-    let minutes = count(s.patience.as_secs().div_ceil(60), "minute");
+    let minutes = minutes(s.patience);
     if let Some((intent, ours)) = &s.intent {
         if !ours {
             return Step::Blocked {

@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use ichor_api::TalosMachine;
-use ichor_api::common::set_condition;
 use ichor_api::conditions::{BlockedReason, JOINING, JoiningReason};
-use jiff::Timestamp;
 
 use super::decide::{Found, Step, next};
 use super::observe::{Observed, observe};
@@ -13,7 +11,7 @@ use super::send::FirstConfiguration;
 use super::state::State;
 use crate::cluster::error::PassError;
 use crate::cluster::key::Key;
-use crate::cluster::status::write;
+use crate::cluster::status::{Conditions, write};
 use crate::cluster::{activity, events};
 use crate::engine::Outcome;
 use crate::engine::procedure::{Pass, Procedure};
@@ -134,8 +132,8 @@ async fn report(
 ) -> kube::Result<TalosMachine> {
     let (generation, value) = (machine.metadata.generation, is_progressing.into());
     write(&ctx.client, machine, |status| {
-        let (all, reason, now) = (&mut status.conditions, reason.as_str(), Timestamp::now());
-        set_condition(all, JOINING, value, reason, message, generation, now);
+        let (all, reason) = (&mut status.conditions, reason.as_str());
+        Conditions(all, generation).set(JOINING, value, reason, message);
     })
     .await
 }

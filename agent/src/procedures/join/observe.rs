@@ -57,7 +57,7 @@ pub(super) async fn observe(
     );
     let mut observation = None;
     if let Ok(config) = &config {
-        let talos = TalosClient::connect_with(config, address, etcd::options(deadline));
+        let talos = ctx.connect(config, address);
         let answer = match &talos {
             Ok(talos) => who(talos, false, deadline).await,
             Err(error) => Err(NoAnswer::Failed(error.clone())),

@@ -69,7 +69,6 @@ pub struct Snapshot {
     pub drain: DrainFact,
     /// A machine whose removal waits for the lock: removals come first.
     pub removal_waits: Option<String>,
-    /// Whether giving up leadership was tried.
     pub forfeit_tried: bool,
     /// How long a rule or the drain has blocked the operation.
     pub waited: Duration,
@@ -101,13 +100,12 @@ pub enum Step {
         reason: BlockedReason,
         message: String,
     },
-    /// It is paused, and stays so.
     Paused,
     /// Wait without the lock, which the configuration procedure needs to stage changes.
-    AwaitStaging { message: String },
-    /// Take the cluster lock.
+    AwaitStaging {
+        message: String,
+    },
     AcquireLock,
-    /// Empty the Node.
     Drain,
     /// Have the machine give up etcd's leadership.
     Forfeit,
@@ -119,14 +117,17 @@ pub enum Step {
         boot_id: String,
     },
     /// Clear the intent of a call that had no effect.
-    WithdrawIntent { why: &'static str },
+    WithdrawIntent {
+        why: &'static str,
+    },
     /// Wait with the lock held.
-    Wait { message: String },
+    Wait {
+        message: String,
+    },
     /// Release the lock and finish.
     End {
         /// `Complete` or `Failed`.
         phase: OperationPhase,
-        /// Whether our cordon is undone.
         uncordon: bool,
         message: String,
     },
@@ -147,7 +148,6 @@ fn end(phase: OperationPhase, message: impl Into<String>) -> Step {
     }
 }
 
-/// Decides what this pass does.
 pub fn next(s: &Snapshot) -> Step {
     // An unsettled call comes before every rule: its outcome decides what is true.
     if let Some((intent, true)) = &s.intent {

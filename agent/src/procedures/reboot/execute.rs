@@ -231,7 +231,7 @@ async fn await_boot(ctx: &Context, observed: &Observed, left: &str) -> Outcome {
     }
     let began = ctx.clock.now();
     while next_probe(ctx, began).await {
-        let target = look(ctx, machine, Some(config), None, false).await.0;
+        let target = look(ctx, machine, Ok(config), false).await.0;
         if matches!(&target, TargetFact::Answers(answer) if runs(answer)) {
             let node = node_fact(client, machine, &target).await;
             if node_ready(&node, &target) == Some(true) {

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use ichor_api::TalosOperation;
 use ichor_talos::{CallError, TalosClient};
-use jiff::Timestamp;
+
+use crate::runtime::time::elapsed;
 
 /// The API server truncates `creationTimestamp` to whole seconds.
 const PRECISION: Duration = Duration::from_secs(1);
@@ -21,6 +22,6 @@ pub(super) async fn has_expired(
     else {
         return Ok(false);
     };
-    let age = Duration::try_from(Timestamp::now().duration_since(created.0)).unwrap_or_default();
+    let age = elapsed(created);
     Ok(talos.uptime().await? < age.saturating_sub(PRECISION))
 }

@@ -44,7 +44,6 @@ pub struct Observed {
     pub talos: Option<TalosClient>,
     /// The cluster whose Node the machine is.
     pub kubernetes: Option<Client>,
-    /// Name of that Node.
     pub node: Option<String>,
     /// Whether the machine is etcd's only voter.
     pub is_sole_voter: bool,
@@ -163,18 +162,14 @@ async fn probe(
     };
     let (rollout, operation, request) = (observed.rollout, &observed.operation, &observed.request);
     let snapshot = &mut observed.snapshot;
-    let credentials = ctx.credentials.talos(of).await;
-    let (config, refused) = match credentials {
-        Ok(config) => (Some(config), None),
-        Err(error) => (None, Some(error)),
-    };
+    let config = ctx.credentials.talos(of).await;
     let kubernetes = ctx.credentials.kubernetes(of).await;
     let uid = of.metadata.uid.clone().unwrap_or_default();
     let is_starting = snapshot.left_boot.is_none() && !snapshot.paused;
     let ((target, talos), mut observation, leaving) = tokio::join!(
-        look(ctx, found, config.as_deref(), refused.as_ref(), false),
+        look(ctx, found, config.as_deref(), false),
         async {
-            let config = config.as_ref().filter(|_| found.is_control_plane())?;
+            let config = config.as_ref().ok().filter(|_| found.is_control_plane())?;
             let known = with_taken_back(of, machines);
             // The other control planes provide the member list, if there are any.
             let others = (etcd::asked(&known).len() > 1).then_some(snapshot.machine.as_str());
@@ -182,7 +177,7 @@ async fn probe(
         },
         async {
             match (&kubernetes, &config) {
-                (Ok(client), Some(config)) if is_starting && found.is_control_plane() => {
+                (Ok(client), Ok(config)) if is_starting && found.is_control_plane() => {
                     leaving(ctx, client, config, machines, &request.machine_ref.name).await
                 }
                 _ => Vec::new(),
@@ -278,7 +273,7 @@ async fn probe(
         NodeFact::Present { name, .. } | NodeFact::Missing { name } => Some(name),
         NodeFact::NotAsked | NodeFact::Unknown { .. } => node_name(found, None),
     };
-    observed.config = config;
+    observed.config = config.ok();
     observed.talos = talos;
     observed.kubernetes = kubernetes.ok();
     Ok(())

@@ -10,20 +10,19 @@ use ichor_rules::owners::member_id_of;
 use ichor_rules::reader::{FreshMachines, ReadError};
 
 use crate::cluster::etcd::{self, Observation};
-use crate::cluster::key::Key;
 use crate::cluster::last_worker;
 use crate::cluster::owner::{self, duplicate_cluster};
 use crate::runtime::context::Context;
 
 pub(super) async fn checks(
     ctx: &Context,
-    key: &Key,
     machine: &TalosMachine,
     machines: &FreshMachines,
     cluster: &TalosCluster,
     observation: Option<&Observation>,
     lock_held: bool,
 ) -> Result<Vec<Check>, ReadError> {
+    let name = machine.metadata.name.as_deref().unwrap_or_default();
     if !machine.is_control_plane() {
         let waived = machine.is_past_leave()
             || machine.consents(names::ALLOW_LAST_WORKER)
@@ -57,14 +56,14 @@ pub(super) async fn checks(
     };
     let counted = count(
         machines,
-        &key.name,
+        name,
         Basis::UnderLock {
             voters: voters.as_ref(),
         },
     );
     let declared = cluster.spec.control_plane.count;
     let target = Target {
-        machine: &key.name,
+        machine: name,
         member_id,
         unhealthy_long,
     };
@@ -73,7 +72,7 @@ pub(super) async fn checks(
     } else {
         TargetHealth::Healthy
     };
-    let mut checks = vec![deletion::quorum(&counted, &key.name)];
+    let mut checks = vec![deletion::quorum(&counted, name)];
     // Before live etcd: nobody can be asked about a member that belongs to no machine, so
     // that rule would call it unhealthy, and its remedies are not this one's.
     if let LiveEtcd::Listed(members) = live {
@@ -81,7 +80,7 @@ pub(super) async fn checks(
     }
     checks.extend([
         live_etcd(live, target, declared),
-        deletion::declared_count(&counted, &key.name, declared, health),
+        deletion::declared_count(&counted, name, declared, health),
     ]);
     // Its condition may come later than whoever made the cluster. The last look before a call has no lock.
     let members = observation.and_then(Observation::members);

@@ -63,7 +63,6 @@ fn accepted(machine: &TalosMachine) -> &str {
         .trim()
 }
 
-/// The rule's answer to it.
 pub(super) fn check(machine: &TalosMachine, seen: &Seen) -> Check {
     let name = machine.metadata.name.as_deref().unwrap_or_default();
     let check = local_data(name, seen, accepted(machine));

@@ -127,12 +127,8 @@ impl Procedure for Removal<'_> {
                 let written = write(&ctx.client, &observed.machine, |status| {
                     record_left(status, boot_id, member);
                     begin(status, RemovalStep::Reset);
-                    set_progressing(
-                        status,
-                        generation,
-                        RemovalStep::Reset,
-                        "the machine has left etcd and will be wiped next",
-                    );
+                    let message = "the machine has left etcd and will be wiped next";
+                    set_progressing(status, generation, RemovalStep::Reset, message);
                 })
                 .await?;
                 ctx.metrics.members_left.inc();
@@ -142,6 +138,7 @@ impl Procedure for Removal<'_> {
                 return Ok(settled(observed, written));
             }
             Step::RejoinedAs { member_id } => {
+                use RemovalStep::{Check, Confirm, Drain, LeaveEtcd, Reset};
                 tracing::warn!(
                     machine = key.name,
                     member = names::format_etcd_id(member_id),
@@ -161,16 +158,7 @@ impl Procedure for Removal<'_> {
                         removal.left_member_id = None;
                         removal.wiped.clear();
                     }
-                    reopen(
-                        status,
-                        &[
-                            RemovalStep::Check,
-                            RemovalStep::Drain,
-                            RemovalStep::LeaveEtcd,
-                            RemovalStep::Reset,
-                            RemovalStep::Confirm,
-                        ],
-                    );
+                    reopen(status, &[Check, Drain, LeaveEtcd, Reset, Confirm]);
                     begin(status, RemovalStep::Check);
                 })
                 .await?;
@@ -209,18 +197,14 @@ impl Procedure for Removal<'_> {
                 let removal = status.removal.get_or_insert_default();
                 removal.confirmed = Some(confirmed);
                 removal.not_wiped = not_wiped;
-                set_progressing(
-                    status,
-                    generation,
-                    RemovalStep::Finish,
-                    if confirmed {
+                let message = if confirmed {
                         "the machine's system partitions are wiped, and it is in maintenance mode"
                     } else if not_wiped {
                         "the machine was not wiped, as the skip-reset annotation allows"
                     } else {
                         "the reset started, but the machine did not come back online to confirm the wipe"
-                    },
-                );
+                    };
+set_progressing(status, generation, RemovalStep::Finish, message);
             })
             .await?;
                 events::step(ctx, &written, history::outcome(&written).as_str()).await;
@@ -347,12 +331,8 @@ async fn acquire(
             reopen(status, &[RemovalStep::Check, RemovalStep::Drain]);
             finish(status, RemovalStep::Lock);
             begin(status, RemovalStep::Check);
-            set_progressing(
-                status,
-                generation,
-                RemovalStep::Check,
-                "acquired the cluster lock; checking the safety rules again",
-            );
+            let message = "acquired the cluster lock; checking the safety rules again";
+            set_progressing(status, generation, RemovalStep::Check, message);
         };
         let mut written = write(&ctx.client, &observed.machine, begun).await;
         // The webhook records the removal's requester at about this time.
@@ -413,7 +393,7 @@ async fn wait(
         let Some(config) = &observed.config else {
             break;
         };
-        let (target, _) = look(ctx, &observed.machine, Some(config), None, false).await;
+        let (target, _) = look(ctx, &observed.machine, Ok(config), false).await;
         // A machine is expected to become unreachable during its wipe.
         let changed = !matches!(target, TargetFact::Silent { .. })
             && (std::mem::discriminant(&target) != kind || stage_of(&target) != stage);
@@ -526,12 +506,8 @@ async fn let_go(
         );
         write(&ctx.client, &observed.machine, |status| {
             let reason = BlockedReason::ClusterLockHeld.as_str();
-            set_blocked(
-                status,
-                observed.machine.metadata.generation,
-                reason,
-                &message,
-            );
+            let generation = observed.machine.metadata.generation;
+            set_blocked(status, generation, reason, &message);
         })
         .await?;
         return Ok(Outcome::After(ctx.settings.retry));

@@ -30,6 +30,7 @@ use crate::cluster::peers::leaving;
 use crate::cluster::probe::{complete, look, read_node};
 use crate::engine::steps::Run;
 use crate::runtime::context::Context;
+use crate::runtime::credentials::CredentialsError;
 use crate::runtime::time::elapsed;
 
 /// The facts for one decision, and the objects and connections to act on.
@@ -71,12 +72,9 @@ pub(super) async fn observe(
     let governing = governing(ctx, key, &machine, cluster.as_ref(), &machines, &facts).await?;
     let now = ctx.clock.now();
 
-    let (config, credentials_error) = match &cluster {
-        Some(cluster) => match ctx.credentials.talos(cluster).await {
-            Ok(config) => (Some(config), None),
-            Err(error) => (None, Some(error)),
-        },
-        None => (None, None),
+    let config = match &cluster {
+        Some(cluster) => ctx.credentials.talos(cluster).await,
+        None => Err(CredentialsError::NoCluster),
     };
     let kubernetes = match &cluster {
         Some(cluster) => ctx.credentials.kubernetes(cluster).await,
@@ -91,11 +89,10 @@ pub(super) async fn observe(
             let why = "the agent has never reached the machine".into();
             return (TargetFact::Silent { why }, None);
         }
-        let error = credentials_error.as_ref();
-        look(ctx, &machine, config.as_deref(), error, scope.in_depth).await
+        look(ctx, &machine, config.as_deref(), scope.in_depth).await
     };
     let members = async {
-        let config = config.as_ref().filter(|_| scope.etcd)?;
+        let config = config.as_ref().ok().filter(|_| scope.etcd)?;
         let known = with_taken_back(cluster.as_ref()?, &machines);
         let listed = ever_listed(cluster.as_ref());
         Some(etcd::observe(ctx, config, &known, listed, Some(&key.name)).await)
@@ -104,7 +101,7 @@ pub(super) async fn observe(
     let local_data = data::seen(client, &machine, &facts, &governing, run.lock.is_held());
     let peers = async {
         match (&kubernetes, &config) {
-            (Ok(client), Some(config)) if scope.peers => {
+            (Ok(client), Ok(config)) if scope.peers => {
                 leaving(ctx, client, config, &machines, &key.name).await
             }
             (Err(error), _) if scope.peers => vec![format!("their Nodes cannot be read ({error})")],
@@ -154,16 +151,8 @@ pub(super) async fn observe(
 
     let mut checks = match (&governing, &cluster) {
         (ClusterState::Cluster, Some(cluster)) => {
-            checks(
-                ctx,
-                key,
-                &machine,
-                &machines,
-                cluster,
-                observation.as_ref(),
-                run.lock.is_held(),
-            )
-            .await?
+            let (etcd, lock_held) = (observation.as_ref(), run.lock.is_held());
+            checks(ctx, &machine, &machines, cluster, etcd, lock_held).await?
         }
         _ => Vec::new(),
     };
@@ -228,7 +217,7 @@ pub(super) async fn observe(
         machine,
         cluster,
         machines,
-        config,
+        config: config.ok(),
         talos,
         kubernetes: kubernetes.ok(),
         dead_in,

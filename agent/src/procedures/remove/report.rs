@@ -1,14 +1,14 @@
 //! Updates a TalosMachine's status during its removal. No I/O.
 
-use ichor_api::common::{find_condition, set_condition};
+use ichor_api::common::find_condition;
 use ichor_api::conditions::{READY, REMOVAL, RemovalStep};
 use ichor_api::machine::{RemovalStatus, TalosMachineStatus};
 use ichor_api::names;
-use jiff::Timestamp;
 
 use super::facts::{Call, Snapshot};
 use crate::cluster::facts::{NodeFact, TargetFact};
 use crate::cluster::removal_status::{begin, set_progressing};
+use crate::cluster::status::Conditions;
 
 /// Keeps `Ready` current, because nothing else probes a machine that is being removed.
 pub(crate) fn update_ready(
@@ -34,15 +34,8 @@ pub(crate) fn update_ready(
         }
         _ => return,
     };
-    set_condition(
-        &mut status.conditions,
-        READY,
-        (reason == Reason::Healthy).into(),
-        reason.as_str(),
-        &message,
-        generation,
-        Timestamp::now(),
-    );
+    let ready = (reason == Reason::Healthy).into();
+    Conditions(&mut status.conditions, generation).set(READY, ready, reason.as_str(), &message);
 }
 
 /// Records that `call` is about to be sent.

@@ -18,7 +18,6 @@ use super::report::{call_begins, call_taken_back};
 use super::state::State;
 use super::step::Step;
 use crate::cluster::error::PassError;
-use crate::cluster::etcd;
 use crate::cluster::key::Key;
 use crate::cluster::removal_status::{begin, finish, set_blocked, set_progressing};
 use crate::cluster::status::write;
@@ -173,7 +172,6 @@ fn ready(
     })
 }
 
-/// Sends an irreversible call.
 pub(super) async fn send_call(
     ctx: &Context,
     run: &mut Run<State>,
@@ -208,12 +206,9 @@ pub(super) async fn send_call(
         }
         finish(status, RemovalStep::Reset);
         begin(status, RemovalStep::Confirm);
-        set_progressing(
-            status,
-            generation,
-            RemovalStep::Confirm,
-            "the reset was accepted; waiting for the machine to come back in maintenance mode",
-        );
+        let message =
+            "the reset was accepted; waiting for the machine to come back in maintenance mode";
+        set_progressing(status, generation, RemovalStep::Confirm, message);
     })
     .await?;
     failpoint::hit("reset-after-services-stopped");
@@ -276,6 +271,6 @@ fn survivor(ctx: &Context, observed: &Observed, key: &Key) -> Option<TalosClient
         .iter()
         .filter(|m| m.metadata.name.as_deref() != Some(key.name.as_str()))
         .find(|m| healthy.contains(&m.metadata.name.as_deref().unwrap_or_default()))?;
-    let options = etcd::options(ctx.settings.etcd_deadline);
-    TalosClient::connect_with(observed.config.as_deref()?, &machine.spec.address, options).ok()
+    ctx.connect(observed.config.as_deref()?, &machine.spec.address)
+        .ok()
 }
