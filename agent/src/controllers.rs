@@ -123,7 +123,7 @@ fn readable<K: kube::Resource<DynamicType = ()>>(
                     namespace = bad.metadata.namespace,
                     name = bad.metadata.name,
                     error = bad.error,
-                    "ignoring an object that cannot be decoded"
+                    "Ichor does not manage this custom resource until it is fixed, because it does not match the agent's schema"
                 );
             })
             .ok()

@@ -235,7 +235,9 @@ pub async fn run(args: RunArgs) -> Result<(), RunError> {
         .await
         .is_err()
     {
-        tracing::warn!("exiting with audit records still pending");
+        tracing::warn!(
+            "exiting before all overrides were recorded; they remain in the API server's audit log"
+        );
     }
     signals.abort();
     tracing::info!("agent stopped");

@@ -240,7 +240,7 @@ async fn missing_exemption(
     let user = &request.user_info.username;
     let note = format!(
         "{manager} syncs as {user}, which is not a known GitOps service account. The syncs succeed only because the account has the RBAC verb override. \
-         Add the account to the chart value gitopsAccounts or to ICHOR_OVERRIDE_EXEMPT_USERS"
+         Add the account to the chart value gitopsAccounts or, without Helm, to the agent's environment variable ICHOR_OVERRIDE_EXEMPT_USERS"
     );
     let warning = Warning {
         name: format!("ichor-{uid}-{}", user.replace(':', ".")),

@@ -203,7 +203,7 @@ pub async fn sweep(
         "TalosMachine {name} was force-deleted during step {at} of its removal. {}. Make sure that the machine has left etcd and is wiped, then dismiss this warning: {}",
         match &cordoned {
             Some(node) => format!("Node {node} is still cordoned"),
-            None => "No cordon from the removal was found".to_owned(),
+            None => "The removal did not leave the Node cordoned".to_owned(),
         },
         // A machine that never said which it is goes by its object's UID.
         dismiss(

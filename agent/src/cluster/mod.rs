@@ -17,7 +17,6 @@ pub mod last_worker;
 pub mod node;
 pub mod overrides;
 pub mod owner;
-pub mod patches;
 pub mod peers;
 pub mod probe;
 pub mod recreate;

@@ -394,7 +394,7 @@ fn stands(
             state: PatchState::Pending,
             reason: ConfigurationReason::Waiting.as_str().to_owned(),
             message: format!(
-                "waiting for TalosConfigPatch {last}, which is unusable and may set part of the same document. Fix or delete that patch"
+                "waiting for TalosConfigPatch {last}, which is unusable and may set part of the same Talos configuration document. Fix or delete that patch"
             ),
             since: None,
         };

@@ -177,7 +177,7 @@ pub async fn hand_over(ctx: &Context) {
         if let Some(handover) = lock.map(DisruptiveLock::into_handover)
             && let Err(error) = handover.attempt().await
         {
-            tracing::warn!(error = %error, "failed to hand over a cluster lock; retrying in the background");
+            tracing::warn!(error = %error, "failed to hand over a cluster lock to the next leading agent replica; retrying in the background");
             let retries = retry_handover(handover, ctx.settings.election_renew);
             tokio::spawn(tokio::time::timeout(ctx.settings.return_wait, retries));
         }

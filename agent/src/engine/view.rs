@@ -181,7 +181,7 @@ async fn settle_leave(ctx: &Context, machine: &TalosMachine, intent: &Intent) ->
         Ok(_) => {
             tracing::info!(
                 machine = key.name,
-                "confirmed that the machine of another removal has left etcd"
+                "confirmed that a control plane whose removal was interrupted has left etcd"
             );
             true
         }

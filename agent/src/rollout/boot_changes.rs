@@ -80,7 +80,7 @@ fn awaited<'m>(
     {
         return Some((
             machine,
-            "confirming the staged configuration before the reboot".to_owned(),
+            "checking that Talos has saved the new configuration before the reboot".to_owned(),
         ));
     }
     let reboots = Reboots::of([operation]);

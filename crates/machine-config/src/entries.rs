@@ -82,7 +82,7 @@ pub(super) fn read_as(
                 if is_secret {
                     "only documents that contain secrets can come from a Secret. Move this document to spec.patch of another TalosConfigPatch"
                 } else {
-                    "this kind contains secrets. Store the document in a Secret and reference the Secret in spec.patchFrom"
+                    "this kind of Talos document contains secrets. Store the document in a Secret and reference the Secret in spec.patchFrom"
                 },
             ));
             continue;
@@ -93,7 +93,7 @@ pub(super) fn read_as(
             let why = match documents::content(document) {
                 Some((name, _)) if name.is_empty() != is_nameless => {
                     if is_nameless {
-                        "this kind must not have a name"
+                        "this kind of Talos document must not have a name"
                     } else {
                         "the field name is required"
                     }

@@ -698,7 +698,7 @@ pub fn away(etcd: &LiveEtcd, target: Target<'_>, overridden: bool) -> Check {
             Rule::Away,
             figures,
             format!(
-                "{} is the only control plane, but the rule is overridden",
+                "{} is the only control plane, but an override accepts the downtime",
                 target.machine
             ),
         );

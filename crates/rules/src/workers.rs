@@ -114,7 +114,7 @@ pub fn last_worker(
         let message = format!("{} available without {name}", count(others, "worker"));
         return Check::proceed(Rule::LastWorker, numbers, message);
     }
-    let waiver = || waived.then(|| "the rule is overridden".to_owned());
+    let waiver = || waived.then(|| "an override allows this".to_owned());
     if let Some(cause) = exemption(machines, target, schedulable).or_else(waiver) {
         let message = format!("no worker other than {name} is available, but {cause}");
         return Check::proceed(Rule::LastWorker, numbers, message);

@@ -209,7 +209,7 @@ async fn reinstall(
         } else if !deleted && was_wiped(session, &machine).await? {
             io.out_lines([
                 format!(
-                    "{name} was already reinstalled within the last hour. No changes were made."
+                    "The replacement of {name} is already complete: it was reinstalled within the last hour. No changes were made."
                 ),
                 "To wipe the machine again, remove it and then recreate its TalosMachine:"
                     .to_owned(),

@@ -47,7 +47,7 @@ pub async fn run(
             None => format!("kubectl ichor reboot --pending{here}"),
         };
         let line = format!(
-            "The reverted configuration of {name} will be staged again. To reboot machines with it:\n  {reboot}"
+            "The configuration change that failed on {name} and was reverted will be tried again. To reboot machines with it:\n  {reboot}"
         );
         output::changed(session, output, "resume", machine, &line, io).await?;
         return Ok(exit::DONE);

@@ -13,7 +13,8 @@ use crate::write::git;
 use crate::write::plan::{Edit, PullRequest, Source};
 use crate::{output, propose, resources};
 
-const SEARCH_MANUALLY: &str = "Search the source for the manifest manually.";
+const SEARCH_MANUALLY: &str =
+    "Search the Argo CD or Flux source for the object's manifest manually.";
 
 /// Where an object comes from.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -154,7 +155,10 @@ async fn find(
             ));
         }
         (None, None) => {
-            return Err(no("the source is unknown".to_owned(), SEARCH_MANUALLY));
+            return Err(no(
+                "the GitOps source is unknown".to_owned(),
+                SEARCH_MANUALLY,
+            ));
         }
     };
     let request = PullRequest {

@@ -66,7 +66,7 @@ pub fn checks(facts: &Facts<'_>) -> Vec<PlanCheck> {
             CLUSTER,
             Verdict::Proceed,
             format!(
-                "TalosCluster {} is being deleted with all its TalosMachines, so the removal rules do not apply",
+                "TalosCluster {} is being deleted with all its TalosMachines, so the quorum and last-worker checks do not apply",
                 facts.machine.spec.cluster_ref.name
             ),
         )],

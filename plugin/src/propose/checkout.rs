@@ -174,7 +174,9 @@ impl Checkout {
         checkout.git.folder.push("checkout");
         let head = checkout.run(&["symbolic-ref", "--short", "HEAD"]).await;
         let head = head.map_err(|_| {
-            Error::Impossible("the source is a tag, which a pull request cannot change".to_owned())
+            Error::Impossible(
+                "the GitOps source is a tag, which a pull request cannot change".to_owned(),
+            )
         })?;
         head.trim().clone_into(&mut checkout.branch);
         Ok(checkout)

@@ -66,7 +66,10 @@ impl Checkout {
                 .map(|source| format!("{} is missing or ignored", source.directory())),
         );
         if build.sources.is_empty() {
-            gaps.push("no source uses this repository and branch".to_owned());
+            gaps.push(
+                "none of the Argo CD or Flux sources uses the configured repository and branch"
+                    .to_owned(),
+            );
         }
         if !gaps.is_empty() {
             return Error::CannotTell(format!(

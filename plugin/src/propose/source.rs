@@ -200,7 +200,11 @@ pub fn argocd(application: &Value) -> Origin {
 
 fn argocd_source(source: &Value, detected: &str, namespace: &str) -> Result<Source, String> {
     let (url, path) = (text(source, "/repoURL"), text(source, "/path"));
-    let generated = |what: String| Err(format!("the source is {what}, which Ichor cannot edit"));
+    let generated = |what: String| {
+        Err(format!(
+            "the GitOps source is {what}, which Ichor cannot edit"
+        ))
+    };
     if is_filled(source.get("chart")) {
         return generated(format!(
             "the Helm chart {} from {}",
@@ -213,7 +217,7 @@ fn argocd_source(source: &Value, detected: &str, namespace: &str) -> Result<Sour
     }
     if url.starts_with("oci://") {
         return Err(format!(
-            "the source is {}, which is not a Git repository",
+            "the GitOps source is {}, which is not a Git repository",
             shown(url)
         ));
     }
@@ -285,7 +289,7 @@ fn revision(revision: &str) -> Result<Option<String>, String> {
     let revision = revision.trim();
     let fixed = |what: &str| {
         Err(format!(
-            "the source is {what}, which a pull request cannot change"
+            "the GitOps source is {what}, which a pull request cannot change"
         ))
     };
     if revision.is_empty() || revision == "HEAD" {
@@ -335,7 +339,7 @@ pub fn flux(
     );
     if kind != "GitRepository" {
         return Err(format!(
-            "the source is the {kind} {name}, which is not a Git repository"
+            "the GitOps source is the {kind} {name}, which is not a Git repository"
         ));
     }
     let repository = repository.ok_or_else(|| format!("the GitRepository {name} was not found"))?;
@@ -353,13 +357,13 @@ pub fn flux(
         ("", "", "", tag, _) => format!("refs/tags/{tag}"),
         ("", "", range, ..) => {
             return Err(format!(
-                "the source is the version range {range:?}, which a pull request cannot change"
+                "the GitOps source is the version range {range:?}, which a pull request cannot change"
             ));
         }
         ("", name, ..) => name.to_owned(),
         (commit, ..) => {
             return Err(format!(
-                "the source is the commit {commit}, which a pull request cannot change"
+                "the GitOps source is the commit {commit}, which a pull request cannot change"
             ));
         }
     };
@@ -410,7 +414,7 @@ pub fn flux(
 pub fn helm_release(release: &Value) -> Origin {
     let of = |key: &str| text(release, key).to_owned();
     Err(format!(
-        "the source is the chart of HelmRelease {}/{}, which Ichor cannot edit",
+        "the GitOps source is the chart of HelmRelease {}/{}, which Ichor cannot edit",
         of("/metadata/namespace"),
         of("/metadata/name")
     ))

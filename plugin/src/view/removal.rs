@@ -159,7 +159,9 @@ pub fn lines(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Vec<
                 lines.extend(table);
             }
             if let Some(by) = &removal.last_worker_waived_by {
-                lines.push(format!("The last-worker rule was waived by {by}."));
+                lines.push(format!(
+                    "User {by} used an override to allow the removal of the last worker."
+                ));
             }
             if !removal.wiped.is_empty() {
                 lines.push(format!(

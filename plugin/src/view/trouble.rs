@@ -195,7 +195,7 @@ pub fn going_on<'a>(group: &Group<'a>) -> Vec<Trouble<'a>> {
                 moving: false,
                 since: machine.metadata.deletion_timestamp.clone(),
                 message: format!(
-                    "Ichor no longer counts this machine, but another controller's finalizer blocks the deletion of the TalosMachine: {}",
+                    "Ichor has finished with this machine, but another controller's finalizer blocks the deletion of the TalosMachine: {}",
                     finalizers.join(", ")
                 ),
             }

@@ -176,7 +176,7 @@ fn only_resuming_the_machine_retries_its_reverted_configuration() {
         );
         cluster.exits(0, &format!("resume {name}"));
         let token = |key| cluster.get(key)["metadata"]["annotations"][names::RESUME].clone();
-        assert_eq!(token("talosoperations/paused"), "t1");
+        assert_eq!(token("talosoperations/paused") == "t1", retried.is_null());
         assert_eq!(token("talosmachines/w-2"), retried);
     }
 }

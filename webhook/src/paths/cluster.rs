@@ -132,7 +132,7 @@ impl Refusal {
     pub(crate) fn of_an_owner(self) -> Self {
         let told = |message| {
             format!(
-                "adding an ownerReference allows garbage collection, so the rules for deletion apply: {message}"
+                "adding an ownerReference allows garbage collection, so it is checked like a deletion: {message}"
             )
         };
         match self {

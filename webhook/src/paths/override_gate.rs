@@ -96,7 +96,7 @@ async fn bears_no_mark(
                 manager => manager.to_string(),
             };
             let way_out = if user.starts_with("system:serviceaccount:") {
-                "If this account belongs to Argo CD or Flux, add it to the chart value gitopsAccounts or to ICHOR_OVERRIDE_EXEMPT_USERS"
+                "If this account belongs to Argo CD or Flux, add it to the chart value gitopsAccounts or, without Helm, to the agent's environment variable ICHOR_OVERRIDE_EXEMPT_USERS"
             } else {
                 "Remove the tracking labels and annotations, or apply the object from Git"
             };

@@ -28,11 +28,15 @@ const NAMESPACES: &str = "allowedKubernetesNamespaces";
 /// Why access cannot be carried over. Never quotes a configuration, which contains keys.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
-    #[error("cannot read the Talos API access of etcd member {0}: the member has no TalosMachine")]
+    #[error(
+        "cannot read the kubernetesTalosAPIAccess setting of etcd member {0}: the member has no TalosMachine"
+    )]
     NoMachine(String),
-    #[error("cannot read the Talos API access of control plane {0}: {1}")]
+    #[error("cannot read the kubernetesTalosAPIAccess setting of control plane {0}: {1}")]
     Read(String, CallError),
-    #[error("cannot compare Talos API access: a control plane's configuration is not valid YAML")]
+    #[error(
+        "cannot compare the control planes' kubernetesTalosAPIAccess settings: a control plane's configuration is not valid YAML"
+    )]
     Parse,
     #[error(
         "cannot add the other control planes' Talos API access to this configuration. Set machine.features.kubernetesTalosAPIAccess in the configuration Secret"

@@ -11,7 +11,8 @@ use crate::cluster::error::PassError;
 use crate::cluster::node::own_namespace;
 use crate::cluster::restore::{self, Assessment};
 use crate::cluster::status::write;
-use crate::cluster::{activity, events, patches};
+use crate::cluster::{activity, events};
+use crate::controllers::config_patch::parser::Parser;
 use crate::rollout;
 use crate::runtime::context::Context;
 
@@ -96,7 +97,7 @@ async fn pending_work(
     // Read directly: just after a restore, the cache is stale or not filled yet.
     let mut patches: Vec<TalosConfigPatch> = ctx.reader.list(&namespace, None).await?;
     patches.retain(|patch| patch.spec.cluster_ref.name == name);
-    let patches = patches::parse(ctx, patches).await;
+    let patches = Parser::default().parse(ctx, patches).await;
     let all: Vec<&TalosMachine> = machines.iter().collect();
     let on_machines = machines.iter().filter_map(|machine| {
         let is_new = machine.spec.join.is_some() && machine.identity().node_id.is_none();

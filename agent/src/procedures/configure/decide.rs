@@ -141,10 +141,10 @@ pub(super) fn next(s: &Snapshot) -> Step {
                     Step::Blocked(Reason::NotWell, message)
                 }
                 Err(why) => Step::Wait(format!(
-                    "trial in progress; the change is reverted unless the machine becomes healthy: {why}"
+                    "configuration trial in progress; the change is reverted unless the machine becomes healthy: {why}"
                 )),
                 Ok(()) if !s.watched.is_zero() => {
-                    let why = "trial in progress; the change becomes permanent if the machine stays healthy";
+                    let why = "configuration trial in progress; the change becomes permanent if the machine stays healthy";
                     Step::Wait(why.to_owned())
                 }
                 // If this comes too late, it is tried again.

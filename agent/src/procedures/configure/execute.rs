@@ -201,7 +201,7 @@ async fn apply(
             if run.state.overwritten.is_some() {
                 tracing::warn!(
                     machine = key.name,
-                    "overwrote a concurrent configuration change; restoring it"
+                    "Ichor overwrote another client's simultaneous change to the machine configuration, and is restoring that change"
                 );
                 failpoint::hit("configure-after-record");
             }

@@ -172,7 +172,7 @@ async fn encryption_key<'c>(
         tracing::warn!(
             machine = machine.metadata.name,
             %error,
-            "skipping configuration documents that contain secrets"
+            "not applying configuration documents that contain secrets, because the encryption key is unavailable"
         );
     }
     ctx.key.get()

@@ -148,7 +148,7 @@ pub fn refusal(entry: &ConfigurationEntry, machine: &TalosMachine) -> Option<(Re
         )),
         EntryState::Failed => {
             let others = if entry.is_document() {
-                " or any other patch that sets this document"
+                " or any other patch that sets this configuration document"
             } else {
                 ""
             };

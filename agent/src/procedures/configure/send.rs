@@ -104,8 +104,7 @@ impl Request for Reconfigure {
                 Ok((client, base, new, mode))
             }
             (Some(_), None, Step::Send) if is_same => {
-                let why =
-                    "a recorded document cannot be decrypted with the key in Secret ichor-records";
+                let why = "the configuration was not applied: secret settings saved in the TalosMachine's status cannot be decrypted. Restore the Secret ichor-records from a backup";
                 Err(Unsent::Refused(
                     BlockedReason::OutcomeUnknown,
                     why.to_owned(),
@@ -113,7 +112,7 @@ impl Request for Reconfigure {
             }
             (.., decision) => {
                 let why = format!(
-                    "the configuration or the next step ({decision:?}) changed during the final check"
+                    "the configuration or the next step ({decision:?}) changed just before the request was to be sent"
                 );
                 Err(Unsent::Changed(why))
             }

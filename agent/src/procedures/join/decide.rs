@@ -73,7 +73,7 @@ pub fn next(s: &Snapshot) -> Step {
         let nothing_comes = intent.settle_due && !intent.sender_may_live;
         let why = match &s.found {
             _ if intent.never_sent => "the configuration was never sent",
-            Found::Joined { .. } => "the machine runs with its configuration",
+            Found::Joined { .. } => "the machine has booted with its join configuration",
             Found::Waits { .. } if nothing_comes => "the machine did not apply its configuration",
             Found::Silent { .. } if late => "the machine is still unreachable",
             _ => return starting(),

@@ -98,7 +98,7 @@ impl Procedure for Join<'_> {
                 tracing::info!(
                     machine = key.name,
                     why,
-                    "determined the result of the join request"
+                    "finished waiting for the result of the request that joins the machine"
                 );
                 run.settle(ctx, machine, |_| {}).await?;
                 failpoint::hit("join-after-settled");

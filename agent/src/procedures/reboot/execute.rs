@@ -138,7 +138,7 @@ async fn execute(
             tracing::info!(
                 operation = observed.operation.metadata.name,
                 why,
-                "cleared the record of a request that had no effect"
+                "an earlier Talos request had no effect; the agent will check again whether to send it"
             );
             let machine = observed.machine.as_ref().ok_or(PassError::Gone)?;
             run.settle(ctx, machine, |_| {}).await

@@ -69,7 +69,7 @@ impl Request for EndBoot {
                 })
             }
             (_, _, decision) => Err(Unsent::Changed(format!(
-                "the final check changed the next step to {decision:?}"
+                "the cluster changed just before the request was to be sent; the next step is now {decision:?}"
             ))),
         };
         Ok((now, ready))

@@ -169,7 +169,7 @@ impl Procedure for Removal<'_> {
                 tracing::info!(
                     machine = key.name,
                     why,
-                    "cleared the record of a request that had no effect"
+                    "an earlier Talos request had no effect; the agent will check again whether to send it"
                 );
                 run.settle(ctx, &observed.machine, |status| {
                     if let Some(removal) = &mut status.removal {

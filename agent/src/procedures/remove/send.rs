@@ -134,12 +134,12 @@ fn ready(
     let decision = next(&now.snapshot);
     if decision != Step::Send(call.clone()) {
         return Err(Unsent::Changed(format!(
-            "the final check changed the next step to {decision:?}"
+            "the cluster changed just before the request was to be sent; the next step is now {decision:?}"
         )));
     }
     if !same_boot(&before.snapshot.target, &now.snapshot.target) {
         return Err(Unsent::Changed(
-            "the machine rebooted during the final check".to_owned(),
+            "the machine rebooted just before the request was to be sent".to_owned(),
         ));
     }
     // Use the connection on which the machine was identified.

@@ -68,7 +68,7 @@ const OF_CLUSTERS: [(&str, &str, OfCluster); 8] = [
     ),
     (
         "restore_hold_since_timestamp_seconds",
-        "Unix time at which the agent paused pending work because of a possible etcd restore",
+        "Unix time at which the agent suspended all machine operations because etcd may have been restored",
         |status| {
             let condition = find_condition(&status.conditions, RESTORED)?;
             let since = condition.last_transition_time.0.as_second();

@@ -43,7 +43,7 @@ impl fmt::Display for Caveat {
                 "the Application ignores differences in {expression}, which may include the changed fields"
             ),
             Self::IgnoreSelector => f.write_str(
-                "a Flux ignore rule with a label or annotation selector may exempt the changed fields",
+                "a Flux ignore rule with a label or annotation selector may keep Flux from reverting the changed fields",
             ),
             Self::ManifestAnnotation(annotation) => write!(
                 f,

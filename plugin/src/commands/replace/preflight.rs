@@ -53,7 +53,7 @@ pub(super) async fn before_dead_removal(
     } else if is_in_git(session, env, &new).await {
         // Annotating a Git-managed object would be an override.
         let cause = format!(
-            "{with} is managed from Git, so Ichor cannot check in advance that it can join"
+            "Ichor cannot check in advance that the replacement {with} can join: the check annotates its TalosMachine, which only Git may change"
         );
         if !is_in_git(session, env, old).await {
             return Err(refusal(session, name, &cause));

@@ -82,7 +82,7 @@ impl Advisor<'_> {
                 self.another(MachineRole::Worker, machine)
             }
             Reason::LastWorker => self.run(
-                "Add or uncordon another worker. Or waive the last-worker rule, which requires the RBAC verb override:",
+                "Add or uncordon another worker. Or allow Ichor to take down the last worker, which requires the RBAC verb override:",
                 annotate(machine, names::ALLOW_LAST_WORKER),
             ),
             Reason::EtcdUnhealthy | Reason::EtcdUnreachable | Reason::QuorumLost => {
@@ -165,7 +165,7 @@ impl Advisor<'_> {
         let when = self.format.clock.until(removal.dead_at.as_ref()?);
         let name = name_of(&machine.metadata);
         Some(Advice::note(format!(
-            "{name} counts as dead {when}. The removal then continues automatically."
+            "{name} will be treated as permanently failed {when}. The removal then continues automatically."
         )))
     }
 }

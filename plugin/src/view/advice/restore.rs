@@ -23,7 +23,7 @@ impl Advisor<'_> {
         let condition = status.and_then(|s| find_condition(&s.conditions, RESTORED));
         let context = match condition.and_then(|c| RestoredReason::parse(&c.reason)) {
             Some(RestoredReason::ControlPlanesUnreachable) => {
-                "The hold ends automatically if the agent reaches the control planes and finds no restore."
+                "The held work continues automatically if the agent reaches the control planes and finds that etcd was not restored."
             }
             _ => "A restore can bring back requests that were canceled or completed.",
         };
