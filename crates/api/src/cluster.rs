@@ -25,7 +25,7 @@ pub struct ControlPlaneSpec {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct WorkersSpec {
-    /// Not implemented: this value has no effect. Reserved for the number or percentage of workers that may be unavailable during a rollout.
+    /// The number or percentage of workers that may be unavailable during a rollout, including those that already are. A percentage rounds down, to at least 1. With `0` or `0%`, no worker starts.
     #[serde(default = "default_max_unavailable")]
     #[x_kube(validation = ("type(self) == int ? self >= 0 : self.matches('^(100|[1-9]?[0-9])%$')", "maxUnavailable must be a non-negative integer or a percentage from 0% to 100%"))]
     pub max_unavailable: IntOrString,
@@ -237,6 +237,9 @@ pub struct TalosClusterSpec {
     /// Settings for the rollout of TalosConfigPatches.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub configuration: Option<ConfigurationSpec>,
+    /// Controls when a rollout starts its next machine.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rollout: Option<crate::rollout::RolloutSpec>,
 }
 
 /// Who reboots machines that have staged configuration changes.
@@ -245,14 +248,14 @@ pub enum Reboots {
     /// An administrator, with `kubectl ichor reboot --pending`.
     #[default]
     Manual,
-    /// The agent, one machine at a time.
+    /// The agent, in a rollout.
     Automatic,
 }
 
 /// Settings for the rollout of TalosConfigPatches.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ConfigurationSpec {
-    /// Who reboots machines that have staged changes: an administrator (`Manual`), or the agent, one machine at a time (`Automatic`).
+    /// Who reboots machines that have staged changes: an administrator (`Manual`), or the agent (`Automatic`).
     #[serde(default)]
     pub reboots: Reboots,
     /// How long a machine's patches must stay unchanged before the agent applies them. Defaults to `2m`.
@@ -577,6 +580,39 @@ pub struct RemovalRecord {
     pub finished_at: Time,
     /// The result: the wipe was confirmed (`Wiped`), the reset started but the machine did not respond afterward (`NotSeenAgain`), the machine kept its data (`NotWiped`), or the removal was canceled (`TakenBack`).
     pub outcome: RemovalOutcome,
+    /// The TalosOperation, if the removal was a reset.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub operation: Option<String>,
+}
+
+/// A rollout that was deleted before it finished.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct CanceledRollout {
+    /// The name of the deleted TalosOperation.
+    pub operation: String,
+    /// The UID of the deleted TalosOperation.
+    pub uid: String,
+    /// When the TalosOperation was deleted.
+    pub canceled_at: Time,
+    /// The machines that had finished.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub done: Vec<String>,
+    /// The machines that had not finished.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub remaining: Vec<String>,
+}
+
+/// Set after an automatic rollout was canceled. The agent starts no other for the same cause until it is resumed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RolloutHold {
+    /// The name of the deleted TalosOperation.
+    pub operation: String,
+    /// Identifies the changes that caused the rollout.
+    pub cause: String,
+    /// To start the rollout again, set the annotation `ichor.maesh.dev/resume-rollout` to this token, or run `kubectl ichor resume tcl/NAME`.
+    pub token: String,
 }
 
 /// The progress of the cluster's deletion.
@@ -647,6 +683,12 @@ pub struct TalosClusterStatus {
     /// The record that detects an etcd restore, and the work that is held after one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore_detection: Option<crate::restore::RestoreDetection>,
+    /// The last 5 rollouts that were deleted before they finished, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub canceled_rollouts: Vec<CanceledRollout>,
+    /// Set after an automatic rollout was canceled. The agent starts no other for the same cause until it is resumed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rollout_hold: Option<RolloutHold>,
 }
 
 impl TalosCluster {

@@ -61,6 +61,30 @@ pub const RESTORED: &str = "Restored";
 pub const SCHEDULABLE: &str = "Schedulable";
 
 words! {
+    /// Reasons of `Progressing` while a rollout waits to start its next machine.
+    RolloutReason {
+        /// A user paused the operation, or the cluster's automatic rollouts.
+        RolloutPaused,
+        /// No maintenance window is open.
+        WindowClosed,
+        /// A health check is false, selects no object or cannot be evaluated.
+        HealthCheckFailed,
+        /// The agent is not allowed to list the objects of a health check.
+        HealthCheckForbidden,
+        /// Replicated storage is degraded or rebuilding.
+        StorageRecovering,
+        /// The state of replicated storage is missing, stale or unreadable.
+        StorageUnknown,
+        /// Evicted pods have no Ready replacements yet.
+        WorkloadsNotReady,
+        /// `spec.rollout.delay` has not passed since the previous machine.
+        Delay,
+        /// Another worker would exceed `spec.workers.maxUnavailable`.
+        MaxUnavailable,
+    }
+}
+
+words! {
     /// Reasons of `Restored`.
     RestoredReason {
         /// etcd's raft index is lower than the recorded one, so etcd was restored.

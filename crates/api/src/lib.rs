@@ -11,6 +11,7 @@ pub mod machine;
 pub mod names;
 pub mod operation;
 pub mod restore;
+pub mod rollout;
 pub mod target;
 
 pub use cluster::{TalosCluster, TalosClusterSpec, TalosClusterStatus};

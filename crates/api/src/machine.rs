@@ -223,6 +223,9 @@ pub struct MachineIdentity {
         skip_serializing_if = "Option::is_none"
     )]
     pub cluster_uid: Option<String>,
+    /// The TalosOperation that last reset the machine. `spec.join: Any` does not apply to such a machine.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reset_by: Option<String>,
 }
 
 /// An irreversible Talos API call whose result is not known yet. The agent records the call before sending it, so that it can recover after a crash.
@@ -484,6 +487,9 @@ pub struct TalosMachineStatus {
     /// Whether the machine could join the cluster, after a wipe if it is running. Set only while the annotation `ichor.maesh.dev/check-rejoin` requests the check.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rejoin_check: Option<RejoinCheck>,
+    /// The reset for which the agent removes this machine. The TalosMachine is recreated afterward.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reset: Option<ResetRequest>,
 }
 
 /// The result of checking the join configuration against a machine before its wipe.
@@ -629,7 +635,22 @@ impl TalosMachineStatus {
     }
 }
 
+/// The reset for which the agent removes this machine. The TalosMachine is recreated afterward.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ResetRequest {
+    /// The name of the TalosOperation.
+    pub operation: String,
+    /// The authenticated user who created the operation.
+    pub requested_by: String,
+}
+
 impl TalosMachine {
+    /// The reset for which the agent removes this machine.
+    pub fn reset(&self) -> Option<&ResetRequest> {
+        self.status.as_ref()?.reset.as_ref()
+    }
+
     /// Whether the object is being deleted.
     pub fn is_being_deleted(&self) -> bool {
         self.metadata.deletion_timestamp.is_some()

@@ -30,6 +30,16 @@ pub const CONTINUE_REMOVAL: &str = "ichor.maesh.dev/continue-removal";
 /// Annotation that resumes a TalosOperation, a restored TalosCluster or a reverted change on a
 /// TalosMachine. Its value is a token from the status of that object.
 pub const RESUME: &str = "ichor.maesh.dev/resume";
+/// TalosCluster annotation: restarts a canceled automatic rollout (`status.rolloutHold.token`).
+pub const RESUME_ROLLOUT: &str = "ichor.maesh.dev/resume-rollout";
+/// TalosOperation annotation: pauses a rollout until it is removed (`"true"`).
+pub const PAUSE: &str = "ichor.maesh.dev/pause";
+/// TalosOperation annotation: the TalosMachines that a rollout skips, separated by commas.
+pub const SKIP: &str = "ichor.maesh.dev/skip";
+/// TalosOperation or TalosCluster annotation: do not wait for replicated storage (`"true"`).
+pub const SKIP_STORAGE_WAIT: &str = "ichor.maesh.dev/skip-storage-wait";
+/// TalosOperation annotation: the agent created the operation. The value identifies its cause.
+pub const AUTOMATIC: &str = "ichor.maesh.dev/automatic";
 /// Annotation: let a machine go un-wiped (`"true"`).
 pub const SKIP_RESET: &str = "ichor.maesh.dev/skip-reset";
 /// Annotation: what only this machine keeps may be lost with it (`namespace/claim`, several
@@ -79,6 +89,9 @@ pub const OVERRIDE_ANNOTATIONS: [&str; 4] = [
 pub const CREDENTIALS: &str = "ichor.maesh.dev/credentials";
 /// Annotation on a Secret for Git: the one host that its token is sent to (`host[:port]`).
 pub const CREDENTIALS_HOST: &str = "ichor.maesh.dev/host";
+
+/// Label on a ClusterRole: grants its rules to the agent, for health checks (`"true"`).
+pub const AGGREGATE_TO_HEALTH_CHECKS: &str = "ichor.maesh.dev/aggregate-to-health-checks";
 
 /// Label on a Namespace: it is not deleted while it holds TalosMachines (`"true"`).
 pub const GUARD_LABEL: &str = "ichor.maesh.dev/guard";

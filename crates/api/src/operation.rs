@@ -24,7 +24,7 @@ pub enum NodeAction {
     Reboot,
     /// Drain the machine and power it off.
     Shutdown,
-    /// Not implemented. To wipe a machine, delete its TalosMachine.
+    /// Remove and wipe the machine, and leave its TalosMachine unapproved.
     Reset,
 }
 
@@ -39,15 +39,25 @@ impl NodeAction {
     }
 }
 
-/// Reboots or shuts down one machine.
+/// How the machine restarts. `Default` lets Talos use kexec, and `PowerCycle` restarts through the firmware.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
+pub enum RebootMode {
+    /// Talos uses kexec where it can.
+    #[default]
+    Default,
+    /// The machine restarts through its firmware.
+    PowerCycle,
+}
+
+/// Reboots, shuts down or resets one machine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeOperation {
     /// The target TalosMachine.
     pub machine_ref: MachineReference,
-    /// The action. `Reset` is not implemented and fails with the reason `NotActedOn`; to wipe a machine, run `kubectl ichor remove`.
+    /// The action. `Reset` removes and wipes the machine, and leaves its TalosMachine unapproved. It requires the RBAC verb `override` on the TalosMachine.
     pub action: NodeAction,
-    /// Allows downtime of the last worker or the only control plane. Requires the RBAC verb `override` on the TalosMachine. The etcd quorum check for several control planes still applies.
+    /// Allows downtime of the last worker or the only control plane. Requires the RBAC verb `override` on the TalosMachine. The etcd quorum check for several control planes still applies. Has no effect on a reset.
     #[serde(default, rename = "override")]
     pub override_rules: bool,
     /// Deprecated: use `override`. Any value, even an empty one, means `override: true`.
@@ -58,6 +68,10 @@ pub struct NodeOperation {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String", length(max = 1024))]
     pub break_glass_reason: Option<String>,
+    /// How the machine restarts. `Default` lets Talos use kexec, and `PowerCycle` restarts through the firmware.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "RebootMode")]
+    pub mode: Option<RebootMode>,
 }
 
 impl NodeOperation {
@@ -67,11 +81,15 @@ impl NodeOperation {
     }
 }
 
-/// Reboots several machines, one at a time.
+/// Reboots several machines in a rollout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RebootOperation {
-    /// The machines to reboot. Named machines reboot in the given order. Otherwise workers reboot first.
+    /// The machines to reboot. Named machines start in the given order. Otherwise workers reboot first.
     pub target: MachineTarget,
+    /// How the machine restarts. `Default` lets Talos use kexec, and `PowerCycle` restarts through the firmware.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "RebootMode")]
+    pub mode: Option<RebootMode>,
 }
 
 /// Not implemented: the operation fails with the reason `NotActedOn`. Use `talosctl upgrade`. Requires the RBAC verb `override` on the TalosCluster.
@@ -179,7 +197,7 @@ pub struct EtcdRestoreOperation {
     category = "ichor",
     namespaced,
     status = "TalosOperationStatus",
-    doc = "A TalosOperation requests a reboot or shutdown of one machine, or a rolling reboot of several. It pauses at the first failure. Deleting it cancels the remaining work.",
+    doc = "A TalosOperation requests a reboot, shutdown or reset of one machine, or a rolling reboot of several. It pauses at the first failure. Deleting it cancels the remaining work.",
     printcolumn(
         name = "Cluster",
         type_ = "string",
@@ -208,15 +226,16 @@ pub struct EtcdRestoreOperation {
 )]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = ("[has(self.node), has(self.reboot), has(self.upgrade), has(self.rollback), has(self.etcdSnapshot), has(self.etcdRestore)].filter(x, x).size() == 1", "exactly one of node, reboot, upgrade, rollback, etcdSnapshot and etcdRestore must be set"))]
+#[x_kube(validation = ("!has(self.node) || !has(self.node.mode) || self.node.action == 'Reboot'", "node.mode can be set only for the action Reboot"))]
 #[x_kube(validation = ("self == oldSelf", "spec is immutable: create a new TalosOperation instead"))]
 pub struct TalosOperationSpec {
     /// The TalosCluster that the machines belong to.
     pub cluster_ref: ClusterReference,
-    /// Reboots or shuts down one machine.
+    /// Reboots, shuts down or resets one machine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "NodeOperation")]
     pub node: Option<NodeOperation>,
-    /// Reboots several machines, one at a time.
+    /// Reboots several machines in a rollout.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "RebootOperation")]
     pub reboot: Option<RebootOperation>,
@@ -255,7 +274,7 @@ pub enum OperationPhase {
 }
 
 /// The progress of the operation on one machine.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct OperationMachine {
     /// The name of the TalosMachine.
@@ -274,6 +293,32 @@ pub struct OperationMachine {
     /// When work on this machine ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub finished_at: Option<Time>,
+    /// A stable CamelCase identifier for the current step, or for the cause of a delay or failure.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub reason: String,
+    /// Whether the rollout continued without this machine. Its phase is then `Complete`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skipped: bool,
+    /// When a safety rule started blocking this machine.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub blocked_since: Option<Time>,
+    /// The workloads that had Ready pods on this machine. Cleared once they are Ready again, or after five minutes of waiting.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub workloads: Vec<crate::rollout::EvictedWorkload>,
+    /// Whether an earlier reboot of this machine in this operation failed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub retried: bool,
+}
+
+/// What the webhook recorded when it admitted a reset. A reset never starts without this record.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct OperationAdmission {
+    /// The UID of the TalosMachine to reset.
+    #[serde(rename = "machineUID")]
+    pub machine_uid: String,
+    /// The authenticated user who created the operation.
+    pub requested_by: String,
 }
 
 /// The observed state of the operation.
@@ -315,6 +360,12 @@ pub struct TalosOperationStatus {
     /// When the operation ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub finished_at: Option<Time>,
+    /// Explains that this operation ignores `spec.rollout.paused` or a closed maintenance window, because a user requested it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub notice: String,
+    /// What the webhook recorded when it admitted a reset. A reset never starts without this record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub admission: Option<OperationAdmission>,
 }
 
 impl TalosOperationSpec {
@@ -360,7 +411,7 @@ impl TalosOperation {
         phase.unwrap_or_default()
     }
 
-    /// What is done now, or comes next: machines are dealt with one at a time.
+    /// The request for the first unfinished machine. A rollout may have others in flight.
     pub fn current(&self) -> Option<NodeOperation> {
         if self.spec.reboot.is_none() {
             return self.spec.node.clone();
@@ -375,7 +426,20 @@ impl TalosOperation {
             override_rules: false,
             override_reason: None,
             break_glass_reason: None,
+            mode: self.spec.reboot.as_ref()?.mode,
         })
+    }
+
+    /// Whether the agent created the operation.
+    pub fn is_automatic(&self) -> bool {
+        self.annotation(crate::names::AUTOMATIC).is_some()
+    }
+
+    /// Whether a user asked the rollout to continue without `machine`.
+    pub fn skips(&self, machine: &str) -> bool {
+        // The admission policy parses the list in the same way.
+        let list = self.annotation(crate::names::SKIP);
+        list.is_some_and(|list| list.split(',').any(|name| name.trim() == machine))
     }
 
     /// What an annotation says.
