@@ -170,6 +170,7 @@ fn arrows_go_one_way() {
         ("ichor-webhook", "ichor-lock"),
         ("ichor-webhook", "ichor-talos"),
         ("kubectl-ichor", "ichor-agent"),
+        ("kubectl-ichor", "ichor-gates"),
         ("kubectl-ichor", "ichor-talos"),
         ("ichor-agent", "kubectl-ichor"),
     ] {

@@ -1,0 +1,6 @@
+//! Validates and evaluates the maintenance windows and health checks of `spec.rollout`. The webhook
+//! and the agent share this code, so the agent can evaluate whatever admission accepts.
+
+pub mod expression;
+pub mod health;
+pub mod window;

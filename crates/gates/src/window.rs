@@ -1,0 +1,138 @@
+//! Computes when a maintenance window is open.
+
+use cronexpr::Crontab;
+use ichor_api::rollout::MaintenanceWindow;
+use jiff::tz::TimeZone;
+use jiff::{SignedDuration, Timestamp, Zoned};
+
+/// More than any daylight saving shift.
+const MAX_SHIFT: SignedDuration = SignedDuration::from_hours(3);
+
+/// Why a window is invalid. Each message starts with the name of the field.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum WindowError {
+    /// The schedule has too few or too many fields.
+    #[error(
+        "schedule {0:?} must have five fields (minute, hour, day of month, month, day of week), such as \"0 2 * * SUN\""
+    )]
+    Fields(String),
+    /// A field of the schedule is invalid, with the cause.
+    #[error("schedule {0:?} is not a valid cron expression: {1}")]
+    Schedule(String, String),
+    /// The schedule names a date that does not occur, such as February 30.
+    #[error("schedule matches no date in the next four years")]
+    NeverOpens,
+    /// The duration is malformed or out of range.
+    #[error("duration {0:?} must be between 1m and 744h, such as 4h or 1h30m")]
+    Duration(String),
+    /// The time zone does not exist.
+    #[error("timeZone {0:?} is not an IANA time zone, such as Europe/Berlin or UTC")]
+    TimeZone(String),
+}
+
+/// When `window` next opens, in its time zone, or `None` if it is open at `now`.
+pub fn closed_until(
+    window: &MaintenanceWindow,
+    now: Timestamp,
+) -> Result<Option<Zoned>, WindowError> {
+    let schedule = parse_schedule(&window.schedule)?;
+    let allowed = SignedDuration::from_mins(1)..=SignedDuration::from_hours(744);
+    let duration = window.duration.parse::<SignedDuration>().ok();
+    let duration = duration
+        .filter(|duration| allowed.contains(duration))
+        .ok_or_else(|| WindowError::Duration(window.duration.clone()))?;
+    let name = window.time_zone.as_deref().unwrap_or("UTC");
+    let zone = TimeZone::get(name).ok().filter(|zone| !zone.is_unknown());
+    let zone = zone.ok_or_else(|| WindowError::TimeZone(name.to_owned()))?;
+    let opening = first_after(&schedule, &zone, now - duration).ok_or(WindowError::NeverOpens)?;
+    Ok((opening.timestamp() > now).then_some(opening))
+}
+
+fn parse_schedule(text: &str) -> Result<Crontab, WindowError> {
+    if text.split_ascii_whitespace().count() != 5 {
+        return Err(WindowError::Fields(text.to_owned()));
+    }
+    cronexpr::parse_crontab(&format!("{text} UTC")).map_err(|error| {
+        // The library draws a caret under the input, followed by the cause.
+        let error = error.to_string();
+        let cause = error.rsplit("^ ").next().unwrap_or_default();
+        WindowError::Schedule(text.to_owned(), cause.to_owned())
+    })
+}
+
+/// The schedule runs on wall-clock time, and the zone is applied afterward. A time that daylight
+/// saving skips or repeats therefore still occurs exactly once.
+fn first_after(schedule: &Crontab, zone: &TimeZone, after: Timestamp) -> Option<Zoned> {
+    let start = TimeZone::UTC
+        .to_timestamp(zone.to_datetime(after - MAX_SHIFT))
+        .ok()?;
+    schedule
+        .iter_after(start)
+        .ok()?
+        .map_while(|time| zone.to_zoned(time.ok()?.datetime()).ok())
+        .find(|opening| opening.timestamp() > after)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn next(
+        schedule: &str,
+        duration: &str,
+        zone: &str,
+        now: &str,
+    ) -> Result<Option<Timestamp>, WindowError> {
+        let window = MaintenanceWindow {
+            schedule: schedule.into(),
+            duration: duration.into(),
+            time_zone: Some(zone.into()),
+        };
+        Ok(closed_until(&window, now.parse().unwrap())?.map(|at| at.timestamp()))
+    }
+
+    #[test]
+    fn a_window_includes_its_start_and_excludes_its_end_across_daylight_saving() {
+        for (now, opens) in [
+            ("2026-01-04T00:59:59Z", Some("2026-01-04T01:00Z")),
+            ("2026-01-04T01:00:00Z", None),
+            ("2026-01-04T04:59:59Z", None),
+            ("2026-01-04T05:00:00Z", Some("2026-01-11T01:00Z")),
+            // 02:00 does not exist on March 29, and occurs twice on October 25.
+            ("2026-03-28T12:00:00Z", Some("2026-03-29T01:00Z")),
+            ("2026-03-29T04:59:00Z", None),
+            ("2026-10-24T12:00:00Z", Some("2026-10-25T00:00Z")),
+            ("2026-10-25T04:00:00Z", Some("2026-11-01T01:00Z")),
+        ] {
+            let expected = opens.map(|at| at.parse().unwrap());
+            assert_eq!(
+                next("0 2 * * SUN", "4h", "Europe/Berlin", now),
+                Ok(expected),
+                "{now}"
+            );
+        }
+    }
+
+    #[test]
+    fn an_invalid_window_names_its_field() {
+        for (schedule, duration, zone, field) in [
+            ("@daily", "4h", "UTC", "schedule"),
+            ("0 0 2 * * *", "4h", "UTC", "schedule"),
+            ("0 25 * * *", "4h", "UTC", "schedule"),
+            ("*/0 2 * * *", "4h", "UTC", "schedule"),
+            ("0 2 * * Sü", "4h", "UTC", "schedule"),
+            ("0 2 30 2 *", "4h", "UTC", "schedule"),
+            ("0 2 * * *", "4", "UTC", "duration"),
+            ("0 2 * * *", "0s", "UTC", "duration"),
+            ("0 2 * * *", "-4h", "UTC", "duration"),
+            ("0 2 * * *", "99999999999h", "UTC", "duration"),
+            ("0 2 * * *", "4h", "Europe/Atlantis", "timeZone"),
+            ("0 2 * * *", "4h", "Etc/Unknown", "timeZone"),
+        ] {
+            let error = next(schedule, duration, zone, "2026-01-01T00:00Z")
+                .unwrap_err()
+                .to_string();
+            assert!(error.starts_with(field) && !error.contains('\n'), "{error}");
+        }
+    }
+}
