@@ -2,7 +2,7 @@
 //! until a user accepts the loss by name.
 //!
 //! The cluster loses that data wherever it is stored, although the reset wipes only the STATE and
-//! EPHEMERAL partitions. The rule does not apply to reboots.
+//! EPHEMERAL partitions. The rule does not apply to reboots, but a rollout waits for [`Recovery`].
 
 mod read;
 mod stores;
@@ -19,6 +19,7 @@ use crate::text::{count, printable};
 use crate::verdict::{Check, Rule};
 
 pub use read::read;
+pub use stores::recovery::{Recovery, Unrecovered};
 
 /// How many are named in a sentence.
 const NAMED: usize = 5;

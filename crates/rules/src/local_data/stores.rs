@@ -2,6 +2,7 @@
 //! stale status never counts as safe.
 
 mod ceph;
+pub(super) mod recovery;
 
 use std::collections::BTreeSet;
 

@@ -68,7 +68,7 @@ pub(super) fn at_risk(cluster: &Value, pods: &[Pod], here: &Here, now: Timestamp
     Some(risk(what, !causes.contains(&NO_REDUNDANCY)))
 }
 
-fn why_unknown(cluster: &Value, now: Timestamp) -> Option<&'static str> {
+pub(super) fn why_unknown(cluster: &Value, now: Timestamp) -> Option<&'static str> {
     let status = &cluster["status"]["ceph"];
     if status["details"].get("error").is_some() {
         return Some("Rook cannot reach Ceph");
@@ -86,7 +86,7 @@ fn why_unknown(cluster: &Value, now: Timestamp) -> Option<&'static str> {
 }
 
 /// The pods of one kind of daemon, without those that a reboot has terminated.
-fn daemons<'p>(cluster: &Value, pods: &'p [Pod], app: &str) -> Vec<&'p Pod> {
+pub(super) fn daemons<'p>(cluster: &Value, pods: &'p [Pod], app: &str) -> Vec<&'p Pod> {
     let is_daemon = |pod: &&Pod| {
         let phase = pod.status.as_ref().and_then(|s| s.phase.as_deref());
         pod.metadata.namespace.as_deref() == Some(text(cluster, "/metadata/namespace"))
@@ -97,7 +97,7 @@ fn daemons<'p>(cluster: &Value, pods: &'p [Pod], app: &str) -> Vec<&'p Pod> {
     pods.iter().filter(is_daemon).collect()
 }
 
-fn node_of(pod: &Pod) -> Option<&String> {
+pub(super) fn node_of(pod: &Pod) -> Option<&String> {
     pod.spec.as_ref()?.node_name.as_ref()
 }
 
@@ -118,7 +118,7 @@ fn has_claim(pod: &Pod) -> bool {
     crate::drain::claims_of(pod).next().is_some()
 }
 
-fn is_ready(pod: &Pod) -> bool {
+pub(super) fn is_ready(pod: &Pod) -> bool {
     let mut conditions = pod
         .status
         .iter()

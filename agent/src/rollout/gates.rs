@@ -1,0 +1,41 @@
+//! The conditions that a rollout waits for before it starts a machine.
+//!
+//! Gates only read, need no lock and keep nothing in memory. One that cannot be evaluated is closed.
+
+mod health;
+mod placement;
+mod storage;
+mod windows;
+mod workloads;
+
+use std::time::Duration;
+
+use ichor_api::conditions::RolloutReason;
+use jiff::Timestamp;
+
+pub use health::health_checks;
+pub use placement::{agent_nodes, zone};
+pub use storage::Storage;
+pub use windows::schedule;
+pub use workloads::{Replacements, replacements, workloads_on};
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Why no machine may start.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Closed {
+    pub reason: RolloutReason,
+    /// Contains no countdown, so that waiting causes no status writes.
+    pub message: String,
+    pub opens_at: Option<Timestamp>,
+}
+
+impl Closed {
+    fn new(reason: RolloutReason, message: String) -> Self {
+        Self {
+            reason,
+            message,
+            opens_at: None,
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! Runs `spec.rollout.healthChecks` against the managed cluster.
+//!
+//! Users who can read Ichor's status may have no access to the checked objects, so messages repeat
+//! only what the check itself says.
+
+use std::sync::Arc;
+
+use ichor_api::TalosCluster;
+use ichor_api::conditions::RolloutReason::{HealthCheckFailed, HealthCheckForbidden};
+use ichor_api::rollout::HealthCheck;
+use ichor_gates::expression::EvaluationError;
+use ichor_gates::health::{Collection, HealthCheckError, compile};
+use ichor_rules::shell::Command;
+use ichor_rules::text::printable;
+use kube::Client;
+use kube::api::{Api, DynamicObject, ListParams};
+use serde_json::json;
+
+use super::{Closed, TIMEOUT};
+
+/// Only one page of objects is in memory at a time.
+const PAGE: u32 = 100;
+
+#[derive(Debug, thiserror::Error)]
+enum Failure {
+    #[error("its {0}")]
+    Invalid(#[from] HealthCheckError),
+    #[error("the cluster does not serve this apiVersion and kind")]
+    UnknownKind,
+    #[error("the agent is not allowed to list these objects")]
+    Forbidden,
+    #[error("the API server responded with status {0}")]
+    Status(u16),
+    #[error("the API server is unreachable or its response is invalid")]
+    Unreachable,
+    #[error("it did not finish within {TIMEOUT:?}")]
+    Unfinished,
+    #[error("no object matches")]
+    NoMatch,
+    #[error("{0:?} is false")]
+    False(String),
+    #[error("the expression cannot be evaluated, because {0}")]
+    Evaluation(#[from] EvaluationError),
+}
+
+/// Drops the error's text, because conversion and decoding errors quote objects.
+impl From<kube::Error> for Failure {
+    fn from(error: kube::Error) -> Self {
+        match error {
+            kube::Error::Api(status) if status.code == 403 => Self::Forbidden,
+            kube::Error::Api(status) => Self::Status(status.code),
+            _ => Self::Unreachable,
+        }
+    }
+}
+
+/// Runs the checks in order, and reports the first that does not pass.
+pub async fn health_checks(managed: &Client, cluster: &TalosCluster) -> Result<(), Closed> {
+    for (index, check) in cluster.rollout().health_checks.iter().enumerate() {
+        let result = tokio::time::timeout(TIMEOUT, Box::pin(run(managed, check))).await;
+        let Err(failure) = result.unwrap_or(Err(Failure::Unfinished)) else {
+            continue;
+        };
+        let reason = match failure {
+            Failure::Forbidden => HealthCheckForbidden,
+            _ => HealthCheckFailed,
+        };
+        let advice = advice(&failure, check, cluster);
+        let message = format!(
+            "waiting for health check spec.rollout.healthChecks[{index}] ({check}): {failure}. {advice}"
+        );
+        return Err(Closed::new(reason, printable(&message).into_owned()));
+    }
+    Ok(())
+}
+
+async fn run(managed: &Client, check: &HealthCheck) -> Result<(), Failure> {
+    // Admission fails open for some users, so the stored check may be invalid.
+    let expression = Arc::new(compile(check)?);
+    let Collection {
+        resource,
+        namespace,
+    } = Collection::discover(managed, check)
+        .await?
+        .ok_or(Failure::UnknownKind)?;
+    let api: Api<DynamicObject> = match &namespace {
+        Some(namespace) => Api::namespaced_with(managed.clone(), namespace, &resource),
+        None => Api::all_with(managed.clone(), &resource),
+    };
+    let mut params = ListParams {
+        label_selector: check.selector.clone(),
+        field_selector: check
+            .name
+            .as_ref()
+            .map(|name| format!("metadata.name={name}")),
+        ..ListParams::default().limit(PAGE)
+    };
+    let mut result = Err(Failure::NoMatch);
+    loop {
+        let page = api.list(&params).await?;
+        for mut object in page.items {
+            object.metadata.managed_fields = None;
+            let expression = expression.clone();
+            // An expensive expression must not delay the renewal of Leases.
+            let passes = tokio::task::spawn_blocking(move || expression.evaluate(&json!(object)));
+            if !passes.await.map_err(|_| Failure::Unfinished)?? {
+                return Err(Failure::False(check.expression.trim().to_owned()));
+            }
+            result = Ok(());
+        }
+        params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
+        if params.continue_token.is_none() {
+            return result;
+        }
+    }
+}
+
+fn advice(failure: &Failure, check: &HealthCheck, cluster: &TalosCluster) -> String {
+    match failure {
+        Failure::Invalid(_) | Failure::UnknownKind => {
+            "Correct or remove the check in the TalosCluster".to_owned()
+        }
+        Failure::Forbidden if cluster.is_local() => {
+            "To see the missing ClusterRole: kubectl ichor doctor".to_owned()
+        }
+        Failure::Forbidden => {
+            "Grant the verb list to the user in the cluster's kubeconfig".to_owned()
+        }
+        _ if cluster.is_local() => format!("To inspect the objects: {}", inspect(check)),
+        _ => format!(
+            "To inspect the objects, run in the managed cluster: {}",
+            inspect(check)
+        ),
+    }
+}
+
+fn inspect(check: &HealthCheck) -> Command {
+    let resource = format!("{}.{}", check.kind.to_lowercase(), check.group_version().0);
+    let mut command = Command::new("kubectl get").arg(resource.trim_end_matches('.'));
+    if let Some(name) = &check.name {
+        command = command.flag("--field-selector", format_args!("metadata.name={name}"));
+    }
+    if let Some(selector) = &check.selector {
+        command = command.flag("-l", selector);
+    }
+    match &check.namespace {
+        Some(namespace) => command.namespace(namespace).words("-o yaml"),
+        None => command.words("-A -o yaml"),
+    }
+}

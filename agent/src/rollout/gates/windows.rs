@@ -1,0 +1,82 @@
+//! Applies `spec.rollout.paused` and the maintenance windows.
+
+use ichor_api::TalosCluster;
+use ichor_api::conditions::RolloutReason::{RolloutPaused, WindowClosed};
+use ichor_gates::window::closed_until;
+use ichor_rules::shell::Command;
+use jiff::Timestamp;
+use kube::ResourceExt as _;
+
+use super::Closed;
+
+/// Whether the agent may start automatic work at `now`.
+pub fn schedule(cluster: &TalosCluster, now: Timestamp) -> Result<(), Closed> {
+    let (name, rollout) = (cluster.name_any(), cluster.rollout());
+    let namespace = cluster.namespace().unwrap_or_default();
+    if rollout.paused {
+        let resume = Command::new("kubectl ichor resume")
+            .arg(format_args!("tcl/{name}"))
+            .namespace(namespace);
+        let message = format!(
+            "automatic rollouts are paused by spec.rollout.paused of TalosCluster {name}. To continue: {resume}"
+        );
+        return Err(Closed::new(RolloutPaused, message));
+    }
+    let mut openings = Vec::new();
+    for (index, window) in rollout.windows.iter().enumerate() {
+        openings.push(closed_until(window, now).map_err(|error| {
+            let message = format!("the maintenance windows stay closed until TalosCluster {name} is corrected: spec.rollout.windows[{index}].{error}");
+            Closed::new(WindowClosed, message)
+        })?);
+    }
+    // An open window is `None`, which sorts first.
+    let Some(next) = openings.into_iter().min().flatten() else {
+        return Ok(());
+    };
+    Err(Closed {
+        reason: WindowClosed,
+        message: format!(
+            "waiting for the next maintenance window, which opens on {}. To reboot now instead: {}",
+            next.strftime("%a %Y-%m-%d at %H:%M %Q"),
+            Command::new("kubectl ichor reboot --pending").namespace(namespace),
+        ),
+        opens_at: Some(next.timestamp()),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn one_open_window_is_enough_unless_rollouts_are_paused_or_a_window_is_invalid() {
+        let at = |hour: u8| {
+            format!("2026-01-01T{hour}:00Z")
+                .parse::<Timestamp>()
+                .unwrap()
+        };
+        for (paused, hours, expected) in [
+            (false, &[][..], None),
+            (false, &[20, 12], None),
+            (false, &[20, 15, 10], Some((WindowClosed, Some(at(15))))),
+            (false, &[12, 25], Some((WindowClosed, None))),
+            (true, &[12], Some((RolloutPaused, None))),
+        ] {
+            let window = |hour| json!({"schedule": format!("0 {hour} * * *"), "duration": "1h"});
+            let cluster = serde_json::from_value(json!({"metadata": {"name": "demo"}, "spec": {
+                "controlPlane": {"count": 3},
+                "talos": {"credentialsSecretRef": {"name": "talos"}},
+                "rollout": {"paused": paused, "windows": hours.iter().map(window).collect::<Vec<_>>()},
+            }}))
+            .unwrap();
+            let closed = schedule(&cluster, at(12)).err();
+            assert_eq!(
+                closed.map(|c| (c.reason, c.opens_at)),
+                expected,
+                "{hours:?}"
+            );
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! Tests when each storage system counts as recovered.
+
+use serde_json::json;
+
+use super::{Recovery, Unrecovered};
+
+fn verdict(add: impl FnOnce(&mut Recovery)) -> &'static str {
+    let mut recovery = Recovery::default();
+    add(&mut recovery);
+    match recovery.problems.first() {
+        Some(Unrecovered::Degraded(_)) => "degraded",
+        Some(Unrecovered::Unknown(_)) => "unknown",
+        None => {
+            assert_eq!(Vec::from_iter(recovery.nodes), ["worker-1"]);
+            "recovered"
+        }
+    }
+}
+
+#[test]
+fn longhorn_volumes_decide_before_their_replicas() {
+    for (state, healthy_at, failed_at, expected) in [
+        (Some(("attached", "healthy")), "t", "t", "recovered"),
+        (Some(("attached", "degraded")), "t", "", "degraded"),
+        (Some(("attaching", "unknown")), "t", "", "unknown"),
+        (Some(("detached", "unknown")), "", "", "recovered"),
+        (Some(("detached", "faulted")), "t", "t", "degraded"),
+        (None, "t", "", "recovered"),
+        (None, "", "", "degraded"),
+        (None, "t", "t", "degraded"),
+    ] {
+        let volume = state.map(|(state, robustness)| {
+            json!({"metadata": {"name": "v"}, "status": {"state": state, "robustness": robustness}})
+        });
+        let replica = json!({"spec": {"volumeName": "v", "nodeID": "worker-1",
+            "healthyAt": healthy_at, "failedAt": failed_at}});
+        assert_eq!(
+            verdict(|r| r.add_longhorn(&["v"], volume.as_slice(), &[replica])),
+            expected,
+            "{state:?}"
+        );
+    }
+    assert_eq!(verdict(|r| r.add_longhorn(&["v"], &[], &[])), "unknown");
+}
+
+#[test]
+fn ceph_needs_ready_daemons_and_a_clean_status_from_after_their_start() {
+    let at = |minute: u8| format!("2026-01-01T00:{minute}:00Z");
+    for (warning, ready, checked, expected) in [
+        ("RECENT_CRASH", "True", 29, "recovered"),
+        ("PG_DEGRADED", "True", 29, "degraded"),
+        ("RECENT_CRASH", "False", 29, "degraded"),
+        ("RECENT_CRASH", "True", 27, "degraded"),
+        ("RECENT_CRASH", "True", 10, "unknown"),
+        ("error", "True", 29, "unknown"),
+    ] {
+        let cluster = json!({"metadata": {"namespace": "rook"}, "status": {"ceph":
+            {"health": "HEALTH_WARN", "details": {warning: {}}, "lastChecked": at(checked)}}});
+        let osd = serde_json::from_value(json!({
+            "metadata": {"namespace": "rook", "labels": {"app": "rook-ceph-osd"}},
+            "spec": {"nodeName": "worker-1", "containers": []},
+            "status": {"conditions": [{"type": "Ready", "status": ready, "lastTransitionTime": at(28)}]},
+        }))
+        .unwrap();
+        assert_eq!(
+            verdict(|r| r.add_ceph(&cluster, &[osd], at(30).parse().unwrap())),
+            expected,
+            "{cluster}"
+        );
+    }
+}
+
+#[test]
+fn mayastor_needs_every_pool_online() {
+    for (status, expected) in [
+        (Some("Online"), "recovered"),
+        (Some("Degraded"), "degraded"),
+        (None, "unknown"),
+    ] {
+        let pool = json!({"spec": {"node": "worker-1"}, "status": {"pool_status": status}});
+        assert_eq!(verdict(|r| r.add_mayastor(&[pool])), expected);
+    }
+    assert_eq!(verdict(|r| r.add_mayastor(&[])), "unknown");
+}
