@@ -58,12 +58,12 @@ rules:
     resources: [persistentvolumeclaims]
     verbs: [get]
   # Before a wipe, check whether the machine has the only copy of a local, Longhorn, Ceph or
-  # Mayastor volume.
+  # Mayastor volume. During a rollout, wait for that storage to recover.
   - apiGroups: [""]
     resources: [persistentvolumes]
     verbs: [list]
   - apiGroups: [longhorn.io]
-    resources: [replicas]
+    resources: [replicas, volumes]
     verbs: [list]
   - apiGroups: [ceph.rook.io]
     resources: [cephclusters]

@@ -7,6 +7,7 @@ resources:
   - namespace.yaml
   - clusters
   - agent-rbac.yaml
+  - health-checks-rbac.yaml
   - people-rbac.yaml
   - services.yaml
   - deployment.yaml

@@ -59,6 +59,11 @@ spec:
       expression: >-
         'argocd.argoproj.io/tracking-id' in variables.new.metadata.?annotations.orValue({}) ||
         variables.new.metadata.?labels.orValue({}).exists(l, l in ['app.kubernetes.io/instance', 'resourceset.fluxcd.controlplane.io/name'] || l.endsWith('.toolkit.fluxcd.io/name'))
+    # The machines that a TalosOperation skips, before and after the request.
+    - name: skipped
+      expression: string(variables.old.metadata.?annotations[?'ichor.maesh.dev/skip'].orValue('')).split(',').map(n, n.trim())
+    - name: skips
+      expression: string(variables.new.metadata.?annotations[?'ichor.maesh.dev/skip'].orValue('')).split(',').map(n, n.trim())
   validations:
     - expression: >-
         variables.holder || !variables.old.metadata.?finalizers.orValue([]).exists(f,
@@ -116,6 +121,23 @@ spec:
       reason: Forbidden
       messageExpression: >-
         'the annotation ichor.maesh.dev/resume releases the work that is on hold in ' + variables.what + ', so setting it requires ' +
+        variables.verb + ' (ClusterRole ichor-override-role grants it) [rule: needs-override]'
+    # spec.rollout.allowDowntime and the maintenance windows apply to operations with this annotation.
+    - expression: >-
+        request.resource.resource != 'talosoperations' ||
+        variables.new.metadata.?annotations[?'ichor.maesh.dev/automatic'] == variables.old.metadata.?annotations[?'ichor.maesh.dev/automatic']
+      reason: Forbidden
+      messageExpression: >-
+        'only the agent can set, change or remove the annotation ichor.maesh.dev/automatic of ' + variables.what +
+        '. If you copied an automatic operation, remove the annotation from the copy [rule: automatic]'
+    - expression: >-
+        request.resource.resource != 'talosoperations' || variables.skips == variables.skipped || variables.holder ||
+        !variables.old.?status.?machines.orValue([]).exists(m,
+        m.phase != 'Complete' && (has(m.bootID) || m.?retried.orValue(false) || m.?reason.orValue('') == 'ComingBack') &&
+        m.name in variables.skips && !(m.name in variables.skipped))
+      reason: Forbidden
+      messageExpression: >-
+        'the machine has not recovered since ' + variables.what + ' rebooted it, and the next one could fail in the same way. Skipping it requires ' +
         variables.verb + ' (ClusterRole ichor-override-role grants it) [rule: needs-override]'
     # The agent drains and deletes the Nodes that such a cluster's machines claim.
     - expression: >-

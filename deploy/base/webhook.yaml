@@ -83,7 +83,7 @@ webhooks:
         operations: [CREATE, UPDATE]
         resources: [talosclusters, talosconfigpatches, talosmachines]
         scope: Namespaced
-      # Only to record the removal of a finalizer as an override.
+      # Only to record overrides: removing a finalizer, and skipping a broken machine.
       - apiGroups: [ichor.maesh.dev]
         apiVersions: [v1alpha1]
         operations: [UPDATE]

@@ -48,8 +48,27 @@ impl Judge {
         resource: &str,
         name: &str,
     ) -> Result<bool, Refusal> {
+        let attributes = ResourceAttributes {
+            verb: Some(verb.to_owned()),
+            group: Some(names::GROUP.to_owned()),
+            version: Some(names::VERSION.to_owned()),
+            resource: Some(resource.to_owned()),
+            name: filled(name),
+            namespace: filled(&request.namespace),
+            ..ResourceAttributes::default()
+        };
+        self.is_allowed(request, attributes).await
+    }
+
+    /// Whether the caller has a permission in any API group or namespace.
+    pub(crate) async fn is_allowed(
+        &self,
+        request: &Request,
+        attributes: ResourceAttributes,
+    ) -> Result<bool, Refusal> {
         let user = &request.user_info;
-        let filled = |text: &str| Some(text.to_owned()).filter(|t| !t.is_empty());
+        let [verb, resource, name] = [&attributes.verb, &attributes.resource, &attributes.name]
+            .map(|field| field.clone().unwrap_or_default());
         // Groups and extra too: many people are known to RBAC by nothing else.
         let review = SubjectAccessReview {
             spec: SubjectAccessReviewSpec {
@@ -57,15 +76,7 @@ impl Judge {
                 uid: filled(&user.uid),
                 groups: Some(user.groups.clone()).filter(|g| !g.is_empty()),
                 extra: Some(user.extra.clone()).filter(|e| !e.is_empty()),
-                resource_attributes: Some(ResourceAttributes {
-                    verb: Some(verb.to_owned()),
-                    group: Some(names::GROUP.to_owned()),
-                    version: Some(names::VERSION.to_owned()),
-                    resource: Some(resource.to_owned()),
-                    name: filled(name),
-                    namespace: filled(&request.namespace),
-                    ..ResourceAttributes::default()
-                }),
+                resource_attributes: Some(attributes),
                 ..SubjectAccessReviewSpec::default()
             },
             ..SubjectAccessReview::default()
@@ -112,6 +123,10 @@ impl Judge {
         }
         Err(Refusal::rule(rule, check.message.clone()))
     }
+}
+
+fn filled(text: &str) -> Option<String> {
+    (!text.is_empty()).then(|| text.to_owned())
 }
 
 /// Names the permission that the user lacks. An empty `name` stands for every object.

@@ -3,14 +3,15 @@
 //! The API server enforces `deploy/base/policy.yaml` before it calls the webhook, so such a write
 //! arrives here only if its user has the verb. The webhook's part is to record it.
 
-use ichor_api::names;
+use ichor_api::operation::OperationPhase;
+use ichor_api::{TalosOperation, names};
 use serde_json::Value;
 
 use crate::objects::{self, Kind, our_finalizers, text};
 use crate::review::{Operation, Request};
 use crate::users;
 
-const NEEDS_OVERRIDE: &str = "needs-override";
+pub(crate) const NEEDS_OVERRIDE: &str = "needs-override";
 
 /// The policy rule that the request overrides.
 pub(crate) fn overridden(request: &Request) -> Option<&'static str> {
@@ -37,9 +38,31 @@ pub(crate) fn overridden(request: &Request) -> Option<&'static str> {
                 || sets("/spec/drain/skipSelector")
         }
         Kind::Cluster => (resets(new) && !resets(old)) || annotates(names::RESUME),
-        Kind::Patch | Kind::Operation => false,
+        Kind::Operation => skips_broken_machine(request),
+        Kind::Patch => false,
     };
     needs_override.then_some(NEEDS_OVERRIDE)
+}
+
+/// Whether the update skips a machine that has not recovered from this operation's reboot.
+fn skips_broken_machine(request: &Request) -> bool {
+    let (Ok(old), Ok(new)) = (
+        request.stored::<TalosOperation>(),
+        request.wanted::<TalosOperation>(),
+    ) else {
+        return false;
+    };
+    old.status.iter().flat_map(|s| &s.machines).any(|machine| {
+        machine.phase != OperationPhase::Complete
+            && (machine.boot_id.is_some() || machine.retried || machine.reason == "ComingBack")
+            && new.skips(&machine.name)
+            && !old.skips(&machine.name)
+    })
+}
+
+/// Whether the update only restarts a canceled automatic rollout.
+pub(crate) fn only_resumes_rollout(request: &Request) -> bool {
+    request.changes() == [annotation(names::RESUME_ROLLOUT)]
 }
 
 /// Whether the update only releases held work. Its token does not belong in Git.

@@ -3,7 +3,7 @@
 //! Recording runs after the response, once the write is stored, and never for a dry run. An
 //! override leaves a Warning Event and an entry in `status.overrides` of the TalosCluster. The
 //! deletion of a TalosMachine leaves `status.removal.requestedBy`, and `lastWorkerWaivedBy` if it
-//! overrode that rule. Failures are logged and counted.
+//! overrode that rule. A reset leaves `status.admission`. Failures are logged and counted.
 
 mod persisted;
 mod store;
@@ -22,11 +22,12 @@ use serde_json::Value;
 use tokio::task::JoinHandle;
 
 use self::persisted::persisted;
-use self::store::{Warning, name_caller, remember};
+use self::store::{Warning, admit_reset, name_caller, remember};
 use crate::answer::{Admitted, TRACKED, said};
 use crate::judge::Judge;
 use crate::metrics::CertificateLabels;
 use crate::objects::{self, Kind};
+use crate::paths::operation::RESET_GATE;
 use crate::review::{Operation, Request};
 use crate::{policy, tracked};
 
@@ -191,6 +192,9 @@ async fn record(
     let mut result = Ok(());
     if crossing.waives_last_worker {
         result = name_caller(judge, request, &uid, "lastWorkerWaivedBy").await;
+    }
+    if let (RESET_GATE, Some(machine_uid)) = (crossing.gate, &crossing.machine_uid) {
+        result = result.and(admit_reset(judge, request, &uid, machine_uid).await);
     }
     let created = event(judge, kind, request, verb, &uid, doubt).await;
     if let Some(machine_uid) = crossing.machine_uid {

@@ -8,6 +8,7 @@ use ichor_rules::deletion::list;
 use ichor_rules::text::count;
 use ichor_rules::workers;
 
+use super::rollout;
 use crate::access::override_permission;
 use crate::answer::{Admitted, Refusal, TRACKED};
 use crate::judge::Judge;
@@ -18,9 +19,13 @@ use crate::review::{Operation, Request};
 /// Judges a write to a TalosCluster.
 pub async fn judge(judge: &Judge, request: &Request) -> Result<Admitted, Refusal> {
     match request.operation {
-        Operation::Update => update(judge, request).await,
+        Operation::Create => rollout::judge(judge, request, None).await,
+        Operation::Update => {
+            let admitted = rollout::judge(judge, request, Some(&request.stored()?)).await?;
+            Ok(admitted.and(update(judge, request).await?))
+        }
         Operation::Delete => delete(judge, request).await,
-        Operation::Create | Operation::Other => Ok(Admitted::default()),
+        Operation::Other => Ok(Admitted::default()),
     }
 }
 

@@ -90,7 +90,13 @@ async fn deletion(
             .machines_with_role(namespace, cluster_name, machine.spec.role)
             .await?
     } else {
-        reader.machines_of(namespace, cluster_name).await?
+        // One available worker settles the rule, so a large cluster is rarely read in full.
+        let first = reader.first_workers(namespace, cluster_name).await?;
+        if workers::last_worker(&first, machine, cluster.spec.schedulable, false).passes() {
+            first
+        } else {
+            reader.machines_of(namespace, cluster_name).await?
+        }
     };
     let counted = count(&machines, name, Basis::Admission);
     if machine.is_control_plane() {

@@ -6,6 +6,7 @@ pub mod machine;
 pub mod namespace;
 pub mod operation;
 pub mod override_gate;
+mod rollout;
 
 use crate::answer::{Admitted, Refusal};
 use crate::judge::Judge;

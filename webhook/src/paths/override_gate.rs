@@ -253,13 +253,15 @@ impl<'r> Write<'r> {
         })
     }
 
-    /// Whether the update only responds to a blocked removal or retries a machine's reverted
-    /// configuration. Neither belongs in Git.
+    /// Whether the update only responds to a blocked removal, retries a machine's reverted
+    /// configuration or restarts a canceled rollout. None of these belongs in Git.
     fn is_consent(&self) -> bool {
         let continues_removal = self.new.is_some_and(|new| {
             objects::is_being_deleted(self.old) && objects::changes_only_consent(self.old, new)
         });
-        continues_removal || (self.kind == Kind::Machine && policy::only_resumes(self.request))
+        continues_removal
+            || (self.kind == Kind::Machine && policy::only_resumes(self.request))
+            || (self.kind == Kind::Cluster && policy::only_resumes_rollout(self.request))
     }
 
     /// Whether labels or annotations change, by which Git's tools know what is theirs.

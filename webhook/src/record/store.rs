@@ -4,16 +4,18 @@ use std::time::Duration;
 
 use ichor_api::cluster::OverrideRecord;
 use ichor_api::common::{NOTE, one_line};
-use ichor_api::{TalosCluster, TalosMachine, names};
+use ichor_api::operation::OperationAdmission;
+use ichor_api::{TalosCluster, names};
 use ichor_rules::text::printable;
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::api::events::v1::Event;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
 use k8s_openapi::jiff::Timestamp;
-use kube::api::{Api, ObjectMeta, Patch, PatchParams, PostParams};
-use serde_json::json;
+use kube::api::{Api, DynamicObject, ObjectMeta, Patch, PatchParams, PostParams};
+use serde_json::{Value, json};
 
 use crate::judge::Judge;
+use crate::objects::Kind;
 use crate::review::Request;
 
 /// The maximum length of `status.overrides`.
@@ -101,11 +103,44 @@ pub(super) async fn name_caller(
     uid: &str,
     field: &str,
 ) -> Result<(), kube::Error> {
-    let api: Api<TalosMachine> = Api::namespaced(judge.client.clone(), &request.namespace);
-    let patch = Patch::Merge(json!({
-        "metadata": { "uid": uid },
-        "status": { "removal": { field: request.user_info.username } },
-    }));
+    let status = json!({ "removal": { field: request.user_info.username } });
+    merge_status(judge, Kind::Machine, request, uid, status).await
+}
+
+/// Binds the reset with this UID to the TalosMachine for which it was authorized.
+pub(super) async fn admit_reset(
+    judge: &Judge,
+    request: &Request,
+    uid: &str,
+    machine_uid: &str,
+) -> Result<(), kube::Error> {
+    let admission = OperationAdmission {
+        machine_uid: machine_uid.to_owned(),
+        requested_by: request.user_info.username.clone(),
+    };
+    merge_status(
+        judge,
+        Kind::Operation,
+        request,
+        uid,
+        json!({ "admission": admission }),
+    )
+    .await
+}
+
+async fn merge_status(
+    judge: &Judge,
+    kind: Kind,
+    request: &Request,
+    uid: &str,
+    status: Value,
+) -> Result<(), kube::Error> {
+    let api: Api<DynamicObject> = Api::namespaced_with(
+        judge.client.clone(),
+        &request.namespace,
+        &kind.api_resource(),
+    );
+    let patch = Patch::Merge(json!({ "metadata": { "uid": uid }, "status": status }));
     let mut backoff = Backoff::default();
     loop {
         let written = api
@@ -114,7 +149,7 @@ pub(super) async fn name_caller(
             .map(drop);
         match written {
             Ok(()) => return Ok(()),
-            // The machine is gone, or another object has its name.
+            // The object is gone, or another has its name.
             Err(kube::Error::Api(status)) if status.is_not_found() || status.is_conflict() => {
                 return Ok(());
             }

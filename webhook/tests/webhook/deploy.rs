@@ -64,7 +64,7 @@ fn of_kind(kind: &str) -> Vec<Value> {
         .collect()
 }
 
-fn one(kind: &str, name: &str) -> Value {
+pub fn one(kind: &str, name: &str) -> Value {
     let mut found: Vec<Value> = of_kind(kind)
         .into_iter()
         .filter(|o| o["metadata"]["name"] == name)

@@ -14,6 +14,7 @@ mod messages;
 mod override_gate;
 mod patches_and_operations;
 mod record;
+mod rollout;
 mod server;
 mod tls;
 mod tls_folder;

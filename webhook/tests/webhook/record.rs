@@ -601,6 +601,12 @@ async fn a_created_operation_is_recorded_and_another_of_its_name_is_not_it() {
         settled(&judge).await;
         let events = api.under(EVENTS);
         assert_eq!(events.len(), recorded, "{stored_uid}");
+        let admission = json!({"machineUID": "uid-worker-1", "requestedBy": OTTO});
+        let stored = api.get(&format!("{OPERATIONS}/reset-1")).unwrap();
+        assert_eq!(
+            stored["status"]["admission"],
+            json!((recorded > 0).then_some(admission))
+        );
         if let Some(event) = events.first() {
             assert_eq!(event["note"], "create reset-1 by otto under override");
             assert_eq!(event["regarding"]["kind"], "TalosOperation");

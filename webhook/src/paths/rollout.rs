@@ -1,0 +1,134 @@
+//! Admission rules for `spec.rollout` of a TalosCluster.
+//!
+//! Only new entries are checked, so that a stored one never prevents another change, such as a pause.
+
+use std::fmt::Display;
+
+use futures::future::join_all;
+use ichor_api::TalosCluster;
+use ichor_api::rollout::{HealthCheck, RolloutSpec};
+use ichor_gates::health::{self, Collection};
+use ichor_gates::window;
+use jiff::Timestamp;
+use k8s_openapi::api::authorization::v1::ResourceAttributes;
+
+use crate::access::override_permission;
+use crate::answer::{Admitted, Refusal};
+use crate::judge::Judge;
+use crate::policy::NEEDS_OVERRIDE;
+use crate::record::OverrideUse;
+use crate::review::Request;
+
+const WINDOW: &str = "window";
+const HEALTH_CHECK: &str = "health-check";
+const NEEDS_LIST: &str = "needs-list";
+
+pub(super) async fn judge(
+    judge: &Judge,
+    request: &Request,
+    old: Option<&TalosCluster>,
+) -> Result<Admitted, Refusal> {
+    let new: TalosCluster = request.wanted()?;
+    let empty = RolloutSpec::default();
+    let (before, after) = (old.map_or(&empty, TalosCluster::rollout), new.rollout());
+    for (index, window) in added(&before.windows, &after.windows) {
+        window::closed_until(window, Timestamp::now())
+            .map_err(|error| invalid(WINDOW, "windows", index, error))?;
+    }
+    // Checks that ran against another cluster were never authorized for this one.
+    let becomes_local = new.is_local() && !old.is_some_and(TalosCluster::is_local);
+    let known = if becomes_local { &empty } else { before };
+    let mut reviews = Vec::new();
+    for (index, check) in added(&known.health_checks, &after.health_checks) {
+        health::compile(check)
+            .map_err(|error| invalid(HEALTH_CHECK, "healthChecks", index, error))?;
+        if new.is_local() {
+            reviews.push(require_list(judge, request, index, check));
+        }
+    }
+    let mut admitted = Admitted::default();
+    for warning in join_all(reviews).await {
+        admitted.warnings.extend(warning?);
+    }
+    if after.allow_downtime && !before.allow_downtime && !request.exempt {
+        if !judge.may_override(request).await? {
+            let permission = override_permission(request, "talosclusters", request.name());
+            return Err(Refusal::rule(
+                NEEDS_OVERRIDE,
+                format!(
+                    "spec.rollout.allowDowntime lets the agent reboot the only control plane or the last worker, so enabling it outside Git requires {permission}"
+                ),
+            ));
+        }
+        admitted.crossing = Some(OverrideUse::of(NEEDS_OVERRIDE));
+    }
+    Ok(admitted)
+}
+
+fn added<'a, T: PartialEq>(before: &[T], after: &'a [T]) -> Vec<(usize, &'a T)> {
+    after
+        .iter()
+        .enumerate()
+        .filter(|(_, entry)| !before.contains(entry))
+        .collect()
+}
+
+fn invalid(rule: &'static str, list: &str, index: usize, error: impl Display) -> Refusal {
+    Refusal::rule(rule, format!("spec.rollout.{list}[{index}].{error}"))
+}
+
+/// The result of a check reveals the objects, so its author must be allowed to read them. Returns
+/// a warning if the kind is unknown.
+async fn require_list(
+    judge: &Judge,
+    request: &Request,
+    index: usize,
+    check: &HealthCheck,
+) -> Result<Option<String>, Refusal> {
+    // A failed lookup counts as an unknown kind. As an error, it would admit users with `override`.
+    let lookup = Collection::discover(&judge.client, check);
+    let found = tokio::time::timeout(judge.limits.lookup / 2, lookup).await;
+    let found = found.ok().and_then(Result::ok).flatten();
+    // An unknown kind may be installed later, with any resource name and scope.
+    let attributes = ResourceAttributes {
+        verb: Some("list".to_owned()),
+        group: Some(check.group_version().0.to_owned()),
+        resource: Some(
+            found
+                .as_ref()
+                .map_or("*", |c| &c.resource.plural)
+                .to_owned(),
+        ),
+        namespace: found.as_ref().and_then(|c| c.namespace.clone()),
+        ..ResourceAttributes::default()
+    };
+    let is_allowed = judge.is_allowed(request, attributes).await?;
+    let (field, user) = (
+        format!("spec.rollout.healthChecks[{index}]"),
+        &request.user_info.username,
+    );
+    let unknown = format!(
+        "{field}: kind {} was not found in {}",
+        check.kind, check.api_version
+    );
+    let message = match found {
+        Some(_) if is_allowed => return Ok(None),
+        None if is_allowed => {
+            return Ok(Some(format!(
+                "{unknown}. Rollouts wait until the check passes"
+            )));
+        }
+        None => format!(
+            "{unknown}, so the permission of user {user} to list it cannot be checked. Correct the kind, or install its API first"
+        ),
+        Some(collection) => format!(
+            "{field} reads {} {}, which user {user} is not allowed to list. The result of a check reveals the objects, so its author needs that permission",
+            collection.name(),
+            collection.namespace.as_ref().map_or_else(
+                || "cluster-wide".to_owned(),
+                |name| format!("in namespace {name}")
+            ),
+        ),
+    };
+    Err(Refusal::rule(NEEDS_LIST, message))
+}
