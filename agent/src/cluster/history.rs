@@ -34,7 +34,11 @@ pub fn add(status: &mut TalosClusterStatus, machine: &TalosMachine, outcome: Rem
     list.push(RemovalRecord {
         machine: meta.name.clone().unwrap_or_default(),
         uid,
-        requested_by: removal.and_then(|r| r.requested_by.clone()),
+        operation: machine.reset().map(|reset| reset.operation.clone()),
+        requested_by: match machine.reset() {
+            Some(reset) => Some(reset.requested_by.clone()),
+            None => removal.and_then(|r| r.requested_by.clone()),
+        },
         requested_at: meta.deletion_timestamp.clone().unwrap_or(now.clone()),
         finished_at: now,
         outcome,
@@ -110,6 +114,7 @@ mod tests {
         let record = RemovalRecord {
             machine: "cp-1".into(),
             uid: "u".into(),
+            operation: None,
             requested_by: Some("alice".into()),
             requested_at: at("2026-01-01T00:00:00Z"),
             finished_at: at("2026-01-01T00:03:12.5Z"),

@@ -1,4 +1,4 @@
-//! Recreates a TalosMachine after its removal is canceled.
+//! Recreates a TalosMachine after a canceled removal, a reinstallation or a reset.
 //!
 //! Kubernetes cannot undo a deletion, so the object is deleted and a copy is created. The copy is
 //! first saved in the TalosCluster's status, so that any leader can finish the work.
@@ -69,22 +69,34 @@ pub async fn record(
     Ok(written)
 }
 
-/// The removal went to its end: nothing is created for the machine, unless it is to join again.
+/// After a finished removal, saves an unapproved copy if the machine was reset or is to rejoin.
 pub fn removed(status: &mut TalosClusterStatus, machine: &TalosMachine) {
     let mut entry = entry(machine);
     status.taken_back.retain(|other| other.uid != entry.uid);
     let wiped = history::outcome(machine) != RemovalOutcome::NotWiped;
-    if wiped && machine.consents(names::JOIN_AGAIN) {
+    let reset_by = machine.reset().map(|reset| reset.operation.clone());
+    if reset_by.is_some() || (wiped && machine.consents(names::JOIN_AGAIN)) {
         entry.annotations.remove(names::ETCD_MEMBER_ID);
         entry.spec.approved = false;
         entry.spec.join = None;
         entry.identity = MachineIdentity {
             hardware_uuid: entry.identity.hardware_uuid,
+            reset_by,
             ..MachineIdentity::default()
         };
         entry.configuration.clear();
         status.taken_back.push(entry);
     }
+}
+
+/// The TalosOperation that reset `machine`. A recreated object has no status at first, so the saved
+/// copy counts too. If the copy is dropped after `machine` was read, any write of `machine` conflicts.
+pub fn reset_by(machine: &TalosMachine, cluster: &TalosCluster) -> Option<String> {
+    machine.identity().reset_by.or_else(|| {
+        let mut saved = cluster.status.as_ref()?.taken_back.iter();
+        let copy = saved.find(|entry| machine.metadata.name.as_ref() == Some(&entry.name))?;
+        copy.identity.reset_by.clone()
+    })
 }
 
 /// Gives each machine whose removal was taken back its object again.
@@ -140,10 +152,7 @@ async fn recreate_one(
             };
             match api.create(&params, &object(None, entry)).await {
                 Ok(created) => {
-                    tracing::info!(
-                        machine = entry.name,
-                        "recreated the TalosMachine after its removal was canceled"
-                    );
+                    tracing::info!(machine = entry.name, "recreated the TalosMachine");
                     failpoint::hit("taken-back-created");
                     created
                 }
@@ -154,11 +163,11 @@ async fn recreate_one(
     };
     // A machine that is off cannot be asked who it is.
     let written = write(&ctx.client, &machine, |status| {
-        if status.identity.is_none() {
-            status.identity = Some(entry.identity.clone());
-        }
-        let node_id = status.identity.as_ref().and_then(|i| i.node_id.as_ref());
-        if status.configuration.is_empty() && node_id == entry.identity.node_id.as_ref() {
+        let identity = status
+            .identity
+            .get_or_insert_with(|| entry.identity.clone());
+        identity.reset_by.clone_from(&entry.identity.reset_by);
+        if status.configuration.is_empty() && identity.node_id == entry.identity.node_id {
             status.configuration.clone_from(&entry.configuration);
         }
     });
@@ -195,6 +204,15 @@ mod tests {
             },
             "spec": {"clusterRef": {"name": "demo"}, "role": "controlplane", "approved": true, "address": "192.0.2.1"},
             "status": {"identity": {"hardwareUUID": "machine", "etcdMemberID": "0000000000000001"}},
+        }))
+        .unwrap()
+    }
+
+    fn cluster() -> TalosCluster {
+        serde_json::from_value(json!({
+            "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosCluster",
+            "metadata": {"name": "demo", "namespace": "default"},
+            "spec": {"controlPlane": {"count": 3}, "talos": {"credentialsSecretRef": {"name": "t"}}},
         }))
         .unwrap()
     }
@@ -237,14 +255,25 @@ mod tests {
     }
 
     #[test]
+    fn a_reset_machine_is_recognized_before_its_new_object_has_a_status() {
+        let mut old = machine();
+        old.spec.join = Some("Any".to_owned());
+        old.status.as_mut().unwrap().reset = Some(ichor_api::machine::ResetRequest {
+            operation: "wipe".to_owned(),
+            requested_by: "alice".to_owned(),
+        });
+        let mut cluster = cluster();
+        let status = cluster.status.get_or_insert_default();
+        removed(status, &old);
+        let new = object(None, &status.taken_back[0]);
+        assert!(!new.spec.approved && new.spec.join.is_none() && new.status.is_none());
+        assert_eq!(reset_by(&new, &cluster).as_deref(), Some("wipe"));
+    }
+
+    #[test]
     fn a_machine_without_an_object_counts_as_before_until_it_has_one() {
         let old = machine();
-        let mut cluster: TalosCluster = serde_json::from_value(json!({
-            "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosCluster",
-            "metadata": {"name": "demo", "namespace": "default"},
-            "spec": {"controlPlane": {"count": 3}, "talos": {"credentialsSecretRef": {"name": "t"}}},
-        }))
-        .unwrap();
+        let mut cluster = cluster();
         cluster.status.get_or_insert_default().taken_back = vec![taken_back(&old, &silent())];
         let all = with_taken_back(&cluster, &[]);
         assert_eq!(all.len(), 1);

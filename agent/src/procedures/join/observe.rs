@@ -17,8 +17,10 @@ use crate::cluster::etcd::{self, Observation, ever_listed};
 use crate::cluster::facts::{NodeFact, TargetFact};
 use crate::cluster::join_config::{api_access, prepare};
 use crate::cluster::key::Key;
+use crate::cluster::machines::related;
 use crate::cluster::owner;
 use crate::cluster::probe::{NoAnswer, node_name, read_node, who};
+use crate::cluster::recreate::reset_by;
 use crate::engine::steps::Run;
 use crate::runtime::context::Context;
 
@@ -38,7 +40,7 @@ pub(super) async fn observe(
     run: &mut Run<State>,
     known: Option<&str>,
 ) -> Result<Observed, PassError> {
-    let machines = ctx.reader.machines_of(&key.namespace, &key.cluster).await?;
+    let machines = related(ctx, &key.namespace, &key.cluster, &key.name).await?;
     let cluster = key.read_cluster(ctx).await?;
     let machine = key
         .find(&machines)
@@ -119,6 +121,8 @@ pub(super) async fn observe(
             _ if refused.is_some() => None,
             Some(text) => Some(Ok(text.to_owned())),
             None => {
+                // The host name must differ from that of every other machine.
+                let machines = ctx.reader.machines_of(&key.namespace, &key.cluster).await?;
                 let text =
                     prepare::configuration(ctx, &machine, &machines, &cluster, config, &client)
                         .await;
@@ -167,6 +171,17 @@ async fn identity_refusal(
     let namespace = machine.metadata.namespace.as_deref().unwrap_or_default();
     let wanted = machine.spec.join.as_deref().unwrap_or_default();
     let any = wanted == "Any" && machine.identity().node_id.is_none();
+    if any && let Some(operation) = reset_by(machine, cluster) {
+        return Ok(Some((
+            JoiningReason::FingerprintChanged,
+            format!(
+                "{name} needs a new approval, because TalosOperation {operation} reset it and spec.join: Any no longer applies. To let it rejoin: {}",
+                Command::new("kubectl ichor approve")
+                    .arg(name)
+                    .namespace(namespace)
+            ),
+        )));
+    }
     if !any && wanted != seen.fingerprint {
         return Ok(Some((
             JoiningReason::FingerprintChanged,

@@ -22,10 +22,10 @@ impl Scope {
     pub fn of(machine: &TalosMachine, facts: &MachineFacts, cluster: &ClusterState) -> Self {
         use ClusterState::{Cluster, Missing, NamespaceTerminating, Replaced, TeardownReset};
         let in_depth = facts.did(RemovalStep::Drain) || matches!(cluster, TeardownReset { .. });
+        // A cancellation does not depend on etcd, unless it comes too late.
         let etcd = !matches!(cluster, NamespaceTerminating | Missing | Replaced { .. })
-&& (facts.is_control_plane() || in_depth)
-// A cancellation does not depend on etcd, unless it comes too late.
-&& (!facts.consent.cancel || is_irreversible(machine));
+            && (facts.is_control_plane() || in_depth)
+            && (!facts.consent.cancel || is_irreversible(machine));
         let peers = etcd
             && *cluster == Cluster
             && facts.is_control_plane()
@@ -98,7 +98,7 @@ pub(crate) fn machine_facts(machine: &TalosMachine) -> MachineFacts {
         role: machine.spec.role,
         identity,
         consent: Consent {
-            allow_delete: machine.consents(names::ALLOW_DELETE),
+            allow_delete: machine.consents(names::ALLOW_DELETE) || machine.reset().is_some(),
             cancel: machine.consents(names::CANCEL_REMOVAL),
             skip_reset: machine.consents(names::SKIP_RESET),
             accept_rejoin: machine.consents(names::ACCEPT_REJOIN),

@@ -12,6 +12,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::Api;
 
 use super::assess::was_managed;
+use super::cancel::{cancel, is_withdrawn};
 use super::decide::next;
 use super::drain::drain;
 use super::facts::{Call, ClusterState, DrainFact, NodeFact, TargetFact};
@@ -83,6 +84,10 @@ impl Procedure for Removal<'_> {
         step: Step,
     ) -> Result<Pass<Observed>, PassError> {
         let (key, generation) = (self.0, observed.machine.metadata.generation);
+        if matches!(step, Step::Send(_)) && is_withdrawn(ctx, &observed.machine).await? {
+            cancel(ctx, &observed.machine).await?;
+            return Ok(Outcome::Again.into());
+        }
         let outcome = match step {
             Step::Blocked {
                 reason,
@@ -189,24 +194,24 @@ impl Procedure for Removal<'_> {
                 if not_wiped && !observed.snapshot.machine.not_wiped {
                     record_not_wiped(ctx, observed.cluster.as_ref(), &observed.machine).await?;
                 }
-                let written = write(&ctx.client, &observed.machine, |status| {
-                status.intent = None;
-                finish(status, RemovalStep::Reset);
-                finish(status, RemovalStep::Confirm);
-                begin(status, RemovalStep::Finish);
-                let removal = status.removal.get_or_insert_default();
-                removal.confirmed = Some(confirmed);
-                removal.not_wiped = not_wiped;
                 let message = if confirmed {
-                        "the machine's system partitions are wiped, and it is in maintenance mode"
-                    } else if not_wiped {
-                        "the machine was not wiped, as the skip-reset annotation allows"
-                    } else {
-                        "the reset started, but the machine did not come back online to confirm the wipe"
-                    };
-set_progressing(status, generation, RemovalStep::Finish, message);
-            })
-            .await?;
+                    "the machine's system partitions are wiped, and it is in maintenance mode"
+                } else if not_wiped {
+                    "the machine was not wiped, as the skip-reset annotation allows"
+                } else {
+                    "the reset started, but the machine did not come back online to confirm the wipe"
+                };
+                let written = write(&ctx.client, &observed.machine, |status| {
+                    status.intent = None;
+                    finish(status, RemovalStep::Reset);
+                    finish(status, RemovalStep::Confirm);
+                    begin(status, RemovalStep::Finish);
+                    let removal = status.removal.get_or_insert_default();
+                    removal.confirmed = Some(confirmed);
+                    removal.not_wiped = not_wiped;
+                    set_progressing(status, generation, RemovalStep::Finish, message);
+                })
+                .await?;
                 events::step(ctx, &written, history::outcome(&written).as_str()).await;
                 failpoint::hit("after-wipe-seen");
                 return Ok(settled(observed, written));
@@ -497,7 +502,6 @@ async fn let_go(
         _ => None,
     };
     // Release first: a Lease that names a deleted machine counts as an abandoned removal.
-    // was broken off.
     if let Err(error) = run.try_release(ctx).await
         && why != LetGo::NamespaceTerminating
     {

@@ -3,6 +3,7 @@
 //! The decision is public for the model checker.
 
 mod assess;
+mod cancel;
 mod checks;
 mod data;
 pub mod decide;
@@ -23,6 +24,7 @@ pub mod step;
 mod tests;
 mod waiting;
 
+pub(crate) use self::cancel::cancel;
 use self::execute::Removal;
 use crate::cluster::error::PassError;
 use crate::cluster::key::Key;

@@ -1,0 +1,166 @@
+//! Runs a TalosOperation with `node.action: Reset` as a removal of its machine.
+//!
+//! The operation sends nothing to Talos. It records `status.reset` on the TalosMachine, deletes
+//! that object, and mirrors the removal, which recreates the object without its approval.
+//! Admission binds the operation to one UID, and an object can be deleted only once, so no retry
+//! can wipe a machine twice.
+
+mod decide;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use ichor_api::machine::ResetRequest;
+use ichor_api::operation::{NodeAction, OperationPhase};
+use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
+use kube::ResourceExt as _;
+use kube::api::{Api, DeleteParams, Preconditions};
+
+use self::decide::{Facts, Report, Step, is_marked, next};
+use crate::cluster::error::PassError;
+use crate::cluster::status::write;
+use crate::cluster::{events, finalizers, restore};
+use crate::engine::Outcome;
+use crate::procedures::remove;
+use crate::rollout;
+use crate::runtime::context::Context;
+use crate::runtime::errors::is_conflict;
+use crate::runtime::time::{deadline, elapsed};
+
+/// The longest time for which the operation's status lags behind the removal.
+const POLL: Duration = Duration::from_secs(2);
+
+pub(super) fn is_reset(operation: &TalosOperation) -> bool {
+    let node = operation.spec.node.as_ref();
+    node.is_some_and(|node| node.action == NodeAction::Reset)
+}
+
+/// Performs the next step of the reset.
+pub(super) async fn run(ctx: &Context, cached: &TalosOperation) -> Result<Outcome, PassError> {
+    // The cache may not show yet that the operation has failed or was deleted.
+    let (namespace, name) = (cached.namespace().unwrap_or_default(), cached.name_any());
+    let operation = ctx.reader.get::<TalosOperation>(&namespace, &name).await?;
+    let Some(operation) = operation.filter(|found| found.uid() == cached.uid()) else {
+        return Ok(Outcome::Gone);
+    };
+    if operation.phase().is_over() {
+        finalizers::set(&ctx.client, &operation, names::OPERATION_FINALIZER, false).await?;
+        return Ok(Outcome::Done);
+    }
+    match Box::pin(advance(ctx, &namespace, &operation)).await {
+        Err(PassError::Write(error)) if is_conflict(&error) => Ok(poll(ctx)),
+        result => result,
+    }
+}
+
+fn poll(ctx: &Context) -> Outcome {
+    Outcome::After(ctx.settings.retry.min(POLL))
+}
+
+async fn advance(
+    ctx: &Context,
+    namespace: &str,
+    operation: &TalosOperation,
+) -> Result<Outcome, PassError> {
+    let Some(node) = &operation.spec.node else {
+        return Ok(Outcome::Done);
+    };
+    let (name, cluster_name) = (&node.machine_ref.name, &operation.spec.cluster_ref.name);
+    let machine: Option<TalosMachine> = ctx.reader.get(namespace, name).await?;
+    // Read second: a removal records its result here before the TalosMachine disappears.
+    let cluster: Option<TalosCluster> = ctx.reader.get(namespace, cluster_name).await?;
+    let created = operation.metadata.creation_timestamp.as_ref();
+    let step = next(&Facts {
+        operation,
+        name,
+        machine: machine.as_ref(),
+        cluster: cluster.as_ref(),
+        age: created.map_or(Duration::MAX, elapsed),
+        expires_after: ctx.settings.hold_after,
+    });
+    let report = match step {
+        Step::Report(report) => report,
+        Step::Cancel(machine) => {
+            remove::cancel(ctx, machine).await?;
+            return Ok(poll(ctx));
+        }
+        Step::Start(machine, request) => match restore::check(ctx, namespace, cluster_name).await {
+            Ok(()) => return Box::pin(start(ctx, operation, machine, request)).await,
+            Err(hold) => Report::new(
+                OperationPhase::Pending,
+                hold.reason().as_str(),
+                hold.to_string(),
+            ),
+        },
+    };
+    Box::pin(publish(ctx, operation, machine.as_ref(), &report)).await
+}
+
+/// Deletes the version of the TalosMachine that carries `request`, and no other.
+async fn start(
+    ctx: &Context,
+    operation: &TalosOperation,
+    machine: &TalosMachine,
+    request: ResetRequest,
+) -> Result<Outcome, PassError> {
+    let marked = write(&ctx.client, machine, |status| status.reset = Some(request)).await?;
+    let (namespace, name) = (marked.namespace().unwrap_or_default(), marked.name_any());
+    let api: Api<TalosMachine> = Api::namespaced(ctx.client.clone(), &namespace);
+    let params = DeleteParams::default().preconditions(Preconditions {
+        uid: marked.uid(),
+        resource_version: marked.resource_version(),
+    });
+    let deleted = api.delete(&name, &params).await.map(drop);
+    match deleted {
+        Ok(()) => {
+            tracing::info!(
+                machine = name,
+                operation = operation.name_any(),
+                "reset started"
+            );
+            Ok(Outcome::Again)
+        }
+        Err(kube::Error::Api(status)) if status.code == 403 => {
+            let report = Report::failed(format!("{name} was not reset: {}", status.message));
+            publish(ctx, operation, Some(&marked), &report).await
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+async fn publish(
+    ctx: &Context,
+    operation: &TalosOperation,
+    machine: Option<&TalosMachine>,
+    report: &Report,
+) -> Result<Outcome, PassError> {
+    let (phase, message) = (report.phase, &report.message);
+    if let Some(machine) = machine.filter(|_| phase.is_over()) {
+        if is_marked(machine, operation) && !machine.is_being_deleted() {
+            // This write also invalidates the precondition of a deletion that is still in transit.
+            write(&ctx.client, machine, |status| status.reset = None).await?;
+        }
+        events::operation_ended(ctx, machine, operation, phase, message).await;
+    }
+    write(&ctx.client, operation, |status| {
+        let generation = operation.metadata.generation;
+        rollout::describe(status, generation, phase, &report.reason, message);
+        // The removal keeps its own hold and timer.
+        (status.hold, status.blocked_since) = (None, None);
+        status.operation = Some(NodeAction::Reset.as_str().to_owned());
+        let is_complete = phase == OperationPhase::Complete;
+        status.progress = Some(format!("{}/1", u8::from(is_complete)));
+        let now = deadline(Duration::ZERO);
+        if phase == OperationPhase::Running || is_complete {
+            status.started_at.get_or_insert(now.clone());
+        }
+        status.finished_at = phase.is_over().then_some(now);
+    })
+    .await?;
+    Ok(if phase.is_over() {
+        Outcome::Again
+    } else {
+        poll(ctx)
+    })
+}
