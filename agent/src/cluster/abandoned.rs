@@ -282,8 +282,14 @@ pub async fn record_predecessor(
     cluster: &TalosCluster,
     machines: &[TalosMachine],
     lease: &LeaseRecord,
-) -> Result<(), kube::Error> {
-    let vanished = sweep(ctx, cluster, machines, Some(lease)).await;
+) -> Result<(), PassError> {
+    let Some(holder) = vanished_holder(cluster, machines, lease) else {
+        return Ok(());
+    };
+    // `machines` need not contain every worker.
+    let (namespace, name) = (&holder.operation.namespace, &holder.operation.name);
+    let machine: Option<TalosMachine> = ctx.reader.get(namespace, name).await?;
+    let vanished = sweep(ctx, cluster, machine.as_slice(), Some(lease)).await;
     if vanished.is_empty() {
         return Ok(());
     }

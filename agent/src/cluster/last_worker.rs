@@ -5,13 +5,66 @@
 use ichor_api::conditions::{BlockedReason, READY, SCHEDULABLE};
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_rules::{Check, Rule, workers};
+use kube::ResourceExt as _;
 
+use super::machines::cached_others;
 use super::status::is_true;
 use crate::cluster::node::{self, node};
 use crate::runtime::context::Context;
 
-/// Reads the other machines' Nodes until one of them can run the pods of `target`.
+/// How many machines are read individually before the whole cluster is listed.
+const CANDIDATES: usize = 3;
+
+/// Looks for one machine that can run the pods of `target`. `known` are machines that the caller
+/// has just read; the search is not limited to them.
+///
+/// The cache only chooses which machines to read first, and a refusal is based on all machines.
 pub(crate) async fn check(
+    ctx: &Context,
+    cluster: &TalosCluster,
+    known: &[TalosMachine],
+    target: &TalosMachine,
+    waived: bool,
+) -> Check {
+    let alone = evaluate(ctx, cluster, &[], target, waived).await;
+    if alone.passes() {
+        return alone;
+    }
+    let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
+    let mut candidates = cached_others(ctx, &namespace, &name, &target.name_any());
+    candidates.retain(|m| is_true(m, READY) && !m.is_being_deleted());
+    candidates.sort_by_cached_key(|m| rank(m));
+    for candidate in candidates.iter().take(CANDIDATES) {
+        let candidate = candidate.name_any();
+        let mut read = known.iter().find(|m| m.name_any() == candidate).cloned();
+        if read.is_none() {
+            // If the API server keeps failing, the list below reports it.
+            read = ctx.reader.get(&namespace, &candidate).await.ok().flatten();
+        }
+        let read = read.filter(|m| m.spec.cluster_ref.name == name);
+        let check = evaluate(ctx, cluster, read.as_slice(), target, waived).await;
+        if check.passes() || check.reason == Some(BlockedReason::NodeUnknown) {
+            return check;
+        }
+    }
+    match ctx.reader.machines_of(&namespace, &name).await {
+        Ok(all) => evaluate(ctx, cluster, &all, target, waived).await,
+        Err(cause) => unknown(&cause),
+    }
+}
+
+/// Sorts the machines that most likely accept pods first.
+fn rank(machine: &TalosMachine) -> (bool, bool) {
+    (!is_true(machine, SCHEDULABLE), machine.is_control_plane())
+}
+
+fn unknown(cause: &impl std::fmt::Display) -> Check {
+    let message = format!("cannot check whether another Node can run workloads: {cause}");
+    Check::refuse(Rule::LastWorker, BlockedReason::NodeUnknown, None, message)
+}
+
+/// Reads the Nodes of `machines` until one of them can run the pods of `target`.
+async fn evaluate(
     ctx: &Context,
     cluster: &TalosCluster,
     machines: &[TalosMachine],
@@ -25,7 +78,7 @@ pub(crate) async fn check(
         .iter()
         .filter(|m| m.metadata.name != target.metadata.name && is_true(m, READY))
         .collect();
-    others.sort_by_key(|m| (!is_true(m, SCHEDULABLE), m.is_control_plane()));
+    others.sort_by_key(|m| rank(m));
     let mut read = vec![target.clone()];
     for other in others {
         if rule(&read).passes() {
@@ -42,8 +95,7 @@ pub(crate) async fn check(
         );
         read.push(other);
         if let Err(cause) = result {
-            let message = format!("cannot check whether another Node can run workloads: {cause}");
-            return Check::refuse(Rule::LastWorker, BlockedReason::NodeUnknown, None, message);
+            return unknown(&cause);
         }
     }
     rule(&read)

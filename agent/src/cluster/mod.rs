@@ -14,6 +14,7 @@ pub mod history;
 pub mod join_config;
 pub mod key;
 pub mod last_worker;
+pub mod machines;
 pub mod node;
 pub mod overrides;
 pub mod owner;

@@ -1,12 +1,14 @@
 //! Decides which TalosMachine owns a machine that several objects refer to. Only the owner's
 //! operations may send requests to the machine.
 
+use std::sync::Arc;
+
 use futures::future::join_all;
 use ichor_api::conditions::BlockedReason;
 use ichor_api::machine::MachineIdentity;
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine};
 use ichor_gitops::TrackingDecision;
-use ichor_gitops::tracking::{ArgoCdMark, Subject, Tracking, track};
+use ichor_gitops::tracking::{ArgoCdMark, Subject, Tracking, track_all};
 use ichor_rules::Check;
 use ichor_rules::reader::ReadError;
 use ichor_rules::shell::Command;
@@ -82,10 +84,7 @@ pub async fn read_all(
             return Ok((Some(owner), clusters));
         }
     }
-    let mut unseen = ctx.watched();
-    unseen.retain(|other| {
-        other.identity().node_id.is_none() && other.metadata.uid != machine.metadata.uid
-    });
+    let unseen = unidentified_rivals(ctx, machine).await;
     let asked = unseen.iter().map(async |other| {
         let by_name = seen.node_name.is_some()
             && other.spec.node_name == seen.node_name
@@ -98,6 +97,42 @@ pub async fn read_all(
     Ok((owner, clusters))
 }
 
+/// The TalosMachines without an identity that could take precedence over `machine`. Each costs a
+/// connection attempt, so those that would lose to it anyway are left out.
+async fn unidentified_rivals(ctx: &Context, machine: &TalosMachine) -> Vec<Arc<TalosMachine>> {
+    let mut others = ctx.watched();
+    others.retain(|other| {
+        let identity = other.status.as_ref().and_then(|s| s.identity.as_ref());
+        identity.is_none_or(|i| i.node_id.is_none()) && other.metadata.uid != machine.metadata.uid
+    });
+    let (mut rivals, mut newer): (Vec<_>, Vec<_>) =
+        others.into_iter().partition(|other| older(other, machine));
+    // A newer object takes precedence only through Git, which marks what it manages.
+    newer.retain(|other| other.metadata.labels.is_some() || other.metadata.annotations.is_some());
+    if !newer.is_empty() && in_git(ctx, &[machine]).await == [Some(false)] {
+        let objects: Vec<&TalosMachine> = newer.iter().map(AsRef::as_ref).collect();
+        let managed = in_git(ctx, &objects).await;
+        let newer = newer.into_iter().zip(managed);
+        rivals.extend(newer.filter_map(|(other, git)| (git != Some(false)).then_some(other)));
+    }
+    rivals
+}
+
+/// Whether Git manages each of `machines`; `None` if that cannot be determined.
+async fn in_git(ctx: &Context, machines: &[&TalosMachine]) -> Vec<Option<bool>> {
+    let subjects: Vec<Subject> = machines.iter().map(|m| Subject::of(*m)).collect();
+    let decisions = track_all(&ctx.reader, &subjects, &ctx.instance.argocd_namespace).await;
+    let is_managed = |decision| match decision {
+        // A label may have been put on before there was an Application of that name.
+        TrackingDecision::Known(Tracking::ArgoCd(owner)) => {
+            Some(!matches!(owner.mark, ArgoCdMark::Label { .. }))
+        }
+        TrackingDecision::Known(by) => Some(by.is_managed()),
+        TrackingDecision::CannotTell(_) => None,
+    };
+    decisions.into_iter().map(is_managed).collect()
+}
+
 /// Whether the machine that both name is `other`'s: Git's, where one of them is, else as `first`
 /// says.
 async fn comes_first(
@@ -106,19 +141,8 @@ async fn comes_first(
     machine: &TalosMachine,
     first: bool,
 ) -> bool {
-    let gits = async |machine: &TalosMachine| {
-        let argocd = &ctx.instance.argocd_namespace;
-        match track(&ctx.reader, &Subject::of(machine), argocd).await {
-            // A label may have been put on before there was an Application of that name.
-            TrackingDecision::Known(Tracking::ArgoCd(owner)) => {
-                Some(!matches!(owner.mark, ArgoCdMark::Label { .. }))
-            }
-            TrackingDecision::Known(by) => Some(by.is_managed()),
-            TrackingDecision::CannotTell(_) => None,
-        }
-    };
-    match (gits(other).await, gits(machine).await) {
-        (Some(theirs), Some(own)) if theirs != own => theirs,
+    match in_git(ctx, &[other, machine]).await[..] {
+        [Some(theirs), Some(own)] if theirs != own => theirs,
         _ => first,
     }
 }

@@ -153,7 +153,11 @@ async fn settle_leave(ctx: &Context, machine: &TalosMachine, intent: &Intent) ->
     let Ok(config) = ctx.credentials.talos(&cluster).await else {
         return false;
     };
-    let Ok(machines) = ctx.reader.machines_of(&key.namespace, &key.cluster).await else {
+    let role = MachineRole::ControlPlane;
+    let machines = ctx
+        .reader
+        .machines_with_role(&key.namespace, &key.cluster, role);
+    let Ok(machines) = machines.await else {
         return false;
     };
     let observation = etcd::observe(ctx, &config, &machines, true, Some(&key.name)).await;

@@ -117,6 +117,7 @@ mod tests {
                 deletion_policy: ichor_api::cluster::DeletionPolicy::Orphan,
                 drain: None,
                 configuration: None,
+                rollout: None,
             },
         );
         cluster.metadata.uid = Some(uid.into());

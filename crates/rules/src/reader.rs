@@ -15,6 +15,9 @@ use crate::text::printable;
 /// How many objects a page of a list holds at most: a large cluster's machines come in one.
 const PAGE: u32 = 1000;
 
+/// How many machines [`DirectReader::first_workers`] reads.
+const FIRST_WORKERS: u32 = 20;
+
 /// A read that failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
@@ -399,6 +402,44 @@ impl DirectReader {
         self.fresh(namespace, fields).await
     }
 
+    /// The control planes of `cluster`, and those of `names` that are machines of it.
+    pub async fn control_planes_and(
+        &self,
+        namespace: &str,
+        cluster: &str,
+        names: &[String],
+    ) -> Result<FreshMachines, ReadError> {
+        let role = ichor_api::MachineRole::ControlPlane;
+        let FreshMachines(mut machines) = self.machines_with_role(namespace, cluster, role).await?;
+        for name in names.iter().filter(|name| is_object_name(name)) {
+            if machines
+                .iter()
+                .all(|m| m.metadata.name.as_ref() != Some(name))
+            {
+                let machine: Option<ichor_api::TalosMachine> = self.get(namespace, name).await?;
+                machines.extend(machine.filter(|m| m.spec.cluster_ref.name == cluster));
+            }
+        }
+        machines.sort_by(|a, b| a.metadata.name.cmp(&b.metadata.name));
+        Ok(FreshMachines(machines))
+    }
+
+    /// One short page of the workers of `cluster`. It cannot show that a worker is absent.
+    pub async fn first_workers(
+        &self,
+        namespace: &str,
+        cluster: &str,
+    ) -> Result<FreshMachines, ReadError> {
+        let api = Api::<ichor_api::TalosMachine>::namespaced(self.client.clone(), namespace);
+        let role = ichor_api::MachineRole::Worker.as_str();
+        let params = ListParams::default()
+            .fields(&format!("spec.clusterRef.name={cluster},spec.role={role}"))
+            .limit(FIRST_WORKERS);
+        let what = format!("talosmachines in {namespace}");
+        let page = Self::bounded(self.deadline, what, api.list(&params).boxed()).await?;
+        Ok(FreshMachines(page.items))
+    }
+
     async fn fresh(&self, namespace: &str, fields: String) -> Result<FreshMachines, ReadError> {
         let mut machines = self
             .list::<ichor_api::TalosMachine>(namespace, Some(&fields))
@@ -429,10 +470,9 @@ pub enum Foreign {
     NoKind,
 }
 
-/// The machines of one cluster, by name, as a direct read gave them a moment ago.
+/// Machines of one cluster, sorted by name.
 ///
-/// Made by [`DirectReader::machines_of`] and [`DirectReader::machines_with_role`] alone, so that what is counted from it
-/// ([`crate::count::count`]) never comes from a cache.
+/// Only a [`DirectReader`] creates this type, so [`crate::count::count`] never counts from a cache.
 #[derive(Debug)]
 pub struct FreshMachines(Vec<ichor_api::TalosMachine>);
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
-use ichor_lock::DisruptiveLock;
+use ichor_lock::HeldLock;
 use ichor_rules::drain::{
     Disposition, DrainContext, DrainPolicy, blocked_by, budgets_of, classify, is_agent_pod,
 };
@@ -34,7 +34,7 @@ use crate::cluster::finalizers::delete_by_uid;
 /// refused or did not answer, and a lock that is lost: no eviction is begun after that.
 /// What became of a single eviction is no error.
 pub async fn pass(
-    lock: &DisruptiveLock,
+    lock: &impl HeldLock,
     client: &Client,
     request: DrainRequest<'_>,
 ) -> Result<DrainPass, DrainError> {
@@ -313,7 +313,7 @@ impl AgentPod {
 /// would keep the last replica. Only this very pod (UID); one
 /// that is gone already is fine.
 pub async fn delete_agent_pod(
-    lock: &DisruptiveLock,
+    lock: &impl HeldLock,
     client: &Client,
     pod: &AgentPod,
     limits: &DrainLimits,

@@ -22,20 +22,23 @@ pub async fn rule(
     ctx: &Context,
     machine: &TalosMachine,
     cluster: &TalosCluster,
-    machines: &[TalosMachine],
-) -> Option<Check> {
+) -> Result<Option<Check>, PassError> {
     if !machine.consents(names::JOIN_AGAIN) || machine.is_past_leave() {
-        return None;
+        return Ok(None);
     }
-    let error = check(ctx, machine, cluster, machines).await.err()?;
+    let key = Key::of(machine);
+    let machines = ctx.reader.machines_of(&key.namespace, &key.cluster).await?;
+    let Err(error) = check(ctx, machine, cluster, &machines).await else {
+        return Ok(None);
+    };
     let name = machine.name_any();
     let message = format!("{name} is not wiped until it can rejoin the cluster: {error}");
-    Some(Check::wait(
+    Ok(Some(Check::wait(
         Rule::Rejoin,
         BlockedReason::CannotRejoin,
         None,
         message,
-    ))
+    )))
 }
 
 /// Keeps `status.rejoinCheck` in step with its annotation, and returns the stored machine. Makes no

@@ -25,6 +25,7 @@ use crate::cluster::etcd::{self, ever_listed};
 use crate::cluster::facts::IntentFacts;
 use crate::cluster::join_config::rejoin;
 use crate::cluster::key::Key;
+use crate::cluster::machines::related;
 use crate::cluster::owner;
 use crate::cluster::peers::leaving;
 use crate::cluster::probe::{complete, look, read_node};
@@ -38,6 +39,7 @@ pub struct Observed {
     pub snapshot: Snapshot,
     pub machine: TalosMachine,
     pub cluster: Option<TalosCluster>,
+    /// The [`related`] machines, which do not include every worker.
     pub machines: FreshMachines,
     pub config: Option<Arc<TalosConfig>>,
     /// The probed connection. It reaches the same machine even if the address has moved.
@@ -65,11 +67,19 @@ pub(super) async fn observe(
     key: &Key,
     run: &mut Run<State>,
 ) -> Result<Observed, PassError> {
-    let machines = ctx.reader.machines_of(&key.namespace, &key.cluster).await?;
+    let mut machines = related(ctx, &key.namespace, &key.cluster, &key.name).await?;
     let machine = key.find(&machines).ok_or(PassError::Gone)?;
     let cluster = key.read_cluster(ctx).await?;
     let facts = machine_facts(&machine);
+    if machine.is_control_plane() && cluster.as_ref().is_some_and(TalosCluster::is_torn_down) {
+        // A teardown resets the control planes after the last worker.
+        machines = ctx.reader.machines_of(&key.namespace, &key.cluster).await?;
+    }
     let governing = governing(ctx, key, &machine, cluster.as_ref(), &machines, &facts).await?;
+    if governing == ClusterState::NamespaceTerminating {
+        // One Event names every machine that is released.
+        machines = ctx.reader.machines_of(&key.namespace, &key.cluster).await?;
+    }
     let now = ctx.clock.now();
 
     let config = match &cluster {
@@ -165,7 +175,7 @@ pub(super) async fn observe(
     if let (ClusterState::Cluster, Some(cluster), TargetFact::Answers(_)) =
         (&governing, &cluster, &target)
     {
-        checks.extend(Box::pin(rejoin::rule(ctx, &machine, cluster, &machines)).await);
+        checks.extend(Box::pin(rejoin::rule(ctx, &machine, cluster)).await?);
     }
     // A dead machine keeps its disk, and one in maintenance mode is already wiped.
     if !dead && !matches!(target, TargetFact::Maintenance { .. }) {

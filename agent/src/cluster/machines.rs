@@ -1,0 +1,68 @@
+//! Reads the few machines that work on one machine depends on, whatever the size of the cluster.
+//!
+//! The cache only suggests names. Every returned object comes from the API server.
+
+use std::sync::Arc;
+
+use ichor_api::TalosMachine;
+use ichor_machine_config::{boot, on_record};
+use ichor_rules::count::leave_confirmed;
+use ichor_rules::reader::{FreshMachines, ReadError};
+use kube::ResourceExt as _;
+
+use super::activity::waits_for_lock;
+use crate::runtime::context::Context;
+
+/// One waiting removal is enough to yield to. The second covers a cache that lags behind.
+const WAITERS: usize = 2;
+
+/// The control planes, `target`, and workers whose removal waits for the lock.
+///
+/// A waiter that the cache lacks is noticed later, which affects only the order of operations.
+pub(crate) async fn related(
+    ctx: &Context,
+    namespace: &str,
+    cluster: &str,
+    target: &str,
+) -> Result<FreshMachines, ReadError> {
+    let mut waiters = cached_others(ctx, namespace, cluster, target);
+    waiters.retain(|m| !m.is_control_plane() && waits_for_lock(m));
+    waiters.sort_by_cached_key(|m| (!leave_confirmed(m), m.name_any()));
+    let mut names: Vec<String> = waiters.iter().take(WAITERS).map(|m| m.name_any()).collect();
+    names.push(target.to_owned());
+    ctx.reader
+        .control_planes_and(namespace, cluster, &names)
+        .await
+}
+
+/// Like [`related`], but all machines if the boot would change the configuration of `target`: the
+/// same change may have failed on any of them.
+pub(crate) async fn for_reboot(
+    ctx: &Context,
+    namespace: &str,
+    cluster: &str,
+    target: &str,
+) -> Result<FreshMachines, ReadError> {
+    let machines = related(ctx, namespace, cluster, target).await?;
+    let machine = machines.iter().find(|m| m.name_any() == target);
+    if machine.is_some_and(|m| m.waits_for_boot() || !boot::in_flight(on_record(m)).is_empty()) {
+        return ctx.reader.machines_of(namespace, cluster).await;
+    }
+    Ok(machines)
+}
+
+/// The cached machines of `cluster` other than `target`.
+pub(super) fn cached_others(
+    ctx: &Context,
+    namespace: &str,
+    cluster: &str,
+    target: &str,
+) -> Vec<Arc<TalosMachine>> {
+    let mut machines = ctx.watched();
+    machines.retain(|m| {
+        m.metadata.namespace.as_deref() == Some(namespace)
+            && m.spec.cluster_ref.name == cluster
+            && m.metadata.name.as_deref() != Some(target)
+    });
+    machines
+}
