@@ -78,7 +78,7 @@ spec:
                 properties:
                   reboots:
                     default: Manual
-                    description: "Who reboots machines that have staged changes: an administrator (`Manual`), or the agent, one machine at a time (`Automatic`)."
+                    description: "Who reboots machines that have staged changes: an administrator (`Manual`), or the agent (`Automatic`)."
                     enum:
                     - Manual
                     - Automatic
@@ -228,6 +228,106 @@ spec:
                     - name
                     type: object
                 type: object
+              rollout:
+                description: Controls when a rollout starts its next machine.
+                nullable: true
+                properties:
+                  allowDowntime:
+                    description: >-
+                      Allows automatic reboots of the only control plane or the last worker. Only a
+                      GitOps service account or a user with the RBAC verb `override` can enable it.
+                    type: boolean
+                  delay:
+                    description: >-
+                      How long to wait after a machine is healthy before another takes its place,
+                      such as `90s` or `1h30m`. Defaults to `0s`.
+                    maxLength: 24
+                    minLength: 2
+                    pattern: ^([0-9]{1,5}h)?([0-9]{1,5}m)?([0-9]{1,6}s)?([0-9]{1,6}ms)?$
+                    type: string
+                  healthChecks:
+                    description: Checks that must all pass before each machine starts.
+                    items:
+                      description: A condition on objects in the managed cluster.
+                      properties:
+                        apiVersion:
+                          description: The API version of the objects, such as `apps/v1`.
+                          maxLength: 317
+                          minLength: 1
+                          type: string
+                        expression:
+                          description: >-
+                            A CEL expression that must be true for every selected object. Its variables are
+                            `metadata`, `spec`, `status`, `data`, and `object` for the whole object. The
+                            check fails if no object is selected.
+                          maxLength: 1024
+                          minLength: 1
+                          type: string
+                        kind:
+                          description: The kind of the objects. Secrets are not allowed.
+                          maxLength: 63
+                          minLength: 1
+                          type: string
+                        name:
+                          description: Selects only objects with this name.
+                          maxLength: 253
+                          minLength: 1
+                          type: string
+                        namespace:
+                          description: >-
+                            The namespace of the objects. Defaults to all namespaces. Ignored for a
+                            cluster-scoped kind.
+                          maxLength: 63
+                          minLength: 1
+                          type: string
+                        selector:
+                          description: Selects only objects that match this label selector, in kubectl syntax.
+                          maxLength: 1024
+                          minLength: 1
+                          type: string
+                      required:
+                      - apiVersion
+                      - expression
+                      - kind
+                      type: object
+                    maxItems: 16
+                    type: array
+                  paused:
+                    description: >-
+                      Stops the agent from starting automatic work that drains or restarts something.
+                      Reboots that a user requests, and repairs, are not affected.
+                    type: boolean
+                  windows:
+                    description: >-
+                      The periods in which the agent may start automatic work that drains or restarts
+                      something. Defaults to any time.
+                    items:
+                      description: A recurring period for automatic work.
+                      properties:
+                        duration:
+                          description: How long the window stays open, such as `4h` or `1h30m`. At least one minute.
+                          maxLength: 24
+                          minLength: 1
+                          type: string
+                        schedule:
+                          description: >-
+                            When the window opens, as a cron expression with five fields, such as `0 2 * *
+                            SUN`.
+                          maxLength: 128
+                          minLength: 1
+                          type: string
+                        timeZone:
+                          description: The IANA time zone of the schedule, such as `Europe/Berlin`. Defaults to `UTC`.
+                          maxLength: 64
+                          minLength: 1
+                          type: string
+                      required:
+                      - duration
+                      - schedule
+                      type: object
+                    maxItems: 16
+                    type: array
+                type: object
               schedulable:
                 default: auto
                 description: >-
@@ -274,7 +374,10 @@ spec:
                 properties:
                   maxUnavailable:
                     default: 1
-                    description: "Not implemented: this value has no effect. Reserved for the number or percentage of workers that may be unavailable during a rollout."
+                    description: >-
+                      The number or percentage of workers that may be unavailable during a rollout,
+                      including those that already are. A percentage rounds down, to at least 1. With
+                      `0` or `0%`, no worker starts.
                     nullable: true
                     x-kubernetes-int-or-string: true
                     x-kubernetes-validations:
@@ -337,6 +440,37 @@ spec:
                       type: string
                   required:
                   - machine
+                  type: object
+                type: array
+              canceledRollouts:
+                description: The last 5 rollouts that were deleted before they finished, oldest first.
+                items:
+                  description: A rollout that was deleted before it finished.
+                  properties:
+                    canceledAt:
+                      description: When the TalosOperation was deleted.
+                      format: date-time
+                      type: string
+                    done:
+                      description: The machines that had finished.
+                      items:
+                        type: string
+                      type: array
+                    operation:
+                      description: The name of the deleted TalosOperation.
+                      type: string
+                    remaining:
+                      description: The machines that had not finished.
+                      items:
+                        type: string
+                      type: array
+                    uid:
+                      description: The UID of the deleted TalosOperation.
+                      type: string
+                  required:
+                  - canceledAt
+                  - operation
+                  - uid
                   type: object
                 type: array
               conditions:
@@ -616,6 +750,10 @@ spec:
                     machine:
                       description: The name of the deleted TalosMachine.
                       type: string
+                    operation:
+                      description: The TalosOperation, if the removal was a reset.
+                      nullable: true
+                      type: string
                     outcome:
                       description: "The result: the wipe was confirmed (`Wiped`), the reset started but the machine did not respond afterward (`NotSeenAgain`), the machine kept its data (`NotWiped`), or the removal was canceled (`TakenBack`)."
                       enum:
@@ -698,6 +836,28 @@ spec:
                     nullable: true
                     type: integer
                 type: object
+              rolloutHold:
+                description: >-
+                  Set after an automatic rollout was canceled. The agent starts no other for the
+                  same cause until it is resumed.
+                nullable: true
+                properties:
+                  cause:
+                    description: Identifies the changes that caused the rollout.
+                    type: string
+                  operation:
+                    description: The name of the deleted TalosOperation.
+                    type: string
+                  token:
+                    description: >-
+                      To start the rollout again, set the annotation `ichor.maesh.dev/resume-rollout`
+                      to this token, or run `kubectl ichor resume tcl/NAME`.
+                    type: string
+                required:
+                - cause
+                - operation
+                - token
+                type: object
               takenBack:
                 description: >-
                   TalosMachines that the agent will recreate after a canceled removal or a
@@ -767,6 +927,10 @@ spec:
                           type: string
                         nodeUID:
                           description: The UID of the machine's Node.
+                          nullable: true
+                          type: string
+                        resetBy:
+                          description: "The TalosOperation that last reset the machine. `spec.join: Any` does not apply to such a machine."
                           nullable: true
                           type: string
                         supersededMemberID:

@@ -506,6 +506,10 @@ spec:
                     description: The UID of the machine's Node.
                     nullable: true
                     type: string
+                  resetBy:
+                    description: "The TalosOperation that last reset the machine. `spec.join: Any` does not apply to such a machine."
+                    nullable: true
+                    type: string
                   supersededMemberID:
                     description: >-
                       A value of the annotation `ichor.maesh.dev/etcd-member-id` that is ignored,
@@ -766,6 +770,22 @@ spec:
                     items:
                       type: string
                     type: array
+                type: object
+              reset:
+                description: >-
+                  The reset for which the agent removes this machine. The TalosMachine is
+                  recreated afterward.
+                nullable: true
+                properties:
+                  operation:
+                    description: The name of the TalosOperation.
+                    type: string
+                  requestedBy:
+                    description: The authenticated user who created the operation.
+                    type: string
+                required:
+                - operation
+                - requestedBy
                 type: object
               talosVersion:
                 description: The Talos version that the machine reports.

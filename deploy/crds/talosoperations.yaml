@@ -42,9 +42,9 @@ spec:
     schema:
       openAPIV3Schema:
         description: >-
-          A TalosOperation requests a reboot or shutdown of one machine, or a rolling
-          reboot of several. It pauses at the first failure. Deleting it cancels the remaining
-          work.
+          A TalosOperation requests a reboot, shutdown or reset of one machine, or a
+          rolling reboot of several. It pauses at the first failure. Deleting it cancels the
+          remaining work.
         properties:
           spec:
             description: >-
@@ -210,12 +210,12 @@ spec:
                 - destination
                 type: object
               node:
-                description: Reboots or shuts down one machine.
+                description: Reboots, shuts down or resets one machine.
                 properties:
                   action:
                     description: >-
-                      The action. `Reset` is not implemented and fails with the reason `NotActedOn`;
-                      to wipe a machine, run `kubectl ichor remove`.
+                      The action. `Reset` removes and wipes the machine, and leaves its TalosMachine
+                      unapproved. It requires the RBAC verb `override` on the TalosMachine.
                     enum:
                     - Reboot
                     - Shutdown
@@ -236,12 +236,20 @@ spec:
                     required:
                     - name
                     type: object
+                  mode:
+                    description: >-
+                      How the machine restarts. `Default` lets Talos use kexec, and `PowerCycle`
+                      restarts through the firmware.
+                    enum:
+                    - Default
+                    - PowerCycle
+                    type: string
                   override:
                     default: false
                     description: >-
                       Allows downtime of the last worker or the only control plane. Requires the RBAC
                       verb `override` on the TalosMachine. The etcd quorum check for several control
-                      planes still applies.
+                      planes still applies. Has no effect on a reset.
                     type: boolean
                   overrideReason:
                     description: "Deprecated: use `override`. Any value, even an empty one, means `override: true`."
@@ -252,11 +260,19 @@ spec:
                 - machineRef
                 type: object
               reboot:
-                description: Reboots several machines, one at a time.
+                description: Reboots several machines in a rollout.
                 properties:
+                  mode:
+                    description: >-
+                      How the machine restarts. `Default` lets Talos use kexec, and `PowerCycle`
+                      restarts through the firmware.
+                    enum:
+                    - Default
+                    - PowerCycle
+                    type: string
                   target:
                     description: >-
-                      The machines to reboot. Named machines reboot in the given order. Otherwise
+                      The machines to reboot. Named machines start in the given order. Otherwise
                       workers reboot first.
                     properties:
                       machines:
@@ -519,12 +535,30 @@ spec:
                 exactly one of node, reboot, upgrade, rollback, etcdSnapshot and etcdRestore
                 must be set
               rule: "[has(self.node), has(self.reboot), has(self.upgrade), has(self.rollback), has(self.etcdSnapshot), has(self.etcdRestore)].filter(x, x).size() == 1"
+            - message: node.mode can be set only for the action Reboot
+              rule: "!has(self.node) || !has(self.node.mode) || self.node.action == 'Reboot'"
             - message: "spec is immutable: create a new TalosOperation instead"
               rule: self == oldSelf
           status:
             description: The observed state of the operation.
             nullable: true
             properties:
+              admission:
+                description: >-
+                  What the webhook recorded when it admitted a reset. A reset never starts
+                  without this record.
+                nullable: true
+                properties:
+                  machineUID:
+                    description: The UID of the TalosMachine to reset.
+                    type: string
+                  requestedBy:
+                    description: The authenticated user who created the operation.
+                    type: string
+                required:
+                - machineUID
+                - requestedBy
+                type: object
               blockedSince:
                 description: >-
                   When a safety rule started blocking the current machine. By default, the
@@ -596,6 +630,11 @@ spec:
                 items:
                   description: The progress of the operation on one machine.
                   properties:
+                    blockedSince:
+                      description: When a safety rule started blocking this machine.
+                      format: date-time
+                      nullable: true
+                      type: string
                     bootID:
                       description: >-
                         The machine's boot ID when the reboot or shutdown was sent. This prevents the
@@ -622,11 +661,51 @@ spec:
                       - Complete
                       - Failed
                       type: string
+                    reason:
+                      description: >-
+                        A stable CamelCase identifier for the current step, or for the cause of a delay
+                        or failure.
+                      type: string
+                    retried:
+                      description: Whether an earlier reboot of this machine in this operation failed.
+                      type: boolean
+                    skipped:
+                      description: >-
+                        Whether the rollout continued without this machine. Its phase is then
+                        `Complete`.
+                      type: boolean
                     startedAt:
                       description: When work on this machine started.
                       format: date-time
                       nullable: true
                       type: string
+                    workloads:
+                      description: >-
+                        The workloads that had Ready pods on this machine. Cleared once they are Ready
+                        again, or after five minutes of waiting.
+                      items:
+                        description: A controller that had Ready pods on a machine before its drain.
+                        properties:
+                          kind:
+                            description: The kind of the pods' controller.
+                            type: string
+                          name:
+                            description: The name of the pods' controller.
+                            type: string
+                          namespace:
+                            description: The namespace of the pods.
+                            type: string
+                          ready:
+                            description: The number of its pods that were Ready, on all Nodes, before the drain.
+                            format: int32
+                            type: integer
+                        required:
+                        - kind
+                        - name
+                        - namespace
+                        - ready
+                        type: object
+                      type: array
                   required:
                   - name
                   - phase
@@ -637,6 +716,11 @@ spec:
                 x-kubernetes-list-type: map
               message:
                 description: A description of the current step, or of the cause of a delay or failure.
+                type: string
+              notice:
+                description: >-
+                  Explains that this operation ignores `spec.rollout.paused` or a closed
+                  maintenance window, because a user requested it.
                 type: string
               observedGeneration:
                 description: The `metadata.generation` that this status describes.

@@ -11,7 +11,6 @@ mod workloads;
 use std::time::Duration;
 
 use ichor_api::conditions::RolloutReason;
-use jiff::Timestamp;
 
 pub use health::health_checks;
 pub use placement::{agent_nodes, zone};
@@ -27,15 +26,10 @@ pub struct Closed {
     pub reason: RolloutReason,
     /// Contains no countdown, so that waiting causes no status writes.
     pub message: String,
-    pub opens_at: Option<Timestamp>,
 }
 
 impl Closed {
     fn new(reason: RolloutReason, message: String) -> Self {
-        Self {
-            reason,
-            message,
-            opens_at: None,
-        }
+        Self { reason, message }
     }
 }

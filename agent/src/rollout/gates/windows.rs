@@ -12,11 +12,10 @@ use super::Closed;
 /// Whether the agent may start automatic work at `now`.
 pub fn schedule(cluster: &TalosCluster, now: Timestamp) -> Result<(), Closed> {
     let (name, rollout) = (cluster.name_any(), cluster.rollout());
-    let namespace = cluster.namespace().unwrap_or_default();
     if rollout.paused {
         let resume = Command::new("kubectl ichor resume")
             .arg(format_args!("tcl/{name}"))
-            .namespace(namespace);
+            .namespace(cluster.namespace().unwrap_or_default());
         let message = format!(
             "automatic rollouts are paused by spec.rollout.paused of TalosCluster {name}. To continue: {resume}"
         );
@@ -33,15 +32,11 @@ pub fn schedule(cluster: &TalosCluster, now: Timestamp) -> Result<(), Closed> {
     let Some(next) = openings.into_iter().min().flatten() else {
         return Ok(());
     };
-    Err(Closed {
-        reason: WindowClosed,
-        message: format!(
-            "waiting for the next maintenance window, which opens on {}. To reboot now instead: {}",
-            next.strftime("%a %Y-%m-%d at %H:%M %Q"),
-            Command::new("kubectl ichor reboot --pending").namespace(namespace),
-        ),
-        opens_at: Some(next.timestamp()),
-    })
+    let message = format!(
+        "waiting for the next maintenance window, which opens on {}. To start earlier, add a window to spec.rollout.windows of TalosCluster {name}",
+        next.strftime("%a %Y-%m-%d at %H:%M %Q"),
+    );
+    Err(Closed::new(WindowClosed, message))
 }
 
 #[cfg(test)]
@@ -52,17 +47,13 @@ mod tests {
 
     #[test]
     fn one_open_window_is_enough_unless_rollouts_are_paused_or_a_window_is_invalid() {
-        let at = |hour: u8| {
-            format!("2026-01-01T{hour}:00Z")
-                .parse::<Timestamp>()
-                .unwrap()
-        };
-        for (paused, hours, expected) in [
-            (false, &[][..], None),
-            (false, &[20, 12], None),
-            (false, &[20, 15, 10], Some((WindowClosed, Some(at(15))))),
-            (false, &[12, 25], Some((WindowClosed, None))),
-            (true, &[12], Some((RolloutPaused, None))),
+        let noon = "2026-01-01T12:00Z".parse().unwrap();
+        for (paused, hours, reason, subject) in [
+            (false, &[][..], None, ""),
+            (false, &[20, 12], None, ""),
+            (false, &[20, 15, 10], Some(WindowClosed), "15:00 UTC"),
+            (false, &[12, 25], Some(WindowClosed), "windows[1].schedule"),
+            (true, &[12], Some(RolloutPaused), "tcl/demo"),
         ] {
             let window = |hour| json!({"schedule": format!("0 {hour} * * *"), "duration": "1h"});
             let cluster = serde_json::from_value(json!({"metadata": {"name": "demo"}, "spec": {
@@ -71,10 +62,10 @@ mod tests {
                 "rollout": {"paused": paused, "windows": hours.iter().map(window).collect::<Vec<_>>()},
             }}))
             .unwrap();
-            let closed = schedule(&cluster, at(12)).err();
-            assert_eq!(
-                closed.map(|c| (c.reason, c.opens_at)),
-                expected,
+            let closed = schedule(&cluster, noon).err();
+            assert_eq!(closed.as_ref().map(|c| c.reason), reason, "{hours:?}");
+            assert!(
+                closed.is_none_or(|c| c.message.contains(subject)),
                 "{hours:?}"
             );
         }
