@@ -1,5 +1,6 @@
 //! The guard that proves the lock is held, and the background task that renews the Lease.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -32,6 +33,42 @@ pub struct DisruptiveLock {
     predecessor: Option<LeaseRecord>,
     /// Last: other tasks of this process may not take the lock before the renewals have ended.
     _claim: Claim,
+}
+
+/// Evidence of the lock for reversible work, such as a drain. Only this crate implements it.
+pub trait HeldLock: sealed::Sealed + Sync {
+    /// Whether the lock is no longer held.
+    fn is_lost(&self) -> bool;
+}
+
+mod sealed {
+    pub trait Sealed {}
+    impl Sealed for super::DisruptiveLock {}
+    impl Sealed for super::LockWatch {}
+}
+
+impl HeldLock for DisruptiveLock {
+    fn is_lost(&self) -> bool {
+        Self::is_lost(self)
+    }
+}
+
+/// Observes a lock while a call borrows it. It issues no permits and does not keep the lock held.
+#[derive(Clone)]
+pub struct LockWatch(Arc<Hold>);
+
+impl LockWatch {
+    /// The operation that acquired the lock.
+    #[must_use]
+    pub fn operation(&self) -> &Operation {
+        &self.0.tenure.holder.operation
+    }
+}
+
+impl HeldLock for LockWatch {
+    fn is_lost(&self) -> bool {
+        self.0.ended.load(Ordering::SeqCst) || self.0.lost().is_some()
+    }
 }
 
 /// A renewal that did not succeed.
@@ -73,6 +110,8 @@ pub(crate) struct Hold {
     /// When the last renewal that succeeded was sent, by our clock.
     renewed_at: Mutex<Duration>,
     lost: watch::Sender<Option<Lost>>,
+    /// The guard was released, handed over or dropped.
+    ended: AtomicBool,
 }
 
 impl Hold {
@@ -237,6 +276,7 @@ impl DisruptiveLock {
             record: tokio::sync::Mutex::new(record),
             renewed_at: Mutex::new(sent),
             lost: watch::Sender::new(None),
+            ended: AtomicBool::new(false),
         });
         let keeper = Arc::clone(&hold);
         Self {
@@ -251,6 +291,12 @@ impl DisruptiveLock {
     #[must_use]
     pub fn operation(&self) -> &Operation {
         &self.hold.tenure.holder.operation
+    }
+
+    /// A handle that tells whether this lock is still held.
+    #[must_use]
+    pub fn watch(&self) -> LockWatch {
+        LockWatch(Arc::clone(&self.hold))
     }
 
     /// The agent instance that holds it.
@@ -340,6 +386,7 @@ impl DisruptiveLock {
     /// not let others wait, and one that was is refused by the resourceVersion.
     async fn end(self, ending: Ending) -> Result<(), LeaseError> {
         let hold = &*self.hold;
+        hold.ended.store(true, Ordering::SeqCst);
         // A renewal under way ends first; none begins after.
         let mut record = hold.record.lock().await;
         self.renewer.abort();
@@ -365,6 +412,7 @@ impl DisruptiveLock {
 
 impl Drop for DisruptiveLock {
     fn drop(&mut self) {
+        self.hold.ended.store(true, Ordering::SeqCst);
         self.renewer.abort();
     }
 }

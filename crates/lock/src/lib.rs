@@ -29,7 +29,7 @@ pub use abandoned::clear_abandoned;
 pub use acquire::{AcquireError, acquire_disruptive};
 pub use clock::{BootClock, Clock};
 pub use durations::{Durations, DurationsError};
-pub use guard::{DisruptiveLock, Handover, RenewError};
+pub use guard::{DisruptiveLock, Handover, HeldLock, LockWatch, RenewError};
 pub use lease::{LeaseError, LeaseKey, LeaseRecord, LeaseStore, LeaseWrite, annotations};
 pub use manager::LockManager;
 pub use operation::{HANDED_OVER, Holder, Operation};

@@ -576,3 +576,20 @@ async fn a_hold_is_believed_in_from_when_its_last_write_was_sent() {
     pass(7).await;
     assert!(lock.is_lost(), "272 s after the renewal was sent");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_does_not_outlast_its_lock() {
+    use ichor_lock::HeldLock as _;
+    let agent = Agent::new("pod-a", &MemoryStore::new());
+    for is_released in [true, false] {
+        let lock = agent.acquire(&removal("cp-1")).await.unwrap();
+        let watch = lock.watch();
+        assert!(!watch.is_lost());
+        if is_released {
+            lock.release().await.unwrap();
+        } else {
+            drop(lock);
+        }
+        assert!(watch.is_lost());
+    }
+}
