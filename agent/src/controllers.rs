@@ -4,6 +4,7 @@ mod cluster;
 mod config_patch;
 mod machine;
 mod operation;
+mod reset;
 
 use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;

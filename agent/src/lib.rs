@@ -14,4 +14,10 @@ mod runtime;
 
 pub use cluster::drain;
 pub use procedures::remove;
+pub use rollout::schedule;
 pub use runtime::{election, errors, failpoint};
+
+/// The decisions of a reboot, for the model checker.
+pub mod reboot {
+    pub use crate::procedures::reboot::{BootOutcome, decide};
+}

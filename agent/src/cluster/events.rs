@@ -197,6 +197,38 @@ pub async fn override_used(ctx: &Context, operation: &TalosOperation, machine: &
     record(ctx, operation.object_ref(&()), event).await;
 }
 
+/// Records which machines a canceled rollout had finished.
+pub async fn rollout_canceled(ctx: &Context, operation: &TalosOperation, note: &str) {
+    let uid = operation.metadata.uid.as_deref().unwrap_or_default();
+    let event = NewEvent {
+        name: format!("ichor-canceled.{uid}"),
+        type_: "Normal",
+        action: operation.spec.operation().unwrap_or_default(),
+        reason: "RolloutCanceled",
+        note,
+    };
+    record(ctx, operation.object_ref(&()), event).await;
+}
+
+/// Warns that a rollout continues without `machine`, or without its workloads.
+pub async fn rollout_warning(
+    ctx: &Context,
+    operation: &TalosOperation,
+    machine: &str,
+    reason: &str,
+    note: &str,
+) {
+    let uid = operation.metadata.uid.as_deref().unwrap_or_default();
+    let event = NewEvent {
+        name: format!("ichor-{}.{uid}.{machine}", reason.to_lowercase()),
+        type_: "Warning",
+        action: operation.spec.operation().unwrap_or_default(),
+        reason,
+        note,
+    };
+    record(ctx, operation.object_ref(&()), event).await;
+}
+
 /// Tells on `machine` how an operation on it ended.
 pub async fn operation_ended(
     ctx: &Context,

@@ -491,10 +491,9 @@ async fn take_pods_again(
         .list::<TalosOperation>(&key.namespace, None)
         .await;
     let is_at_work = |o: &TalosOperation| {
-        let current = o.current().map(|now| now.machine_ref.name);
         o.metadata.uid.as_deref() == Some(by)
             && !o.phase().is_over()
-            && current.as_ref() == Some(&key.name)
+            && crate::rollout::works_on(o, &key.name)
     };
     if operations?.iter().any(is_at_work) {
         return Ok(false);

@@ -1,18 +1,18 @@
-//! The TalosOperation controller: runs reboots and shutdowns, and fails all other types.
+//! The TalosOperation controller: runs reboots, shutdowns and resets, and fails all other types.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{NOT_ACTED_ON, PROGRESSING};
-use ichor_api::operation::{NodeAction, OperationPhase};
+use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosOperation, names};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::Api;
 use kube::runtime::controller::Controller;
 
-use super::{changed, drive, on_error, pass, watched};
+use super::{changed, drive, on_error, pass, reset, watched};
 use crate::cluster::error::PassError;
 use crate::cluster::finalizers::{self, delete_by_uid};
 use crate::cluster::status::write;
@@ -24,10 +24,7 @@ use crate::runtime::time::elapsed;
 
 /// Why the operation must never start, if it must not.
 fn why_declined(operation: &TalosOperation) -> Option<&'static str> {
-    let node = operation.spec.node.as_ref();
-    if node.map_or(operation.spec.reboot.is_none(), |n| {
-        n.action == NodeAction::Reset
-    }) {
+    if operation.spec.node.is_none() && operation.spec.reboot.is_none() {
         return Some(
             "the operation was not run, because this release of Ichor does not support its type. Use talosctl instead",
         );
@@ -88,7 +85,11 @@ async fn reconcile(
             None => return Ok(None),
         }
     }
-    let outcome = Box::pin(rollout::operation::run(&ctx, &operation)).await?;
+    let outcome = if reset::is_reset(&operation) {
+        Box::pin(reset::run(&ctx, &operation)).await?
+    } else {
+        Box::pin(rollout::operation::run(&ctx, &operation)).await?
+    };
     if matches!(outcome, Outcome::Done | Outcome::Gone) {
         ctx.forget(&uid);
     }

@@ -84,7 +84,8 @@ impl Drain<'_> {
         let observed_at = ctx.clock.now();
         let started = *self.state.started.get_or_insert(observed_at);
         let is_interrupted = || ctx.stopping.is_cancelled() || !lock.is_held();
-        while let Some(held) = &lock.held {
+        while let Some(share) = &lock.held {
+            let held = &share.watch;
             let (client, node) = (&self.client, &self.node);
             let request = DrainRequest {
                 node,

@@ -7,10 +7,11 @@ use futures::future::join_all;
 use ichor_api::conditions::BlockedReason;
 use ichor_api::names;
 use ichor_lock::{
-    AcquireError, DisruptiveLock, HANDED_OVER, Handover, Holder, LeaseKey, LeaseStore as _,
-    Operation, acquire_disruptive, clear_abandoned,
+    AcquireError, DisruptiveLock, HANDED_OVER, Handover, HeldLock as _, Holder, LeaseKey,
+    LeaseStore as _, Operation, acquire_disruptive, clear_abandoned,
 };
 
+use super::share::Share;
 use crate::cluster::restore::{self, Hold};
 use crate::engine::view::ClusterView;
 use crate::runtime::context::{Context, ObjectState};
@@ -18,7 +19,7 @@ use crate::runtime::settings::Settings;
 
 /// One object's claim on the cluster lock, kept apart from the state of the machine that it works on.
 pub struct LockState {
-    pub(super) held: Option<DisruptiveLock>,
+    pub(super) held: Option<Share>,
     /// The Lease may name this operation although `held` is empty: after a restart or a failed release.
     pub(super) may_be_named: bool,
 }
@@ -34,12 +35,14 @@ impl ObjectState for LockState {
 
 impl LockState {
     pub fn is_held(&self) -> bool {
-        self.held.as_ref().is_some_and(|lock| !lock.is_lost())
+        self.held
+            .as_ref()
+            .is_some_and(|share| !share.watch.is_lost())
     }
 
     /// The operation for which the lock was acquired. The procedures of one machine share this state.
     pub fn holder(&self) -> Option<&Operation> {
-        self.held.as_ref().map(DisruptiveLock::operation)
+        self.held.as_ref().map(|share| share.watch.operation())
     }
 }
 
@@ -125,7 +128,10 @@ pub(super) async fn release(
     operation: &Operation,
     state: &mut LockState,
 ) -> Result<(), AcquireError> {
-    let released = if let Some(lock) = state.held.take() {
+    let released = if let Some(share) = state.held.take() {
+        let Some(lock) = share.into_last() else {
+            return Ok(());
+        };
         let released = lock.release().await.map_err(AcquireError::from);
         ctx.wake_queue(&operation.namespace, cluster);
         released
@@ -173,7 +179,7 @@ async fn leave_lease(
 /// Leaves every lock that this process holds to whichever agent leads next.
 pub async fn hand_over(ctx: &Context) {
     let each = ctx.states::<LockState>().into_iter().map(async |state| {
-        let lock = state.lock().await.held.take();
+        let lock = state.lock().await.held.take().and_then(Share::into_last);
         if let Some(handover) = lock.map(DisruptiveLock::into_handover)
             && let Err(error) = handover.attempt().await
         {

@@ -10,7 +10,7 @@ use crate::cluster::abandoned::vanished_holder;
 use crate::cluster::activity;
 use crate::cluster::error::PassError;
 use crate::cluster::key::Key;
-use crate::runtime::context::Context;
+use crate::runtime::context::{Context, part_key};
 
 /// Releases the lock of a finished or force-deleted operation. An abandoned removal must be recorded first.
 pub async fn clear_vanished(
@@ -24,13 +24,15 @@ pub async fn clear_vanished(
     let Some(holder) = vanished_holder(cluster, machines, seen).or(operation) else {
         return;
     };
-    let state = ctx.state::<LockState>(&holder.operation.uid);
-    if let Ok(mut state) = state.try_lock()
-        && let Some(lock) = state
-            .held
-            .take_if(|lock| lock.operation().same(&holder.operation))
-    {
-        let _ = lock.release().await;
+    for state in ctx.states::<LockState>() {
+        if let Ok(mut state) = state.try_lock()
+            && let Some(share) = state
+                .held
+                .take_if(|share| share.watch.operation().same(&holder.operation))
+            && let Some(lock) = share.into_last()
+        {
+            let _ = lock.release().await;
+        }
     }
     let namespace = cluster.metadata.namespace.as_deref().unwrap_or_default();
     let name = cluster.metadata.name.as_deref().unwrap_or_default();
@@ -100,11 +102,12 @@ pub async fn forgotten_intent(
     if !is_over(ctx, &operation).await {
         return Ok(false);
     }
-    let (intents, now) = (ctx.state::<IntentLog>(&operation.uid), ctx.clock.now());
+    let part = part_key(&operation.uid, &key.name);
+    let (intents, now) = (ctx.state::<IntentLog>(&part), ctx.clock.now());
     let facts = intents.lock().await.observe(ctx, machine, now).await?;
     let over = facts.is_some_and(|intent| intent.settle_due && !intent.sender_may_live);
     if over {
-        ctx.forget(&operation.uid);
+        ctx.forget(&part);
     }
     Ok(over)
 }

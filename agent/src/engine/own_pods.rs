@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ichor_api::names;
-use ichor_lock::DisruptiveLock;
+use ichor_lock::LockWatch;
 use ichor_rules::shell::Command;
 use k8s_openapi::api::core::v1::{Node, Pod, PodCondition};
 use kube::{Client, ResourceExt as _};
@@ -25,7 +25,7 @@ pub(crate) enum OwnPods {
 pub(crate) async fn own_pods(
     ctx: &Context,
     client: &Client,
-    lock: &DisruptiveLock,
+    lock: &LockWatch,
     standby_awaited: &mut Option<Duration>,
     node: &str,
     pods: &[AgentPod],

@@ -88,11 +88,17 @@ pub async fn send<R: Request>(
 ) -> Sent<R::Observed, R::Response> {
     // Taken before `stopping` is read, so that a shutdown either prevents the call or waits for it.
     let _in_flight = ctx.calls.token();
-    let Some(mut lock) = run.lock.held.take_if(|_| !ctx.stopping.is_cancelled()) else {
+    let Some(share) = run.lock.held.take() else {
         return Ok(Err(Unsent::Changed("the cluster lock was lost".to_owned())));
     };
-    let sent = fenced(ctx, run, request, before, &mut lock).await;
-    run.lock.held = Some(lock);
+    let mut lock = share.exclusive().await;
+    let sent = if ctx.stopping.is_cancelled() {
+        Ok(Err(Unsent::Changed("the agent is stopping".to_owned())))
+    } else {
+        fenced(ctx, run, request, before, &mut lock).await
+    };
+    drop(lock);
+    run.lock.held = Some(share);
     if let Ok(Err(why)) = &sent {
         tracing::info!(operation = %run.operation, ?why, "the Talos request was not sent");
     }

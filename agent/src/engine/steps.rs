@@ -1,19 +1,21 @@
 //! The steps that lock, block, wait and settle. The procedure supplies the status write as `report`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use ichor_api::TalosMachine;
 use ichor_api::machine::TalosMachineStatus;
 use ichor_lock::{AcquireError, DisruptiveLock, Operation};
 use ichor_talos::TalosClient;
-use tokio::sync::OwnedMutexGuard;
+use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use super::Outcome;
 use super::intent::IntentLog;
 use super::lock::{self, LockState, Refused};
+use super::share::{Pool, Share};
 use crate::cluster::error::PassError;
 use crate::cluster::status::write;
-use crate::runtime::context::{Context, ObjectState};
+use crate::runtime::context::{Context, ObjectState, part_key};
 
 /// Exclusive access to an operation's in-memory state, for one reconcile.
 pub struct Run<S> {
@@ -22,6 +24,8 @@ pub struct Run<S> {
     pub lock: OwnedMutexGuard<LockState>,
     pub intents: OwnedMutexGuard<IntentLog>,
     pub state: OwnedMutexGuard<S>,
+    /// Set if several machines share the lock.
+    pool: Option<Arc<Mutex<Pool>>>,
 }
 
 /// What a waiting procedure does with the lock.
@@ -36,20 +40,55 @@ pub enum WhileWaiting {
 
 impl<S: ObjectState> Run<S> {
     pub async fn open(ctx: &Context, operation: Operation, cluster: &str) -> Self {
-        let uid = &operation.uid;
+        Self::open_at(ctx, &operation.uid.clone(), operation, cluster).await
+    }
+
+    /// Opens an operation whose machines share its lock.
+    pub async fn open_shared(ctx: &Context, operation: Operation, cluster: &str) -> Self {
+        let mut run = Self::open(ctx, operation, cluster).await;
+        run.pool = Some(ctx.state(&run.operation.uid));
+        run
+    }
+
+    /// Opens the state of one machine of a [shared](Self::open_shared) operation.
+    pub async fn open_machine(
+        ctx: &Context,
+        operation: Operation,
+        cluster: &str,
+        machine: &str,
+    ) -> Self {
+        let mut run =
+            Self::open_at(ctx, &part_key(&operation.uid, machine), operation, cluster).await;
+        run.pool = Some(ctx.state(&run.operation.uid));
+        // Only the operation knows whether another machine needs a Lease that was left behind.
+        run.lock.may_be_named = false;
+        run
+    }
+
+    async fn open_at(ctx: &Context, uid: &str, operation: Operation, cluster: &str) -> Self {
         Self {
             lock: ctx.state(uid).lock_owned().await,
             intents: ctx.state(uid).lock_owned().await,
             state: ctx.state(uid).lock_owned().await,
             cluster: cluster.to_owned(),
             operation,
+            pool: None,
         }
     }
 
     /// Takes the cluster lock. `completes`: the operation may run while the cluster is transitioning.
     pub async fn acquire(&mut self, ctx: &Context, completes: bool) -> Result<(), Refused> {
+        let mut pool = lock_pool(self.pool.clone()).await;
+        if let Some(share) = pool.as_deref().and_then(Pool::join) {
+            self.lock.held = Some(share);
+            self.lock.may_be_named = false;
+            return Ok(());
+        }
         let lock = self.request_lock(ctx, completes).await?;
         self.hold(ctx, lock);
+        if let (Some(pool), Some(share)) = (&mut pool, &self.lock.held) {
+            pool.offer(share);
+        }
         Ok(())
     }
 
@@ -65,12 +104,16 @@ impl<S: ObjectState> Run<S> {
     }
 
     pub fn hold(&mut self, ctx: &Context, lock: DisruptiveLock) {
-        self.lock.held = Some(lock);
+        self.lock.held = Some(Share::new(lock));
         self.lock.may_be_named = false;
         ctx.metrics.locks_taken.inc();
     }
 
     pub async fn try_release(&mut self, ctx: &Context) -> Result<(), AcquireError> {
+        let pool = lock_pool(self.pool.clone()).await;
+        if self.lock.held.is_none() && pool.as_deref().is_some_and(Pool::is_held) {
+            return Ok(());
+        }
         lock::release(ctx, &self.cluster, &self.operation, &mut self.lock).await
     }
 
@@ -123,13 +166,18 @@ impl<S: ObjectState> Run<S> {
     }
 }
 
+async fn lock_pool(pool: Option<Arc<Mutex<Pool>>>) -> Option<OwnedMutexGuard<Pool>> {
+    Some(pool?.lock_owned().await)
+}
+
 /// Asks a machine to transfer etcd leadership. A failure is harmless, because etcd then holds an election.
 pub async fn forfeit(ctx: &Context, lock: &LockState, talos: Option<&TalosClient>) {
-    let (Some(lock), Some(talos)) = (&lock.held, talos) else {
+    let (Some(share), Some(talos)) = (&lock.held, talos) else {
         return;
     };
     let (address, timeout) = (talos.address(), ctx.settings.forfeit_deadline);
-    match talos.forfeit_leadership(lock, timeout).await {
+    let lock = share.exclusive().await;
+    match talos.forfeit_leadership(&lock, timeout).await {
         Ok(leader) => tracing::info!(%address, ?leader, "transferred etcd leadership"),
         Err(error) => {
             tracing::warn!(%address, error = %error, "failed to transfer etcd leadership; etcd will elect a new leader");

@@ -8,20 +8,23 @@ use ichor_api::operation::{
     MachineReference, NodeAction, NodeOperation, OperationPhase, RebootOperation,
     TalosOperationSpec,
 };
+use ichor_api::rollout::natural_order;
 use ichor_api::target::MachineTarget;
-use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
+use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_machine_config::boot::{self, Hold, Reboots};
 use ichor_machine_config::on_record;
 use kube::ResourceExt as _;
 use kube::api::{Api, PostParams};
 use sha2::{Digest as _, Sha256};
 
+use super::cancel;
+use super::progress::entries;
 use crate::cluster::activity::operations;
 use crate::cluster::error::PassError;
 use crate::cluster::key::lock_of;
 use crate::cluster::status::write;
 use crate::procedures::configure::{command, lacks, reported_reason, reverted, titles};
-use crate::procedures::reboot::BootOutcome;
+use crate::procedures::reboot::{BootOutcome, Subject};
 use crate::runtime::context::Context;
 use crate::runtime::time::elapsed;
 use crate::runtime::timers::Timers;
@@ -33,16 +36,26 @@ const REVERT: &str = "revert-";
 /// The most machines that one TalosOperation can name.
 const MACHINE_LIMIT: usize = 256;
 
-/// What the reboot of `machine` waits for so that the boot applies its pending changes. The caller
+/// Whether the agent requested the reboot for boot-time changes. Earlier releases set no mark.
+pub fn is_for_configuration(operation: &TalosOperation) -> bool {
+    operation.metadata.generate_name.as_deref() == Some(AUTOMATIC)
+}
+
+/// Whether `spec.rollout.allowDowntime` covers the operation.
+pub fn allows_downtime(subject: Subject<'_>) -> bool {
+    subject.operation.is_automatic() && subject.cluster.is_some_and(|c| c.rollout().allow_downtime)
+}
+
+/// What the reboot of a machine waits for so that the boot applies its pending changes. The caller
 /// must not hold the lock meanwhile. The wait is bounded, because the reboot may be the very thing
 /// that unblocks the configuration, unless the machine would boot with a value that has failed.
 pub(crate) fn before_reboot(
     ctx: &Context,
     timer: &mut Timers<()>,
-    operation: &TalosOperation,
-    machine: &TalosMachine,
+    subject: Subject<'_>,
     machines: &[TalosMachine],
 ) -> Option<String> {
+    let (operation, machine) = (subject.operation, subject.machine?);
     let all: Vec<&TalosMachine> = machines.iter().collect();
     let would_fail = match ctx.patches() {
         Some(patches) => boot::has_staged_failure(&patches, machine, &all),
@@ -55,19 +68,72 @@ pub(crate) fn before_reboot(
             command("kubectl ichor why", machine)
         ));
     }
-    let awaited = awaited(operation, machine, &all);
-    // Nothing can be staged while another operation holds the lock.
+    let mut reboots = Reboots::of([operation], false);
+    let has_downtime = allows_downtime(subject) && machine.is_control_plane();
+    reboots
+        .overridden
+        .extend(has_downtime.then(|| machine.name_any()));
+    let in_flight =
+        super::progress::names(entries(operation), |m| m.phase == OperationPhase::Running);
+    let mut pending = awaited(&reboots, machine, &all);
+    if pending.is_none() && in_flight.is_empty() && boot::is_ready(machine) {
+        pending = companions(subject, &reboots, &all)
+            .into_iter()
+            .find_map(|other| {
+                let (other, _) = awaited(&reboots, other, &all)?;
+                Some((
+                    other,
+                    format!(
+                        "staging the configuration of {}, which reboots at the same time",
+                        other.name_any()
+                    ),
+                ))
+            });
+    }
+    // Nothing can be staged while another operation, or another machine of this one, holds the lock.
     let holder = ctx.locks.live(&lock_of(machine));
-    let is_locked_out = holder.is_some_and(|holder| Some(holder.uid) != operation.uid());
-    let waited = timer.note(&(), awaited.is_some() && !is_locked_out, ctx.clock.now());
+    let is_locked_out = holder.is_some_and(|holder| Some(holder.uid) != operation.uid())
+        || (!in_flight.is_empty() && !in_flight.contains(&machine.name_any()));
+    // Automatic downtime without the change would repeat forever, so that wait has no limit.
+    let waited = timer.note(
+        &(),
+        pending.is_some() && !is_locked_out && !has_downtime,
+        ctx.clock.now(),
+    );
     let (awaited, message) =
-        awaited.filter(|_| waited.unwrap_or_default() < ctx.settings.configuration_boot)?;
+        pending.filter(|_| waited.unwrap_or_default() < ctx.settings.configuration_boot)?;
     ctx.wake(awaited);
     Some(message)
 }
 
+/// The workers that will share the window with this one. They cannot be staged once it holds the lock.
+fn companions<'m>(
+    subject: Subject<'_>,
+    reboots: &Reboots,
+    all: &[&'m TalosMachine],
+) -> Vec<&'m TalosMachine> {
+    let workers = all.iter().filter(|m| !m.is_control_plane()).count();
+    let limit = subject.cluster.map_or(1, |c| c.max_unavailable(workers));
+    let next = reboots
+        .queue
+        .iter()
+        .skip_while(|name| *name != subject.name)
+        .take(limit);
+    next.filter_map(|name| {
+        all.iter()
+            .copied()
+            .find(|m| m.metadata.name.as_ref() == Some(name))
+    })
+    .take_while(|m| !m.is_control_plane())
+    .filter(|m| {
+        let mut groups = m.pending_boot_changes().chunk_by(|a, b| a.map == b.map);
+        groups.all(|group| boot::hold(group, m, all, reboots).is_none())
+    })
+    .collect()
+}
+
 fn awaited<'m>(
-    operation: &TalosOperation,
+    reboots: &Reboots,
     machine: &'m TalosMachine,
     all: &[&'m TalosMachine],
 ) -> Option<(&'m TalosMachine, String)> {
@@ -83,11 +149,10 @@ fn awaited<'m>(
             "checking that Talos has saved the new configuration before the reboot".to_owned(),
         ));
     }
-    let reboots = Reboots::of([operation]);
     let mut groups = machine
         .pending_boot_changes()
         .chunk_by(|a, b| a.map == b.map);
-    groups.find_map(|group| match boot::hold(group, machine, all, &reboots) {
+    groups.find_map(|group| match boot::hold(group, machine, all, reboots) {
         None => Some((machine, format!("staging {} before the reboot", titles(group)))),
         Some(Hold::Canary(name)) => {
             let canary = *all.iter().find(|other| other.name_any() == name)?;
@@ -134,6 +199,7 @@ pub(crate) async fn request_revert(
             name: machine.name_any(),
         },
         action: NodeAction::Reboot,
+        mode: None,
         override_rules: false,
         override_reason: None,
         break_glass_reason: None,
@@ -169,7 +235,8 @@ pub async fn reboot_pending(
     machines: &[TalosMachine],
 ) -> Result<(), PassError> {
     let policy = cluster.spec.configuration.as_ref().map(|c| c.reboots);
-    let is_allowed = policy == Some(Policy::Automatic)
+    let is_allowed = !cancel::is_held(ctx, cluster, machines).await?
+        && policy == Some(Policy::Automatic)
         && cluster.restore_hold().is_none()
         && !machines.iter().any(boot::is_reverting);
     let Some(patches) = ctx.patches().filter(|_| is_allowed) else {
@@ -194,18 +261,26 @@ pub async fn reboot_pending(
         .filter(|m| is_staged(m))
         .map(|m| m.spec.role)
         .collect();
+    // Only its reboot stages the changes of a sole control plane.
+    let may_go_down = |m: &TalosMachine| {
+        cluster.rollout().allow_downtime
+            && boot::is_ready(m)
+            && boot::hold(m.pending_boot_changes(), m, &all, &Reboots::default())
+                == Some(Hold::SoleControlPlane)
+    };
     // Without a canary ahead of it, a machine would reboot again and again without the change.
     waiting.retain(|m| {
         is_staged(m)
-            || (roles.contains(&m.spec.role) && reported_reason(m) == Some(Reason::RebootPending))
+            || ((roles.contains(&m.spec.role) || may_go_down(m))
+                && reported_reason(m) == Some(Reason::RebootPending))
     });
-    waiting.sort_by_key(|m| (m.is_control_plane(), !is_staged(m), m.name_any()));
+    waiting.sort_by(|a, b| natural_order(&a.name_any(), &b.name_any()));
+    waiting.sort_by_key(|m| (m.is_control_plane(), !is_staged(m)));
     if waiting.is_empty() {
         return Ok(());
     }
     let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
     let blocks = |o: &TalosOperation| {
-        let is_automatic = o.metadata.generate_name.as_deref() == Some(AUTOMATIC);
         let finished = o
             .status
             .as_ref()
@@ -221,9 +296,14 @@ pub async fn reboot_pending(
         (o.spec.reboot.is_some() || overlaps)
             && (!o.phase().is_over()
                 || is_recent
-                || (is_automatic && o.phase() == OperationPhase::Failed))
+                || (is_for_configuration(o) && o.phase() == OperationPhase::Failed))
     };
     if operations(ctx, &namespace, &name).await?.iter().any(blocks) {
+        return Ok(());
+    }
+    // An operation that was canceled since `cluster` was read stored its hold before it disappeared.
+    let latest: Option<TalosCluster> = ctx.reader.get(&namespace, &name).await?;
+    if latest.is_none_or(|latest| cancel::hold_of(&latest).is_some()) {
         return Ok(());
     }
     let target = MachineTarget {
@@ -237,7 +317,14 @@ pub async fn reboot_pending(
         ..MachineTarget::default()
     };
     let mut operation = generated(AUTOMATIC, &name);
-    operation.spec.reboot = Some(RebootOperation { target });
+    operation.spec.reboot = Some(RebootOperation { target, mode: None });
+    operation
+        .annotations_mut()
+        .insert(names::AUTOMATIC.to_owned(), "configuration".to_owned());
+    // Even an immediate deletion has to leave a hold.
+    operation
+        .finalizers_mut()
+        .push(names::OPERATION_FINALIZER.to_owned());
     let api: Api<TalosOperation> = Api::namespaced(ctx.client.clone(), &namespace);
     api.create(&PostParams::default(), &operation).await?;
     Ok(())

@@ -9,6 +9,7 @@ use ichor_machine_config::boot::{self, Reboots};
 use ichor_machine_config::{Said, due, on_record};
 use ichor_rules::unique::is_of_one_cluster;
 
+use super::admission::WAITS_FOR_LOCK;
 use super::order::CanaryFirst;
 use crate::cluster::error::PassError;
 use crate::cluster::key::{Key, lock_of};
@@ -68,7 +69,7 @@ fn is_due(ctx: &Context, machine: &TalosMachine) -> Due {
         ) {
             (Some(first), _) => Due::Later(waits_for(first)),
             (None, Some(holder)) => Due::Later(format!(
-                "waiting for the cluster lock, which {} {} holds ({})",
+                "{WAITS_FOR_LOCK}, which {} {} holds ({})",
                 holder.kind, holder.name, holder.purpose
             )),
             (None, None) => Due::Now,

@@ -1,88 +1,49 @@
-//! Runs a TalosOperation over its machines, one at a time.
+//! Runs a TalosOperation: directly for one machine, and as a rollout for several.
 
-use std::time::Duration;
-
-use ichor_api::operation::{NodeOperation, TalosOperationStatus};
-use ichor_api::{TalosMachine, TalosOperation, names};
+use ichor_api::{TalosOperation, names};
 use ichor_lock::Operation;
 
-use super::{boot_changes, progress, targets};
+use super::member::Member;
+use super::{progress, runner, targets};
 use crate::cluster::error::PassError;
 use crate::cluster::finalizers;
 use crate::engine::Outcome;
 use crate::engine::procedure::drive;
 use crate::engine::steps::Run;
-use crate::procedures::reboot::{self, BootOutcome, Progress};
+use crate::procedures::reboot::Reboot;
 use crate::runtime::context::Context;
-use crate::runtime::timers::Timers;
 
 /// Runs the operation until it ends or has to wait.
 pub async fn run(ctx: &Context, operation: &TalosOperation) -> Result<Outcome, PassError> {
     if operation.phase().is_over() {
         return end(ctx, operation).await;
     }
-    let status = operation.status.as_ref();
     if let Some(rolling) = &operation.spec.reboot
-        && status.is_none_or(|s| s.machines.is_empty())
+        && progress::entries(operation).is_empty()
     {
-        return if operation.is_being_deleted() {
-            end(ctx, operation).await
-        } else {
-            targets::select(ctx, operation, &rolling.target).await
-        };
+        return targets::select(ctx, operation, &rolling.target).await;
     }
-    // The lock belongs to the operation, not to one of its machines.
-    let cluster = &operation.spec.cluster_ref.name;
-    let mut run = Run::open(ctx, lock_operation(operation), cluster).await;
-    let outcome = drive(ctx, &reboot::Reboot(&Serial), &mut run).await?;
-    if outcome == Outcome::Gone {
-        run.release(ctx).await;
-    }
-    Ok(outcome)
-}
-
-struct Serial;
-
-#[async_trait::async_trait]
-impl reboot::Rollout for Serial {
-    fn request(&self, operation: &TalosOperation) -> Option<NodeOperation> {
-        operation.current()
-    }
-
-    fn is_paused(&self, operation: &TalosOperation) -> bool {
-        progress::is_paused(operation)
-    }
-
-    fn before_reboot(
-        &self,
-        ctx: &Context,
-        timer: &mut Timers<()>,
-        operation: &TalosOperation,
-        machine: &TalosMachine,
-        all: &[TalosMachine],
-    ) -> Option<String> {
-        boot_changes::before_reboot(ctx, timer, operation, machine, all)
-    }
-
-    fn after_reboot(&self, machine: &TalosMachine, ended_boot: &str) -> BootOutcome {
-        boot_changes::after_reboot(machine, ended_boot)
-    }
-
-    fn record(&self, status: &mut TalosOperationStatus, of: &TalosOperation, new: Progress<'_>) {
-        progress::record(status, of, new);
-    }
-
-    async fn advance(
-        &self,
-        ctx: &Context,
-        operation: &TalosOperation,
-    ) -> Result<Outcome, PassError> {
-        if operation.phase().is_over() {
-            return end(ctx, operation).await;
+    let (holder, cluster) = (lock_operation(operation), &operation.spec.cluster_ref.name);
+    let outcome = if let Some(node) = &operation.spec.node {
+        let mut run = Run::open(ctx, holder.clone(), cluster).await;
+        let outcome = drive(ctx, &Reboot(&Member, &node.machine_ref.name), &mut run).await?;
+        if outcome == Outcome::Gone {
+            run.release(ctx).await;
         }
-        // The next machine starts with new timers.
-        ctx.forget(operation.metadata.uid.as_deref().unwrap_or_default());
-        Ok(Outcome::After(Duration::ZERO))
+        outcome
+    } else {
+        Box::pin(runner::run(ctx, holder.clone(), cluster)).await?
+    };
+    if outcome.requeue().is_some() {
+        return Ok(outcome);
+    }
+    match ctx
+        .reader
+        .get::<TalosOperation>(&holder.namespace, &holder.name)
+        .await?
+    {
+        Some(ended) if ended.phase().is_over() => end(ctx, &ended).await,
+        _ => Ok(Outcome::Gone),
     }
 }
 

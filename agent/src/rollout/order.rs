@@ -1,8 +1,8 @@
 //! Orders machines so that a change that breaks the first one does not reach a second.
 
-use ichor_api::TalosMachine;
 use ichor_api::conditions::ConfigurationReason as Reason;
 use ichor_api::machine::{ConfigurationEntry, EntryState};
+use ichor_api::{TalosCluster, TalosMachine};
 use ichor_machine_config::{Change, Said, is_of, on_record as entries};
 
 use crate::cluster::error::PassError;
@@ -89,6 +89,17 @@ impl Order for CanaryFirst {
             .iter()
             .filter(|m| m.metadata.uid != machine.metadata.uid);
         !others.any(|other| entries(other).iter().any(has))
+    }
+
+    async fn holds_restart(
+        &self,
+        ctx: &Context,
+        cluster: &TalosCluster,
+        machine: &TalosMachine,
+        all: &[&TalosMachine],
+    ) -> Option<String> {
+        let checked = super::restarts::check(ctx, cluster, machine, all).await;
+        checked.err().map(|refusal| refusal.message)
     }
 
     async fn request_revert(

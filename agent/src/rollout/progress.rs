@@ -2,37 +2,74 @@
 
 use std::time::Duration;
 
-use ichor_api::conditions::{BlockedReason, PROGRESSING};
-use ichor_api::operation::{OperationMachine, OperationPhase, TalosOperationStatus};
-use ichor_api::{ConditionStatus, TalosOperation, names};
+use ichor_api::conditions::{BlockedReason, PROGRESSING, RolloutReason};
+use ichor_api::operation::OperationPhase::{self, Complete, Failed, Paused, Pending, Running};
+use ichor_api::operation::{OperationMachine, TalosOperationStatus};
+use ichor_api::{ConditionStatus, TalosOperation};
+use ichor_rules::deletion::list;
 use ichor_rules::shell::Command;
+use ichor_rules::text::count;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
 use crate::cluster::status::Conditions;
-use crate::procedures::reboot::Progress;
-use crate::runtime::time::deadline;
+use crate::procedures::reboot::{Progress, Refusal, SKIPPED, STAGING};
+use crate::runtime::time::{deadline, elapsed, minutes};
 
 pub fn pending(name: String) -> OperationMachine {
     OperationMachine {
         name,
-        phase: OperationPhase::Pending,
-        message: String::new(),
-        boot_id: None,
-        started_at: None,
-        finished_at: None,
+        ..OperationMachine::default()
     }
 }
 
+pub fn entries(operation: &TalosOperation) -> &[OperationMachine] {
+    operation
+        .status
+        .as_ref()
+        .map_or(&[], |status| &status.machines)
+}
+
+pub fn entry<'o>(operation: &'o TalosOperation, name: &str) -> Option<&'o OperationMachine> {
+    entries(operation).iter().find(|entry| entry.name == name)
+}
+
+/// Whether the machine is in flight, or has not recovered from its call.
+pub fn is_active(entry: &OperationMachine) -> bool {
+    entry.phase == Running || (entry.boot_id.is_some() && !entry.phase.is_over())
+}
+
+/// Whether an unfinished operation still needs its cordon on `machine`.
+pub(crate) fn works_on(operation: &TalosOperation, machine: &str) -> bool {
+    match &operation.spec.node {
+        Some(node) => node.machine_ref.name == machine,
+        None => entry(operation, machine).is_some_and(is_active),
+    }
+}
+
+pub fn names(
+    machines: &[OperationMachine],
+    which: impl Fn(&OperationMachine) -> bool,
+) -> Vec<String> {
+    machines
+        .iter()
+        .filter(|m| which(m))
+        .map(|m| m.name.clone())
+        .collect()
+}
+
 /// Applies one machine's progress to `status`. The entries of other machines are not changed.
-pub fn record(
-    status: &mut TalosOperationStatus,
-    operation: &TalosOperation,
-    progress: Progress<'_>,
-) {
-    let (name, phase, reason) = (progress.machine, progress.phase, progress.reason);
-    let now = Timestamp::now();
+pub fn record(status: &mut TalosOperationStatus, operation: &TalosOperation, new: Progress<'_>) {
+    let (name, reason) = (new.machine, new.reason);
+    let is_rollout = operation.spec.reboot.is_some();
+    // In a rollout, `Running` means that the machine holds a slot.
+    let phase = if is_rollout && reason == STAGING {
+        Pending
+    } else {
+        new.phase
+    };
+    let now = Time(Timestamp::now());
     status.operation = operation.spec.operation().map(str::to_owned);
     let machines = &mut status.machines;
     let at = machines.iter().position(|machine| machine.name == name);
@@ -41,89 +78,237 @@ pub fn record(
         machines.len() - 1
     });
     let machine = &mut machines[at];
+    let has_recovered = machine.phase == Paused && phase == Complete && reason != SKIPPED;
+    let has_failed = phase == Paused || (phase == Failed && machine.boot_id.is_some());
     machine.phase = phase;
-    machine.message = match phase {
-        OperationPhase::Paused => format!("{}. {}", progress.message, resume(operation)),
-        _ => progress.message.to_owned(),
-    };
-    if phase == OperationPhase::Running {
-        machine.started_at.get_or_insert(Time(now));
-    } else if phase.is_over() {
-        machine.finished_at.get_or_insert(Time(now));
+    machine.skipped = reason == SKIPPED;
+    reason.clone_into(&mut machine.reason);
+    let mut sentences = vec![new.message.to_owned()];
+    let pauses = phase == Paused
+        || (is_rollout && (has_failed || has_recovered) && !operation.is_being_deleted());
+    if pauses {
+        sentences.push(format!("To resume: {}", resume(operation, None)));
     }
-    if let Some(boot_id) = progress.ended_boot {
+    if is_rollout && (has_failed || (phase == Pending && counts_as_blocked(reason))) {
+        sentences.push(skip_advice(operation, name));
+    }
+    let message = sentences.join(". ");
+    machine.message = if phase.is_over() {
+        new.message.to_owned()
+    } else {
+        message.clone()
+    };
+    if phase == Running {
+        machine.started_at.get_or_insert(now.clone());
+        status.started_at.get_or_insert(now.clone());
+    }
+    machine.finished_at = phase.is_over().then(|| now.clone());
+    if let Some(boot_id) = new.ended_boot {
         machine.boot_id = Some(boot_id.to_owned());
     }
-    let (phase, message) = overall(operation, machines, at);
-    let reason = if phase.is_over() {
-        phase.as_str()
-    } else {
-        reason
-    };
-    let done = machines
-        .iter()
-        .filter(|m| m.phase == OperationPhase::Complete);
-    status.progress = Some(format!("{}/{}", done.count(), machines.len()));
-    status.started_at = machines.iter().find_map(|m| m.started_at.clone());
-    status.finished_at = phase.is_over().then_some(Time(now));
+    if is_rollout {
+        note_blocked(&mut machine.blocked_since, phase, reason);
+    }
+    let done = machines.iter().filter(|m| m.phase == Complete).count();
+    status.progress = Some(format!("{done}/{}", machines.len()));
+
     let generation = operation.metadata.generation;
-    describe(status, generation, phase, reason, &message);
+    if !is_rollout {
+        status.finished_at = phase.is_over().then_some(now);
+        describe(status, generation, phase, reason, &message);
+    } else if pauses && !machines.iter().all(|m| m.phase.is_over()) {
+        describe(
+            status,
+            generation,
+            Paused,
+            reason,
+            &format!("{name}: {message}"),
+        );
+    } else {
+        summarize(status, operation, None);
+    }
 }
 
-/// The operation's phase and message after a change to `machines[at]`.
-fn overall(
+/// Pauses a requested rollout that could start no machine for `limit`, because consent expires.
+pub fn note_refusal(
+    status: &mut TalosOperationStatus,
     operation: &TalosOperation,
-    machines: &[OperationMachine],
-    at: usize,
-) -> (OperationPhase, String) {
-    use OperationPhase::{Complete, Failed, Paused, Running};
-    let OperationMachine {
-        name,
-        phase,
-        message,
-        boot_id,
-        ..
-    } = &machines[at];
-    if operation.spec.reboot.is_none() {
-        return (*phase, message.clone());
-    }
-    let message = format!("{name}: {message}");
-    let stops = || (Paused, format!("{message}. {}", resume(operation)));
-    let last = machines.iter().all(|machine| machine.phase.is_over());
-    let failed: Vec<&str> = machines
-        .iter()
-        .filter(|machine| machine.phase == Failed)
-        .map(|machine| machine.name.as_str())
-        .collect();
-    match phase {
-        Failed if operation.is_being_deleted() => (Failed, message),
-        // The machine did not reboot as requested, or came back only after the operation had paused.
-        Failed if !last && boot_id.is_some() => stops(),
-        Complete if !last && is_paused(operation) => stops(),
-        Complete | Failed if !last => (Running, message),
-        Complete | Failed if failed.is_empty() => (
-            Complete,
-            "all machines have rebooted and are healthy".to_owned(),
+    refusal: &Refusal,
+    limit: Duration,
+) {
+    use RolloutReason::{Delay, RolloutPaused, WindowClosed, WorkloadsNotReady};
+    let counts = match RolloutReason::parse(refusal.reason) {
+        Some(reason) => !matches!(
+            reason,
+            Delay | RolloutPaused | WindowClosed | WorkloadsNotReady
         ),
-        Complete | Failed => (
+        None => counts_as_blocked(refusal.reason),
+    };
+    if !counts || operation.is_automatic() {
+        return restart_waits(status);
+    }
+    let Some(next) = status.machines.iter_mut().find(|m| m.phase == Pending) else {
+        return;
+    };
+    if elapsed(next.blocked_since.get_or_insert(deadline(Duration::ZERO))) >= limit {
+        let message = format!(
+            "paused after being blocked for {}: {}. To resume: {}",
+            minutes(limit),
+            refusal.message,
+            resume(operation, None)
+        );
+        describe(
+            status,
+            operation.metadata.generation,
+            Paused,
+            refusal.reason,
+            &message,
+        );
+    }
+}
+
+fn restart_waits(status: &mut TalosOperationStatus) {
+    for machine in status.machines.iter_mut().filter(|m| m.phase == Pending) {
+        machine.blocked_since = None;
+    }
+}
+
+/// Describes an unfinished rollout. `next` is why its next machine cannot start.
+pub fn summarize(
+    status: &mut TalosOperationStatus,
+    operation: &TalosOperation,
+    next: Option<&Refusal>,
+) {
+    // The failure stays visible until it is resumed.
+    if status.hold.is_some() {
+        return;
+    }
+    let in_flight = status
+        .machines
+        .iter()
+        .filter(|m| m.phase == Running)
+        .count();
+    if in_flight > 0 {
+        // A dead machine must not pause a rollout that is still making progress.
+        restart_waits(status);
+    }
+    let machines = &status.machines;
+    let current = machines
+        .iter()
+        .filter(|m| !m.phase.is_over() && !m.reason.is_empty())
+        .min_by_key(|m| (m.phase != Running, m.blocked_since.is_none()));
+    let (phase, reason, message) = if super::requests::is_pause_requested(operation) {
+        let message = format!(
+            "the rollout was paused by a user. To resume: {}",
+            resume(operation, None)
+        );
+        (Paused, RolloutReason::RolloutPaused.as_str(), message)
+    } else if let Some(machine) = current {
+        let phase = if in_flight > 0 || machine.reason == STAGING {
+            Running
+        } else {
+            Pending
+        };
+        let others = if in_flight > 1 {
+            format!("{} in progress; ", count(in_flight, "machine"))
+        } else {
+            String::new()
+        };
+        (
+            phase,
+            machine.reason.as_str(),
+            format!("{others}{}: {}", machine.name, machine.message),
+        )
+    } else if let Some(next) = next {
+        (Pending, next.reason, next.message.clone())
+    } else {
+        let phase = if status.started_at.is_some() {
+            Running
+        } else {
+            Pending
+        };
+        (
+            phase,
+            phase.as_str(),
+            "checking the remaining machines".to_owned(),
+        )
+    };
+    let reason = reason.to_owned();
+    let blocked_since = machines
+        .iter()
+        .filter_map(|m| m.blocked_since.clone())
+        .min();
+    describe(
+        status,
+        operation.metadata.generation,
+        phase,
+        &reason,
+        &message,
+    );
+    (status.hold, status.blocked_since) = (None, blocked_since);
+}
+
+/// Ends a rollout. `canceled` describes its cancellation.
+pub fn finish(
+    status: &mut TalosOperationStatus,
+    operation: &TalosOperation,
+    canceled: Option<String>,
+) {
+    let failed = names(&status.machines, |m| m.phase == Failed);
+    let skipped = names(&status.machines, |m| m.skipped);
+    let (phase, message) = if let Some(message) = canceled {
+        (Failed, message)
+    } else if !failed.is_empty() {
+        (
             Failed,
             format!("these machines failed to reboot: {}", failed.join(", ")),
-        ),
-        phase => (*phase, message),
+        )
+    } else if skipped.is_empty() {
+        (
+            Complete,
+            "all machines have rebooted and are healthy".to_owned(),
+        )
+    } else {
+        let rebooted = count(status.machines.len() - skipped.len(), "machine");
+        (
+            Complete,
+            format!("{rebooted} rebooted; skipped: {}", list(&skipped)),
+        )
+    };
+    for machine in &mut status.machines {
+        machine.workloads.clear();
     }
+    status.finished_at = Some(Time(Timestamp::now()));
+    describe(
+        status,
+        operation.metadata.generation,
+        phase,
+        phase.as_str(),
+        &message,
+    );
 }
 
-/// Whether the operation waits for `kubectl ichor resume`.
-pub fn is_paused(operation: &TalosOperation) -> bool {
-    let hold = operation.status.as_ref().and_then(|s| s.hold.as_deref());
-    hold.is_some() && hold != operation.annotation(names::RESUME)
+pub fn skip_advice(operation: &TalosOperation, machine: &str) -> String {
+    format!(
+        "To continue without {machine}: {}",
+        resume(operation, Some(machine))
+    )
 }
 
-fn resume(operation: &TalosOperation) -> String {
-    let command = Command::new("kubectl ichor resume")
-        .arg(operation.name_any())
-        .namespace(operation.namespace().unwrap_or_default());
-    format!("To resume: {command}")
+fn resume(operation: &TalosOperation, skip: Option<&str>) -> Command {
+    let mut command = Command::new("kubectl ichor resume").arg(operation.name_any());
+    if let Some(machine) = skip {
+        command = command.flag("--skip", machine);
+    }
+    command.namespace(operation.namespace().unwrap_or_default())
+}
+
+fn note_blocked(since: &mut Option<Time>, phase: OperationPhase, reason: &str) {
+    if phase != Paused && counts_as_blocked(reason) {
+        since.get_or_insert(deadline(Duration::ZERO));
+    } else {
+        *since = None;
+    }
 }
 
 /// Sets the operation's phase, message and conditions.
@@ -140,10 +325,7 @@ pub(crate) fn describe(
         OperationPhase::Paused => Some(now.to_string()),
         _ => None,
     };
-    let since = status.blocked_since.take();
-    if phase != OperationPhase::Paused && counts_as_blocked(reason) {
-        status.blocked_since = since.or(Some(deadline(Duration::ZERO)));
-    }
+    note_blocked(&mut status.blocked_since, phase, reason);
     status.phase = Some(phase);
     message.clone_into(&mut status.message);
     let all = &mut status.conditions;

@@ -32,6 +32,11 @@ pub trait ObjectState: Send + 'static {
     fn new(settings: &Settings) -> Self;
 }
 
+/// The key for the state of one part of an object, such as one machine of an operation.
+pub fn part_key(uid: &str, part: &str) -> String {
+    format!("{uid}/{part}")
+}
+
 type AnyState = Arc<dyn std::any::Any + Send + Sync>;
 
 /// Shared by the controllers; cheap to clone.
@@ -193,10 +198,11 @@ impl Context {
         deaths.note(uid, node_down, silent, self.clock.now())
     }
 
-    /// Drops all state of the object with `uid`.
+    /// Drops all state of the object with `uid`, including that of its parts.
     pub fn forget(&self, uid: &str) {
         locked(&self.deaths).forget(uid);
-        locked(&self.states).remove(uid);
+        let parts = part_key(uid, "");
+        locked(&self.states).retain(|key, _| key != uid && !key.starts_with(&parts));
     }
 
     /// How long this process has watched the teardown of the cluster with `uid`.
@@ -210,6 +216,15 @@ impl Context {
     /// The machines of every cluster as last watched.
     pub fn watched(&self) -> Vec<Arc<TalosMachine>> {
         self.machines.get().map(Store::state).unwrap_or_default()
+    }
+
+    /// The machines of one cluster as last watched.
+    pub fn watched_of(&self, namespace: &str, cluster: &str) -> Vec<Arc<TalosMachine>> {
+        let mut machines = self.watched();
+        machines.retain(|m| {
+            m.metadata.namespace.as_deref() == Some(namespace) && m.spec.cluster_ref.name == cluster
+        });
+        machines
     }
 
     /// The patches of every cluster as last watched.

@@ -207,6 +207,7 @@ pub(super) fn assess(
             settled,
             intent: None,
             blocked,
+            gate: None,
             refused,
             lock_held: false,
             health,

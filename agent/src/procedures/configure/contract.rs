@@ -1,7 +1,7 @@
 //! What a configuration change needs from the rollout that runs it. `all` are the cluster's machines.
 
-use ichor_api::TalosMachine;
 use ichor_api::machine::ConfigurationEntry;
+use ichor_api::{TalosCluster, TalosMachine};
 use ichor_machine_config::{Change, Said};
 
 use crate::cluster::error::PassError;
@@ -25,6 +25,15 @@ pub trait Order: Sync {
         entry: &ConfigurationEntry,
         all: &[&TalosMachine],
     ) -> bool;
+
+    /// Why the healthy `machine` may not receive a change that restarts something now.
+    async fn holds_restart(
+        &self,
+        ctx: &Context,
+        cluster: &TalosCluster,
+        machine: &TalosMachine,
+        all: &[&TalosMachine],
+    ) -> Option<String>;
 
     /// Requests the reboot that activates the staged revert of the failed boot `boot_id`.
     async fn request_revert(

@@ -7,7 +7,7 @@ use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_machine_config::{Effect, Plan, Trial, title};
 use ichor_rules::deletion::list;
 
-use super::health::Unhealthy;
+use super::health::{Unhealthy, is_disruptive};
 use super::planning::PlanError;
 use crate::cluster::facts::IntentFacts;
 use crate::runtime::time::minutes;
@@ -33,6 +33,8 @@ pub(super) struct Snapshot {
     pub intent: Option<(IntentFacts, bool)>,
     /// Why it is given nothing now.
     pub blocked: Option<String>,
+    /// Why the rollout holds a change that restarts something.
+    pub gate: Option<String>,
     /// What Talos said of this very configuration a while ago.
     pub refused: Option<String>,
     pub lock_held: bool,
@@ -43,6 +45,18 @@ pub(super) struct Snapshot {
     pub patience: Duration,
     /// For how long it is still watched: the first machine that has an entry, and each that tries one.
     pub watched: Duration,
+}
+
+impl Snapshot {
+    /// Whether the plan disrupts a healthy machine. Repairs and changes in progress are never gated.
+    pub fn begins_restart(&self) -> bool {
+        let restarts =
+            |plan: &Plan| plan.effect != Effect::AtBoot && plan.entries.iter().any(is_disruptive);
+        self.health.is_ok()
+            && !self.is_reverting
+            && self.plan.as_ref().is_ok_and(restarts)
+            && !self.recorded.iter().any(is_disruptive)
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -210,6 +224,14 @@ pub(super) fn next(s: &Snapshot) -> Step {
             Step::Blocked(Reason::Refused, message)
         } else if let Some(why) = &s.blocked {
             Step::Blocked(Reason::Waiting, why.clone())
+        } else if let Some(why) = &s.gate {
+            // The wait may last days, and other machines queue behind an unconfirmed entry.
+            let entries = confirmed(&s.recorded, plan);
+            if entries != s.recorded && s.watched.is_zero() {
+                Step::Record(entries)
+            } else {
+                Step::Blocked(Reason::Waiting, why.clone())
+            }
         } else if s.lock_held {
             Step::Send
         } else {
@@ -223,6 +245,19 @@ pub(super) fn next(s: &Snapshot) -> Step {
     } else {
         Step::Done
     }
+}
+
+/// The record with the earlier changes that `plan` found in effect, and without its new ones.
+fn confirmed(recorded: &[ConfigurationEntry], plan: &Plan) -> Vec<ConfigurationEntry> {
+    let entries =
+        recorded
+            .iter()
+            .filter_map(|own| match plan.entries.iter().find(|new| new.is_of(own)) {
+                Some(new) if own.is_open() && !new.is_open() => Some(new),
+                None if own.is_open() => None,
+                _ => Some(own),
+            });
+    entries.cloned().collect()
 }
 
 #[cfg(test)]
@@ -263,6 +298,7 @@ mod tests {
             settled: true,
             intent: None,
             blocked: None,
+            gate: None,
             refused: None,
             lock_held: true,
             health: Ok(()),
@@ -285,6 +321,34 @@ mod tests {
             }),
             ..lacks()
         }
+    }
+
+    #[test]
+    fn a_gate_holds_a_trial_but_neither_live_changes_nor_repairs() {
+        assert!(!lacks().begins_restart());
+        let trial = ConfigurationEntry {
+            key: "b".to_owned(),
+            ..entry(EntryState::Tried)
+        };
+        let applied = vec![entry(EntryState::Applied)];
+        let mut gated = Snapshot {
+            plan: Ok(Plan {
+                entries: vec![entry(EntryState::Applied), trial],
+                effect: Effect::Tried,
+                ..lacks().plan.unwrap()
+            }),
+            gate: Some("closed".to_owned()),
+            ..has()
+        };
+        assert!(gated.begins_restart());
+        assert_eq!(next(&gated), Step::Record(applied.clone()));
+        gated.recorded = applied;
+        assert_eq!(
+            next(&gated),
+            Step::Blocked(Reason::Waiting, "closed".to_owned())
+        );
+        gated.health = Err(Unhealthy::Machine(String::new()));
+        assert!(!gated.begins_restart());
     }
 
     #[test]

@@ -199,3 +199,9 @@ pub(super) fn restarts_one(own: &ConfigurationEntry) -> bool {
     let is_of = |part| own.map.starts_with(part);
     own.is_open() && (is_of("cluster.") || is_of("machine.kubelet."))
 }
+
+/// Whether the entry is on trial or is restarting a service. A staged entry is neither.
+pub fn is_disruptive(own: &ConfigurationEntry) -> bool {
+    let restarts = restarts_one(own) || (own.is_open() && own.map == "ExtensionServiceConfig");
+    own.state == EntryState::Tried || (own.boot_id.is_none() && restarts)
+}

@@ -20,6 +20,7 @@ use ichor_api::TalosMachine;
 
 pub use self::contract::Order;
 use self::execute::{Configure, keeps_lock};
+pub use self::health::is_disruptive;
 pub use self::overwrite::overwritten;
 pub use self::record::{is_in_progress, is_resumed, lacks, outstanding};
 pub use self::report::{command, refusal, report, reported_reason, reverted, titles, waits_for};

@@ -65,7 +65,10 @@ pub(super) async fn observe(
         settles_in.is_zero() || is_reverting || (changes.is_empty() && machine.waits_for_boot());
     // A change is recorded as pending before it is staged, so no other machine needs this list.
     let reboots = if machine.waits_for_boot() {
-        Reboots::of(&operations(ctx, &key.namespace, &key.cluster).await?)
+        Reboots::of(
+            &operations(ctx, &key.namespace, &key.cluster).await?,
+            cluster.rollout().allow_downtime,
+        )
     } else {
         Reboots::default()
     };
@@ -150,6 +153,9 @@ pub(super) async fn observe(
     let (machine, snapshot) = (&observed.machine, &mut observed.snapshot);
     if is_starting && !are_current(ctx, machine, &patches).await? {
         snapshot.blocked = Some(STALE_PATCHES.to_owned());
+    }
+    if is_starting && snapshot.begins_restart() {
+        snapshot.gate = order.holds_restart(ctx, &cluster, machine, &others).await;
     }
     let own = run.operation.to_string();
     let ours = machine.intent().is_some_and(|i| i.operation == own);

@@ -1,43 +1,104 @@
 //! What a reboot needs from the rollout that runs it.
 
-use ichor_api::operation::{NodeOperation, OperationPhase, TalosOperationStatus};
-use ichor_api::{TalosMachine, TalosOperation};
+use ichor_api::operation::{NodeOperation, OperationPhase};
+use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::cluster::error::PassError;
-use crate::engine::Outcome;
 use crate::runtime::context::Context;
 use crate::runtime::timers::Timers;
 
+// The reasons of a machine's progress that the rollout acts on.
+pub const STAGING: &str = "Staging";
+pub const DRAIN: &str = "Drain";
+pub const COMING_BACK: &str = "ComingBack";
+pub const SKIPPED: &str = "Skipped";
+
+/// The objects of one pass.
+#[derive(Clone, Copy)]
+pub struct Subject<'a> {
+    pub operation: &'a TalosOperation,
+    pub name: &'a str,
+    pub machine: Option<&'a TalosMachine>,
+    pub cluster: Option<&'a TalosCluster>,
+}
+
 #[async_trait::async_trait]
 pub trait Rollout: Sync {
-    /// The machine to act on and the action, unless none is left.
-    fn request(&self, operation: &TalosOperation) -> Option<NodeOperation>;
-
-    fn is_paused(&self, operation: &TalosOperation) -> bool;
+    /// What to do with the machine, unless it has finished.
+    fn orders(&self, subject: Subject<'_>) -> Option<Orders>;
 
     /// What the reboot waits for without the lock, if anything. `timer` measures that wait.
     fn before_reboot(
         &self,
         ctx: &Context,
         timer: &mut Timers<()>,
-        operation: &TalosOperation,
-        machine: &TalosMachine,
+        subject: Subject<'_>,
         all: &[TalosMachine],
     ) -> Option<String>;
 
     fn after_reboot(&self, machine: &TalosMachine, ended_boot: &str) -> BootOutcome;
 
-    fn record(&self, status: &mut TalosOperationStatus, of: &TalosOperation, new: Progress<'_>);
-
-    /// Called once the machine has finished and the lock is released.
-    async fn advance(
+    /// Records the machine as in flight if it may start. Called under the lock, before the cordon.
+    async fn start(
         &self,
         ctx: &Context,
-        operation: &TalosOperation,
-    ) -> Result<Outcome, PassError>;
+        subject: Subject<'_>,
+    ) -> Result<Result<(), Refusal>, PassError>;
+
+    /// Why a machine that has started must be uncordoned and wait again, if it must.
+    async fn gives_way(
+        &self,
+        ctx: &Context,
+        subject: Subject<'_>,
+        at: Checkpoint,
+    ) -> Option<String>;
+
+    /// Stores the machine's progress. Fails with a conflict if its orders may have changed.
+    async fn record(
+        &self,
+        ctx: &Context,
+        subject: Subject<'_>,
+        new: Progress<'_>,
+    ) -> kube::Result<TalosOperation>;
+}
+
+/// What the operation asks of one machine.
+pub struct Orders {
+    pub request: NodeOperation,
+    /// Whether the machine is in flight. `None` for an operation on a single machine.
+    pub in_flight: Option<bool>,
+    pub pause: Option<Pause>,
+    /// Why the operation continues without the machine.
+    pub skip: Option<String>,
+    /// Why a drained machine has to wait before it sends its call.
+    pub call_waits: Option<String>,
+    pub blocked_since: Option<Time>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pause {
+    /// By a user. A machine that is already unavailable still reboots.
+    Requested,
+    AfterFailure,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Checkpoint {
+    Drain,
+    BlockedDrain,
+    Call,
+}
+
+/// Why a machine may not start.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Refusal {
+    pub reason: &'static str,
+    pub message: String,
 }
 
 /// The state of one machine within an operation.
+#[derive(Clone, Copy)]
 pub struct Progress<'a> {
     pub machine: &'a str,
     pub phase: OperationPhase,

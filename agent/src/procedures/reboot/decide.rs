@@ -1,5 +1,7 @@
 //! Decides the next step of a reboot or shutdown. No I/O.
 
+#![allow(missing_docs, reason = "public only for the model checker")]
+
 use std::time::Duration;
 
 use ichor_api::conditions::BlockedReason;
@@ -46,6 +48,12 @@ pub struct Snapshot {
     pub cancelled: bool,
     /// Whether it waits for a person.
     pub paused: bool,
+    /// Whether the machine may be cordoned: a rollout first records it as in flight.
+    pub started: bool,
+    /// Why the rollout continues without the machine.
+    pub skip: Option<String>,
+    /// Why the rollout takes the machine's slot back.
+    pub gives_way: Option<String>,
     pub lock_held: bool,
     pub seen: Seen,
     /// Whether the Node is Ready; `None` where that cannot be told.
@@ -106,6 +114,12 @@ pub enum Step {
         message: String,
     },
     AcquireLock,
+    /// Take a slot in the rollout.
+    Start,
+    /// Finish without rebooting the machine, or without waiting for it.
+    Skip {
+        message: String,
+    },
     Drain,
     /// Have the machine give up etcd's leadership.
     Forfeit,
@@ -162,6 +176,9 @@ pub fn next(s: &Snapshot) -> Step {
             "the operation was canceled before its request was sent",
         );
     }
+    if let Some(message) = s.skip.clone() {
+        return Step::Skip { message };
+    }
     if let Some(why) = &s.impossible {
         return end(OperationPhase::Failed, why);
     }
@@ -190,6 +207,7 @@ pub fn next(s: &Snapshot) -> Step {
             ),
         },
         Step::Drain | Step::Forfeit | Step::Send if !s.lock_held => Step::AcquireLock,
+        Step::Drain | Step::Forfeit | Step::Send if !s.started => Step::Start,
         step => step,
     }
 }
@@ -262,6 +280,9 @@ fn begin(s: &Snapshot) -> Step {
             }
         }
         DrainFact::Open => {}
+    }
+    if let Some(why) = &s.gives_way {
+        return blocked(BlockedReason::Yielded, why);
     }
     if !s.drained {
         Step::Drain
@@ -365,6 +386,9 @@ fn back(s: &Snapshot, left: &str) -> Step {
         }
         Seen::Other(why) | Seen::Silent(why) | Seen::Refuses(why) => why.clone(),
     };
+    if let Some(message) = s.skip.clone() {
+        return Step::Skip { message };
+    }
     if s.cancelled || s.impossible.is_some() {
         let why = s
             .impossible

@@ -5,6 +5,7 @@ use std::time::Duration;
 use ichor_api::operation::OperationPhase::Running;
 use ichor_rules::text::count;
 
+use super::contract::DRAIN;
 use super::observe::Observed;
 use super::report::report;
 use super::state::State;
@@ -31,7 +32,7 @@ impl DrainReport for Observed {
             let (evicted, total) = (pass.status.evicted, count(pass.status.total, "pod"));
             format!("draining Node {node}: {evicted} of {total} evicted")
         });
-        self.operation = report(ctx, self, Running, "Drain", &message, None).await?;
+        self.operation = report(ctx, self, Running, DRAIN, &message, None).await?;
         Ok(())
     }
 }
@@ -72,7 +73,7 @@ pub(super) async fn drain(
         Drained::AgentAlone(pass, message) => {
             let moves = is_rescheduled(ctx, step.state.standby_awaited).await?;
             // After a shutdown, an agent that cannot move would stay down, with its webhook.
-            if moves || !observed.snapshot.shutdown || observed.request.is_override() {
+            if moves || !observed.snapshot.shutdown || observed.orders.request.is_override() {
                 let detached = step.await_volumes(ctx, &pass, observed).await?;
                 if detached && !moves {
                     return skip_drain(run, observed).await;

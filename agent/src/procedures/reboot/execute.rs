@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use ichor_api::conditions::BlockedReason;
-use ichor_api::operation::OperationPhase::{self, Paused, Pending, Running};
+use ichor_api::conditions::{BlockedReason, RolloutReason};
+use ichor_api::operation::OperationPhase::{self, Complete, Paused, Pending, Running};
 
 use super::assess::node_ready;
-use super::contract::Rollout;
+use super::contract::{COMING_BACK, DRAIN, Rollout, SKIPPED, STAGING};
 use super::decide::{Seen, Step, next};
 use super::downtime;
 use super::drain::{drain, undo_cordon};
@@ -25,15 +25,16 @@ use crate::engine::steps::{Run, WhileWaiting, forfeit, next_probe};
 use crate::runtime::context::Context;
 use crate::runtime::failpoint;
 
-pub struct Reboot(pub &'static dyn Rollout);
+/// Reboots or shuts down the named machine.
+pub struct Reboot<'a>(pub &'static dyn Rollout, pub &'a str);
 
-impl Procedure for Reboot {
+impl Procedure for Reboot<'_> {
     type State = State;
     type Observed = Observed;
     type Step = Step;
 
     async fn observe(&self, ctx: &Context, run: &mut Run<State>) -> Result<Observed, PassError> {
-        Box::pin(observe(ctx, self.0, run)).await
+        Box::pin(observe(ctx, self.0, self.1, run)).await
     }
 
     fn decide(observed: &Observed) -> Step {
@@ -76,10 +77,9 @@ async fn execute(
     observed: &mut Observed,
     step: Step,
 ) -> Result<Outcome, PassError> {
-    if observed.operation.phase().is_over() {
-        return observed.rollout.advance(ctx, &observed.operation).await;
-    }
     let retry = ctx.settings.retry;
+    let soon = Outcome::After(retry.min(Duration::from_secs(2)));
+    let in_flight = observed.orders.in_flight == Some(true);
     match step {
         Step::Blocked { reason, message } => {
             block(ctx, run, observed, Pending, reason.as_str(), &message).await
@@ -87,10 +87,60 @@ async fn execute(
         Step::Pause { reason, message } => {
             block(ctx, run, observed, Paused, reason.as_str(), &message).await
         }
-        Step::Paused => Ok(Outcome::After(retry)),
+        Step::Paused if in_flight => {
+            let (phase, message) = match observed.snapshot.left_boot {
+                Some(_) => (Running, "request sent; waiting for the machine"),
+                None => (
+                    Pending,
+                    "the rollout was paused before the request was sent",
+                ),
+            };
+            block(
+                ctx,
+                run,
+                observed,
+                phase,
+                RolloutReason::RolloutPaused.as_str(),
+                message,
+            )
+            .await
+        }
+        Step::Paused => {
+            run.release(ctx).await;
+            Ok(Outcome::After(retry))
+        }
+        Step::Start => {
+            let Err(refusal) = observed.rollout.start(ctx, observed.subject()).await? else {
+                run.state.drained = false;
+                run.state.drain.restart();
+                return Ok(Outcome::Again);
+            };
+            block(
+                ctx,
+                run,
+                observed,
+                Pending,
+                refusal.reason,
+                &refusal.message,
+            )
+            .await?;
+            Ok(soon)
+        }
+        Step::Skip { message } => {
+            block(ctx, run, observed, Complete, SKIPPED, &message).await?;
+            events::rollout_warning(
+                ctx,
+                &observed.operation,
+                &observed.snapshot.machine,
+                SKIPPED,
+                &message,
+            )
+            .await;
+            Ok(Outcome::Done)
+        }
         Step::AwaitStaging { message } => {
-            block(ctx, run, observed, Running, "Staging", &message).await?;
-            Ok(Outcome::After(retry.min(Duration::from_secs(2))))
+            block(ctx, run, observed, Running, STAGING, &message).await?;
+            Ok(soon)
         }
         Step::AcquireLock => {
             let Err(refused) = run.acquire(ctx, false).await else {
@@ -98,7 +148,12 @@ async fn execute(
                 return Ok(Outcome::Again);
             };
             let reason = refused.reason.as_str();
-            block(ctx, run, observed, Pending, reason, &refused.message).await?;
+            if in_flight && refused.reason == BlockedReason::ClusterLockHeld {
+                // The holder may be another agent that is about to reboot this machine, so it keeps its slot.
+                report(ctx, observed, Running, reason, &refused.message, None).await?;
+            } else {
+                block(ctx, run, observed, Pending, reason, &refused.message).await?;
+            }
             Ok(Outcome::After(refused.again))
         }
         Step::Drain => Box::pin(drain(ctx, run, observed)).await,
@@ -110,9 +165,13 @@ async fn execute(
             Ok(Outcome::Again)
         }
         Step::Send => {
+            if let Some(message) = &observed.orders.call_waits {
+                report(ctx, observed, Running, DRAIN, message, None).await?;
+                return Ok(soon);
+            }
             downtime::announce(ctx, observed).await?;
             // Before the call, which may stop the API server.
-            if observed.request.is_override() {
+            if observed.orders.request.is_override() && !observed.operation.is_automatic() {
                 events::override_used(ctx, &observed.operation, &observed.snapshot.machine).await;
             }
             match send(ctx, run, &EndBoot, observed).await? {
@@ -125,9 +184,10 @@ async fn execute(
                 Err(Unsent::Refused(BlockedReason::ClusterLockHeld, _)) => {
                     Ok(Outcome::After(retry))
                 }
-                Err(Unsent::Refused(reason @ BlockedReason::Restored, why)) => {
-                    block(ctx, run, observed, Pending, reason.as_str(), &why).await
-                }
+                Err(Unsent::Refused(
+                    reason @ (BlockedReason::Restored | BlockedReason::Yielded),
+                    why,
+                )) => block(ctx, run, observed, Pending, reason.as_str(), &why).await,
                 Err(Unsent::Refused(reason, why)) => {
                     block(ctx, run, observed, Paused, reason.as_str(), &why).await
                 }
@@ -144,7 +204,7 @@ async fn execute(
             run.settle(ctx, machine, |_| {}).await
         }
         Step::Wait { message } => {
-            let status = report(ctx, observed, Running, "ComingBack", &message, None);
+            let status = report(ctx, observed, Running, COMING_BACK, &message, None);
             run.wait(ctx, status, WhileWaiting::Keep { completes: true })
                 .await?;
             let intent = observed.snapshot.intent.as_ref();
@@ -164,13 +224,13 @@ async fn execute(
             failpoint::hit("reboot-after-uncordon");
             // A finished operation is not run again, so release first.
             run.release(ctx).await;
-            let ended = report(ctx, observed, phase, phase.as_str(), &message, None).await?;
+            report(ctx, observed, phase, phase.as_str(), &message, None).await?;
             if let Some(machine) = &observed.machine {
                 events::operation_ended(ctx, machine, &observed.operation, phase, &message).await;
                 // The machine's status still reports it as down.
                 ctx.wake(machine);
             }
-            observed.rollout.advance(ctx, &ended).await
+            Ok(Outcome::Done)
         }
     }
 }
@@ -202,9 +262,16 @@ async fn block(
     reason: &str,
     message: &str,
 ) -> Result<Outcome, PassError> {
+    let is_unsent = observed.snapshot.left_boot.is_none() && observed.snapshot.intent.is_none();
+    if is_unsent && observed.orders.in_flight == Some(true) {
+        // The report frees the machine's slot. A failure here must not keep the lock, and is retried below.
+        run.state.drained = false;
+        let _ = undo_cordon(observed).await;
+    }
     let status = report(ctx, observed, phase, reason, message, None);
     let outcome = run.block(ctx, status).await?;
-    if observed.snapshot.left_boot.is_none() && observed.snapshot.intent.is_none() {
+    run.state.was_paused |= phase == Paused;
+    if is_unsent {
         run.state.drain.started = None;
         undo_cordon(observed).await?;
     }

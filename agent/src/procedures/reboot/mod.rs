@@ -2,7 +2,7 @@
 
 mod assess;
 mod contract;
-mod decide;
+pub mod decide;
 mod downtime;
 mod drain;
 mod execute;
@@ -14,5 +14,9 @@ mod state;
 #[cfg(test)]
 mod tests;
 
-pub use contract::{BootOutcome, Progress, Rollout};
+pub use contract::{
+    BootOutcome, COMING_BACK, Checkpoint, DRAIN, Orders, Pause, Progress, Refusal, Rollout,
+    SKIPPED, STAGING, Subject,
+};
 pub use execute::Reboot;
+pub use state::State;

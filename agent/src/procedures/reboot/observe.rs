@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ichor_api::machine::{EntryState, MachineIdentity};
-use ichor_api::operation::{NodeAction, NodeOperation, OperationMachine};
+use ichor_api::operation::NodeAction;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_machine_config::boot::is_reverting;
 use ichor_rules::Check;
@@ -15,18 +15,18 @@ use ichor_talos::config::TalosConfig;
 use kube::Client;
 
 use super::assess::{away_checks, check_member, identify, impossible, node_ready};
-use super::contract::{BootOutcome, Rollout};
+use super::contract::{BootOutcome, Checkpoint, Orders, Pause, Rollout, Subject};
 use super::decide::{Limits, Seen, Snapshot};
 use super::expiry::has_expired;
 use super::state::{State, Timer};
 use crate::cluster::activity::waits_for_lock;
 use crate::cluster::error::PassError;
 use crate::cluster::etcd::{self, Observation, ever_listed};
-use crate::cluster::facts::NodeFact;
-use crate::cluster::last_worker;
+use crate::cluster::facts::{DrainFact, NodeFact};
 use crate::cluster::owner::{self, Owner, duplicate_cluster};
 use crate::cluster::peers::leaving;
 use crate::cluster::probe::{complete, look, node_name, read_node};
+use crate::cluster::{last_worker, machines};
 use crate::engine::steps::Run;
 use crate::runtime::context::Context;
 use crate::runtime::time::elapsed;
@@ -35,7 +35,7 @@ use crate::runtime::time::elapsed;
 pub struct Observed {
     pub snapshot: Snapshot,
     pub rollout: &'static dyn Rollout,
-    pub request: NodeOperation,
+    pub orders: Orders,
     pub operation: TalosOperation,
     pub machine: Option<TalosMachine>,
     pub cluster: Option<TalosCluster>,
@@ -49,9 +49,21 @@ pub struct Observed {
     pub is_sole_voter: bool,
 }
 
+impl Observed {
+    pub fn subject(&self) -> Subject<'_> {
+        Subject {
+            operation: &self.operation,
+            name: &self.snapshot.machine,
+            machine: self.machine.as_ref(),
+            cluster: self.cluster.as_ref(),
+        }
+    }
+}
+
 pub(super) async fn observe(
     ctx: &Context,
     rollout: &'static dyn Rollout,
+    name: &str,
     run: &mut Run<State>,
 ) -> Result<Observed, PassError> {
     let (namespace, cluster_name) = (run.operation.namespace.as_str(), &run.cluster);
@@ -59,14 +71,16 @@ pub(super) async fn observe(
     let operation = operation
         .filter(|found| found.metadata.uid.as_ref() == Some(&run.operation.uid))
         .ok_or(PassError::Gone)?;
-    let request = rollout.request(&operation).ok_or(PassError::Gone)?;
-    let machines = ctx.reader.machines_of(namespace, cluster_name).await?;
-    let is_it = |m: &&TalosMachine| m.metadata.name.as_ref() == Some(&request.machine_ref.name);
-    let machine = machines.iter().find(is_it).cloned();
-    let status = operation.status.clone().unwrap_or_default();
-    let own = |m: &&OperationMachine| m.name == request.machine_ref.name;
-    let left_boot = status.machines.iter().find(own);
-    let left_boot = left_boot.and_then(|m| m.boot_id.clone());
+    let machines = machines::for_reboot(ctx, namespace, cluster_name, name).await?;
+    let machine = machines
+        .iter()
+        .find(|m| m.metadata.name.as_deref() == Some(name))
+        .cloned();
+    let entry = operation
+        .status
+        .as_ref()
+        .and_then(|s| s.machines.iter().find(|m| m.name == name));
+    let left_boot = entry.and_then(|m| m.boot_id.clone());
 
     // The final check before a call also appears to have no lock.
     let asks = left_boot.is_none() && (!run.lock.is_held() || run.state.contested);
@@ -91,21 +105,30 @@ pub(super) async fn observe(
     run.state.contested = owner.is_some();
     let taken = |owner: Owner| format!("TalosMachine {} manages the same machine", owner.name);
 
-    let paused = rollout.is_paused(&operation);
+    let subject = Subject {
+        operation: &operation,
+        name,
+        machine: machine.as_ref(),
+        cluster: cluster.as_ref(),
+    };
+    let orders = rollout.orders(subject).ok_or(PassError::Gone)?;
+    let (request, paused) = (&orders.request, orders.pause.is_some());
     let now = ctx.clock.now();
-    if !paused && status.hold.is_some() && run.state.continued != status.hold {
+    if std::mem::replace(&mut run.state.was_paused, paused) && !paused {
         // A resume restarts every wait.
-        run.state.continued.clone_from(&status.hold);
         run.state.timers.note(&Timer::Away, false, now);
         run.state.drain.restart();
     }
     let snapshot = Snapshot {
         machine: request.machine_ref.name.clone(),
         shutdown: request.action == NodeAction::Shutdown,
-        impossible: impossible(&request, machine.as_ref(), cluster.as_ref())
+        impossible: impossible(request, machine.as_ref(), cluster.as_ref())
             .or_else(|| owner.map(taken)),
         cancelled: operation.is_being_deleted(),
         paused,
+        started: orders.in_flight != Some(false),
+        skip: orders.skip.clone(),
+        gives_way: None,
         lock_held: run.lock.is_held(),
         seen: Seen::Silent("the machine was not probed".into()),
         node_ready: None,
@@ -119,7 +142,7 @@ pub(super) async fn observe(
         drain: run.state.drain.fact.clone(),
         removal_waits: None,
         forfeit_tried: run.state.forfeit_tried,
-        waited: status
+        waited: orders
             .blocked_since
             .as_ref()
             .map(elapsed)
@@ -135,7 +158,7 @@ pub(super) async fn observe(
     let mut observed = Observed {
         snapshot,
         rollout,
-        request,
+        orders,
         operation,
         machine,
         cluster,
@@ -146,6 +169,17 @@ pub(super) async fn observe(
         is_sole_voter: false,
     };
     Box::pin(probe(ctx, run, &mut observed, &machines, now)).await?;
+    if run.state.drain.started.is_some()
+        && !run.state.drained
+        && observed.snapshot.left_boot.is_none()
+    {
+        let at = if run.state.drain.fact == DrainFact::Open {
+            Checkpoint::Drain
+        } else {
+            Checkpoint::BlockedDrain
+        };
+        observed.snapshot.gives_way = rollout.gives_way(ctx, observed.subject(), at).await;
+    }
     Ok(observed)
 }
 
@@ -160,12 +194,17 @@ async fn probe(
     let (Some(found), Some(of)) = (&observed.machine, &observed.cluster) else {
         return Ok(());
     };
-    let (rollout, operation, request) = (observed.rollout, &observed.operation, &observed.request);
+    let (rollout, operation, request) = (
+        observed.rollout,
+        &observed.operation,
+        &observed.orders.request,
+    );
     let snapshot = &mut observed.snapshot;
     let config = ctx.credentials.talos(of).await;
     let kubernetes = ctx.credentials.kubernetes(of).await;
     let uid = of.metadata.uid.clone().unwrap_or_default();
-    let is_starting = snapshot.left_boot.is_none() && !snapshot.paused;
+    let is_starting =
+        snapshot.left_boot.is_none() && observed.orders.pause != Some(Pause::AfterFailure);
     let ((target, talos), mut observation, leaving) = tokio::join!(
         look(ctx, found, config.as_deref(), false),
         async {
@@ -190,6 +229,10 @@ async fn probe(
     let target = complete(target, observation.as_ref());
     let node = read_node(&kubernetes, found, &target).await;
     snapshot.node_ready = node_ready(&node, &target);
+    if is_starting && snapshot.node_ready == Some(false) {
+        // A repair ignores a requested pause.
+        snapshot.paused = false;
+    }
     // The reboot that reverts a failed boot is a repair. A sole control plane has no etcd or API then.
     let is_repair = !snapshot.shutdown && is_reverting(found);
     let repairs_sole_voter =
@@ -256,7 +299,13 @@ async fn probe(
             && snapshot.checks.iter().all(Check::passes)
         {
             let timer = &mut run.state.staging;
-            snapshot.staging = rollout.before_reboot(ctx, timer, operation, found, machines);
+            let subject = Subject {
+                operation,
+                name: &request.machine_ref.name,
+                machine: Some(found),
+                cluster: Some(of),
+            };
+            snapshot.staging = rollout.before_reboot(ctx, timer, subject, machines);
         }
         let status = found.status.iter();
         let mut given = status.flat_map(|status| &status.configuration);

@@ -5,7 +5,6 @@ use ichor_api::operation::OperationPhase;
 
 use super::contract::Progress;
 use super::observe::Observed;
-use crate::cluster::status::write;
 use crate::runtime::context::Context;
 
 pub(super) async fn report(
@@ -23,9 +22,8 @@ pub(super) async fn report(
         message,
         ended_boot,
     };
-    let (rollout, operation) = (observed.rollout, &observed.operation);
-    write(&ctx.client, operation, |status| {
-        rollout.record(status, operation, progress);
-    })
-    .await
+    observed
+        .rollout
+        .record(ctx, observed.subject(), progress)
+        .await
 }

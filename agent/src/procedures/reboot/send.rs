@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use ichor_api::TalosMachine;
-use ichor_api::conditions::IntentStep;
+use ichor_api::conditions::{BlockedReason, IntentStep};
 use ichor_api::machine::{Intent, TalosMachineStatus};
+use ichor_api::operation::{NodeAction, NodeOperation, RebootMode};
 use ichor_lock::Permit;
 use ichor_talos::{CallError, TalosClient};
 
+use super::contract::Checkpoint;
 use super::decide::{Seen, Step, next};
 use super::observe::{Observed, observe};
 use super::state::State;
@@ -20,8 +22,7 @@ pub(super) struct EndBoot;
 impl Request for EndBoot {
     type State = State;
     type Observed = Observed;
-    /// The connection, and whether to shut down.
-    type Ready = (TalosClient, bool);
+    type Ready = (TalosClient, NodeOperation);
     type Response = ();
 
     fn step(&self, before: &Observed) -> IntentStep {
@@ -51,7 +52,17 @@ impl Request for EndBoot {
         run: &mut Run<State>,
         before: &Observed,
     ) -> Rechecked<Observed, Self::Ready> {
-        let mut now = Box::pin(observe(ctx, before.rollout, run)).await?;
+        let mut now = Box::pin(observe(ctx, before.rollout, &before.snapshot.machine, run)).await?;
+        if let Some(why) = now.orders.call_waits.clone() {
+            return Ok((now, Err(Unsent::Changed(why))));
+        }
+        let displaced = now
+            .rollout
+            .gives_way(ctx, now.subject(), Checkpoint::Call)
+            .await;
+        if let Some(why) = displaced {
+            return Ok((now, Err(Unsent::Refused(BlockedReason::Yielded, why))));
+        }
         now.snapshot.intent = None;
         now.snapshot.lock_held = true;
         let ready = match (
@@ -63,7 +74,7 @@ impl Request for EndBoot {
                 if before.boot_id == answer.boot_id =>
             {
                 let client = now.talos.take();
-                let ready = client.map(|client| (client, now.snapshot.shutdown));
+                let ready = client.map(|client| (client, now.orders.request.clone()));
                 ready.ok_or_else(|| {
                     Unsent::Changed("the agent has no connection to the machine".to_owned())
                 })
@@ -76,12 +87,14 @@ impl Request for EndBoot {
     }
 
     async fn call(
-        (client, shutdown): Self::Ready,
+        (client, request): Self::Ready,
         permit: Permit<'_>,
         timeout: Duration,
     ) -> Result<(), CallError> {
-        if shutdown {
+        if request.action == NodeAction::Shutdown {
             client.shutdown(permit, timeout).await.map(drop)
+        } else if request.mode == Some(RebootMode::PowerCycle) {
+            client.power_cycle(permit, timeout).await.map(drop)
         } else {
             client.reboot(permit, timeout).await.map(drop)
         }

@@ -23,8 +23,8 @@ pub struct State {
     pub forfeit_tried: bool,
     /// The last check found that another TalosMachine owns the machine.
     pub contested: bool,
-    /// The token of the last pause that was resumed.
-    pub continued: Option<String>,
+    /// The operation was paused at the last pass.
+    pub was_paused: bool,
 }
 
 impl ObjectState for State {
@@ -36,7 +36,7 @@ impl ObjectState for State {
             drained: false,
             forfeit_tried: false,
             contested: false,
-            continued: None,
+            was_paused: false,
         }
     }
 }

@@ -38,6 +38,9 @@ fn ready() -> Snapshot {
         impossible: None,
         cancelled: false,
         paused: false,
+        started: true,
+        skip: None,
+        gives_way: None,
         lock_held: true,
         seen: answers("boot-1"),
         node_ready: Some(true),
@@ -319,4 +322,55 @@ fn removals_come_first() {
         assert_eq!(reason, BlockedReason::Yielded);
         assert!(message.contains("worker-2"), "{message}");
     }
+}
+
+#[test]
+fn a_machine_takes_its_slot_under_the_lock_before_any_disruption() {
+    for drained in [false, true] {
+        let waiting = |lock_held| {
+            next(&Snapshot {
+                started: false,
+                drained,
+                lock_held,
+                ..ready()
+            })
+        };
+        assert_eq!(waiting(false), Step::AcquireLock);
+        assert_eq!(waiting(true), Step::Start);
+    }
+    let displaced = Snapshot {
+        gives_way: Some(String::new()),
+        ..ready()
+    };
+    assert!(matches!(
+        next(&displaced),
+        Step::Blocked {
+            reason: BlockedReason::Yielded,
+            ..
+        }
+    ));
+}
+
+#[test]
+fn a_machine_that_may_still_go_down_is_not_skipped() {
+    let is_skipped = |s| {
+        matches!(
+            next(&Snapshot {
+                skip: Some(String::new()),
+                ..s
+            }),
+            Step::Skip { .. }
+        )
+    };
+    let leaving = Snapshot {
+        left_boot: Some("boot-1".to_owned()),
+        ..ready()
+    };
+    assert!(is_skipped(ready()));
+    assert!(!is_skipped(sent(|_| {})));
+    assert!(!is_skipped(leaving.clone()));
+    assert!(is_skipped(Snapshot {
+        seen: Seen::Silent(String::new()),
+        ..leaving
+    }));
 }

@@ -20,21 +20,32 @@ use crate::{Wanted, on_record, read_record};
 pub struct Reboots {
     /// The remaining machines of the oldest rolling reboot, in order.
     pub queue: Vec<String>,
-    /// The machines whose reboot was requested with `override`.
+    /// The machines whose reboot was requested with `override`, or is due under `allowDowntime`.
     pub overridden: Vec<String>,
 }
 
 impl Reboots {
-    /// Collects the reboots from the operations of one cluster.
-    pub fn of<'o>(operations: impl IntoIterator<Item = &'o TalosOperation>) -> Self {
+    /// Collects the reboots from the operations of one cluster, with its `spec.rollout.allowDowntime`.
+    pub fn of<'o>(
+        operations: impl IntoIterator<Item = &'o TalosOperation>,
+        allow_downtime: bool,
+    ) -> Self {
         let mut active: Vec<_> = operations.into_iter().collect();
         active.retain(|o| {
             !o.phase().is_over() && o.phase() != OperationPhase::Paused && !o.is_being_deleted()
         });
-        active.sort_by_key(|o| (o.creation_timestamp(), o.name_any()));
+        // An automatic reboot may wait days for its window.
+        active.sort_by_key(|o| (o.is_automatic(), o.creation_timestamp(), o.name_any()));
         let mut reboots = Self::default();
         for operation in active {
             let mut machines = operation.status.iter().flat_map(|status| &status.machines);
+            if allow_downtime && operation.is_automatic() {
+                // A machine has a reason only once its turn has come.
+                let due = machines
+                    .clone()
+                    .filter(|m| !m.reason.is_empty() && !m.phase.is_over() && m.boot_id.is_none());
+                reboots.overridden.extend(due.map(|m| m.name.clone()));
+            }
             if let Some(node) = &operation.spec.node {
                 if node.action == NodeAction::Reboot
                     && node.is_override()

@@ -1,0 +1,136 @@
+//! Records a canceled rollout on its TalosCluster, and keeps a canceled automatic one from returning.
+
+use std::collections::BTreeSet;
+
+use ichor_api::cluster::{CanceledRollout, RolloutHold};
+use ichor_api::operation::OperationPhase::Complete;
+use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
+use ichor_machine_config::{boot, on_record};
+use ichor_rules::deletion::list;
+use ichor_rules::shell::Command;
+use kube::ResourceExt as _;
+use sha2::{Digest as _, Sha256};
+
+use super::boot_changes::is_for_configuration;
+use super::progress::{self, entries};
+use crate::cluster::error::PassError;
+use crate::cluster::events;
+use crate::cluster::status::write;
+use crate::runtime::context::Context;
+use crate::runtime::time::hold_token;
+
+/// The length of `status.canceledRollouts`.
+const KEPT: usize = 5;
+
+/// Records the operation if it was deleted before it finished, and returns its final message.
+/// Safe to repeat.
+pub async fn record(
+    ctx: &Context,
+    operation: &TalosOperation,
+    cluster: Option<&TalosCluster>,
+) -> Result<Option<String>, PassError> {
+    let remaining = progress::names(entries(operation), |m| m.phase != Complete);
+    let Some(canceled_at) = operation
+        .metadata
+        .deletion_timestamp
+        .clone()
+        .filter(|_| !remaining.is_empty())
+    else {
+        return Ok(None);
+    };
+    let done = progress::names(entries(operation), |m| m.phase == Complete && !m.skipped);
+    let mut message = format!(
+        "the rollout was canceled. Rebooted: {}. Not finished: {}",
+        list(&done),
+        list(&remaining)
+    );
+    if let Some(cluster) = cluster {
+        let (namespace, uid) = (
+            operation.namespace().unwrap_or_default(),
+            operation.uid().unwrap_or_default(),
+        );
+        let mut hold = None;
+        if is_for_configuration(operation) {
+            let machines = ctx
+                .reader
+                .machines_of(&namespace, &cluster.name_any())
+                .await?;
+            hold = Some(RolloutHold {
+                operation: operation.name_any(),
+                cause: cause(&machines),
+                token: hold_token(&uid),
+            });
+            let resume = Command::new("kubectl ichor resume")
+                .arg(format!("tcl/{}", cluster.name_any()))
+                .namespace(&namespace);
+            message = format!(
+                "{message}. Automatic reboots are held until the pending configuration changes. To start them again: {resume}"
+            );
+        }
+        write(&ctx.client, cluster, |status| {
+            let records = &mut status.canceled_rollouts;
+            if records.iter().all(|record| record.uid != uid) {
+                records.push(CanceledRollout {
+                    operation: operation.name_any(),
+                    uid,
+                    canceled_at,
+                    done,
+                    remaining,
+                });
+                records.drain(..records.len().saturating_sub(KEPT));
+                status.rollout_hold = hold.or(status.rollout_hold.take());
+            }
+        })
+        .await?;
+    }
+    events::rollout_canceled(ctx, operation, &message).await;
+    Ok(Some(message))
+}
+
+pub fn hold_of(cluster: &TalosCluster) -> Option<&RolloutHold> {
+    cluster.status.as_ref()?.rollout_hold.as_ref()
+}
+
+/// Whether automatic reboots are held. Clears a hold that was resumed or whose cause has changed.
+pub async fn is_held(
+    ctx: &Context,
+    cluster: &TalosCluster,
+    machines: &[TalosMachine],
+) -> Result<bool, PassError> {
+    let Some(hold) = hold_of(cluster) else {
+        return Ok(false);
+    };
+    if cluster.annotations().get(names::RESUME_ROLLOUT) != Some(&hold.token)
+        && covers(&hold.cause, machines)
+    {
+        return Ok(true);
+    }
+    write(&ctx.client, cluster, |status| status.rollout_hold = None).await?;
+    Ok(false)
+}
+
+/// One digest for each change that waits for a reboot, whichever machines still need it.
+pub(super) fn cause(machines: &[TalosMachine]) -> String {
+    let mut digests = BTreeSet::new();
+    for machine in machines {
+        let staged = boot::in_flight(on_record(machine));
+        for change in staged.iter().chain(machine.pending_boot_changes()) {
+            let digest = Sha256::digest(
+                serde_json::json!([change.map, change.key, change.value]).to_string(),
+            );
+            digests.insert(format!(
+                "{:08x}",
+                u32::from_be_bytes([digest[0], digest[1], digest[2], digest[3]])
+            ));
+        }
+    }
+    Vec::from_iter(digests).join(",")
+}
+
+/// Whether reboots are still needed, and only for changes that `held` includes.
+pub(super) fn covers(held: &str, machines: &[TalosMachine]) -> bool {
+    machines.iter().any(TalosMachine::waits_for_boot)
+        && cause(machines)
+            .split(',')
+            .all(|digest| held.contains(digest))
+}

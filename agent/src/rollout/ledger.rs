@@ -1,0 +1,44 @@
+//! Serializes the status writes of a rollout, so that its machines do not conflict with each other.
+
+use ichor_api::TalosOperation;
+use ichor_api::operation::TalosOperationStatus;
+use kube::{Api, ResourceExt as _};
+
+use crate::cluster::status::write;
+use crate::runtime::context::{Context, ObjectState};
+use crate::runtime::settings::Settings;
+
+struct Turn;
+
+impl ObjectState for Turn {
+    fn new(_: &Settings) -> Self {
+        Self
+    }
+}
+
+/// Applies `change` to the latest status. Fails with a conflict if a user's request or the pause has
+/// changed since `seen` was read, or if `is_valid` rejects the latest object.
+pub async fn update(
+    ctx: &Context,
+    seen: &TalosOperation,
+    is_valid: impl FnOnce(&TalosOperation) -> bool,
+    change: impl FnOnce(&mut TalosOperationStatus),
+) -> kube::Result<TalosOperation> {
+    let _turn = ctx
+        .state::<Turn>(&seen.uid().unwrap_or_default())
+        .lock_owned()
+        .await;
+    let api: Api<TalosOperation> =
+        Api::namespaced(ctx.client.clone(), &seen.namespace().unwrap_or_default());
+    let latest = api.get(&seen.name_any()).await?;
+    let is_unchanged = latest.uid() == seen.uid()
+        && latest.annotations() == seen.annotations()
+        && latest.is_being_deleted() == seen.is_being_deleted()
+        && super::requests::hold(&latest) == super::requests::hold(seen)
+        && !latest.phase().is_over();
+    if !is_unchanged || !is_valid(&latest) {
+        let conflict = kube::core::Status::failure("the operation has changed", "Conflict");
+        return Err(kube::Error::Api(Box::new(conflict.with_code(409))));
+    }
+    write(&ctx.client, &latest, change).await
+}

@@ -1,0 +1,237 @@
+//! Connects the reboot of one machine to its operation.
+
+use std::sync::Arc;
+
+use ichor_api::conditions::RolloutReason;
+use ichor_api::operation::OperationPhase::Running;
+use ichor_api::operation::{MachineReference, NodeAction, NodeOperation, TalosOperationStatus};
+use ichor_api::{TalosMachine, TalosOperation};
+use jiff::Timestamp;
+use kube::ResourceExt as _;
+use tokio::sync::Notify;
+
+use super::admission::Admission;
+use super::progress::{self, entries, entry};
+use super::schedule::{Start, State, Wait};
+use super::survey::{is_sending, unreadable};
+use super::{boot_changes, gates, ledger, requests};
+use crate::cluster::error::PassError;
+use crate::cluster::status::write;
+use crate::procedures::reboot::{
+    BootOutcome, Checkpoint, DRAIN, Orders, Pause, Progress, Refusal, Rollout, Subject,
+};
+use crate::runtime::context::{Context, ObjectState};
+use crate::runtime::settings::Settings;
+use crate::runtime::timers::Timers;
+
+/// Tells the runner that a machine has taken its slot, so that the next one can be considered.
+pub struct Started(Arc<Notify>);
+
+impl ObjectState for Started {
+    fn new(_: &Settings) -> Self {
+        Self(Arc::default())
+    }
+}
+
+impl Started {
+    pub async fn of(ctx: &Context, operation_uid: &str) -> Arc<Notify> {
+        ctx.state::<Self>(operation_uid).lock().await.0.clone()
+    }
+}
+
+pub struct Member;
+
+#[async_trait::async_trait]
+impl Rollout for Member {
+    fn orders(&self, subject: Subject<'_>) -> Option<Orders> {
+        let Subject {
+            operation,
+            name,
+            cluster,
+            ..
+        } = subject;
+        if operation.phase().is_over() {
+            return None;
+        }
+        let Some(reboot) = &operation.spec.reboot else {
+            let is_paused = requests::hold(operation).is_some() && !requests::is_resumed(operation);
+            return Some(Orders {
+                request: operation.spec.node.clone()?,
+                in_flight: None,
+                pause: is_paused.then_some(Pause::AfterFailure),
+                skip: None,
+                call_waits: None,
+                blocked_since: operation
+                    .status
+                    .as_ref()
+                    .and_then(|s| s.blocked_since.clone()),
+            });
+        };
+        let own = entry(operation, name).filter(|own| !own.phase.is_over())?;
+        // A machine whose own call was lost may repeat it, or two such machines would wait for each other.
+        let sending = entries(operation)
+            .iter()
+            .find(|other| is_sending(other) && !is_sending(own));
+        Some(Orders {
+            request: NodeOperation {
+                machine_ref: MachineReference {
+                    name: name.to_owned(),
+                },
+                action: NodeAction::Reboot,
+                mode: reboot.mode,
+                override_rules: boot_changes::allows_downtime(subject),
+                override_reason: None,
+                break_glass_reason: None,
+            },
+            in_flight: Some(own.phase == Running),
+            pause: requests::pause(operation, cluster),
+            skip: requests::skip(subject),
+            call_waits: sending.map(|other| Wait::Call(other.name.clone()).to_string()),
+            blocked_since: own.blocked_since.clone(),
+        })
+    }
+
+    fn before_reboot(
+        &self,
+        ctx: &Context,
+        timer: &mut Timers<()>,
+        subject: Subject<'_>,
+        all: &[TalosMachine],
+    ) -> Option<String> {
+        boot_changes::before_reboot(ctx, timer, subject, all)
+    }
+
+    fn after_reboot(&self, machine: &TalosMachine, ended_boot: &str) -> BootOutcome {
+        boot_changes::after_reboot(machine, ended_boot)
+    }
+
+    async fn start(
+        &self,
+        ctx: &Context,
+        subject: Subject<'_>,
+    ) -> Result<Result<(), Refusal>, PassError> {
+        let Subject {
+            operation, name, ..
+        } = subject;
+        let (cluster, at) = subject
+            .cluster
+            .zip(position(subject))
+            .ok_or(PassError::Gone)?;
+        let checked = async {
+            let mut admission = Admission::read(ctx, cluster).await?;
+            let start = admission.check(ctx, operation, at).await?;
+            let workloads = match admission
+                .survey
+                .node_of(name)
+                .filter(|_| start == Start::Gated)
+            {
+                Some(node) => gates::workloads_on(&admission.managed, &node)
+                    .await
+                    .map_err(|e| unreadable(&e))?,
+                None => Vec::new(),
+            };
+            Ok::<_, Refusal>((admission, workloads))
+        };
+        let (admission, workloads) = match checked.await {
+            Ok(checked) => checked,
+            Err(refusal) => return Ok(Err(refusal)),
+        };
+        let is_valid = |latest: &TalosOperation| {
+            is_unchanged(subject, latest) && admission.schedule(latest).may_start(at).is_ok()
+        };
+        ledger::update(ctx, operation, is_valid, |status| {
+            let new = Progress {
+                machine: name,
+                phase: Running,
+                reason: DRAIN,
+                message: "draining the Node",
+                ended_boot: None,
+            };
+            apply(status, subject, new);
+            // An earlier attempt has already evicted some of them.
+            if status.machines[at].workloads.is_empty() {
+                status.machines[at].workloads = workloads;
+            }
+        })
+        .await?;
+        Started::of(ctx, &operation.uid().unwrap_or_default())
+            .await
+            .notify_one();
+        Ok(Ok(()))
+    }
+
+    async fn gives_way(
+        &self,
+        ctx: &Context,
+        subject: Subject<'_>,
+        at: Checkpoint,
+    ) -> Option<String> {
+        subject.operation.spec.reboot.as_ref()?;
+        let own = position(subject)?;
+        let admission = match Admission::read(ctx, subject.cluster?).await {
+            Ok(admission) => admission,
+            Err(refusal) => return Some(refusal.message),
+        };
+        let mut schedule = admission.schedule(subject.operation);
+        let verdict = match (at, admission.rival) {
+            (Checkpoint::BlockedDrain, Some(rival)) => Err(Wait::Yielded(rival)),
+            (Checkpoint::Call, _) => {
+                // Any machine in flight may have sent a call that is not recorded yet.
+                for machine in schedule
+                    .machines
+                    .iter_mut()
+                    .filter(|m| m.state.is_in_flight())
+                {
+                    machine.state = State::Leaving;
+                }
+                schedule.may_send(own)
+            }
+            _ => schedule.may_drain(own),
+        };
+        verdict.err().map(|wait| wait.to_string())
+    }
+
+    async fn record(
+        &self,
+        ctx: &Context,
+        subject: Subject<'_>,
+        new: Progress<'_>,
+    ) -> kube::Result<TalosOperation> {
+        let operation = subject.operation;
+        if operation.spec.reboot.is_none() {
+            return write(&ctx.client, operation, |status| apply(status, subject, new)).await;
+        }
+        ledger::update(
+            ctx,
+            operation,
+            |latest| is_unchanged(subject, latest),
+            |status| apply(status, subject, new),
+        )
+        .await
+    }
+}
+
+fn position(subject: Subject<'_>) -> Option<usize> {
+    entries(subject.operation)
+        .iter()
+        .position(|m| m.name == subject.name)
+}
+
+fn is_unchanged(subject: Subject<'_>, latest: &TalosOperation) -> bool {
+    entry(latest, subject.name) == entry(subject.operation, subject.name)
+}
+
+fn apply(status: &mut TalosOperationStatus, subject: Subject<'_>, new: Progress<'_>) {
+    progress::record(status, subject.operation, new);
+    if !subject.operation.is_automatic()
+        && let Some(cluster) = subject.cluster
+        && let Err(closed) = gates::schedule(cluster, Timestamp::now())
+    {
+        let ignored = match closed.reason {
+            RolloutReason::RolloutPaused => "spec.rollout.paused",
+            _ => "the closed maintenance window",
+        };
+        status.notice =
+            format!("this operation ignores {ignored}, which holds only automatic rollouts");
+    }
+}

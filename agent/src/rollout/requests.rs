@@ -1,0 +1,101 @@
+//! Interprets a user's requests to pause, resume and skip. No I/O.
+
+use ichor_api::operation::OperationPhase::{Complete, Failed, Paused, Pending, Running};
+use ichor_api::operation::{OperationMachine, TalosOperationStatus};
+use ichor_api::{TalosCluster, TalosOperation, names};
+
+use super::progress;
+use crate::procedures::reboot::{COMING_BACK, Pause, Progress, SKIPPED, Subject};
+
+/// The token of the failure that paused the operation.
+pub fn hold(operation: &TalosOperation) -> Option<&str> {
+    operation.status.as_ref()?.hold.as_deref()
+}
+
+pub fn is_resumed(operation: &TalosOperation) -> bool {
+    hold(operation).is_some() && hold(operation) == operation.annotation(names::RESUME)
+}
+
+pub fn is_pause_requested(operation: &TalosOperation) -> bool {
+    operation.annotation(names::PAUSE) == Some("true")
+}
+
+/// Why a rollout is paused. A resume takes effect once [`apply`] has stored it.
+pub fn pause(operation: &TalosOperation, cluster: Option<&TalosCluster>) -> Option<Pause> {
+    if hold(operation).is_some() {
+        return Some(Pause::AfterFailure);
+    }
+    let by_cluster = operation.is_automatic() && cluster.is_some_and(|c| c.rollout().paused);
+    (by_cluster || is_pause_requested(operation)).then_some(Pause::Requested)
+}
+
+pub fn skipped_by_user(machine: &str) -> String {
+    format!("a user skipped {machine}")
+}
+
+/// Why the rollout continues without a machine, if it does.
+pub fn skip(subject: Subject<'_>) -> Option<String> {
+    let Subject {
+        operation, name, ..
+    } = subject;
+    let is_unsent = progress::entry(operation, name)?.boot_id.is_none();
+    let cause = match subject.machine {
+        _ if operation.skips(name) => return Some(skipped_by_user(name)),
+        None => "its TalosMachine does not exist in this cluster",
+        Some(machine) if machine.is_being_deleted() => "it is being removed",
+        Some(machine) if operation.is_automatic() && is_unsent && !machine.waits_for_boot() => {
+            "it no longer needs a reboot"
+        }
+        Some(_) => return None,
+    };
+    Some(format!("{name} was skipped, because {cause}"))
+}
+
+/// Stores a resume and the skips of failed machines, and returns the names of those machines.
+pub fn apply(status: &mut TalosOperationStatus, operation: &TalosOperation) -> Vec<String> {
+    // Earlier releases stored no reasons, and one time for the whole operation.
+    if status.machines.iter().all(|m| m.reason.is_empty())
+        && let Some(current) = status.machines.iter_mut().find(|m| !m.phase.is_over())
+    {
+        current.blocked_since.clone_from(&status.blocked_since);
+    }
+    let skipped = progress::names(&status.machines, |m| {
+        matches!(m.phase, Paused | Failed) && operation.skips(&m.name)
+    });
+    for machine in &skipped {
+        let message = &skipped_by_user(machine);
+        let new = Progress {
+            machine,
+            phase: Complete,
+            reason: SKIPPED,
+            message,
+            ended_boot: None,
+        };
+        progress::record(status, operation, new);
+    }
+    if is_resumed(operation) && !operation.is_being_deleted() {
+        status.hold = None;
+        for machine in &mut status.machines {
+            match (machine.phase, &machine.boot_id) {
+                (Paused, Some(_)) => {
+                    machine.phase = Running;
+                    COMING_BACK.clone_into(&mut machine.reason);
+                    "resumed; waiting for the machine".clone_into(&mut machine.message);
+                }
+                // An earlier release has already continued past its failures.
+                (Failed, _) if machine.reason.is_empty() => {}
+                (Paused, None) | (Failed, Some(_)) => {
+                    *machine = OperationMachine {
+                        retried: machine.retried || machine.boot_id.is_some(),
+                        workloads: std::mem::take(&mut machine.workloads),
+                        ..progress::pending(machine.name.clone())
+                    };
+                }
+                (Pending | Running, _) => machine.blocked_since = None,
+                _ => {}
+            }
+        }
+        progress::summarize(status, operation, None);
+    }
+    skipped
+}

@@ -1,0 +1,408 @@
+//! Drives the machines of a rolling reboot, each in its own task, under one cluster lock.
+//!
+//! A round only proposes machines. Each takes its slot itself, under the lock and on new reads.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::time::Duration;
+
+use ichor_api::conditions::RolloutReason;
+use ichor_api::operation::OperationPhase::{Complete, Pending, Running};
+use ichor_api::{TalosCluster, TalosOperation};
+use ichor_lock::Operation;
+use jiff::Timestamp;
+use kube::{Client, ResourceExt as _};
+use tokio::task::{Id, JoinError, JoinSet};
+
+use super::admission::Admission;
+use super::gates::{self, Replacements};
+use super::member::{Member, Started};
+use super::progress::{self, entries, entry, is_active};
+use super::schedule::{Hold, Schedule, Start, State};
+use super::survey::Survey;
+use super::{cancel, ledger, requests};
+use crate::cluster::error::PassError;
+use crate::cluster::events;
+use crate::cluster::status::write;
+use crate::engine::Outcome;
+use crate::engine::procedure::drive;
+use crate::engine::steps::Run;
+use crate::procedures::reboot::{self, Reboot, Refusal, SKIPPED, Subject};
+use crate::runtime::context::{Context, ObjectState};
+use crate::runtime::errors::{chain, is_conflict};
+use crate::runtime::settings::Settings;
+
+/// The most machines that are skipped or failed in one round.
+const BATCH: usize = 8;
+
+/// The machines that may hold a share of the lock.
+struct Sharers(BTreeSet<String>);
+
+impl ObjectState for Sharers {
+    fn new(_: &Settings) -> Self {
+        Self(BTreeSet::new())
+    }
+}
+
+type Ended = Result<Outcome, PassError>;
+
+struct Runner<'c> {
+    ctx: &'c Context,
+    run: Run<Sharers>,
+    tasks: JoinSet<Ended>,
+    running: HashMap<Id, String>,
+    /// When each waiting machine continues.
+    due: HashMap<String, Duration>,
+    /// The user's requests and the hold at the last round.
+    requests: (BTreeMap<String, String>, Option<Hold>),
+}
+
+/// What one round proposes.
+#[derive(Default)]
+struct Proposal {
+    machines: Vec<String>,
+    /// Why the next machine cannot start.
+    refusal: Option<Refusal>,
+    /// The machines whose evicted workloads are no longer awaited.
+    recovered: Vec<String>,
+}
+
+/// Runs the rollout until no machine has anything to do.
+pub async fn run(ctx: &Context, operation: Operation, cluster: &str) -> Ended {
+    // With an empty cache, no worker would count as unavailable.
+    if let Some(cache) = ctx.machines.get()
+        && !matches!(
+            ctx.stopping
+                .run_until_cancelled(cache.wait_until_ready())
+                .await,
+            Some(Ok(()))
+        )
+    {
+        return Ok(Outcome::After(ctx.settings.retry));
+    }
+    let started = Started::of(ctx, &operation.uid).await;
+    let mut runner = Runner {
+        ctx,
+        run: Run::open_shared(ctx, operation, cluster).await,
+        tasks: JoinSet::new(),
+        running: HashMap::new(),
+        due: HashMap::new(),
+        requests: (BTreeMap::new(), None),
+    };
+    loop {
+        let outcome = match Box::pin(runner.round()).await {
+            Err(PassError::Write(error)) if is_conflict(&error) => Ok(Outcome::Again),
+            outcome => outcome,
+        };
+        // Returning earlier would abort tasks, possibly in the middle of a call.
+        if runner.tasks.is_empty() {
+            return outcome;
+        }
+        let pause = match outcome {
+            Ok(outcome) => outcome.requeue(),
+            Err(error) => Some(runner.note_error(&error)),
+        };
+        let pause = pause.unwrap_or(Duration::MAX).min(runner.poll());
+        tokio::select! {
+            Some(ended) = runner.tasks.join_next_with_id() => runner.note_end(ended),
+            () = started.notified() => {}
+            () = tokio::time::sleep(pause) => {}
+        }
+        while let Some(ended) = runner.tasks.try_join_next_with_id() {
+            runner.note_end(ended);
+        }
+    }
+}
+
+impl Runner<'_> {
+    /// The interval between checks for a change that is expected soon.
+    fn poll(&self) -> Duration {
+        self.ctx.settings.retry / 6
+    }
+
+    fn is_running(&self, machine: &str) -> bool {
+        self.running.values().any(|name| name == machine)
+    }
+
+    async fn round(&mut self) -> Ended {
+        let ctx = self.ctx;
+        if ctx.stopping.is_cancelled() {
+            return Ok(Outcome::After(ctx.settings.retry));
+        }
+        let holder = &self.run.operation;
+        let (operation, cluster) = tokio::try_join!(
+            ctx.reader
+                .get::<TalosOperation>(&holder.namespace, &holder.name),
+            ctx.reader
+                .get::<TalosCluster>(&holder.namespace, &self.run.cluster),
+        )?;
+        let operation = operation
+            .filter(|o| o.metadata.uid.as_ref() == Some(&holder.uid) && !o.phase().is_over());
+        let Some(operation) = operation else {
+            self.release_idle(|_| true).await;
+            self.run.release(ctx).await;
+            return Ok(Outcome::Gone);
+        };
+        let operation = store_requests(ctx, &operation).await?;
+        let survey = Survey::watched(ctx, &holder.namespace, &self.run.cluster);
+        let schedule = survey.schedule(&operation, cluster.as_ref());
+        self.update_lock(&operation, &schedule).await;
+
+        let requests = (operation.annotations().clone(), schedule.hold);
+        if self.requests != requests {
+            self.requests = requests;
+            self.due.clear();
+        }
+        let mut wanted = Vec::new();
+        for (entry, machine) in entries(&operation).iter().zip(&schedule.machines) {
+            if is_active(entry) || machine.state.is_in_flight() {
+                self.spawn(&entry.name);
+                wanted.push(entry.name.clone());
+            }
+        }
+        let is_over =
+            operation.is_being_deleted() || entries(&operation).iter().all(|m| m.phase.is_over());
+        if is_over && wanted.is_empty() && self.tasks.is_empty() {
+            let canceled = cancel::record(ctx, &operation, cluster.as_ref()).await?;
+            write(&ctx.client, &operation, |status| {
+                progress::finish(status, &operation, canceled)
+            })
+            .await?;
+            return Ok(Outcome::Done);
+        }
+
+        let mut pause = ctx.settings.retry;
+        if !is_over {
+            let proposal = propose(ctx, &operation, cluster.as_ref(), &survey).await;
+            wanted.extend_from_slice(&proposal.machines);
+            self.report(&operation, &proposal, &wanted).await?;
+            for machine in &proposal.machines {
+                self.spawn(machine);
+            }
+            if let Some(refusal) = proposal.refusal {
+                pause = match RolloutReason::parse(refusal.reason) {
+                    Some(RolloutReason::WindowClosed | RolloutReason::RolloutPaused) => pause,
+                    Some(RolloutReason::WorkloadsNotReady) => ctx.settings.wipe_poll,
+                    _ => self.poll(),
+                };
+            }
+        }
+        let due = wanted.iter().filter_map(|machine| self.due.get(machine));
+        let now = ctx.clock.now();
+        Ok(Outcome::After(
+            due.map(|at| at.saturating_sub(now))
+                .fold(pause, Duration::min),
+        ))
+    }
+
+    /// Holds the lock exactly while the schedule needs it, whatever a single machine does with its share.
+    async fn update_lock(&mut self, operation: &TalosOperation, schedule: &Schedule) {
+        if !schedule.keeps_lock() {
+            self.run.release(self.ctx).await;
+        } else if !self.run.lock.is_held() {
+            let is_sent = schedule
+                .machines
+                .iter()
+                .any(|m| m.state.is_in_flight() && m.state != State::Draining);
+            // The machines report a refusal themselves.
+            let _ = self.run.acquire(self.ctx, is_sent).await;
+        }
+        self.release_idle(|name| entry(operation, name).is_none_or(|m| m.phase != Running))
+            .await;
+    }
+
+    /// Releases the shares that failed passes have left behind.
+    async fn release_idle(&mut self, which: impl Fn(&str) -> bool) {
+        for name in self.run.state.0.clone() {
+            if which(&name) && !self.is_running(&name) {
+                let mut run = Run::<reboot::State>::open_machine(
+                    self.ctx,
+                    self.run.operation.clone(),
+                    &self.run.cluster,
+                    &name,
+                )
+                .await;
+                run.release(self.ctx).await;
+                self.run.state.0.remove(&name);
+            }
+        }
+    }
+
+    async fn report(
+        &self,
+        operation: &TalosOperation,
+        proposal: &Proposal,
+        wanted: &[String],
+    ) -> kube::Result<TalosOperation> {
+        ledger::update(
+            self.ctx,
+            operation,
+            |_| true,
+            |status| {
+                for machine in &mut status.machines {
+                    if proposal.recovered.contains(&machine.name) {
+                        machine.workloads.clear();
+                    }
+
+                    if machine.phase == Pending
+                        && !wanted.contains(&machine.name)
+                        && !self.is_running(&machine.name)
+                    {
+                        machine.reason.clear();
+                        machine.message.clear();
+                    }
+                }
+                if let Some(refusal) = &proposal.refusal
+                    && wanted.is_empty()
+                {
+                    progress::note_refusal(
+                        status,
+                        operation,
+                        refusal,
+                        self.ctx.settings.hold_after,
+                    );
+                }
+                progress::summarize(status, operation, proposal.refusal.as_ref());
+            },
+        )
+        .await
+    }
+
+    /// Runs the machine's procedure, unless it is running or has asked to wait.
+    fn spawn(&mut self, machine: &str) {
+        if self.is_running(machine)
+            || self
+                .due
+                .get(machine)
+                .is_some_and(|at| *at > self.ctx.clock.now())
+        {
+            return;
+        }
+        let (ctx, name) = (self.ctx.clone(), machine.to_owned());
+        let (operation, cluster) = (self.run.operation.clone(), self.run.cluster.clone());
+        let task = self.tasks.spawn(async move {
+            let mut run = Run::open_machine(&ctx, operation, &cluster, &name).await;
+            drive(&ctx, &Reboot(&Member, &name), &mut run).await
+        });
+        self.due.remove(machine);
+        self.running.insert(task.id(), machine.to_owned());
+        self.run.state.0.insert(machine.to_owned());
+    }
+
+    fn note_end(&mut self, ended: Result<(Id, Ended), JoinError>) {
+        let (id, ended) = ended.unwrap_or_else(|error| (error.id(), Err(PassError::Panicked)));
+        if matches!(ended, Ok(Outcome::Done)) {
+            // Others may have been waiting for this machine.
+            self.due.clear();
+        }
+        let pause = match ended {
+            Ok(outcome) => outcome.requeue().unwrap_or(self.poll()),
+            Err(error) => self.note_error(&error),
+        };
+        if let Some(machine) = self.running.remove(&id) {
+            self.due.insert(machine, self.ctx.clock.now() + pause);
+        }
+    }
+
+    /// Logs a failed pass, and returns when to retry it.
+    fn note_error(&self, error: &PassError) -> Duration {
+        self.ctx.metrics.reconcile_errors.inc();
+        tracing::warn!(operation = %self.run.operation, error = chain(error), "reconcile failed; retrying");
+        self.poll()
+    }
+}
+
+async fn store_requests(ctx: &Context, operation: &TalosOperation) -> kube::Result<TalosOperation> {
+    let mut skipped = Vec::new();
+    let stored = write(&ctx.client, operation, |status| {
+        skipped = requests::apply(status, operation)
+    })
+    .await?;
+    for machine in skipped {
+        events::rollout_warning(
+            ctx,
+            operation,
+            &machine,
+            SKIPPED,
+            &requests::skipped_by_user(&machine),
+        )
+        .await;
+    }
+    Ok(stored)
+}
+
+/// Selects the machines to skip or, if there are none, to start.
+async fn propose(
+    ctx: &Context,
+    operation: &TalosOperation,
+    cluster: Option<&TalosCluster>,
+    survey: &Survey,
+) -> Proposal {
+    let all = entries(operation);
+    let waiting = progress::names(all, |m| !m.phase.is_over() && !is_active(m));
+    let mut proposal = Proposal::default();
+    for name in &waiting {
+        let subject = Subject {
+            operation,
+            name,
+            machine: survey.machine(name),
+            cluster,
+        };
+        // Without a cluster, each machine's procedure fails with the cause.
+        if proposal.machines.len() < BATCH
+            && (cluster.is_none() || requests::skip(subject).is_some())
+        {
+            proposal.machines.push(name.clone());
+        }
+    }
+    let may_start =
+        proposal.machines.is_empty() && !waiting.is_empty() && requests::hold(operation).is_none();
+    let Some(cluster) = cluster.filter(|_| may_start) else {
+        return proposal;
+    };
+    let mut admission = match Admission::read(ctx, cluster).await {
+        Ok(admission) => admission,
+        Err(refusal) => {
+            return Proposal {
+                refusal: Some(refusal),
+                ..proposal
+            };
+        }
+    };
+    for at in admission.schedule(operation).candidates() {
+        let verdict = match admission.check(ctx, operation, at).await {
+            Ok(Start::Gated) => {
+                await_workloads(ctx, &admission.managed, operation, &mut proposal.recovered).await
+            }
+            verdict => verdict.map(drop),
+        };
+        match verdict {
+            Ok(()) => proposal.machines.push(all[at].name.clone()),
+            Err(refusal) => proposal.refusal = Some(refusal),
+        }
+    }
+    proposal
+}
+
+/// Checks the workloads that finished machines have evicted, and adds those machines to `recovered`.
+async fn await_workloads(
+    ctx: &Context,
+    managed: &Client,
+    operation: &TalosOperation,
+    recovered: &mut Vec<String>,
+) -> Result<(), Refusal> {
+    for machine in entries(operation) {
+        if machine.phase != Complete || machine.workloads.is_empty() {
+            continue;
+        }
+        match gates::replacements(managed, machine, Timestamp::now()).await {
+            Replacements::Ready => {}
+            Replacements::Waiting(closed) => return Err(closed.into()),
+            Replacements::TimedOut(note) => {
+                let reason = RolloutReason::WorkloadsNotReady.as_str();
+                events::rollout_warning(ctx, operation, &machine.name, reason, &note).await;
+            }
+        }
+        recovered.push(machine.name.clone());
+    }
+    Ok(())
+}

@@ -1,0 +1,237 @@
+//! Builds the scheduler's facts from an operation's status, the watched machines and the live Nodes.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use ichor_api::conditions::{BlockedReason, RolloutReason};
+use ichor_api::operation::{OperationMachine, OperationPhase};
+use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
+use ichor_rules::DirectReader;
+use k8s_openapi::api::core::v1::Node;
+use kube::{Client, ResourceExt as _};
+
+use super::schedule::{Health, Hold, Machine, Schedule, State};
+use super::{gates, progress, requests};
+use crate::cluster::node::is_ready;
+use crate::procedures::reboot::{COMING_BACK, Pause, Refusal};
+use crate::runtime::context::Context;
+use crate::runtime::errors::chain;
+use crate::runtime::time::elapsed;
+
+/// The machines of one cluster, by name.
+#[derive(Default)]
+pub struct Survey {
+    machines: HashMap<String, Arc<TalosMachine>>,
+    /// The health and zone of each Node, once they have been read.
+    nodes: Option<HashMap<String, (Health, Option<String>)>>,
+    /// The Nodes that restart alone.
+    alone: BTreeSet<String>,
+}
+
+pub fn unreadable(error: &dyn std::error::Error) -> Refusal {
+    Refusal {
+        reason: BlockedReason::NodeUnknown.as_str(),
+        message: format!(
+            "cannot check whether another machine may restart: {}",
+            chain(error)
+        ),
+    }
+}
+
+impl Survey {
+    /// The cache supplies only roles and Node names. Health is unknown until [`Self::read_nodes`].
+    pub fn watched(ctx: &Context, namespace: &str, cluster: &str) -> Self {
+        let machines = ctx.watched_of(namespace, cluster).into_iter();
+        Self {
+            machines: machines.map(|m| (m.name_any(), m)).collect(),
+            ..Self::default()
+        }
+    }
+
+    /// Reads the Nodes, and returns the client of their cluster.
+    pub async fn read_nodes(
+        &mut self,
+        ctx: &Context,
+        cluster: &TalosCluster,
+    ) -> Result<Client, Refusal> {
+        let client = ctx
+            .credentials
+            .kubernetes(cluster)
+            .await
+            .map_err(|e| unreadable(&e))?;
+        let nodes: Vec<Node> = DirectReader::new(client.clone())
+            .list_all()
+            .await
+            .map_err(|e| unreadable(&e))?;
+        let facts = nodes.iter().map(|node| {
+            let health = if is_ready(node) {
+                Health::Available
+            } else {
+                Health::Unavailable
+            };
+            (
+                node.name_any(),
+                (health, gates::zone(node.labels()).map(str::to_owned)),
+            )
+        });
+        self.nodes = Some(facts.collect());
+        Ok(client)
+    }
+
+    /// Checks the cluster's health and storage, and finds the Nodes that restart alone.
+    pub async fn pass_gates(
+        &mut self,
+        ctx: &Context,
+        managed: &Client,
+        cluster: &TalosCluster,
+        operation: Option<&TalosOperation>,
+    ) -> Result<(), Refusal> {
+        let (healthy, storage, agents) = tokio::join!(
+            Box::pin(gates::health_checks(managed, cluster)),
+            Box::pin(gates::Storage::read(managed, cluster, operation)),
+            Box::pin(gates::agent_nodes(ctx, cluster)),
+        );
+        healthy?;
+        storage.recovered()?;
+        self.alone = agents.map_err(|e| unreadable(&e))?;
+        let nodes = self.nodes.iter().flat_map(HashMap::keys);
+        self.alone
+            .extend(nodes.filter(|node| storage.holds_data(node)).cloned());
+        Ok(())
+    }
+
+    pub fn machine(&self, name: &str) -> Option<&TalosMachine> {
+        self.machines.get(name).map(AsRef::as_ref)
+    }
+
+    pub fn machines(&self) -> impl Iterator<Item = &TalosMachine> {
+        self.machines.values().map(AsRef::as_ref)
+    }
+
+    pub fn node_of(&self, name: &str) -> Option<String> {
+        self.machine(name)?.identity().node_name
+    }
+
+    /// The scheduler's view of one machine.
+    pub fn facts(&self, name: &str, state: State) -> Machine {
+        let node = self.node_of(name);
+        let (health, zone) = match (&self.nodes, &node) {
+            (Some(nodes), Some(node)) => nodes
+                .get(node)
+                .cloned()
+                .unwrap_or((Health::Unavailable, None)),
+            _ => (Health::Unknown, None),
+        };
+        Machine {
+            name: name.to_owned(),
+            // The stricter role, for a machine that the cache lacks.
+            control_plane: self
+                .machine(name)
+                .is_none_or(TalosMachine::is_control_plane),
+            state,
+            // A machine that has not joined, or is leaving, is not missing from the cluster.
+            health: if self.machine(name).is_some_and(is_member) {
+                health
+            } else {
+                Health::Available
+            },
+            zone,
+            alone: node.is_some_and(|node| self.alone.contains(&node)),
+        }
+    }
+
+    pub fn limit(&self, cluster: &TalosCluster) -> usize {
+        cluster.max_unavailable(
+            self.machines()
+                .filter(|m| is_member(m) && !m.is_control_plane())
+                .count(),
+        )
+    }
+
+    /// The schedule of a rollout. Its first machines are those of `status.machines`, in that order.
+    pub fn schedule(&self, operation: &TalosOperation, cluster: Option<&TalosCluster>) -> Schedule {
+        let entries = progress::entries(operation);
+        let delay = cluster.map(|c| c.rollout().delay()).unwrap_or_default();
+        let last_skip = entries
+            .iter()
+            .filter(|m| m.skipped)
+            .filter_map(|m| m.finished_at.as_ref())
+            .max();
+        let state = |entry: &OperationMachine| match entry.phase {
+            OperationPhase::Complete if entry.skipped || operation.skips(&entry.name) => {
+                State::Skipped
+            }
+            OperationPhase::Complete => State::Healthy {
+                proves: entry.finished_at.as_ref() > last_skip,
+                delaying: entry
+                    .finished_at
+                    .as_ref()
+                    .is_some_and(|at| is_delaying(elapsed(at), delay)),
+            },
+            OperationPhase::Failed | OperationPhase::Paused => State::Failed,
+            _ if is_sending(entry) => State::Sending,
+            // The procedure reports a pause only after the previous boot has ended.
+            _ if entry.boot_id.is_some()
+                && entry.reason == RolloutReason::RolloutPaused.as_str() =>
+            {
+                State::Booting
+            }
+            _ if entry.boot_id.is_some() => State::Leaving,
+            OperationPhase::Running => State::Draining,
+            // Earlier releases could send a call before they reported any progress.
+            OperationPhase::Pending if self.has_intent(&entry.name, operation) => State::Sending,
+            OperationPhase::Pending => State::Waiting,
+        };
+        let mut outside: BTreeSet<&String> = self.machines.keys().collect();
+        let mut machines = Vec::new();
+        for entry in entries {
+            outside.remove(&entry.name);
+            machines.push(self.facts(&entry.name, state(entry)));
+        }
+        for name in outside {
+            machines.push(self.facts(
+                name,
+                if operation.skips(name) {
+                    State::Skipped
+                } else {
+                    State::Outside
+                },
+            ));
+        }
+        let reboot = operation.spec.reboot.as_ref();
+        Schedule {
+            machines,
+            limit: cluster.map_or(1, |cluster| self.limit(cluster)),
+            named: !operation.is_automatic() && reboot.is_some_and(|r| r.target.machines.is_some()),
+            hold: match requests::pause(operation, cluster) {
+                _ if operation.is_being_deleted() => Some(Hold::Canceled),
+                Some(Pause::AfterFailure) => Some(Hold::Failed),
+                Some(Pause::Requested) => Some(Hold::Paused),
+                None => None,
+            },
+            rival: None,
+        }
+    }
+
+    fn has_intent(&self, name: &str, operation: &TalosOperation) -> bool {
+        let intent = self.machine(name).and_then(TalosMachine::intent);
+        intent
+            .zip(operation.uid())
+            .is_some_and(|(intent, uid)| intent.operation.ends_with(&uid))
+    }
+}
+
+/// Whether the machine's call got no response, and its outcome is still unknown.
+pub fn is_sending(entry: &OperationMachine) -> bool {
+    entry.boot_id.is_none() && entry.reason == COMING_BACK
+}
+
+/// Stored times are truncated to seconds, which must not shorten the delay.
+pub fn is_delaying(healthy_for: Duration, delay: Duration) -> bool {
+    healthy_for.saturating_sub(Duration::from_secs(1)) < delay
+}
+
+fn is_member(machine: &TalosMachine) -> bool {
+    machine.spec.approved && !machine.is_being_deleted() && machine.identity().node_name.is_some()
+}

@@ -1,0 +1,193 @@
+//! Tests how a rollout's status follows its machines and a user's requests.
+
+use std::time::Duration;
+
+use ichor_api::operation::OperationPhase::{self, Complete, Failed, Paused, Pending, Running};
+use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
+use kube::ResourceExt as _;
+use serde_json::{Value, json};
+
+use super::member::Member;
+use super::progress::{self, entries};
+use super::schedule::State;
+use super::survey::Survey;
+use super::{cancel, requests};
+use crate::procedures::reboot::{
+    COMING_BACK, Pause, Progress, Refusal, Rollout as _, STAGING, Subject,
+};
+
+/// Machines a and b are rebooting, and c waits.
+fn rollout() -> TalosOperation {
+    serde_json::from_value(json!({
+        "metadata": {"name": "rolling"},
+        "spec": {"clusterRef": {"name": "demo"}, "reboot": {"target": {"role": "worker"}}},
+        "status": {"phase": "Running", "machines": [
+            {"name": "a", "phase": "Running", "bootID": "1"},
+            {"name": "b", "phase": "Running", "bootID": "1"},
+            {"name": "c", "phase": "Pending"},
+        ]},
+    }))
+    .unwrap()
+}
+
+fn report(operation: &mut TalosOperation, machine: &str, phase: OperationPhase, reason: &str) {
+    let before = operation.clone();
+    let new = Progress {
+        machine,
+        phase,
+        reason,
+        message: "",
+        ended_boot: None,
+    };
+    progress::record(operation.status.as_mut().unwrap(), &before, new);
+}
+
+fn annotate(operation: &mut TalosOperation, key: &str, value: &str) {
+    operation.annotations_mut().insert(key.into(), value.into());
+    let before = operation.clone();
+    requests::apply(operation.status.as_mut().unwrap(), &before);
+}
+
+fn token(operation: &TalosOperation) -> String {
+    requests::hold(operation).unwrap().to_owned()
+}
+
+fn states(operation: &TalosOperation) -> Vec<State> {
+    let schedule = Survey::default().schedule(operation, None);
+    schedule.machines.iter().map(|m| m.state).collect()
+}
+
+#[test]
+fn another_machines_progress_does_not_end_a_pause() {
+    let mut operation = rollout();
+    report(&mut operation, "a", Paused, "NodeUnreachable");
+    let first = token(&operation);
+    report(&mut operation, "b", Running, COMING_BACK);
+    report(&mut operation, "b", Complete, "Complete");
+    assert_eq!((operation.phase(), token(&operation)), (Paused, first));
+}
+
+#[test]
+fn a_resume_retries_only_the_failures_that_the_user_saw() {
+    let mut operation = rollout();
+    report(&mut operation, "a", Paused, "NodeUnreachable");
+    let first = token(&operation);
+    report(&mut operation, "b", Failed, "Failed");
+    annotate(&mut operation, names::RESUME, &first);
+    assert_eq!(operation.phase(), Paused);
+    let second = token(&operation);
+    annotate(&mut operation, names::RESUME, &second);
+    assert_eq!(
+        states(&operation),
+        [State::Leaving, State::Waiting, State::Waiting]
+    );
+    assert_eq!(progress::names(entries(&operation), |m| m.retried), ["b"]);
+}
+
+#[test]
+fn a_skip_requires_a_new_canary() {
+    let mut operation = rollout();
+    report(&mut operation, "a", Complete, "Complete");
+    report(&mut operation, "b", Paused, "NodeUnreachable");
+    let healthy = |proves| State::Healthy {
+        proves,
+        delaying: false,
+    };
+    assert_eq!(states(&operation)[0], healthy(true));
+    annotate(&mut operation, names::SKIP, "b");
+    assert_eq!(
+        states(&operation),
+        [healthy(false), State::Skipped, State::Waiting]
+    );
+}
+
+#[test]
+fn blocked_time_belongs_to_one_machine_and_staging_takes_no_slot() {
+    let mut operation = rollout();
+    report(&mut operation, "b", Running, "DrainFailed");
+    report(&mut operation, "c", Pending, "NodeUnreachable");
+    report(&mut operation, "a", Running, COMING_BACK);
+    assert_eq!(
+        progress::names(entries(&operation), |m| m.blocked_since.is_some()),
+        ["b"]
+    );
+    report(&mut operation, "c", Running, STAGING);
+    assert_eq!(states(&operation)[2], State::Waiting);
+}
+
+#[test]
+fn consent_expires_behind_a_failing_gate_but_not_while_waiting_for_a_turn() {
+    for (reason, pauses) in [
+        ("HealthCheckFailed", true),
+        ("MaxUnavailable", true),
+        ("NodeUnknown", true),
+        ("Delay", false),
+        ("Yielded", false),
+        ("RolloutPaused", false),
+    ] {
+        let mut status = rollout().status.unwrap();
+        let refusal = Refusal {
+            reason,
+            message: String::new(),
+        };
+        progress::note_refusal(&mut status, &rollout(), &refusal, Duration::ZERO);
+        assert_eq!(status.hold.is_some(), pauses, "{reason}");
+    }
+}
+
+#[test]
+fn a_refused_lock_is_recognized_by_its_message() {
+    let refused = ichor_lock::AcquireError::Held {
+        lease: ichor_lock::LeaseKey::new("clusters", "ichor-demo"),
+        holder: String::new(),
+        operation: None,
+        since: None,
+        until_hint: None,
+    };
+    assert!(
+        refused
+            .to_string()
+            .starts_with(super::admission::WAITS_FOR_LOCK)
+    );
+}
+
+#[test]
+fn paused_and_allow_downtime_apply_only_to_marked_operations() {
+    let spec = json!({"controlPlane": {"count": 1}, "talos": {"credentialsSecretRef": {"name": "talos"}}, "rollout": {"paused": true, "allowDowntime": true}});
+    let cluster = TalosCluster::new("demo", serde_json::from_value(spec).unwrap());
+    let orders = |operation: &TalosOperation| {
+        let subject = Subject {
+            operation,
+            name: "c",
+            machine: None,
+            cluster: Some(&cluster),
+        };
+        let orders = Member.orders(subject).unwrap();
+        (orders.pause, orders.request.is_override())
+    };
+    let mut operation = rollout();
+    operation.metadata.generate_name = Some("configuration-".into());
+    assert_eq!(orders(&operation), (None, false));
+    annotate(&mut operation, names::AUTOMATIC, "configuration");
+    assert_eq!(orders(&operation), (Some(Pause::Requested), true));
+}
+
+#[test]
+fn a_hold_outlasts_manual_reboots_but_not_a_new_change() {
+    let needs = |values: &[&str]| -> TalosMachine {
+        let changes: Vec<Value> = values
+            .iter()
+            .map(|v| json!({"map": "m", "key": "k", "value": v}))
+            .collect();
+        serde_json::from_value(json!({
+            "metadata": {},
+            "spec": {"clusterRef": {"name": "demo"}, "role": "worker", "address": "192.0.2.1"},
+            "status": {"pendingBootChanges": changes},
+        }))
+        .unwrap()
+    };
+    let held = cancel::cause(&[needs(&["1"]), needs(&["2"])]);
+    assert!(cancel::covers(&held, &[needs(&[]), needs(&["2"])]));
+    assert!(!cancel::covers(&held, &[needs(&["1"]), needs(&["3"])]));
+    assert!(!cancel::covers(&held, &[needs(&[])]));
+}
