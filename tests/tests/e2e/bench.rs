@@ -1,5 +1,7 @@
 //! Runs every part of `make bench` at a tiny size. No test asserts a measured value.
 
+mod cost;
+
 use std::process::Command;
 
 fn assert_prints(part: &str, row: &str) {
@@ -37,6 +39,11 @@ fn configuration_prints_its_rows() {
 #[test]
 fn removal_prints_its_rows() {
     assert_prints("removal", "removal among 7 machines: API calls");
+}
+
+#[test]
+fn rollout_prints_its_rows() {
+    assert_prints("rollout", "time relative to the ideal 0.6 s");
 }
 
 #[test]

@@ -3,8 +3,9 @@
 
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
+use ichor_tests::bed::Bed;
 use ichor_tests::error::{BedError, Result};
 
 /// Figures of one command.
@@ -59,4 +60,33 @@ pub fn measure(program: &Path, args: &[&str], env: &[(&str, &str)], runs: usize)
         None
     };
     Ok(Cost { wall, memory })
+}
+
+/// Drains `node` with the options that match Ichor's defaults.
+pub async fn kubectl_drain(bed: &Bed, node: &str, context: &str) -> Result<()> {
+    let args = [
+        "drain",
+        node,
+        "--context",
+        context,
+        "--ignore-daemonsets",
+        "--delete-emptydir-data",
+    ];
+    kubectl(bed, &args).await
+}
+
+/// Runs kubectl against the test cluster.
+pub async fn kubectl(bed: &Bed, args: &[&str]) -> Result<()> {
+    let line = format!("kubectl {}", args.join(" "));
+    let mut command = tokio::process::Command::from(bed.kubectl());
+    command.args(args).stdin(Stdio::null()).kill_on_drop(true);
+    let output = tokio::time::timeout(Duration::from_mins(10), command.output())
+        .await
+        .map_err(|_| BedError::Refused(format!("{line} timed out")))?
+        .map_err(|e| BedError::io(format!("failed to run {line}"), e))?;
+    if output.status.success() {
+        return Ok(());
+    }
+    let cause = String::from_utf8_lossy(&output.stderr);
+    Err(BedError::Refused(format!("{line} failed: {cause}")))
 }

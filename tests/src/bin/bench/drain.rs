@@ -5,7 +5,6 @@
 //! meanwhile for pods, budgets and Nodes: an eviction makes it list budgets and write one,
 //! again and again where two evictions meet, and the disruption controller answers.
 
-use std::process::Stdio;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -21,6 +20,7 @@ use ichor_tests::error::{BedError, Result};
 use ichor_tests::workload::{Workload, agent_client};
 use k8s_openapi::jiff::Timestamp;
 
+use crate::command::kubectl_drain;
 use crate::table::Row;
 
 /// What is drained, and how.
@@ -246,7 +246,7 @@ async fn drain_as(
     match who {
         Who::Kubectl => {
             let context = if proxied { "proxied" } else { "admin" };
-            kubectl(bed, node.name(), context).await?;
+            kubectl_drain(bed, node.name(), context).await?;
         }
         Who::Ichor => {
             let url = if proxied {
@@ -266,28 +266,6 @@ async fn drain_as(
         who.name(),
         left.len(),
         node.name()
-    )))
-}
-
-async fn kubectl(bed: &Bed, node: &str, context: &str) -> Result<()> {
-    let mut command = tokio::process::Command::from(bed.kubectl());
-    command
-        .args(["--context", context, "drain", node])
-        .args(["--ignore-daemonsets", "--delete-emptydir-data"])
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(Stdio::piped())
-        .kill_on_drop(true);
-    let output = tokio::time::timeout(LIMIT, command.output())
-        .await
-        .map_err(|_| BedError::Refused("kubectl drain did not end".to_owned()))?
-        .map_err(|e| BedError::io("failed to run kubectl drain", e))?;
-    if output.status.success() {
-        return Ok(());
-    }
-    Err(BedError::Refused(format!(
-        "kubectl drain failed: {}",
-        String::from_utf8_lossy(&output.stderr)
     )))
 }
 

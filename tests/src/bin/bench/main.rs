@@ -3,8 +3,10 @@
 mod command;
 mod configuration;
 mod drain;
+mod padding;
 mod propose;
 mod removal;
+mod rollout;
 mod status;
 mod table;
 mod webhook;
@@ -12,6 +14,8 @@ mod webhook;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
+use ichor_tests::error::BedError;
+use kube::api::{Api, PostParams};
 
 /// Benchmark Ichor and print its ratios to kubectl.
 #[derive(Debug, Parser)]
@@ -61,6 +65,8 @@ enum Part {
     Configuration,
     /// Measure the time and API calls of a removal and a reboot.
     Removal,
+    /// Reboot 50 workers, compared with the ideal schedule and a serial kubectl loop.
+    Rollout,
     /// Measure the idle agent's memory with 500 machines and 50 patches.
     Idle,
     /// Admission reviews, and `override check` against `kubectl auth can-i`.
@@ -75,6 +81,7 @@ impl Part {
             Self::Propose,
             Self::Configuration,
             Self::Removal,
+            Self::Rollout,
             Self::Idle,
             Self::Webhook,
         ]
@@ -87,10 +94,22 @@ impl Part {
             Self::Propose => propose::run(size).await,
             Self::Configuration => configuration::run(size),
             Self::Removal => removal::run(size).await,
+            Self::Rollout => rollout::run(size).await,
             Self::Idle => removal::idle(size).await,
             Self::Webhook => webhook::run(size).await,
         }
     }
+}
+
+async fn create<K>(api: &Api<K>, object: serde_json::Value) -> ichor_tests::Result<()>
+where
+    K: Clone + std::fmt::Debug + serde::Serialize + serde::de::DeserializeOwned,
+{
+    let what = format!("failed to create {}", object["metadata"]["name"]);
+    let object = serde_json::from_value(object);
+    let object = object.map_err(|e| BedError::Refused(format!("{what}: {e}")))?;
+    let created = api.create(&PostParams::default(), &object).await;
+    created.map(drop).map_err(|e| BedError::api(what, e))
 }
 
 #[tokio::main]

@@ -1,5 +1,6 @@
 //! Benchmarks the time and API calls of a removal and a reboot, and the idle agent's memory.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -16,7 +17,7 @@ use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams};
 use serde_json::json;
 
 use crate::Size;
-use crate::status::fill;
+use crate::padding::Padding;
 use crate::table::Row;
 
 const LIMIT: Duration = Duration::from_secs(300);
@@ -28,13 +29,18 @@ fn refused(error: kube::Error) -> BedError {
 /// Measures, and says on stderr what is being done.
 pub async fn run(size: Size) -> Result<Vec<Row>> {
     let mut rows = Vec::new();
+    let mut smallest = HashMap::new();
     for machines in size.choose(vec![7, 1000], vec![7]) {
         let bed = Bed::start(BedOptions {
             progress: Arc::new(|line| eprintln!("{line}")),
             ..BedOptions::default()
         })
         .await?;
-        fill(&bed, 6, machines).await?;
+        let mut padding = Padding::new(6)?;
+        match size {
+            Size::Full => fill_offline(&bed, &mut padding, machines).await?,
+            Size::Tiny => padding.fill(&bed, machines).await?,
+        }
         for (what, (own, calls)) in [
             ("reboot", reboot(&bed).await?),
             ("removal", remove(&bed).await?),
@@ -53,10 +59,43 @@ pub async fn run(size: Size) -> Result<Vec<Row>> {
                 ours: f64::from(u32::try_from(calls).unwrap_or(u32::MAX)),
                 wanted: Some(40.0),
             });
+            let (few, baseline) = *smallest.entry(what).or_insert((machines, own));
+            if machines > few {
+                rows.push(Row {
+                    what: format!("{what} among {machines} machines: own time relative to {few}"),
+                    unit: "times",
+                    peer: None,
+                    ours: own / baseline,
+                    wanted: Some(2.0),
+                });
+            }
         }
         bed.stop().await?;
     }
     Ok(rows)
+}
+
+/// Adds the machines while the agent is stopped, which saves a list of all machines for each one.
+async fn fill_offline(bed: &Bed, padding: &mut Padding, machines: usize) -> Result<()> {
+    let agents = bed.agents()?;
+    agents.stop(None, LIMIT).await?;
+    padding.fill(bed, machines).await?;
+    agents.start_again(None).await?;
+    agents.wait_ready(1, LIMIT).await?;
+    let api: Api<TalosMachine> = Api::namespaced(bed.client("admin").await?, "default");
+    let last = format!("more-{}", machines - 1);
+    wait::until(
+        LIMIT,
+        "the agent to reconcile the added machines",
+        || async {
+            let machine = api.get(&last).await.map_err(|e| e.to_string())?;
+            let ready = machine.condition("Ready");
+            ready
+                .map(|_| ())
+                .ok_or_else(|| format!("{last} has no status"))
+        },
+    )
+    .await
 }
 
 /// Reboots cp-2. Own time: the wall time less what the machine took until its Node was Ready again.
@@ -241,7 +280,8 @@ pub async fn idle(size: Size) -> Result<Vec<Row>> {
         ..BedOptions::default()
     })
     .await?;
-    fill(&bed, 6, machines).await?;
+    let mut padding = Padding::new(6)?;
+    padding.fill(&bed, machines).await?;
     let patches: Api<TalosConfigPatch> = Api::namespaced(bed.client("admin").await?, "default");
     for patch in crate::configuration::patches(count)? {
         let made = patches.create(&PostParams::default(), &patch).await;

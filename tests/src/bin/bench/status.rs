@@ -2,48 +2,17 @@
 
 use std::sync::Arc;
 
-use futures::StreamExt as _;
-
-use ichor_api::TalosMachine;
 use ichor_tests::assets::own_program;
 use ichor_tests::bed::{Bed, BedOptions};
-use ichor_tests::error::{BedError, Result};
-use kube::api::{Api, PostParams};
-use serde_json::json;
+use ichor_tests::error::Result;
 
 use crate::Size;
 use crate::command::measure;
+use crate::padding::Padding;
 use crate::table::Row;
 
 /// Machines, and the share of kubectl's time that is asked for at most.
 const SIZES: [(usize, f64); 3] = [(3, 1.0 / 3.0), (100, 1.0 / 3.0), (1000, 1.0)];
-
-/// Adds machines that nobody approved, so that nothing is asked of them, up to `total`.
-pub async fn fill(bed: &Bed, have: usize, total: usize) -> Result<()> {
-    let api: Api<TalosMachine> = Api::namespaced(bed.client("admin").await?, "default");
-    let mut creating = Vec::new();
-    for n in have..total {
-        let machine: TalosMachine = serde_json::from_value(json!({
-            "apiVersion": "ichor.maesh.dev/v1alpha1",
-            "kind": "TalosMachine",
-            "metadata": {"name": format!("more-{n}")},
-            "spec": {
-                "clusterRef": {"name": "demo"},
-                "role": "worker",
-                "address": format!("127.0.{}.{}", 2 + n / 250, n % 250 + 1),
-            },
-        }))
-        .map_err(|e| BedError::Refused(e.to_string()))?;
-        let api = api.clone();
-        creating.push(async move { api.create(&PostParams::default(), &machine).await });
-    }
-    // Each create has the webhook list all that are there: many at once are slower than its second.
-    let mut made = futures::stream::iter(creating).buffer_unordered(4);
-    while let Some(made) = made.next().await {
-        made.map_err(|e| BedError::Refused(e.to_string()))?;
-    }
-    Ok(())
-}
 
 /// Measures, and says on stderr what is being done.
 pub async fn run(size: Size) -> Result<Vec<Row>> {
@@ -61,12 +30,11 @@ pub async fn run(size: Size) -> Result<Vec<Row>> {
     let kubeconfig = bed.kubeconfig().display().to_string();
     let env = [("KUBECONFIG", kubeconfig.as_str())];
     let mut rows = Vec::new();
-    let mut have = 3;
+    let mut padding = Padding::new(3)?;
     let runs = size.choose(10, 1);
     for &(machines, wanted) in size.choose(&SIZES[..], &[(4, 1.0)]) {
         eprintln!("status of {machines} machines");
-        fill(&bed, have, machines).await?;
-        have = machines;
+        padding.fill(&bed, machines).await?;
         let kubectl = measure(
             bed.control_plane().kubectl(),
             &["get", "tm,tcl", "-o", "wide"],
