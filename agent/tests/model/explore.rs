@@ -1,6 +1,7 @@
 //! Runs the model checker and the checks that it cannot express itself.
 
 use std::collections::HashMap;
+use std::hash::Hash;
 
 use stateright::{Checker, HasDiscoveries, Model};
 
@@ -63,8 +64,16 @@ fn trace(path: stateright::Path<World, super::steps::Action>) -> Vec<String> {
 /// (`AG EF goal`, which the checker's own `eventually` does not say); how many there are.
 #[track_caller]
 pub fn every_state_reaches(model: &Removals, goal: fn(&Removals, &World) -> bool) -> usize {
-    let mut numbers: HashMap<World, usize> = HashMap::new();
-    let mut states: Vec<World> = Vec::new();
+    reachability(model, goal).unwrap_or_else(|stuck| panic!("no way out of {stuck:#?}"))
+}
+
+/// Returns the number of states, or a state from which `goal` cannot be reached.
+pub fn reachability<M: Model<State: Clone + Eq + Hash>>(
+    model: &M,
+    goal: fn(&M, &M::State) -> bool,
+) -> Result<usize, M::State> {
+    let mut numbers: HashMap<M::State, usize> = HashMap::new();
+    let mut states: Vec<M::State> = Vec::new();
     let mut before: Vec<Vec<usize>> = Vec::new();
     for state in model.init_states() {
         numbers.insert(state.clone(), states.len());
@@ -95,7 +104,7 @@ pub fn every_state_reaches(model: &Removals, goal: fn(&Removals, &World) -> bool
         }
     }
     if let Some(stuck) = reaches.iter().position(|reaches| !reaches) {
-        panic!("no way out of {:#?}", states[stuck]);
+        return Err(states.swap_remove(stuck));
     }
-    states.len()
+    Ok(states.len())
 }

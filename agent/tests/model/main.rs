@@ -46,6 +46,7 @@
 
 mod explore;
 mod facts;
+mod rollout;
 mod steps;
 mod world;
 

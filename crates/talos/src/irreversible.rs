@@ -276,8 +276,28 @@ impl TalosClient {
         permit: Permit<'_>,
         deadline: Duration,
     ) -> Result<String, CallError> {
+        self.restart(machine::reboot_request::Mode::Default, permit, deadline)
+            .await
+    }
+
+    /// Like [`Self::reboot`], but restarts through the firmware instead of using kexec.
+    pub async fn power_cycle(
+        &self,
+        permit: Permit<'_>,
+        deadline: Duration,
+    ) -> Result<String, CallError> {
+        self.restart(machine::reboot_request::Mode::Powercycle, permit, deadline)
+            .await
+    }
+
+    async fn restart(
+        &self,
+        mode: machine::reboot_request::Mode,
+        permit: Permit<'_>,
+        deadline: Duration,
+    ) -> Result<String, CallError> {
         let mut machine = self.machine();
-        let message = machine::RebootRequest::default();
+        let message = machine::RebootRequest { mode: mode.into() };
         self.once(
             permit,
             (Kind::Begins, "Reboot"),

@@ -26,8 +26,13 @@ pub(super) fn follow(
         let mut states = node.state();
         let mut boot = None;
         let mut shutdowns = 0;
+        let mut name = node.host_name();
         loop {
             let state = states.borrow_and_update().clone();
+            if name != state.name {
+                kubelets.stop(&name);
+                name.clone_from(&state.name);
+            }
             if shutdowns != state.graceful_shutdowns {
                 shutdowns = state.graceful_shutdowns;
                 kubelets.shut_down(&state.name).await;
@@ -144,7 +149,7 @@ impl Bed {
             NodeAction::Join => {
                 node.join().await?;
                 self.kubelets
-                    .wait_ready(name, "True", Duration::from_secs(30))
+                    .wait_ready(&node.host_name(), "True", Duration::from_secs(30))
                     .await?;
             }
         }
@@ -155,8 +160,8 @@ impl Bed {
     pub fn calls(&self, node: Option<&str>) -> Result<Vec<Call>> {
         let mut calls = self.sim.calls();
         if let Some(name) = node {
-            self.node(name)?;
-            calls.retain(|call| call.node == name);
+            let node = self.node(name)?;
+            calls.retain(|call| call.node == node.name);
         }
         Ok(calls)
     }

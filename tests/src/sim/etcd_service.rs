@@ -341,7 +341,8 @@ impl EtcdService {
         let client = &cluster.etcd;
         for member in client.members(&url, true).await? {
             // By name; and our own unstarted entry of an attempt that broke off.
-            if member.name == node.name || (!member.started && member.peer_urls.contains(&peer_url))
+            if member.name == node.host_name()
+                || (!member.started && member.peer_urls.contains(&peer_url))
             {
                 client.remove(&url, member.number).await?;
             }
@@ -351,7 +352,7 @@ impl EtcdService {
             .into_iter()
             .flat_map(|member: Member| {
                 let name = if member.number == id {
-                    node.name.clone()
+                    node.host_name()
                 } else {
                     member.name.clone()
                 };
@@ -374,7 +375,7 @@ impl EtcdService {
         std::fs::create_dir_all(&self.data).map_err(|e| e.to_string())?;
         let mut command = Command::new(&cluster.options.etcd);
         command
-            .args(["--name", &node.name, "--data-dir"])
+            .args(["--name", &node.host_name(), "--data-dir"])
             .arg(&self.data)
             .args([
                 "--listen-peer-urls",

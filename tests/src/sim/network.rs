@@ -27,3 +27,15 @@ pub(super) fn finds_names(config: &str) -> bool {
 pub(super) fn tells_time(server: &str) -> bool {
     !server.ends_with(".invalid")
 }
+
+/// The configured host name, without its domain.
+pub(super) fn host_name(config: &str) -> Option<String> {
+    documents(config).ok()?.iter().find_map(|(_, document)| {
+        let name = if document["kind"] == "HostnameConfig" {
+            &document["hostname"]
+        } else {
+            &document["machine"]["network"]["hostname"]
+        };
+        name.as_str()?.split('.').next().map(str::to_owned)
+    })
+}

@@ -117,6 +117,8 @@ pub(super) struct Inner {
     pub(super) address: Ipv4Addr,
     pub(super) powered: bool,
     pub(super) boot_id: String,
+    /// The host name in the configuration that it joined with.
+    pub(super) host_name: Option<String>,
     pub(super) boot_time: u64,
     pub(super) booted: Instant,
     pub(super) stage: specs::MachineStage,
@@ -160,7 +162,7 @@ pub(super) struct Inner {
 /// A simulated machine.
 #[derive(Debug)]
 pub struct Node {
-    /// Its host name, etcd member name, and that of its Kubernetes node.
+    /// Its name in the simulator, and its host name unless it joined with another one.
     pub name: String,
     /// What it is, or is to become.
     pub role: Role,
@@ -170,6 +172,8 @@ pub struct Node {
     pub(super) etcd: Arc<EtcdService>,
     pub(super) static_pods: Mutex<static_pods::StaticPods>,
     pub(super) cut: watch::Sender<bool>,
+    /// While set, a boot stops before the Talos API starts.
+    pub(super) boot_held: watch::Sender<bool>,
     /// HTTP/2 pings that its API got.
     pub(super) pings: Arc<AtomicUsize>,
     /// Held while the machine starts or stops.
@@ -192,6 +196,7 @@ impl Node {
             address: plan.address,
             powered: false,
             boot_id: String::new(),
+            host_name: None,
             boot_time: 0,
             booted: Instant::now(),
             stage: specs::MachineStage::Unknown,
@@ -251,6 +256,7 @@ impl Node {
             etcd,
             static_pods: Mutex::default(),
             cut: watch::Sender::new(false),
+            boot_held: watch::Sender::new(false),
             pings: Arc::default(),
             power: tokio::sync::Mutex::new(()),
             home: plan.address,
@@ -320,7 +326,7 @@ impl Node {
             let inner = lock(&self.inner);
             let configured = inner.disk.node_id.is_some();
             NodeState {
-                name: self.name.clone(),
+                name: inner.host_name.as_ref().unwrap_or(&self.name).clone(),
                 role: self.role,
                 address: inner.address,
                 powered: inner.powered,
@@ -378,7 +384,7 @@ impl Node {
             )
         };
         let tls = if configured {
-            cluster.ca.configured(&self.name, address)?
+            cluster.ca.configured(&self.host_name(), address)?
         } else {
             super::certs::TalosCa::maintenance(&self.name, address)?
         };
@@ -399,6 +405,16 @@ impl Node {
     /// The machine as it is now.
     pub fn now(&self) -> NodeState {
         self.state.borrow().clone()
+    }
+
+    /// The name of its host, its etcd member and its Node.
+    pub fn host_name(&self) -> String {
+        self.state.borrow().name.clone()
+    }
+
+    /// Keeps the machine from finishing a boot while `hold` is set.
+    pub fn hold_boot(&self, hold: bool) {
+        self.boot_held.send_replace(hold);
     }
 
     /// Where it answers.

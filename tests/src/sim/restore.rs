@@ -53,11 +53,14 @@ impl SimCluster {
             ])
             .args([
                 "--name",
-                &first.name,
+                &first.host_name(),
                 "--initial-advertise-peer-urls",
                 &peer,
             ])
-            .args(["--initial-cluster", &format!("{}={peer}", first.name)])
+            .args([
+                "--initial-cluster",
+                &format!("{}={peer}", first.host_name()),
+            ])
             .args(["--initial-cluster-token", &self.shared.token, "--data-dir"])
             .args([&restored, file])
             .output()

@@ -99,6 +99,9 @@ impl Node {
             inner.powered = true;
             inner.wanted = true;
             inner.boot_id = uuid();
+            if inner.disk.node_id.is_none() {
+                inner.host_name = None;
+            }
             inner.active = None;
             inner.is_written = false;
             inner.boot_time = now_seconds();
@@ -115,6 +118,7 @@ impl Node {
         tokio::spawn(async move {
             let begun = async {
                 sleep(node.timings().boot).await;
+                let _ = node.boot_held.subscribe().wait_for(|held| !held).await;
                 node.wake_up().await;
             };
             tokio::select! {
@@ -205,6 +209,7 @@ impl Node {
     /// Gives a machine in maintenance its configuration; it goes on booting without a restart.
     pub(super) fn configure(self: &Arc<Self>, config: Option<String>) {
         let life = self.update(|inner| {
+            inner.host_name = config.as_deref().and_then(super::network::host_name);
             inner.disk.config = config;
             inner.disk.node_id = Some(node_id());
             inner.disk.installed = true;

@@ -42,7 +42,7 @@ pub struct History<K> {
 }
 
 impl<K: Resource + Clone + Debug + DeserializeOwned + Send + 'static> History<K> {
-    async fn record(api: Api<K>) -> Self {
+    pub async fn record(api: Api<K>) -> Self {
         let versions = Arc::new(Mutex::new(Vec::new()));
         let listed = Arc::new(Notify::new());
         let events = watcher(api.clone(), Config::default()).default_backoff();
@@ -95,6 +95,11 @@ impl<K: Resource + Clone + Debug + DeserializeOwned + Send + 'static> History<K>
         stage
             .wait(what, async || self.find(name, None, 0, &check))
             .await
+    }
+
+    /// Every recorded version of every object, oldest first.
+    pub fn versions(&self) -> Vec<K> {
+        self.versions.lock().unwrap().clone()
     }
 
     /// Returns the first accepted version, or the reason why the latest one was rejected.

@@ -33,7 +33,7 @@ use kube::{Api, Client};
 use serde_json::json;
 
 pub use hands::{Ran, leave as leave_by_hand, path, reset as reset_by_hand};
-pub use history::Histories;
+pub use history::{Histories, History};
 pub use objects::denied;
 pub use pods::WORK;
 

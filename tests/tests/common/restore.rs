@@ -52,6 +52,7 @@ async fn calm(bed: &'static Bed) {
         node.etcd_start();
         node.lie_member_list(None);
         node.hold_learner(false);
+        node.hold_boot(false);
         node.hold_api_server(false);
         node.set_platform_config(false);
         node.tell_hardware_uuid(Some(&node.hardware_uuid));
@@ -167,7 +168,7 @@ async fn credentials_and_cluster(bed: &Bed, client: &Client) {
     let spec = json!({
         "metadata": {"annotations": null},
         "spec": {"controlPlane": {"count": 3}, "drain": null, "schedulable": "auto", "configuration": null,
-                 "deletionPolicy": "Orphan", "kubernetes": null,
+                 "deletionPolicy": "Orphan", "kubernetes": null, "rollout": null, "workers": null,
                  "talos": {"credentialsSecretRef": {"name": TALOSCONFIG}}},
     });
     let going = clusters.get_opt(CLUSTER).await.unwrap();

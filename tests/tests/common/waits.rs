@@ -1,5 +1,6 @@
 //! Waits for the conditions that the agent reports.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use ichor_api::common::{Condition, find_condition};
@@ -250,6 +251,11 @@ impl Stage {
             .unwrap();
         for cluster in cluster {
             let _ = writeln!(text, "cluster: {:?}", cluster.status);
+        }
+        let operations = self.history.operations.versions().into_iter();
+        let latest: BTreeMap<_, _> = operations.map(|o| (o.name_any(), o)).collect();
+        for (name, operation) in latest {
+            let _ = writeln!(text, "{name}: {}", serde_json::json!(operation.status));
         }
         let _ = writeln!(text, "lock: {:?}", self.lock_holder().await);
         let _ = writeln!(text, "changing calls: {:#?}", self.changing_calls());

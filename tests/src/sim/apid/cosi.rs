@@ -173,7 +173,7 @@ fn resources(caller: &Caller, namespace: &str, kind: &str) -> Result<Vec<Resourc
                 lacks("services", "kubelet not healthy".to_owned());
             }
             for program in node.unready_pods() {
-                let pod = format!("kube-system/{program}-{}", node.name);
+                let pod = format!("kube-system/{program}-{}", node.host_name());
                 lacks("staticPods", format!("{pod} not ready"));
             }
             let ready = ready && unmet.is_empty();
@@ -276,13 +276,13 @@ fn resources(caller: &Caller, namespace: &str, kind: &str) -> Result<Vec<Resourc
         }
         ("network", "HostnameStatuses.net.talos.dev") => {
             let spec = specs::HostnameStatus {
-                hostname: node.name.clone(),
+                hostname: node.host_name(),
                 domainname: String::new(),
             };
             one(
                 "hostname",
                 spec.encode_to_vec(),
-                format!("hostname: {}\ndomainname: \"\"\n", node.name),
+                format!("hostname: {}\ndomainname: \"\"\n", node.host_name()),
             )
         }
         ("network", "DNSUpstreams.net.talos.dev") => {
@@ -313,13 +313,13 @@ fn resources(caller: &Caller, namespace: &str, kind: &str) -> Result<Vec<Resourc
                 return none();
             }
             let spec = specs::Nodename {
-                nodename: node.name.clone(),
+                nodename: node.host_name(),
                 hostname_version: "1".to_owned(),
                 skip_node_registration: false,
             };
             let yaml = format!(
                 "nodename: {}\nhostnameVersion: \"1\"\nskipNodeRegistration: false\n",
-                node.name
+                node.host_name()
             );
             one("nodename", spec.encode_to_vec(), yaml)
         }

@@ -63,7 +63,7 @@ impl MachineService for Apid {
                 Ok(HostnameResponse {
                     messages: vec![Hostname {
                         metadata: None,
-                        hostname: caller.node.name.clone(),
+                        hostname: caller.node.host_name(),
                     }],
                 })
             },
@@ -401,7 +401,7 @@ impl MachineService for Apid {
                 if node.etcd.has_data() {
                     return Err(Status::already_exists("etcd data directory is not empty"));
                 }
-                let start = Start::New(vec![(node.name.clone(), node.peer_url())]);
+                let start = Start::New(vec![(node.host_name(), node.peer_url())]);
                 node.etcd.start(node, start);
                 Ok(BootstrapResponse {
                     messages: vec![Bootstrap { metadata: None }],
