@@ -1,6 +1,7 @@
 //! Defines the commands and flags. Their doc comments are the help text and the source of
 //! `docs/reference/cli.md`.
 
+mod operations;
 mod parse;
 #[cfg(test)]
 mod tests;
@@ -14,9 +15,10 @@ use clap::error::ErrorKind;
 use clap::{ArgAction, Args, FromArgMatches as _, Parser, Subcommand, ValueEnum};
 use clap_complete::engine::ArgValueCompleter;
 
+pub use self::operations::{Mode, OperateArgs, PauseArgs, ResumeArgs, SelectionArgs, Target};
 use self::parse::{
-    parse_cluster, parse_cluster_or_machine, parse_machine, parse_machine_or_node, parse_namespace,
-    parse_object, parse_resume_target, parse_timeout,
+    parse_cluster, parse_cluster_or_machine, parse_machine, parse_machine_or_node,
+    parse_machine_or_operation, parse_namespace, parse_object, parse_timeout,
 };
 pub use self::writes::{
     DeletePatchArgs, DeletePatchWriteArgs, GatedArgs, GatedWriteArgs, ImportArgs, RemoveArgs,
@@ -215,17 +217,17 @@ pub enum Command {
     /// Explain why operations are blocked and suggest fixes
     #[command(after_help = "Examples:\n  kubectl ichor why\n  kubectl ichor why cp-1")]
     Why {
-        /// A TalosMachine or Node. Defaults to everything in the namespace
-        #[arg(value_name = "MACHINE", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
+        /// A TalosMachine, Node or TalosOperation. Defaults to everything in the namespace
+        #[arg(value_name = "NAME", value_parser = parse_machine_or_operation, add = ArgValueCompleter::new(complete_machine_or_node))]
         machine: Option<String>,
         /// Include all namespaces
         #[arg(short = 'A', long, conflicts_with = "machine")]
         all_namespaces: bool,
     },
-    /// Preview a removal, reboot or shutdown. Defaults to a removal
+    /// Preview a removal, replacement, reboot or shutdown. Defaults to a removal
     #[command(
         subcommand_negates_reqs = true,
-        after_help = "Examples:\n  kubectl ichor plan cp-1\n  kubectl ichor plan remove cp-1 -o wide"
+        after_help = "Examples:\n  kubectl ichor plan cp-1\n  kubectl ichor plan remove cp-1 -o wide\n  kubectl ichor plan reboot --role worker"
     )]
     Plan {
         /// What is planned.
@@ -246,23 +248,17 @@ pub enum Command {
         after_help = "Examples:\n  kubectl ichor replace cp-2 --with cp-4\n  kubectl ichor replace worker-1"
     )]
     Replace(ReplaceArgs),
-    /// Drain and reboot machines, one at a time
+    /// Drain and reboot one machine, or several in a rollout
     #[command(
-        after_help = "Examples:\n  kubectl ichor reboot worker-1 -w\n  kubectl ichor reboot --role controlplane -w"
+        after_help = "Examples:\n  kubectl ichor reboot worker-1 -w\n  kubectl ichor reboot --role controlplane -w\n  kubectl ichor reboot --all --dry-run"
     )]
     Reboot {
-        /// Names of TalosMachines or their Nodes
-        #[arg(value_name = "MACHINE", required_unless_present_any = ["role", "selector", "pending"], value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
-        machines: Vec<String>,
-        /// Select the machines that need a reboot to apply configuration changes
-        #[arg(long, conflicts_with_all = ["machines", "role", "selector"])]
-        pending: bool,
-        /// Select the machines with this role
-        #[arg(long, value_parser = ["controlplane", "worker"], conflicts_with = "machines")]
-        role: Option<String>,
-        /// Select machines by TalosMachine labels (not Node labels)
-        #[arg(short = 'l', long, value_name = "LABELS", conflicts_with = "machines")]
-        selector: Option<String>,
+        /// The machines.
+        #[command(flatten)]
+        selection: SelectionArgs,
+        /// How the machines restart. "powercycle" goes through the firmware instead of using kexec
+        #[arg(long, default_value = "default")]
+        mode: Mode,
         /// How.
         #[command(flatten)]
         how: OperateArgs,
@@ -276,18 +272,16 @@ pub enum Command {
         #[command(flatten)]
         how: OperateArgs,
     },
-    /// Resume a paused operation, retry a reverted configuration change, or acknowledge an etcd restore
+    /// Pause one rollout, or the automatic rollouts of a cluster
     #[command(
-        after_help = "Examples:\n  kubectl ichor resume worker-1\n  kubectl ichor resume tcl/main"
+        after_help = "Examples:\n  kubectl ichor pause reboot-main-x7k2p\n  kubectl ichor pause tcl/main"
     )]
-    Resume {
-        /// A TalosMachine, a TalosOperation, or a TalosCluster as tcl/NAME
-        #[arg(value_name = "NAME", value_parser = parse_resume_target, add = ArgValueCompleter::new(complete_object))]
-        target: ResumeTarget,
-        /// Skip the confirmation prompt when resuming a TalosCluster
-        #[arg(short, long)]
-        yes: bool,
-    },
+    Pause(PauseArgs),
+    /// Resume paused or held work, skip a machine in a rollout, or retry a reverted configuration change
+    #[command(
+        after_help = "Examples:\n  kubectl ichor resume worker-1\n  kubectl ichor resume --skip worker-2\n  kubectl ichor resume tcl/main"
+    )]
+    Resume(ResumeArgs),
     /// Approve machines to join their cluster. Opens a pull request if they are managed from Git
     #[command(
         after_help = "Examples:\n  kubectl ichor approve cp-4\n  kubectl ichor approve cp-4 --override"
@@ -335,7 +329,7 @@ pub enum Command {
         #[command(subcommand)]
         action: RemovalAction,
     },
-    /// List recent machine removals
+    /// List recent removals, resets, reboots and shutdowns
     History {
         /// Include all namespaces
         #[arg(short = 'A', long)]
@@ -383,29 +377,6 @@ pub struct StatusArgs {
     pub watch: bool,
 }
 
-/// Arguments of `reboot` and `shutdown`.
-#[derive(Args, Clone, Copy, Debug)]
-pub struct OperateArgs {
-    /// Watch until the operation ends or pauses. A blocked operation stays queued
-    #[arg(short, long)]
-    pub watch: bool,
-    /// Queue the operation if it is blocked. It starts automatically once it is safe
-    #[arg(long, alias = "wait")]
-    pub queue: bool,
-    /// Allow downtime of the last worker or the only control plane. Requires the RBAC verb override
-    #[arg(long = "override")]
-    pub override_: bool,
-}
-
-/// The argument of `resume`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ResumeTarget {
-    /// A TalosCluster that is on hold after an etcd restore.
-    Cluster(String),
-    /// A TalosMachine or a TalosOperation.
-    Work(String),
-}
-
 /// What can be done about configuration.
 #[derive(Subcommand, Debug)]
 pub enum ConfigAction {
@@ -437,12 +408,17 @@ pub enum PlanAction {
         #[arg(value_name = "MACHINE", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
         machine: String,
     },
-    /// Check whether a machine can be rebooted
-    Reboot {
-        /// Name of a TalosMachine or its Node
+    /// Check whether a machine can be replaced, and show the order of the steps
+    Replace {
+        /// Name of the TalosMachine to replace, or its Node
         #[arg(value_name = "MACHINE", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
         machine: String,
+        /// The new TalosMachine. If omitted, the same machine is wiped and joins again
+        #[arg(long, value_name = "MACHINE", value_parser = parse_machine, add = ArgValueCompleter::new(complete_machine))]
+        with: Option<String>,
     },
+    /// Check whether machines can be rebooted
+    Reboot(SelectionArgs),
     /// Check whether a machine can be shut down
     Shutdown {
         /// Name of a TalosMachine or its Node

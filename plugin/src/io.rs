@@ -185,6 +185,17 @@ impl<'a> Io<'a> {
         Ok(bytes)
     }
 
+    /// Whether a person can see a question and answer it.
+    pub fn is_interactive(&self) -> bool {
+        self.in_is_terminal && self.err_is_terminal
+    }
+
+    /// Asks a question whose default answer is no.
+    pub fn confirm(&mut self, question: &str) -> bool {
+        let answer = self.ask(&format!("{question} [y/N] "));
+        answer.is_some_and(|a| matches!(a.to_ascii_lowercase().as_str(), "y" | "yes"))
+    }
+
     /// Asks on the error stream and reads a line. `None`: no answer is to be had.
     pub fn ask(&mut self, question: &str) -> Option<String> {
         self.write_err(question);

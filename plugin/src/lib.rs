@@ -32,15 +32,14 @@ use std::ffi::OsString;
 use std::path::Path;
 
 use clap::CommandFactory as _;
-use ichor_api::MachineRole;
-use ichor_api::operation::NodeAction;
+use ichor_api::operation::{NodeAction, RebootMode};
 
-use crate::cli::{Cli, Command, ConfigAction, DrainAction, PlanAction, ResumeTarget};
+use crate::cli::{Cli, Command, ConfigAction, DrainAction, Mode, PlanAction};
 use crate::commands::operate::{self, Selection};
 use crate::commands::{
-    approve, completion, config, doctor, drain, history, import, init, override_,
-    plan as plan_command, removal, remove, replace, resume, resume_cluster, status, update_patch,
-    version, where_, why,
+    approve, completion, config, doctor, drain, history, import, init, override_, pause,
+    plan as plan_command, removal, remove, replace, resume, status, update_patch, version, where_,
+    why,
 };
 use crate::error::{Error, exit};
 use crate::format::Given;
@@ -173,17 +172,11 @@ async fn connected(cli: &Cli, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
             Box::pin(why::run(&session, machine, *all_namespaces, output, io)).await
         }
         Command::Plan { action, machine } => {
-            let (machine, action) = match action {
-                Some(PlanAction::Remove { machine }) => (machine.as_str(), None),
-                Some(PlanAction::Reboot { machine }) => {
-                    (machine.as_str(), Some(NodeAction::Reboot))
-                }
-                Some(PlanAction::Shutdown { machine }) => {
-                    (machine.as_str(), Some(NodeAction::Shutdown))
-                }
-                None => (machine.as_deref().unwrap_or_default(), None),
+            let default = PlanAction::Remove {
+                machine: machine.clone().unwrap_or_default(),
             };
-            Box::pin(plan_command::run(&session, machine, action, output, io)).await
+            let action = action.as_ref().unwrap_or(&default);
+            Box::pin(plan_command::run(&session, action, output, env, io)).await
         }
         Command::Remove(args) if args.cancel => {
             Box::pin(remove::cancel(&session, &args.write, output, env, io)).await
@@ -194,39 +187,27 @@ async fn connected(cli: &Cli, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
         }
         Command::Replace(args) => Box::pin(replace::run(&session, args, output, env, io)).await,
         Command::Reboot {
-            machines,
-            pending,
-            role,
-            selector,
+            selection,
+            mode,
             how,
         } => {
-            let selection = if machines.is_empty() {
-                Selection::Matching {
-                    role: role.as_deref().map(|role| match role {
-                        "worker" => MachineRole::Worker,
-                        _ => MachineRole::ControlPlane,
-                    }),
-                    labels: selector.as_deref(),
-                    pending: *pending,
-                }
-            } else {
-                Selection::Names(machines)
-            };
-            let action = NodeAction::Reboot;
-            Box::pin(operate::run(&session, selection, *how, action, output, io)).await
+            let (selection, action) = (Selection::new(selection)?, NodeAction::Reboot);
+            let mode = (*mode == Mode::Powercycle).then_some(RebootMode::PowerCycle);
+            Box::pin(operate::run(
+                &session, selection, *how, action, mode, output, io,
+            ))
+            .await
         }
         Command::Shutdown { machine, how } => {
             let selection = Selection::Names(std::slice::from_ref(machine));
             let action = NodeAction::Shutdown;
-            Box::pin(operate::run(&session, selection, *how, action, output, io)).await
+            Box::pin(operate::run(
+                &session, selection, *how, action, None, output, io,
+            ))
+            .await
         }
-        Command::Resume { target, yes } => match target {
-            ResumeTarget::Cluster(name) => {
-                output::only(output, &output::CHANGES, "resume")?;
-                Box::pin(resume_cluster::run(&session, name, *yes, output, io)).await
-            }
-            ResumeTarget::Work(name) => Box::pin(resume::run(&session, name, output, io)).await,
-        },
+        Command::Pause(args) => Box::pin(pause::run(&session, args, output, env, io)).await,
+        Command::Resume(args) => Box::pin(resume::run(&session, args, output, env, io)).await,
         Command::Approve(args) => {
             let action = Action::Approve;
             Box::pin(approve::run(&session, action, args, output, env, io)).await

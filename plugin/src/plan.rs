@@ -8,6 +8,7 @@ pub mod judge;
 pub mod pods;
 pub mod render;
 pub mod reset;
+pub mod rollout;
 #[cfg(test)]
 mod tests;
 
@@ -201,11 +202,15 @@ impl Plan {
 
     /// The exit code that tells the verdict.
     pub fn exit_code(&self) -> u8 {
-        match self.verdict {
-            Verdict::Proceed => exit::DONE,
-            Verdict::Wait => exit::WAIT,
-            Verdict::Refuse => exit::REFUSED,
-        }
+        exit_code(self.verdict)
+    }
+}
+
+fn exit_code(verdict: Verdict) -> u8 {
+    match verdict {
+        Verdict::Proceed => exit::DONE,
+        Verdict::Wait => exit::WAIT,
+        Verdict::Refuse => exit::REFUSED,
     }
 }
 

@@ -1,4 +1,4 @@
-//! Gets and lists Ichor's resources, skipping metadata that the plugin does not use.
+//! Gets, lists and patches Ichor's resources, skipping metadata that the plugin does not use.
 
 use std::collections::BTreeMap;
 
@@ -7,9 +7,12 @@ use ichor_api::{
     TalosMachineStatus, TalosOperation, names,
 };
 use ichor_rules::shell::Command;
+use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::Container;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::Resource;
+use kube::api::{Api, Patch, PatchParams};
 use kube::core::ObjectMeta;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -32,6 +35,7 @@ pub fn rbac_name(plural: &str) -> &'static str {
     match plural {
         "talosmachines" => MACHINES,
         "talosclusters" => CLUSTERS,
+        "talosoperations" => OPERATIONS,
         _ => PATCHES,
     }
 }
@@ -236,6 +240,41 @@ pub async fn machine(session: &Session, name: &str) -> Result<TalosMachine, Erro
     let found: Light<TalosMachineSpec, TalosMachineStatus> =
         object(session, "talosmachines", "TalosMachine", name).await?;
     Ok(found.into())
+}
+
+/// The TalosCluster called `name`.
+pub async fn cluster(session: &Session, name: &str) -> Result<TalosCluster, Error> {
+    object(session, "talosclusters", "TalosCluster", name).await
+}
+
+/// The TalosOperation called `name`.
+pub async fn operation(session: &Session, name: &str) -> Result<TalosOperation, Error> {
+    object(session, "talosoperations", "TalosOperation", name).await
+}
+
+/// Applies a JSON merge patch to `object`, but never to a recreated object with the same name.
+pub async fn patch<K>(
+    session: &Session,
+    object: &K,
+    mut patch: serde_json::Value,
+) -> Result<K, Error>
+where
+    K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
+        + Clone
+        + std::fmt::Debug
+        + DeserializeOwned,
+{
+    let (name, namespace) = (name_of(object.meta()), &session.namespace);
+    patch["metadata"]["uid"] = object.meta().uid.clone().into();
+    let api: Api<K> = Api::namespaced(session.client(), namespace);
+    let params = PatchParams {
+        field_manager: Some(names::FIELD_MANAGER.to_owned()),
+        ..PatchParams::default()
+    };
+    let request = Request::one("patch", rbac_name(&K::plural(&())), namespace, name);
+    session
+        .bounded(request, api.patch(name, &params, &Patch::Merge(patch)))
+        .await
 }
 
 /// The machine that a person means: by its name, or by its Node's.

@@ -6,8 +6,10 @@ pub mod doctor;
 pub mod drain;
 pub mod history;
 pub mod init;
+pub mod operation;
 pub mod reachability;
 pub mod removal;
+pub mod rollout;
 pub mod status;
 pub mod talos_account;
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use k8s_openapi::jiff::SignedDuration;
 
-use super::{DryRun, Object, ResumeTarget, Timeout};
+use super::{DryRun, Object, Target, Timeout};
 
 /// A gated write has nothing to show that the API server was not asked about.
 pub(super) fn parse_server_dry_run(text: &str) -> Result<DryRun, String> {
@@ -80,14 +80,27 @@ pub(super) fn parse_cluster(text: &str) -> Result<String, String> {
     parse_kinds(text, &CLUSTER_KINDS)
 }
 
+const OPERATION_KINDS: [&str; 3] = ["talosoperation", "talosoperations", "top"];
+
+pub(super) fn parse_machine_or_operation(text: &str) -> Result<String, String> {
+    parse_kinds(text, &OPERATION_KINDS).or_else(|_| parse_machine_or_node(text))
+}
+
+pub(super) fn parse_pause_target(text: &str) -> Result<Target, String> {
+    parse_kinds(text, &[OPERATION_KINDS, CLUSTER_KINDS].concat())?;
+    parse_resume_target(text)
+}
+
 /// A bare name never selects a cluster, because resuming one releases all of its held work.
-pub(super) fn parse_resume_target(text: &str) -> Result<ResumeTarget, String> {
-    let operations = ["talosoperation", "talosoperations", "top"];
-    let name = parse_kinds(text, &[MACHINE_KINDS, operations, CLUSTER_KINDS].concat())?;
+pub(super) fn parse_resume_target(text: &str) -> Result<Target, String> {
+    let name = parse_kinds(
+        text,
+        &[MACHINE_KINDS, OPERATION_KINDS, CLUSTER_KINDS].concat(),
+    )?;
     Ok(if text.contains('/') && parse_cluster(text).is_ok() {
-        ResumeTarget::Cluster(name)
+        Target::Cluster(name)
     } else {
-        ResumeTarget::Work(name)
+        Target::Work(name)
     })
 }
 

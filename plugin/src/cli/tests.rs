@@ -1,6 +1,6 @@
 //! Tests of command-line parsing.
 
-use super::parse::{parse_machine_or_node, parse_timeout};
+use super::parse::{parse_machine_or_node, parse_resume_target, parse_timeout};
 use super::*;
 use clap::CommandFactory as _;
 use std::path::Path;
@@ -217,16 +217,10 @@ fn what_people_type_is_taken() {
 #[test]
 fn resume_selects_a_cluster_only_by_its_kind() {
     for text in ["tcl/a", "TalosCluster/a", "talosclusters.ichor.maesh.dev/a"] {
-        assert_eq!(
-            parse_resume_target(text),
-            Ok(ResumeTarget::Cluster("a".into()))
-        );
+        assert_eq!(parse_resume_target(text), Ok(Target::Cluster("a".into())));
     }
     for text in ["a", "tm/a", "talosoperation.ichor.maesh.dev/a"] {
-        assert_eq!(
-            parse_resume_target(text),
-            Ok(ResumeTarget::Work("a".into()))
-        );
+        assert_eq!(parse_resume_target(text), Ok(Target::Work("a".into())));
     }
     assert!(parse_resume_target("pod/a").is_err());
 }

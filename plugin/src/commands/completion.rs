@@ -322,6 +322,22 @@ pub fn complete_object(current: &OsStr) -> Vec<CompletionCandidate> {
     }
 }
 
+/// The unfinished rollouts, or objects of the kind that has been typed.
+pub fn complete_rollout(current: &OsStr) -> Vec<CompletionCandidate> {
+    if current.to_string_lossy().contains('/') {
+        return complete_object(current);
+    }
+    let operations =
+        ask(async |session| resources::operations(session, Some(&session.namespace)).await);
+    let rollouts = operations
+        .iter()
+        .filter(|o| crate::view::rollout::is_active(o));
+    matching(
+        current,
+        rollouts.map(|o| CompletionCandidate::new(resources::name_of(&o.metadata))),
+    )
+}
+
 fn config_patch_candidates(prefix: &str) -> Vec<CompletionCandidate> {
     let patches = ask(async |session| {
         let namespace = session.namespace.clone();

@@ -81,7 +81,7 @@ pub async fn diff(
     io.out_lines(report.lines());
     let here = session.given.at(namespace);
     if waits {
-        let text = "To reboot the machines that require it, one at a time:";
+        let text = "To reboot the machines that require it:";
         io.out_lines(
             Advice::run(text, Command::new("kubectl ichor reboot --pending"), &here).lines(),
         );

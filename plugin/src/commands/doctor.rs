@@ -1,6 +1,7 @@
 //! `kubectl ichor doctor`: reads the installation and runs the checks.
 
 mod evidence;
+mod health_checks;
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -111,6 +112,7 @@ async fn gather(session: &Session) -> Result<Found, Error> {
     let machines = seen(machines)?;
     Ok(Found {
         evidence: Box::pin(evidence::gather(session, &clusters, &machines)).await,
+        health_checks: Box::pin(health_checks::gather(session, &clusters)).await,
         agent: seen(agent)?,
         shipped: shipped.into_iter().collect::<Result<_, _>>()?,
         webhook: seen(webhook)?,
@@ -174,16 +176,26 @@ async fn silence(session: &Session) -> Result<Seen<String>, Error> {
 
 /// Whether the agent may read the Secrets of a namespace, which is what listing it gives.
 async fn is_listed(session: &Session, namespace: &str) -> Result<bool, Error> {
+    let attributes = ResourceAttributes {
+        verb: Some("get".to_owned()),
+        resource: Some("secrets".to_owned()),
+        namespace: Some(namespace.to_owned()),
+        ..ResourceAttributes::default()
+    };
+    agent_may(session, attributes).await
+}
+
+async fn agent_may(session: &Session, attributes: ResourceAttributes) -> Result<bool, Error> {
     let agent = (names::AGENT_NAMESPACE, names::AGENT_SERVICE_ACCOUNT);
     let question = SubjectAccessReview {
         spec: SubjectAccessReviewSpec {
             user: Some(format!("system:serviceaccount:{}:{}", agent.0, agent.1)),
-            resource_attributes: Some(ResourceAttributes {
-                verb: Some("get".to_owned()),
-                resource: Some("secrets".to_owned()),
-                namespace: Some(namespace.to_owned()),
-                ..ResourceAttributes::default()
-            }),
+            groups: Some(vec![
+                "system:authenticated".to_owned(),
+                "system:serviceaccounts".to_owned(),
+                format!("system:serviceaccounts:{}", agent.0),
+            ]),
+            resource_attributes: Some(attributes),
             ..SubjectAccessReviewSpec::default()
         },
         ..SubjectAccessReview::default()

@@ -1,4 +1,4 @@
-//! `kubectl ichor history`: lists the removals recorded in the status of each TalosCluster.
+//! `kubectl ichor history`: lists the removals and operations that have ended.
 
 use crate::cli::Output;
 use crate::error::{Error, exit};
@@ -20,14 +20,21 @@ pub async fn run(
     let clusters = resources::clusters(session, namespace.as_deref(), None).await;
     session.tell(io);
     let clusters = clusters?;
-    let removals = history::removals(&clusters);
+    let operations = match resources::operations(session, namespace.as_deref()).await {
+        Err(error) if error.is_forbidden() || error.is_not_found() => {
+            io.note("Warning: finished reboots and shutdowns are omitted, because you cannot list TalosOperations.");
+            Vec::new()
+        }
+        operations => operations?,
+    };
+    let entries = history::entries(&clusters, &operations);
     if let Some(form) = output {
-        output::document(io, form, &removals)?;
-    } else if removals.is_empty() {
-        let none = "No finished removals found.";
+        output::document(io, form, &entries)?;
+    } else if entries.is_empty() {
+        let none = "No finished removals or operations found.";
         io.note(&resources::or_elsewhere(session, all, none, "history").await);
     } else {
-        io.out_lines(history::lines(&removals, session.clock()));
+        io.out_lines(history::lines(&entries, session.clock()));
     }
     Ok(exit::DONE)
 }

@@ -80,8 +80,7 @@ pub async fn confirmed(
     if args.yes || args.dry_run != DryRun::None {
         return fingerprint;
     }
-    let answer = io.ask("Is this the fingerprint on the machine's console? [y/N] ");
-    if answer.is_some_and(|a| matches!(a.to_ascii_lowercase().as_str(), "y" | "yes")) {
+    if io.confirm("Is this the fingerprint on the machine's console?") {
         return fingerprint;
     }
     Err(Error::Failed {
@@ -106,7 +105,7 @@ pub async fn needs_fingerprint(
     };
     // If Git manages the machine, the approval has only been proposed.
     if !machine.spec.approved
-        || machine.spec.join.as_deref() == Some("Any")
+        || (machine.spec.join.as_deref() == Some("Any") && machine.identity().reset_by.is_none())
         || machine.identity().node_id.is_some()
     {
         return Ok(false);

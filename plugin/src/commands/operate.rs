@@ -1,16 +1,17 @@
 //! `kubectl ichor reboot` and `shutdown`: create a TalosOperation and report its progress.
 
 mod blocked;
+mod preview;
 mod progress;
 mod selection;
 
-use ichor_api::operation::{NodeAction, NodeOperation, OperationPhase};
+use ichor_api::operation::{NodeAction, NodeOperation, OperationPhase, RebootMode};
 use ichor_api::{TalosMachine, TalosOperation, TalosOperationSpec};
 use kube::api::{Api, PostParams};
 use serde::Serialize;
 
 pub use self::selection::Selection;
-use crate::cli::{OperateArgs, Output};
+use crate::cli::{DryRun, OperateArgs, Output};
 use crate::error::{Error, Request, exit};
 use crate::io::Io;
 use crate::output;
@@ -31,10 +32,13 @@ struct Operate<'a> {
 
 /// The output of `-o json` and `-o yaml`.
 #[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
 struct Report<'a> {
     #[serde(flatten)]
     record: AuditRecord,
-    operation: OperationSummary<'a>,
+    machines: Vec<&'a str>,
+    dry_run: bool,
+    operation: Option<OperationSummary<'a>>,
 }
 
 #[derive(Serialize)]
@@ -50,13 +54,14 @@ pub async fn run(
     selection: Selection<'_>,
     args: OperateArgs,
     action: NodeAction,
+    mode: Option<RebootMode>,
     output: Option<Output>,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     output::only(output, &output::CHANGES, &verb(action))?;
     io.lines_to_stderr = output.is_some();
     let machines = selection.machines(session).await?;
-    let spec = selection.spec(session, &machines, action, args.override_)?;
+    let spec = selection.spec(session, &machines, action, mode, args.override_)?;
     let this = Operate {
         session,
         selection,
@@ -66,6 +71,9 @@ pub async fn run(
         args,
     };
     let existing = this.existing().await?;
+    if args.dry_run != DryRun::None {
+        return Box::pin(this.dry_run(existing, output, io)).await;
+    }
     let created = existing.is_none();
     let mut operation = if let Some(operation) = existing {
         operation
@@ -73,6 +81,7 @@ pub async fn run(
         if !args.watch {
             Box::pin(this.check_plan()).await?;
         }
+        this.confirm(io).await?;
         this.create().await?
     };
     session.tell(io);
@@ -87,7 +96,7 @@ pub async fn run(
         return this.follow(operation, io).await;
     }
     let advice = this.quorum_advice().await;
-    io.out_lines(this.lines(&operation, advice));
+    io.out_lines(this.lines(&operation, advice, &session.format(io)));
     let name = name_of(&operation.metadata);
     match operation.phase() {
         OperationPhase::Failed => return Ok(exit::ERROR),
@@ -107,6 +116,11 @@ fn verb(action: NodeAction) -> String {
 
 fn is_override(spec: &TalosOperationSpec) -> bool {
     spec.node.as_ref().is_some_and(NodeOperation::is_override)
+}
+
+fn is_power_cycle(spec: &TalosOperationSpec) -> bool {
+    let mode = spec.node.as_ref().and_then(|node| node.mode);
+    mode.or_else(|| spec.reboot.as_ref()?.mode) == Some(RebootMode::PowerCycle)
 }
 
 impl Operate<'_> {
@@ -132,30 +146,39 @@ impl Operate<'_> {
             .suggest("kubectl delete talosoperation", operation, "")
     }
 
-    /// An unfinished operation that does the same.
+    /// An unfinished operation that does the same. An automatic one does not count, because it
+    /// can wait days for its maintenance window.
     async fn existing(&self) -> Result<Option<TalosOperation>, Error> {
         let all = resources::operations(self.session, Some(&self.session.namespace)).await?;
         let found = all.into_iter().find(|other| {
             let same = match (&other.spec.node, &self.spec.node) {
                 (Some(a), Some(b)) => a.machine_ref == b.machine_ref && a.action == b.action,
-                _ => other.spec == self.spec,
+                _ => other.spec.cluster_ref == self.spec.cluster_ref
+ && matches!((&other.spec.reboot, &self.spec.reboot), (Some(a), Some(b)) if a.target == b.target),
             };
-            same && !other.phase().is_over() && !other.is_being_deleted()
+            same && !other.is_automatic() && !other.phase().is_over() && !other.is_being_deleted()
         });
-        match found {
-            Some(other) if self.args.override_ && !is_override(&other.spec) => Err(Error::Failed {
-                what: format!(
-                    "a {} of {} is already pending without --override",
-                    verb(self.action),
-                    self.subject().1
-                ),
-                next: format!(
-                    "Cancel that operation, then run this command again:\n  {}",
-                    self.cancel_command(name_of(&other.metadata))
-                ),
-            }),
-            found => Ok(found),
-        }
+        let Some(other) = found else {
+            return Ok(None);
+        };
+        let difference = if self.args.override_ && !is_override(&other.spec) {
+            "without --override"
+        } else if is_power_cycle(&self.spec) && !is_power_cycle(&other.spec) {
+            "without --mode powercycle"
+        } else {
+            return Ok(Some(other));
+        };
+        Err(Error::Failed {
+            what: format!(
+                "a {} of {} is already pending {difference}",
+                verb(self.action),
+                self.subject().1
+            ),
+            next: format!(
+                "Cancel that operation, then run this command again:\n  {}",
+                self.cancel_command(name_of(&other.metadata))
+            ),
+        })
     }
 
     async fn create(&self) -> Result<TalosOperation, Error> {
@@ -164,9 +187,13 @@ impl Operate<'_> {
         operation.metadata.name = None;
         operation.metadata.generate_name = Some(format!("{verb}-{}-", self.subject().1));
         let request = Request::many("create", OPERATIONS, Some(&session.namespace));
-        let (api, params) = (self.api(), PostParams::default());
+        let api = self.api();
+        let params = PostParams {
+            dry_run: self.args.dry_run != DryRun::None,
+            ..PostParams::default()
+        };
         match session.bounded(request, api.create(&params, &operation)).await {
-            Err(error) if error.is_unknown_outcome() => {
+            Err(error) if error.is_unknown_outcome() && !params.dry_run => {
                 self.existing().await.ok().flatten().ok_or_else(|| Error::Failed {
                     what: error.to_string(),
                     next: format!(
@@ -176,6 +203,32 @@ impl Operate<'_> {
                 })
             }
             result => result,
+        }
+    }
+
+    async fn report<'r>(
+        &'r self,
+        operation: Option<&'r TalosOperation>,
+        is_new: bool,
+        notice: Option<String>,
+    ) -> Report<'r> {
+        let suffix = if is_new && self.args.override_ {
+            "-override"
+        } else {
+            ""
+        };
+        let action = verb(self.action) + suffix;
+        let (kind, subject) = self.subject();
+        let record = output::record(self.session, &action, kind, subject).await;
+        Report {
+            record: AuditRecord { notice, ..record },
+            machines: self.machines.iter().map(|m| name_of(&m.metadata)).collect(),
+            dry_run: self.args.dry_run != DryRun::None,
+            operation: operation.map(|operation| OperationSummary {
+                name: name_of(&operation.metadata),
+                phase: operation.phase(),
+                message: progress::message(operation),
+            }),
         }
     }
 
@@ -195,22 +248,7 @@ impl Operate<'_> {
         }
         match output {
             Some(form @ (Output::Json | Output::Yaml)) => {
-                let suffix = if created && self.args.override_ {
-                    "-override"
-                } else {
-                    ""
-                };
-                let action = verb(self.action) + suffix;
-                let (kind, subject) = self.subject();
-                let record = output::record(self.session, &action, kind, subject).await;
-                let report = Report {
-                    record: AuditRecord { notice, ..record },
-                    operation: OperationSummary {
-                        name,
-                        phase: operation.phase(),
-                        message: progress::message(operation),
-                    },
-                };
+                let report = self.report(Some(operation), created, notice).await;
                 output::document(io, form, &report)?;
             }
             Some(Output::Name) => output::name(io, operation),

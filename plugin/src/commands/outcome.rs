@@ -116,8 +116,7 @@ impl Shown {
             "\nYou have permission to override. If you do, {name} is {} in the cluster immediately, and {git}.\n{}",
             words.written, offer.forecast
         ));
-        let answer = io.ask(&format!("Run \"{command} {name} --override\" now? [y/N] "));
-        let yes = answer.is_some_and(|a| matches!(a.to_ascii_lowercase().as_str(), "y" | "yes"));
+        let yes = io.confirm(&format!("Run \"{command} {name} --override\" now?"));
         if !yes {
             io.note("Override declined; the cluster was not changed.");
         }

@@ -1,44 +1,110 @@
-//! `kubectl ichor plan [remove|reboot|shutdown] MACHINE`: checks an operation without starting it.
+//! `kubectl ichor plan`: checks a removal, replacement, reboot or shutdown without starting it.
 
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use ichor_api::operation::NodeAction;
+use ichor_rules::shell::Command;
 use ichor_rules::text::printable;
+use serde::Serialize;
 
-use crate::cli::Output;
-use crate::commands::removal;
+use crate::cli::{Output, PlanAction};
+use crate::commands::operate::Selection;
+use crate::commands::{removal, replace};
 use crate::error::Error;
-use crate::io::Io;
+use crate::io::{Env, Io};
 use crate::output;
-use crate::plan::{gather, render};
+use crate::plan::gather::{self, Snapshot};
+use crate::plan::render;
+use crate::plan::rollout::{RolloutPlan, is_member};
 use crate::session::Session;
 
-/// Runs it; the exit code tells the verdict.
+/// How many machines are planned at a time.
+const CONCURRENCY: usize = 8;
+
+/// Prints the plan. The exit code gives its verdict.
 pub async fn run(
     session: &Session,
-    machine: &str,
-    action: Option<NodeAction>,
+    action: &PlanAction,
     output: Option<Output>,
+    env: &Env,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     output::only(output, &[Output::Json, Output::Yaml, Output::Wide], "plan")?;
-    let planned = async {
-        let machine = removal::find(session, machine).await?;
-        gather::plan_for(session, &machine, action).await
-    };
-    let planned = planned.await;
-    session.tell(io);
-    let plan = planned?;
-    match output {
-        Some(form @ (Output::Json | Output::Yaml)) => {
-            // The document has its fixed shape: what could not be seen goes beside it.
-            for unseen in &plan.unseen {
-                io.note(&format!("Not checked: {}", printable(unseen)));
+    let (format, wide) = (session.format(io), output == Some(Output::Wide));
+    let (machine, action) = match action {
+        PlanAction::Remove { machine } => (machine, None),
+        PlanAction::Shutdown { machine } => (machine, Some(NodeAction::Shutdown)),
+        PlanAction::Reboot(args) => match Selection::new(args)? {
+            Selection::Names([machine]) => (machine, Some(NodeAction::Reboot)),
+            selection => {
+                let plan = Box::pin(rollout(session, selection)).await?;
+                print(&plan, plan.lines(&format, wide), &plan.unseen, output, io)?;
+                return Ok(plan.exit_code());
             }
-            output::document(io, form, &plan)?;
+        },
+        PlanAction::Replace { machine, with } => {
+            let report = Box::pin(replace::plan::gather(
+                session,
+                machine,
+                with.as_deref(),
+                env,
+            ))
+            .await?;
+            print(
+                &report,
+                report.lines(&format, wide),
+                &report.plan.unseen,
+                output,
+                io,
+            )?;
+            return Ok(report.plan.exit_code());
         }
-        form => {
-            let wide = form == Some(Output::Wide);
-            io.out_lines(render::lines(&plan, &session.format(io), wide));
-        }
-    }
+    };
+    let machine = removal::find(session, machine).await?;
+    let plan = gather::plan_for(session, &machine, action).await?;
+    print(
+        &plan,
+        render::lines(&plan, &format, wide),
+        &plan.unseen,
+        output,
+        io,
+    )?;
     Ok(plan.exit_code())
+}
+
+async fn rollout(session: &Session, selection: Selection<'_>) -> Result<RolloutPlan, Error> {
+    let machines = selection.machines(session).await?;
+    let spec = selection.spec(session, &machines, NodeAction::Reboot, None, false)?;
+    let snapshot = Snapshot::read(session, &spec.cluster_ref.name).await?;
+    let plans = stream::iter(machines.iter().filter(|m| is_member(m)))
+        .map(|machine| gather::plan_in(session, &snapshot, machine, Some(NodeAction::Reboot)))
+        .buffered(CONCURRENCY)
+        .try_collect()
+        .await?;
+    let start = selection
+        .append_to(Command::new("kubectl ichor reboot"))
+        .words("-w");
+    Ok(RolloutPlan::new(
+        &machines,
+        plans,
+        &snapshot,
+        start,
+        &session.given.at(&session.namespace),
+    ))
+}
+
+fn print<'a>(
+    plan: &impl Serialize,
+    lines: Vec<String>,
+    unseen: impl IntoIterator<Item = &'a String>,
+    output: Option<Output>,
+    io: &mut Io<'_>,
+) -> Result<(), Error> {
+    let Some(form @ (Output::Json | Output::Yaml)) = output else {
+        io.out_lines(lines);
+        return Ok(());
+    };
+    for what in unseen {
+        io.note(&format!("Not checked: {}", printable(what)));
+    }
+    output::document(io, form, plan)
 }

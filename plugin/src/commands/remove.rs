@@ -452,7 +452,10 @@ fn consents_for(machine: &TalosMachine) -> Annotations {
         .as_ref()
         .and_then(|s| s.removal.as_ref())
         .and_then(|r| r.hold.clone());
-    if (held || token.is_some()) && !machine.consents(names::ALLOW_DELETE) {
+    if (held || token.is_some())
+        && machine.reset().is_none()
+        && !machine.consents(names::ALLOW_DELETE)
+    {
         answers.push((names::ALLOW_DELETE, "true".to_owned()));
     }
     if let Some(token) = token

@@ -1,6 +1,7 @@
 //! `kubectl ichor replace`: joins one machine and removes another in the order that etcd requires,
 //! or wipes a machine and joins it again. An interrupted command continues when it is repeated.
 
+pub(super) mod plan;
 mod preflight;
 
 use std::time::{Duration, Instant};
@@ -75,28 +76,8 @@ async fn exchange(
 ) -> Result<u8, Error> {
     let new = resources::machine(session, with).await?;
     let (name, yes) = (name_of(&old.metadata), args.yes);
-    let fits = new.metadata.uid != old.metadata.uid
-        && !new.is_being_deleted()
-        && new.spec.role == old.spec.role
-        && new.spec.cluster_ref == old.spec.cluster_ref;
-    if !fits {
-        return Err(Error::Refused(format!(
-            "cannot replace {name} with {with}: the replacement must be another {} of cluster {} that is not being removed",
-            old.spec.role, old.spec.cluster_ref.name
-        )));
-    }
+    check_pair(session, &old, &new).await?;
     let has_joined = new.identity().node_id.is_some();
-    // Workers have no declared count, so any worker may be the result of an interrupted run.
-    if has_joined
-        && new.is_control_plane()
-        && !old.is_being_deleted()
-        && !is_spare(session, &new).await?
-    {
-        return Err(Error::Refused(format!(
-            "cannot replace {name} with {with}: {with} is already one of the control planes that spec.controlPlane.count requires.\nTo remove {name} without a replacement:\n  {}",
-            session.suggest("kubectl ichor remove", name, "")
-        )));
-    }
     let dead = is_dead(&old, session.clock().now);
     if !old.is_being_deleted() {
         if has_joined {
@@ -171,6 +152,38 @@ async fn exchange(
     Ok(code)
 }
 
+/// Fails unless `new` can take the place of `old`.
+async fn check_pair(
+    session: &Session,
+    old: &TalosMachine,
+    new: &TalosMachine,
+) -> Result<(), Error> {
+    let (name, with) = (name_of(&old.metadata), name_of(&new.metadata));
+    let fits = new.metadata.uid != old.metadata.uid
+        && !new.is_being_deleted()
+        && new.spec.role == old.spec.role
+        && new.spec.cluster_ref == old.spec.cluster_ref;
+    if !fits {
+        return Err(Error::Refused(format!(
+            "cannot replace {name} with {with}: the replacement must be another {} of cluster {} that is not being removed",
+            old.spec.role, old.spec.cluster_ref.name
+        )));
+    }
+    let has_joined = new.identity().node_id.is_some();
+    // Workers have no declared count, so any worker may be the result of an interrupted run.
+    if has_joined
+        && new.is_control_plane()
+        && !old.is_being_deleted()
+        && !is_spare(session, new).await?
+    {
+        return Err(Error::Refused(format!(
+            "cannot replace {name} with {with}: {with} is already one of the control planes that spec.controlPlane.count requires.\nTo remove {name} without a replacement:\n  {}",
+            session.suggest("kubectl ichor remove", name, "")
+        )));
+    }
+    Ok(())
+}
+
 /// Fails unless the machine named `with` is ready to take over from `old`.
 async fn require_joined(session: &Session, old: &str, with: &str) -> Result<(), Error> {
     let new = resources::machine(session, with).await?;
@@ -234,6 +247,22 @@ async fn reinstall(
     Ok(code)
 }
 
+/// Fails if Git manages the machine, which then cannot be reinstalled.
+async fn require_unmanaged(
+    session: &Session,
+    machine: &TalosMachine,
+    env: &Env,
+) -> Result<(), Error> {
+    let name = name_of(&machine.metadata);
+    if remove::is_in_git(session, env, machine).await {
+        return Err(Error::Refused(format!(
+            "cannot reinstall {name}: its TalosMachine is managed from Git, and a sync would recreate it during the wipe.\nTo use a different machine:\n  {}",
+            session.suggest("kubectl ichor replace", name, "--with NEW")
+        )));
+    }
+    Ok(())
+}
+
 /// Removes the machine and has the agent recreate its TalosMachine.
 async fn wipe(
     session: &Session,
@@ -243,12 +272,7 @@ async fn wipe(
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     let name = name_of(&machine.metadata);
-    if remove::is_in_git(session, env, machine).await {
-        return Err(Error::Refused(format!(
-            "cannot reinstall {name}: its TalosMachine is managed from Git, and a sync would recreate it during the wipe.\nTo use a different machine:\n  {}",
-            session.suggest("kubectl ichor replace", name, "--with NEW")
-        )));
-    }
+    require_unmanaged(session, machine, env).await?;
     // The agent checks a removal that has already started.
     if !machine.is_being_deleted() {
         preflight::can_join(session, machine, name, io).await?;

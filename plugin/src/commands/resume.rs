@@ -1,31 +1,51 @@
 //! `kubectl ichor resume MACHINE|OPERATION`: resumes a paused TalosOperation, or retries a
 //! configuration change that was reverted after a failed boot.
 
-use std::fmt::Debug;
-
 use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosOperation, names};
-use k8s_openapi::NamespaceResourceScope;
-use kube::Resource;
-use kube::api::{Api, Patch, PatchParams};
-use serde::de::DeserializeOwned;
-use serde_json::json;
+use serde_json::{Value, json};
 
-use crate::cli::Output;
-use crate::error::{Error, Request, exit};
-use crate::io::Io;
+use super::{resume_cluster, skip};
+use crate::cli::{Output, ResumeArgs, Target};
+use crate::error::{Error, exit};
+use crate::io::{Env, Io};
 use crate::output;
-use crate::resources::{self, MACHINES, OPERATIONS, name_of};
+use crate::resources::{self, name_of};
 use crate::session::Session;
+use crate::view::operation::reset_machine;
+use crate::view::rollout;
+
+/// Resumes the cluster, operation or machine that `args` names.
+pub async fn run(
+    session: &Session,
+    args: &ResumeArgs,
+    output: Option<Output>,
+    env: &Env,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
+    output::only(output, &output::CHANGES, "resume")?;
+    match (&args.target, &args.skip[..]) {
+        (Some(Target::Cluster(name)), []) => {
+            Box::pin(resume_cluster::run(session, name, args, output, env, io)).await
+        }
+        (Some(Target::Cluster(_)), _) => Err(Error::Usage(
+            "--skip applies to a TalosOperation, not to a TalosCluster".to_owned(),
+        )),
+        (Some(Target::Work(name)), []) => Box::pin(work(session, name, output, io)).await,
+        (Some(Target::Work(name)), machines) => {
+            Box::pin(skip::run(session, Some(name), machines, output, io)).await
+        }
+        (None, machines) => Box::pin(skip::run(session, None, machines, output, io)).await,
+    }
+}
 
 /// Resumes the work of the machine or operation called `name`.
-pub async fn run(
+async fn work(
     session: &Session,
     name: &str,
     output: Option<Output>,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    output::only(output, &output::CHANGES, "resume")?;
     let here = session.given.at(&session.namespace);
     let operations = resources::operations(session, Some(&session.namespace)).await?;
     let paused_at_machine = operations.iter().find(|operation| {
@@ -40,7 +60,8 @@ pub async fn run(
     if let Some(machine) = &machine
         && let Some(failure) = machine.boot_failure()
     {
-        acknowledge(session, MACHINES, machine, &failure.boot_id).await?;
+        let patch = json!({"metadata": {"annotations": {names::RESUME: failure.boot_id}}});
+        resources::patch(session, machine, patch).await?;
         // Resuming the reboot too would boot the next machine with the value that has just failed.
         let reboot = match paused_at_machine {
             Some(paused) => session.suggest("kubectl ichor resume", name_of(&paused.metadata), ""),
@@ -53,9 +74,9 @@ pub async fn run(
         return Ok(exit::DONE);
     }
     if let Some(operation) = paused_at_machine.or(named)
-        && let Some(hold) = operation.status.as_ref().and_then(|s| s.hold.as_ref())
+        && (hold(operation).is_some() || rollout::is_paused_by_user(operation))
     {
-        acknowledge(session, OPERATIONS, operation, hold).await?;
+        resources::patch(session, operation, resume_patch(operation)).await?;
         let line = format!(
             "talosoperation.{} {:?} resumed",
             names::GROUP,
@@ -64,6 +85,20 @@ pub async fn run(
         output::changed(session, output, "resume", operation, &line, io).await?;
 
         return Ok(exit::DONE);
+    }
+    if let Some(machine) = named
+        .filter(|o| !o.phase().is_over())
+        .and_then(reset_machine)
+    {
+        return Err(Error::Failed {
+            what: format!(
+                "cannot resume TalosOperation {name}: a reset follows the removal of its machine"
+            ),
+            next: format!(
+                "To see how to continue it:\n  {}",
+                session.suggest("kubectl ichor why", machine, "")
+            ),
+        });
     }
     let what = match (named.map(TalosOperation::phase), machine) {
         (Some(phase), _) => format!(
@@ -88,28 +123,18 @@ pub async fn run(
     })
 }
 
-/// Sets the resume annotation. The token identifies one pause, so it cannot release a later one.
-async fn acknowledge<K>(
-    session: &Session,
-    resource: &'static str,
-    object: &K,
-    token: &str,
-) -> Result<(), Error>
-where
-    K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
-        + Clone
-        + Debug
-        + DeserializeOwned,
-{
-    let (name, namespace) = (name_of(object.meta()), &session.namespace);
-    let patch = Patch::Merge(json!({"metadata": {
-        "uid": object.meta().uid,
-        "annotations": {names::RESUME: token},
-    }}));
-    let api: Api<K> = Api::namespaced(session.client(), namespace);
-    let request = Request::one("patch", resource, namespace, name);
-    session
-        .bounded(request, api.patch(name, &PatchParams::default(), &patch))
-        .await?;
-    Ok(())
+fn hold(operation: &TalosOperation) -> Option<&str> {
+    operation.status.as_ref()?.hold.as_deref()
+}
+
+/// Ends a user's pause, and acknowledges a failure. Its token cannot release a later failure.
+pub(super) fn resume_patch(operation: &TalosOperation) -> Value {
+    let mut annotations = json!({});
+    if rollout::is_paused_by_user(operation) {
+        annotations[names::PAUSE] = Value::Null;
+    }
+    if let Some(token) = hold(operation) {
+        annotations[names::RESUME] = token.into();
+    }
+    json!({"metadata": {"annotations": annotations}})
 }

@@ -1,4 +1,5 @@
-//! `kubectl ichor resume tcl/NAME`: releases the work that is held after an etcd restore.
+//! `kubectl ichor resume tcl/NAME`: releases the work that is held after an etcd restore, or
+//! resumes automatic rollouts that were paused or canceled.
 
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{RESTORED, RestoredReason};
@@ -6,40 +7,79 @@ use ichor_api::restore::{HeldWork, HeldWorkKind};
 use ichor_api::{TalosCluster, names};
 use ichor_rules::shell::Command;
 use ichor_rules::text::printable;
-use kube::api::{Api, Patch, PatchParams};
 use serde_json::json;
 
-use crate::cli::Output;
-use crate::error::{Error, Request, exit};
-use crate::io::Io;
+use super::pause::set_paused;
+use crate::cli::{Output, ResumeArgs};
+use crate::error::{Error, exit};
+use crate::io::{Env, Io};
 use crate::output;
-use crate::resources::CLUSTERS;
+use crate::resources::{self, name_of};
 use crate::session::Session;
+use crate::view::rollout;
 
-/// Lists the held work, asks for confirmation, and acknowledges this hold's token.
+/// Acknowledging a restore does not also resume rollouts that a user has stopped.
 pub async fn run(
     session: &Session,
     name: &str,
+    args: &ResumeArgs,
+    format: Option<Output>,
+    env: &Env,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
+    let cluster = resources::cluster(session, name).await?;
+    session.tell(io);
+    let hold = rollout::hold(&cluster);
+    let is_stopped = cluster.rollout().paused || hold.is_some();
+    if let Some(token) = cluster.restore_hold() {
+        let code = Box::pin(release(session, &cluster, token, args.yes, format, io)).await?;
+        if is_stopped {
+            io.note("Automatic rollouts remain paused or canceled. To resume them too, run this command again after the agent has cleared the hold.");
+        }
+        return Ok(code);
+    }
+    if !is_stopped {
+        return Err(Error::Failed {
+            what: format!("TalosCluster {name} is not paused and has no held work to resume"),
+            next: format!(
+                "To see what is blocked:\n  kubectl ichor why{}",
+                session.given.at(&session.namespace)
+            ),
+        });
+    }
+    if let Some(hold) = hold {
+        io.note(&format!(
+            "The automatic reboot {} was canceled. Resuming starts it again.",
+            printable(&hold.operation)
+        ));
+        if !args.yes && io.is_interactive() && !io.confirm("Continue?") {
+            return Err(Error::declined());
+        }
+    }
+    let action = set_paused(session, &cluster, false, args.override_, env, io).await?;
+    if let Some(hold) = hold {
+        let patch = json!({"metadata": {"annotations": {names::RESUME_ROLLOUT: hold.token}}});
+        resources::patch(session, &cluster, patch).await?;
+    }
+    let line = format!("Automatic rollouts of TalosCluster {name} are resumed.");
+    output::changed(session, format, &action, &cluster, &line, io).await?;
+    Ok(exit::DONE)
+}
+
+/// Lists the held work, asks for confirmation, and acknowledges this hold's token.
+async fn release(
+    session: &Session,
+    cluster: &TalosCluster,
+    token: &str,
     yes: bool,
     format: Option<Output>,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    let namespace = &session.namespace;
-    let here = session.given.at(namespace);
-    let api: Api<TalosCluster> = Api::namespaced(session.client(), namespace);
-    let get = Request::one("get", CLUSTERS, namespace, name);
-    let cluster = session.bounded(get, api.get(name)).await?;
-    session.tell(io);
-    let Some(token) = cluster.restore_hold() else {
-        return Err(Error::Failed {
-            what: format!("TalosCluster {name} has no held work to resume"),
-            next: format!(
-                "To see what is blocked: {}{here}",
-                Command::new("kubectl ichor why")
-            ),
-        });
-    };
-    io.note(&summary(&cluster, &here).join("\n"));
+    let (name, here) = (
+        name_of(&cluster.metadata),
+        session.given.at(&session.namespace),
+    );
+    io.note(&summary(cluster, &here).join("\n"));
     if !yes {
         if !io.in_is_terminal {
             return Err(Error::Usage(
@@ -58,11 +98,7 @@ pub async fn run(
         }
     }
     let patch = json!({"metadata": {"annotations": {names::RESUME: token}}});
-    let (params, patch) = (PatchParams::default(), Patch::Merge(patch));
-    let request = Request::one("patch", CLUSTERS, namespace, name);
-    let cluster = session
-        .bounded(request, api.patch(name, &params, &patch))
-        .await?;
+    let cluster = resources::patch(session, cluster, patch).await?;
     session.tell(io);
     if cluster
         .restore_hold()

@@ -1,4 +1,4 @@
-//! `kubectl ichor why [MACHINE]`: explains what is blocked and how to fix it.
+//! `kubectl ichor why [NAME]`: explains what is blocked and how to fix it.
 
 use ichor_api::TalosMachine;
 use ichor_api::conditions::BlockedReason;
@@ -16,7 +16,7 @@ use crate::session::Session;
 use crate::view::advice::{self, Advice};
 use crate::view::status::{Group, group_all};
 use crate::view::trouble::{self, Subject, Trouble};
-use crate::view::why;
+use crate::view::{operation, why};
 
 /// Exits with 4 if anything needs attention.
 pub async fn run(
@@ -50,6 +50,14 @@ pub async fn run(
     );
     session.tell(io);
     let (clusters, machines, operations) = (clusters?, machines?, operations.unwrap_or_default());
+    let named = operations
+        .iter()
+        .find(|o| machine.is_none() && o.metadata.name.as_deref() == name);
+    // A running reset is reported as the removal of its machine.
+    let name = named
+        .filter(|o| !o.phase().is_over())
+        .and_then(operation::reset_machine)
+        .or(name);
     let format = session.format(io);
     let mut paragraphs = Vec::new();
     let mut report = why::Report::default();
@@ -79,14 +87,16 @@ pub async fn run(
             }),
         });
     }
-    if let Some(missing) = gone.filter(|_| paragraphs.is_empty()) {
+    if let Some(missing) = gone.filter(|_| paragraphs.is_empty() && named.is_none()) {
         return Err(missing);
     }
     match (output, name) {
         (Some(form), _) => output::document(io, form, &report)?,
         _ if !paragraphs.is_empty() => io.out_lines(paragraphs.join(&String::new())),
-        (None, Some(name)) => io.out_lines([format!("{name} is healthy. Nothing is blocked.")]),
-        (None, None) => io.out_lines(["Nothing is blocked."]),
+        (None, Some(name)) if named.is_none() => {
+            io.out_lines([format!("{name} is healthy. Nothing is blocked.")])
+        }
+        (None, _) => io.out_lines(["Nothing is blocked."]),
     }
     Ok(if report.needs_attention {
         exit::WAIT
@@ -107,7 +117,7 @@ fn select<'a>(
     let Some(name) = name else {
         return agent.into_iter().chain(matters).collect();
     };
-    matters.retain(|matter| matter.on.name == name);
+    matters.retain(|matter| matter.on.name == name || operation::concerns(matter, name));
     let Some(machine) = machine.filter(|m| m.spec.cluster_ref.name == group.name) else {
         return matters;
     };

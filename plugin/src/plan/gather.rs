@@ -12,7 +12,7 @@ use ichor_rules::count::{Basis, count, counts_as_approved};
 use ichor_rules::drain::DrainPolicy;
 use ichor_rules::etcd::nobody_else_leaves;
 use ichor_rules::local_data::{self, Seen as Kept};
-use ichor_rules::reader::{DirectReader, ReadError};
+use ichor_rules::reader::{DirectReader, FreshMachines, ReadError};
 use ichor_rules::shell::Command;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Node, Pod};
@@ -34,36 +34,74 @@ use crate::view::advice::{self, Advice};
 use crate::view::status::{self, Group};
 use crate::view::trouble;
 
+/// The objects that the plans of all machines of a cluster share.
+#[derive(Debug)]
+pub struct Snapshot {
+    /// The TalosCluster, if it exists.
+    pub cluster: Option<TalosCluster>,
+    /// All its machines.
+    pub machines: FreshMachines,
+    lock: Lock,
+}
+
+impl Snapshot {
+    /// Reads the TalosCluster called `name`, its machines and its lock.
+    pub async fn read(session: &Session, name: &str) -> Result<Self, Error> {
+        let reader = session.reader();
+        let (cluster, machines, lock) = tokio::join!(
+            reader.get::<TalosCluster>(&session.namespace, name),
+            reader.machines_of(&session.namespace, name),
+            lock(session, name),
+        );
+        Ok(Self {
+            cluster: cluster?,
+            machines: machines?,
+            lock: lock?,
+        })
+    }
+}
+
 /// Plans the removal of `machine`, or `action` if one is given.
 pub async fn plan_for(
     session: &Session,
     machine: &TalosMachine,
     action: Option<NodeAction>,
 ) -> Result<Plan, Error> {
+    let snapshot = Snapshot::read(session, &machine.spec.cluster_ref.name).await?;
+    Box::pin(plan_in(session, &snapshot, machine, action)).await
+}
+
+/// Like [`plan_for`], in a cluster that has already been read.
+pub async fn plan_in(
+    session: &Session,
+    snapshot: &Snapshot,
+    machine: &TalosMachine,
+    action: Option<NodeAction>,
+) -> Result<Plan, Error> {
+    let Snapshot {
+        cluster,
+        machines,
+        lock,
+    } = snapshot;
     let reboot = action.is_some();
-    let namespace = &session.namespace;
     let cluster_name = &machine.spec.cluster_ref.name;
     let reader = session.reader();
     let node = node_of(machine);
-    let (cluster, machines, lock, seen, kept) = tokio::join!(
-        reader.get::<TalosCluster>(namespace, cluster_name),
-        reader.machines_of(namespace, cluster_name),
-        lock(session, cluster_name),
+    let (seen, kept) = tokio::join!(
         node_pods(session, node.as_deref()),
-        kept(&reader, node.as_deref()),
+        // Only a removal can lose data.
+        kept(&reader, node.as_deref().filter(|_| !reboot)),
     );
-    let (cluster, machines) = (cluster?, machines?);
-    let lock = lock?;
     let (mut seen, mut unseen) = seen?;
     let kept = kept?;
     let name = name_of(&machine.metadata);
-    let counted = count(&machines, name, Basis::Admission);
+    let counted = count(machines, name, Basis::Admission);
     let mut facts = Facts {
         machine,
         cluster: cluster.as_ref(),
-        machines: &machines,
+        machines,
         counted: &counted,
-        lock: &lock,
+        lock,
         reboot,
         may_override: false,
         clock: session.clock(),
@@ -108,7 +146,7 @@ pub async fn plan_for(
                 seen.tried = try_budgets(session, &seen, &policy).await;
             }
             if machine.is_control_plane() {
-                let leaving = match cordoned(&reader, &machines, name).await {
+                let leaving = match cordoned(&reader, machines, name).await {
                     Err(error) if error.is_forbidden() => {
                         unseen.push(
                             "cordons on the other control planes: you do not have permission to get Nodes"

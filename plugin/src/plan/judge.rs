@@ -108,6 +108,8 @@ fn allow_delete(facts: &Facts<'_>) -> PlanCheck {
     // Not a refusal: `remove` sets it. Plain `kubectl delete` would be refused.
     let message = if facts.machine.consents(key) {
         format!("annotation {key} is set")
+    } else if facts.machine.reset().is_some() {
+        format!("a reset does not need the annotation {key}")
     } else {
         format!(
             "annotation {key} is not set; kubectl ichor remove sets it, and kubectl delete is rejected without it"

@@ -15,7 +15,7 @@ fn number(number: Option<i64>) -> String {
     number.map_or_else(|| "-".to_owned(), |n| n.to_string())
 }
 
-fn word(verdict: Verdict) -> &'static str {
+pub(super) fn word(verdict: Verdict) -> &'static str {
     match verdict {
         Verdict::Proceed => "Proceed",
         Verdict::Wait => "Wait",
@@ -38,12 +38,17 @@ pub fn lines(plan: &Plan, format: &Format, wide: bool) -> Vec<String> {
 /// The answer first, then what stands in the way, then the pods that are in it or lose
 /// something. `wide`: each rule and each pod.
 pub fn answer(plan: &Plan, format: &Format, wide: bool) -> Vec<String> {
-    let name = &plan.machine;
     let done = match plan.action {
         None => "removed",
         Some(NodeAction::Shutdown) => "shut down",
         Some(_) => "rebooted",
     };
+    answer_for(plan, done, format, wide)
+}
+
+/// Like [`answer`], where `done` completes "the machine can be".
+pub fn answer_for(plan: &Plan, done: &str, format: &Format, wide: bool) -> Vec<String> {
+    let name = &plan.machine;
     let blocking = plan.blocking();
     let (colour, word) = match plan.verdict {
         Verdict::Proceed if plan.unseen.is_empty() => (AnsiColor::Green, "Yes"),

@@ -8,6 +8,7 @@ mod machine;
 mod membership;
 mod operation;
 mod restore;
+mod rollout;
 
 use ichor_api::TalosMachine;
 use ichor_api::conditions::BlockedReason;
@@ -151,6 +152,7 @@ pub fn of(matter: &Trouble<'_>, group: &Group<'_>, format: &Format) -> Advice {
         Subject::ControlPlane(machine) => advisor.control_plane_pods(machine),
         Subject::Configuration(machine) => advisor.configuration(machine, &matter.on.reason),
         Subject::Operation(operation) => advisor.operation(operation, matter),
+        Subject::Rollouts => advisor.stopped_rollouts(&matter.on.reason),
         Subject::NotWiped(entry) => advisor.not_wiped(entry),
         Subject::Abandoned(entry) => advisor.abandoned(entry),
     }

@@ -111,7 +111,7 @@ impl Report<'_> {
             lines.extend(machine.differences.iter().map(Setting::line));
         }
         if lines.is_empty() {
-            lines.push("No pending changes or drift as of the agent's last check. The agent checks each reachable machine about once a minute.".to_owned());
+            lines.push("No pending changes or drift as of the agent's last check. A change made outside Ichor can take ten minutes to appear.".to_owned());
         }
         escaped(lines)
     }

@@ -2,6 +2,7 @@
 
 mod admission;
 mod credentials;
+mod health_checks;
 mod installation;
 mod machines;
 mod pods;
@@ -13,6 +14,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use ichor_api::rollout::HealthCheck;
 use ichor_api::{TalosCluster, TalosMachine, names};
 use ichor_rules::shell::Command;
 use ichor_rules::text::printable;
@@ -26,6 +28,7 @@ use serde_json::Value;
 use self::admission::{authority, gitops, webhook};
 pub use self::credentials::needs_credentials;
 use self::credentials::{clusters, namespaces};
+pub use self::health_checks::Access;
 pub use self::installation::shipped;
 use self::installation::{agent, in_step};
 use self::machines::machines;
@@ -69,6 +72,8 @@ pub struct Found {
     pub machines: Seen<Vec<TalosMachine>>,
     /// Whether the agent may work in the namespaces of the clusters.
     pub listed: BTreeMap<String, Seen<()>>,
+    /// The agent's access to the objects of each rollout health check.
+    pub health_checks: Vec<(HealthCheck, Access)>,
     /// For the commands that are printed.
     pub given: Given,
     /// Details that explain failed checks.
@@ -182,6 +187,12 @@ pub fn checks(found: &Found, clock: Clock) -> Vec<Check> {
     checks.extend(progress::check(found, clock));
     checks.extend(clusters(found, clock));
     checks.extend(restore::holds(found, clock));
+    checks.extend(
+        found
+            .health_checks
+            .iter()
+            .map(|(health, access)| health_checks::report(found, health, access)),
+    );
     checks.extend(machines(found, clock));
     // A restart helps only pods that have been running and ready for a while.
     let restart = found.kubectl(RESTART);

@@ -11,8 +11,9 @@ use crate::format::{Format, escaped};
 use crate::resources::{name_of, namespace_of, node_of};
 use crate::table::Table;
 use crate::view::advice;
+use crate::view::operation::of_an_operation;
 use crate::view::status::Group;
-use crate::view::trouble::{self, Subject, Trouble};
+use crate::view::trouble::{Subject, Trouble};
 
 /// A budget with its numbers, as a person reads them.
 pub fn budget(budget: &BudgetStatus) -> String {
@@ -52,7 +53,7 @@ pub fn by_operation<'a>(machine: &TalosMachine, group: &Group<'a>) -> Option<Tro
         RemovalStep::Drain.as_str(),
         BlockedReason::DrainFailed.as_str(),
     ];
-    trouble::of_an_operation(machine, group).filter(|matter| {
+    of_an_operation(machine, group).filter(|matter| {
         !machine.is_being_deleted() && reasons.contains(&matter.on.reason.as_str())
     })
 }

@@ -1,20 +1,24 @@
-//! Renders `history`: the finished removals.
+//! Renders `history`: finished removals, finished operations and canceled rollouts.
 
-use ichor_api::TalosCluster;
 use ichor_api::cluster::{RemovalOutcome, RemovalRecord};
+use ichor_api::operation::OperationPhase;
+use ichor_api::{TalosCluster, TalosOperation};
 use ichor_rules::text::printable;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::Serialize;
 
 use crate::age::{Clock, human, seconds_between};
+use crate::format::abridged;
 use crate::resources::{name_of, namespace_of};
 use crate::table::Table;
+use crate::view::operation::single_machine;
+use crate::view::rollout::Machines;
 
 /// A removal, and whose it was.
-#[derive(Debug, Serialize)]
+#[derive(Debug)]
 pub struct Removal<'c> {
     namespace: &'c str,
     cluster: &'c str,
-    #[serde(flatten)]
     record: &'c RemovalRecord,
 }
 
@@ -65,8 +69,130 @@ pub fn removals(clusters: &[TalosCluster]) -> Vec<Removal<'_>> {
     removals
 }
 
-/// As a table.
-pub fn lines(removals: &[Removal<'_>], clock: Clock) -> Vec<String> {
+/// One row of the history.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Entry<'a> {
+    namespace: &'a str,
+    cluster: &'a str,
+    #[serde(rename = "type")]
+    type_: &'a str,
+    machine: Option<&'a str>,
+    uid: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    operation: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    requested_by: Option<&'a str>,
+    requested_at: Option<&'a Time>,
+    finished_at: Option<&'a Time>,
+    outcome: &'a str,
+    /// The cause of a failure.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    message: Option<&'a str>,
+    /// Set for a rollout.
+    #[serde(flatten)]
+    machines: Option<Machines<'a>>,
+}
+
+impl<'a> From<Removal<'a>> for Entry<'a> {
+    fn from(
+        Removal {
+            namespace,
+            cluster,
+            record,
+        }: Removal<'a>,
+    ) -> Self {
+        Self {
+            namespace,
+            cluster,
+            type_: if record.operation.is_some() {
+                "Reset"
+            } else {
+                "Removal"
+            },
+            machine: Some(&record.machine),
+            uid: Some(&record.uid),
+            operation: record.operation.as_deref(),
+            requested_by: record.requested_by.as_deref(),
+            requested_at: Some(&record.requested_at),
+            finished_at: Some(&record.finished_at),
+            outcome: record.outcome.as_str(),
+            message: None,
+            machines: None,
+        }
+    }
+}
+
+fn finished(operation: &TalosOperation) -> Option<Entry<'_>> {
+    let (meta, phase) = (&operation.metadata, operation.phase());
+    let status = operation.status.as_ref().filter(|_| phase.is_over())?;
+    Some(Entry {
+        namespace: namespace_of(meta),
+        cluster: &operation.spec.cluster_ref.name,
+        type_: operation.spec.operation()?,
+        machine: single_machine(operation),
+        uid: meta.uid.as_deref(),
+        operation: meta.name.as_deref(),
+        requested_by: status.admission.as_ref().map(|a| a.requested_by.as_str()),
+        requested_at: meta.creation_timestamp.as_ref(),
+        finished_at: status.finished_at.as_ref(),
+        outcome: phase.as_str(),
+        message: (phase == OperationPhase::Failed).then_some(status.message.as_str()),
+        machines: operation
+            .spec
+            .reboot
+            .as_ref()
+            .map(|_| Machines::of(operation)),
+    })
+}
+
+fn canceled(cluster: &TalosCluster) -> impl Iterator<Item = Entry<'_>> {
+    let records = cluster
+        .status
+        .iter()
+        .flat_map(|status| &status.canceled_rollouts);
+    records.map(|record| Entry {
+        namespace: namespace_of(&cluster.metadata),
+        cluster: name_of(&cluster.metadata),
+        type_: "Reboot",
+        machine: None,
+        uid: Some(&record.uid),
+        operation: Some(&record.operation),
+        requested_by: None,
+        requested_at: None,
+        finished_at: Some(&record.canceled_at),
+        outcome: "Canceled",
+        message: None,
+        machines: Some(Machines {
+            done: record.done.iter().map(String::as_str).collect(),
+            remaining: record.remaining.iter().map(String::as_str).collect(),
+            ..Machines::default()
+        }),
+    })
+}
+
+/// Everything that has ended, newest first. An operation that its cluster records is listed once.
+pub fn entries<'a>(
+    clusters: &'a [TalosCluster],
+    operations: &'a [TalosOperation],
+) -> Vec<Entry<'a>> {
+    let mut entries: Vec<_> = clusters.iter().flat_map(of).map(Entry::from).collect();
+    entries.extend(clusters.iter().flat_map(canceled));
+    for entry in operations.iter().filter_map(finished) {
+        // An older record belongs to a deleted operation with the same name.
+        let is_recorded = entries.iter().any(|record| {
+            (record.namespace, record.operation) == (entry.namespace, entry.operation)
+                && record.finished_at >= entry.requested_at
+        });
+        entries.extend((!is_recorded).then_some(entry));
+    }
+    entries.sort_by_key(|entry| std::cmp::Reverse(entry.finished_at));
+    entries
+}
+
+/// Renders the entries as a table.
+pub fn lines(entries: &[Entry<'_>], clock: Clock) -> Vec<String> {
+    const UNKNOWN: &str = "<unknown>";
     let mut table = Table::new([
         "NAMESPACE",
         "CLUSTER",
@@ -75,17 +201,49 @@ pub fn lines(removals: &[Removal<'_>], clock: Clock) -> Vec<String> {
         "TOOK",
         "AGE",
         "USER",
+        "TYPE",
+        "DETAILS",
     ]);
-    for removal in removals {
-        let record = removal.record;
+    for entry in entries {
+        let mut details = Vec::from_iter(entry.operation.map(str::to_owned));
+        let mut machine = entry.machine.unwrap_or_default().to_owned();
+        if let Some(Machines {
+            done,
+            skipped,
+            remaining,
+            ..
+        }) = &entry.machines
+        {
+            machine = format!(
+                "{}/{}",
+                done.len(),
+                done.len() + skipped.len() + remaining.len()
+            );
+            for (label, names) in [
+                ("done", done),
+                ("skipped", skipped),
+                ("not done", remaining),
+            ] {
+                if !names.is_empty() {
+                    details.push(format!("{label}: {}", abridged(names, 3)));
+                }
+            }
+        }
+        details.extend(entry.message.map(str::to_owned));
+        let span = entry.requested_at.zip(entry.finished_at);
         table.row([
-            removal.namespace.to_owned(),
-            removal.cluster.to_owned(),
-            record.machine.clone(),
-            record.outcome.as_str().to_owned(),
-            human(seconds_between(&record.requested_at, record.finished_at.0)),
-            clock.age(Some(&record.finished_at)),
-            record.requested_by.clone().unwrap_or("<unknown>".into()),
+            entry.namespace.to_owned(),
+            entry.cluster.to_owned(),
+            machine,
+            entry.outcome.to_owned(),
+            span.map_or_else(
+                || UNKNOWN.to_owned(),
+                |(start, end)| human(seconds_between(start, end.0)),
+            ),
+            clock.age(entry.finished_at),
+            entry.requested_by.unwrap_or(UNKNOWN).to_owned(),
+            entry.type_.to_owned(),
+            details.join("; "),
         ]);
     }
     table.lines()

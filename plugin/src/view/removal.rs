@@ -13,6 +13,7 @@ use crate::resources::{name_of, namespace_of, node_of};
 use crate::table::Table;
 use crate::view::advice::{self, Advice};
 use crate::view::drain;
+use crate::view::operation::of_an_operation;
 use crate::view::status::{Group, etcd_word};
 use crate::view::trouble;
 
@@ -121,8 +122,8 @@ fn steps(removal: &RemovalStatus, clock: Clock) -> Vec<String> {
 pub fn lines(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Vec<String> {
     let clock = format.clock;
     if !machine.is_being_deleted()
-        && let Some(matter) = trouble::of_an_operation(machine, group)
-            .or_else(|| trouble::awaiting_power_on(machine, group))
+        && let Some(matter) =
+            of_an_operation(machine, group).or_else(|| trouble::awaiting_power_on(machine, group))
     {
         let advice = advice::of(&matter, group, format);
         let told = [matter.headline(format), matter.cause()];

@@ -8,8 +8,9 @@ use ichor_api::cluster::{
 };
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{ClusterReason, READY, REMOVAL, TRANSITIONING};
-use ichor_api::operation::NodeAction;
+use ichor_api::operation::{NodeAction, OperationPhase};
 use ichor_api::restore::HeldWork;
+use ichor_api::rollout::natural_order;
 use ichor_api::{
     Condition, ConditionStatus, MachineRole, TalosCluster, TalosMachine, TalosOperation, names,
 };
@@ -22,8 +23,9 @@ use crate::age::{Clock, seconds_between};
 use crate::format::{Format, Given, abridged, escaped};
 use crate::resources::{name_of, namespace_of, node_of};
 use crate::table::Table;
+use crate::view::operation::{running_operation, single_machine};
 use crate::view::trouble::{self, Activity, Subject, Trouble};
-use crate::view::{advice, reachability};
+use crate::view::{advice, reachability, rollout};
 
 /// What is said of etcd is not relied on when it is older than this, in seconds.
 pub const ETCD_STALE_AFTER: i64 = 120;
@@ -127,12 +129,10 @@ pub fn group<'a>(
     }
     let mut groups: Vec<Group<'a>> = groups.into_values().collect();
     for group in &mut groups {
-        group.machines.sort_by_cached_key(|m| {
-            (
-                m.spec.role == MachineRole::Worker,
-                natural(name_of(&m.metadata)),
-            )
-        });
+        group
+            .machines
+            .sort_by(|a, b| natural_order(name_of(&a.metadata), name_of(&b.metadata)));
+        group.machines.sort_by_key(|m| !m.is_control_plane());
     }
     groups
 }
@@ -156,25 +156,6 @@ pub fn group_all<'a>(
         }
     }
     groups
-}
-
-/// A name to sort by: `cp-2` before `cp-10`.
-fn natural(name: &str) -> Vec<(String, u64)> {
-    let mut parts = Vec::new();
-    let mut rest = name;
-    while !rest.is_empty() {
-        let digits = rest
-            .find(|c: char| c.is_ascii_digit())
-            .unwrap_or(rest.len());
-        let (text, tail) = rest.split_at(digits);
-        let end = tail
-            .find(|c: char| !c.is_ascii_digit())
-            .unwrap_or(tail.len());
-        let (number, tail) = tail.split_at(end);
-        parts.push((text.to_owned(), number.parse().unwrap_or(0)));
-        rest = tail;
-    }
-    parts
 }
 
 /// How a machine's etcd member stands, in one word.
@@ -226,6 +207,18 @@ fn removal_word(machine: &TalosMachine) -> Option<String> {
     machine
         .is_being_deleted()
         .then(|| removal().unwrap_or_else(|| "Deleting".to_owned()))
+}
+
+/// The STATE column of a machine without a running operation.
+pub fn state(machine: &TalosMachine) -> String {
+    match removal_word(machine) {
+        Some(state) => state,
+        None if is_ready(machine) => machine
+            .unready_control_plane()
+            .map_or("Ready", |pods| &pods.reason)
+            .to_owned(),
+        None => ready_word(machine),
+    }
 }
 
 fn is_ready(machine: &TalosMachine) -> bool {
@@ -383,15 +376,11 @@ fn machine_table(
             .chain(wide.then_some(WIDE).into_iter().flatten()),
     );
     for machine in machines {
-        let operation =
-            trouble::running_operation(machine, group).map(|o| operation_words(o).0.to_owned());
-        let state = match removal_word(machine).or(operation) {
-            Some(state) => state,
-            None if is_ready(machine) => machine
-                .unready_control_plane()
-                .map_or("Ready", |pods| &pods.reason)
-                .to_owned(),
-            None => ready_word(machine),
+        let state = match running_operation(machine, group) {
+            Some(operation) if !machine.is_being_deleted() => {
+                operation_words(operation).0.to_owned()
+            }
+            _ => state(machine),
         };
         let mut row = vec![
             name_of(&machine.metadata).to_owned(),
@@ -491,25 +480,28 @@ fn verdict(group: &Group<'_>, matters: &[Trouble<'_>], format: &Format) -> Strin
 fn operation_words(operation: &TalosOperation) -> (&'static str, &'static str) {
     match &operation.spec.node {
         Some(node) if node.action == NodeAction::Shutdown => ("ShuttingDown", "shutting down"),
+        Some(node) if node.action == NodeAction::Reset => ("Resetting", "resetting"),
         _ => ("Rebooting", "rebooting"),
     }
 }
 
 /// The running reboot or shutdown, with the progress of a rolling reboot.
 fn activity(group: &Group<'_>) -> Option<String> {
-    group.machines.iter().find_map(|machine| {
-        let operation = trouble::running_operation(machine, group)?;
-        let activity = format!(
-            "{} {}",
-            operation_words(operation).1,
-            name_of(&machine.metadata)
-        );
-        let machines = &operation.status.as_ref()?.machines;
-        let done = machines.iter().filter(|m| m.phase.is_over()).count();
-        Some(match machines.len() {
-            0 | 1 => activity,
-            all => format!("{activity} ({done}/{all} machines done)"),
-        })
+    let operation = group
+        .machines
+        .iter()
+        .find_map(|m| running_operation(m, group))?;
+    let names = match single_machine(operation) {
+        Some(machine) => vec![machine],
+        None => rollout::Machines::of(operation).in_flight,
+    };
+    let activity = format!("{} {}", operation_words(operation).1, abridged(&names, 3));
+    Some(match rollout::entries(operation).len() {
+        0 | 1 => activity,
+        all => format!(
+            "{activity} ({}/{all} machines done)",
+            rollout::finished(operation)
+        ),
     })
 }
 
@@ -571,6 +563,12 @@ pub fn lines(groups: &[Group<'_>], format: &Format, wide: bool) -> Vec<String> {
         let all = trouble::matters(group);
         let matters = trouble::merged(&all);
         lines.push(verdict(group, &matters, format));
+        for operation in group.operations.iter().filter(|o| rollout::is_active(o)) {
+            let bar = rollout::progress(operation, group.machines.iter().copied(), format.clock);
+            lines.extend(
+                bar.map(|bar| format.cut(format!("  {}: {bar}", name_of(&operation.metadata)))),
+            );
+        }
         let silent = group.agents_silence(format.clock).is_some();
         is_agent_silent |= silent;
         if silent || matters.iter().any(Trouble::wants_somebody) {
@@ -682,6 +680,8 @@ struct ClusterReport<'a> {
     etcd: Option<&'a EtcdStatus>,
     machines: Vec<MachineReport<'a>>,
     going_on: Vec<Activity>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    rollouts: Vec<RolloutReport<'a>>,
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     held: &'a [HeldWork],
     not_wiped: &'a [NotWiped],
@@ -699,6 +699,14 @@ struct MachineReport<'a> {
     ready: String,
     etcd: &'static str,
     removal: Option<String>,
+}
+
+#[derive(Serialize)]
+struct RolloutReport<'a> {
+    name: &'a str,
+    phase: OperationPhase,
+    #[serde(flatten)]
+    machines: rollout::Machines<'a>,
 }
 
 /// The report that `-o json` prints.
@@ -737,6 +745,16 @@ fn cluster_report<'a>(group: &'a Group<'a>) -> ClusterReport<'a> {
         going_on: trouble::going_on(group)
             .into_iter()
             .map(|matter| matter.on)
+            .collect(),
+        rollouts: group
+            .operations
+            .iter()
+            .filter(|o| rollout::is_active(o))
+            .map(|o| RolloutReport {
+                name: name_of(&o.metadata),
+                phase: o.phase(),
+                machines: rollout::Machines::of(o),
+            })
             .collect(),
         held: group.held(),
         not_wiped: status.map_or(&[], |s| &s.not_wiped),

@@ -480,6 +480,7 @@ fn removals_that_have_ended_are_listed_the_latest_first() {
         requested_at: ago(finished + 192),
         finished_at: ago(finished),
         outcome,
+        operation: None,
     };
     let mut clusters = [cluster(&[]), cluster(&[])];
     clusters[1].metadata.name = Some("edge".into());
@@ -498,14 +499,14 @@ fn removals_that_have_ended_are_listed_the_latest_first() {
         1,
         vec![record("w-1", Some("bob"), 7200, RemovalOutcome::NotWiped)],
     );
-    let removals = history::removals(&clusters);
+    let removals = history::entries(&clusters, &[]);
     assert_eq!(
         history::lines(&removals, clock()),
         [
-            "NAMESPACE   CLUSTER   MACHINE   OUTCOME     TOOK    AGE    USER",
-            "default     demo      cp-2      TakenBack   3m12s   60s    <unknown>",
-            "default     edge      w-1       NotWiped    3m12s   120m   bob",
-            "default     demo      cp-1      Wiped       3m12s   25h    alice",
+            "NAMESPACE   CLUSTER   MACHINE   OUTCOME     TOOK    AGE    USER        TYPE      DETAILS",
+            "default     demo      cp-2      TakenBack   3m12s   60s    <unknown>   Removal   <none>",
+            "default     edge      w-1       NotWiped    3m12s   120m   bob         Removal   <none>",
+            "default     demo      cp-1      Wiped       3m12s   25h    alice       Removal   <none>",
         ]
     );
     let document = serde_json::to_value(&removals).unwrap();

@@ -5,20 +5,21 @@ use ichor_api::cluster::{AbandonedRemoval, NotWiped, RemovalOutcome};
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{
     BlockedReason as Reason, CONFIG_APPLIED, ClusterReason, ConfigurationReason, HEALTHY, JOINING,
-    MachineReadyReason, PROGRESSING, READY, REMOVAL, RESTORED, TRANSITIONING,
+    MachineReadyReason, READY, REMOVAL, RESTORED, RolloutReason, TRANSITIONING,
 };
 use ichor_api::machine::DrainStatus;
-use ichor_api::operation::{NodeAction, OperationPhase};
+use ichor_api::operation::OperationPhase;
 use ichor_api::restore::HeldWorkKind;
 use ichor_api::{Condition, ConditionStatus, TalosMachine, TalosOperation};
 use ichor_rules::text::{count, printable};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::Serialize;
 
-use crate::age::{Clock, seconds_between};
+use crate::age::Clock;
 use crate::format::{Format, abridged};
 use crate::resources::name_of;
 use crate::view::drain;
+use crate::view::operation::{self, of_an_operation, running_operation};
 use crate::view::status::Group;
 
 /// Something that moves, or stands still and says why.
@@ -54,7 +55,9 @@ pub enum Subject<'a> {
     Configuration(&'a TalosMachine),
     /// A control plane whose static pods are not ready.
     ControlPlane(&'a TalosMachine),
-    /// Of a machine that is rebooted or powered off.
+    /// Rollouts that a user has paused or canceled.
+    Rollouts,
+    /// An operation, or one of its machines.
     Operation(&'a TalosOperation),
     /// A machine's that was let go with its data.
     NotWiped(&'a NotWiped),
@@ -72,16 +75,27 @@ pub struct Trouble<'a> {
 }
 
 fn goes_on_by_itself(reason: &str) -> bool {
-    matches!(
-        Reason::parse(reason),
-        Some(
-            Reason::ClusterLockHeld
-                | Reason::Yielded
-                | Reason::LearnerPresent
-                | Reason::Rejoining
-                | Reason::OutcomeUnknown
+    // `Queued` is a machine that waits for its turn in a rollout.
+    reason == "Queued"
+        || matches!(
+            RolloutReason::parse(reason),
+            Some(
+                RolloutReason::WindowClosed
+                    | RolloutReason::StorageRecovering
+                    | RolloutReason::WorkloadsNotReady
+                    | RolloutReason::Delay
+            )
         )
-    )
+        || matches!(
+            Reason::parse(reason),
+            Some(
+                Reason::ClusterLockHeld
+                    | Reason::Yielded
+                    | Reason::LearnerPresent
+                    | Reason::Rejoining
+                    | Reason::OutcomeUnknown
+            )
+        )
 }
 
 impl Trouble<'_> {
@@ -115,11 +129,25 @@ impl Trouble<'_> {
             Subject::Configuration(_) => {
                 self.on.reason == ConfigurationReason::RebootPending.as_str()
             }
-            Subject::Operation(operation) => {
-                let phase = operation.phase();
-                phase == OperationPhase::Complete
-                    || (phase != OperationPhase::Paused && goes_on_by_itself(&self.on.reason))
-            }
+            Subject::Rollouts => true,
+            Subject::Operation(operation) => match operation.phase() {
+                OperationPhase::Complete => true,
+                // A single request that expired leaves nothing to repair.
+                OperationPhase::Failed => {
+                    operation.spec.reboot.is_none() && !operation.is_automatic()
+                }
+                _ if self.on.reason == RolloutReason::RolloutPaused.as_str() => true,
+                OperationPhase::Paused => false,
+                // A machine in flight will free a slot.
+                OperationPhase::Running
+                    if self.on.reason == RolloutReason::MaxUnavailable.as_str() =>
+                {
+                    true
+                }
+                OperationPhase::Pending | OperationPhase::Running => {
+                    goes_on_by_itself(&self.on.reason)
+                }
+            },
             _ => false,
         };
         !self.on.moving && !by_itself
@@ -148,7 +176,10 @@ impl Trouble<'_> {
         let lasting = format.clock.lasting(self.on.since.as_ref());
         let is_paused =
             matches!(self.subject, Subject::Operation(o) if o.phase() == OperationPhase::Paused);
-        let state = if is_paused {
+        let state = if is_paused
+            && !self.on.moving
+            && self.on.reason != RolloutReason::RolloutPaused.as_str()
+        {
             " (paused)"
         } else if self.on.reason == Reason::DrainFailed.as_str() {
             " (retrying)"
@@ -185,6 +216,7 @@ fn from_condition(kind: &'static str, name: &str, condition: &Condition, moving:
 /// What is going on in a group, the cluster's own matters first.
 pub fn going_on<'a>(group: &Group<'a>) -> Vec<Trouble<'a>> {
     let mut found = clusters_own(group);
+    found.extend(operation::matters(group));
     for machine in &group.machines {
         let name = name_of(&machine.metadata);
         let on = if let Some(finalizers) = machine.kept_by_others() {
@@ -206,6 +238,13 @@ pub fn going_on<'a>(group: &Group<'a>) -> Vec<Trouble<'a>> {
                     let since = Some(since(machine, removal).clone());
                     Activity {
                         since,
+                        message: match machine.reset() {
+                            Some(reset) => format!(
+                                "reset by TalosOperation {}: {}",
+                                reset.operation, removal.message
+                            ),
+                            None => removal.message.clone(),
+                        },
                         ..from_condition("TalosMachine", name, removal, moving)
                     }
                 }
@@ -239,86 +278,6 @@ pub fn going_on<'a>(group: &Group<'a>) -> Vec<Trouble<'a>> {
         found.push(Trouble { on, subject });
     }
     found
-}
-
-/// What is done to `machine` beside its removal: its reboot, or that it was powered off.
-pub fn of_an_operation<'a>(machine: &TalosMachine, group: &Group<'a>) -> Option<Trouble<'a>> {
-    let name = name_of(&machine.metadata);
-    let node = |o: &TalosOperation| o.current();
-    let is_its = |o: &&&'a TalosOperation| node(o).is_some_and(|n| n.machine_ref.name == name);
-    let all = || group.operations.iter().filter(is_its);
-    let on = |operation: &'a TalosOperation, reason: &str, moving, since, message| Trouble {
-        on: Activity {
-            kind: "TalosOperation",
-            name: name.to_owned(),
-            reason: reason.to_owned(),
-            moving,
-            since,
-            message,
-        },
-        subject: Subject::Operation(operation),
-    };
-    if let Some(operation) = all().find(|o| !o.phase().is_over()) {
-        let word = operation
-            .spec
-            .operation()
-            .unwrap_or_default()
-            .to_lowercase();
-        let status = operation.status.as_ref();
-        let Some(condition) = status.and_then(|s| find_condition(&s.conditions, PROGRESSING))
-        else {
-            let since = operation.metadata.creation_timestamp.clone();
-            return Some(on(
-                operation,
-                "Pending",
-                true,
-                since,
-                format!("{word} requested; waiting for the agent"),
-            ));
-        };
-        let blocked = Reason::parse(&condition.reason).is_some();
-        let moving = operation.phase() == OperationPhase::Running && !blocked;
-        let message = format!("{word}: {}", condition.message);
-        let since = Some(condition.last_transition_time.clone());
-        return Some(on(operation, &condition.reason, moving, since, message));
-    }
-    // What went silent about when it was powered off is off.
-    let ready = machine.condition(READY)?;
-    if ready.reason != MachineReadyReason::NodeUnreachable.as_str() {
-        return None;
-    }
-    let silent = ready.last_transition_time.0;
-    all().find_map(|o| {
-        let off = node(o)?.action == NodeAction::Shutdown && o.phase() == OperationPhase::Complete;
-        let at = o.status.as_ref()?.finished_at.clone().filter(|_| off)?;
-        let message = format!("shut down by TalosOperation {}", name_of(&o.metadata));
-        (seconds_between(&at, silent) < NOTICED)
-            .then(|| on(o, "PoweredOff", false, Some(at.clone()), message))
-    })
-}
-
-/// The plugin's subcommand for `operation`.
-pub fn subcommand(operation: &TalosOperation) -> &'static str {
-    match &operation.spec.node {
-        Some(node) if node.action == NodeAction::Shutdown => "shutdown",
-        _ => "reboot",
-    }
-}
-
-/// The reboot or shutdown of `machine` that is running and not blocked.
-pub fn running_operation<'a>(
-    machine: &TalosMachine,
-    group: &Group<'a>,
-) -> Option<&'a TalosOperation> {
-    match of_an_operation(machine, group)
-        .filter(|matter| matter.on.moving)?
-        .subject
-    {
-        Subject::Operation(operation) if operation.phase() == OperationPhase::Running => {
-            Some(operation)
-        }
-        _ => None,
-    }
 }
 
 /// Whether etcd's only fault is one member whose machine Ichor is rebooting or shutting down.
@@ -442,9 +401,6 @@ pub fn unready(machine: &TalosMachine) -> Option<Trouble<'_>> {
         subject: Subject::Machine(machine),
     })
 }
-
-/// So many seconds after a machine was powered off the agent has noticed, at the latest.
-const NOTICED: i64 = 120;
 
 /// The reason where control planes are missing, which the plugin finds by itself.
 pub const MISSING: &str = "ControlPlaneMissing";

@@ -494,3 +494,50 @@ fn remove_retries_while_admission_is_unavailable() {
     assert!(deletes.count() >= 2);
     assert!(server.machine("cp-1")["metadata"]["deletionTimestamp"].is_string());
 }
+
+#[test]
+fn doctor_prints_the_role_that_a_health_check_needs() {
+    for (kind, allowed, state, command) in [
+        ("Pool", true, "Ok", None),
+        (
+            "Pool",
+            false,
+            "Wrong",
+            Some(
+                "kubectl create clusterrole ichor-health-pools.example.com --verb=list --resource=pools.example.com",
+            ),
+        ),
+        ("Typo", true, "Wrong", Some("kubectl api-resources")),
+    ] {
+        let server = installed(|state| {
+            let check = json!({"apiVersion": "example.com/v1", "kind": kind, "namespace": "a", "expression": "true"});
+            state.cluster.as_mut().unwrap()["spec"]["rollout"] = json!({"healthChecks": [check]});
+            let resources = ["pools/status", "pools"]
+                .map(|name| json!({"name": name, "kind": "Pool", "namespaced": true}));
+            put(
+                state,
+                "/apis/example.com/v1",
+                json!({"resources": resources}),
+            );
+            state.fault = Some(Box::new(move |asked| {
+                let expected = json!({"verb": "list", "group": "example.com", "resource": "pools", "namespace": "a"});
+                (asked.body["spec"]["resourceAttributes"] == expected)
+                    .then(|| (201, json!({"spec": {}, "status": {"allowed": allowed}})))
+            }));
+        });
+        let checks = document(&server, "doctor", if state == "Ok" { 0 } else { 4 });
+        let check = item(
+            &checks,
+            "check",
+            &format!("health check {kind} in namespace a"),
+        );
+        assert_eq!(check["state"], state);
+        assert_eq!(check["commands"][0].as_str(), command);
+        assert_eq!(
+            check
+                .to_string()
+                .contains(ichor_api::names::AGGREGATE_TO_HEALTH_CHECKS),
+            !allowed
+        );
+    }
+}

@@ -14,5 +14,6 @@ mod output_formats;
 mod reference;
 mod released;
 mod replacing;
+mod rollouts;
 mod untrusted_text;
 mod write_plan;

@@ -20,7 +20,8 @@ const CASES: &[(&str, &[&str], bool)] = &[
     ("why", &["", "w-1"], false),
     ("plan", &["w-1"], false),
     ("plan remove", &["w-1"], false),
-    ("plan reboot", &["w-1"], false),
+    ("plan replace", &["w-1", "w-1 --with w-new"], false),
+    ("plan reboot", &["w-1", "--all"], false),
     ("plan shutdown", &["w-1"], false),
     (
         "remove",
@@ -37,9 +38,22 @@ const CASES: &[(&str, &[&str], bool)] = &[
         true,
     ),
     ("replace", &["w-1 -y", "w-1 --with w-new -y"], true),
-    ("reboot", &["w-1", "w-1 -w", "w-2", "--role worker"], true),
-    ("shutdown", &["w-1"], true),
-    ("resume", &["w-2", "tcl/demo --yes"], true),
+    (
+        "reboot",
+        &[
+            "w-1",
+            "w-1 -w",
+            "w-2",
+            "--role worker",
+            "--all --dry-run",
+            "w-1 --dry-run=server",
+            "w-2 --dry-run",
+        ],
+        true,
+    ),
+    ("shutdown", &["w-1", "w-1 --dry-run"], true),
+    ("pause", &["rolling", "tcl/demo"], true),
+    ("resume", &["w-2", "tcl/demo --yes", "--skip w-1"], true),
     ("approve", &["w-new -y"], true),
     ("reject", &["w-new"], true),
     ("update-patch", &["p1 -f FILE"], true),
@@ -73,6 +87,9 @@ fn check_all(format: &str, is_right: impl Fn(&Ran, bool, &Cluster) -> bool) {
         for arguments in *variants {
             let cluster = Cluster::start();
             cluster.pause_a_reboot();
+            if matches!(*command, "pause" | "resume" | "status" | "why") {
+                cluster.roll(json!({}));
+            }
             cluster.patch(
                 "talosmachines/cp-new",
                 json!({"metadata": {"deletionTimestamp": at}}),

@@ -97,3 +97,26 @@ fn reinstalling_a_cloud_machine_says_to_power_it_on() {
     assert_eq!(cluster.get("talosmachines/w-1")["spec"]["join"], "abc=");
     insta::assert_snapshot!(ran.err);
 }
+
+#[test]
+fn the_plan_of_a_replacement_counts_the_new_machine_and_writes_nothing() {
+    let cluster = Cluster::start();
+    cluster.world().objects.remove("talosmachines/w-2");
+    let steps =
+        |code, words: &str| cluster.json(code, &format!("plan replace {words}"))["steps"].clone();
+    assert_eq!(steps(0, "cp-3 --with cp-new"), json!(["Join", "Remove"]));
+    assert_eq!(steps(4, "cp-3"), json!(["Remove", "Join"]));
+    assert_eq!(steps(0, "w-new"), json!(["Join"]));
+    steps(3, "cp-3 --with w-new");
+    steps(3, "cp-3 --with cp-2");
+    insta::assert_snapshot!(cluster.exits(0, "plan replace w-1 --with w-new").out);
+    cluster.power_off_cp_3();
+    assert_eq!(steps(0, "cp-3 --with cp-new"), json!(["Remove", "Join"]));
+    steps(4, "cp-2 --with cp-new");
+    cluster.patch(
+        "talosmachines/cp-new",
+        json!({"status": {"maintenance": null}}),
+    );
+    steps(4, "cp-3 --with cp-new");
+    assert!(cluster.writes().is_empty());
+}

@@ -1,8 +1,8 @@
 //! The agent runs on the machines that it manages and depends on their API servers.
 
 mod api_server;
-mod single_node;
-mod three_nodes;
+pub mod single_node;
+pub mod three_nodes;
 
 use ichor_api::machine::EntryState;
 use ichor_api::{TalosMachine, names};

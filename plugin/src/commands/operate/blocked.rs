@@ -4,19 +4,19 @@
 //! power cut. The plan catches most cases before anything is written. The agent sees more than the
 //! plan does, so an operation that it reports as blocked is deleted again.
 
+use ichor_api::TalosOperation;
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{BlockedReason, PROGRESSING};
 use ichor_api::operation::{NodeAction, OperationPhase};
-use ichor_api::{TalosMachine, TalosOperation};
 use ichor_rules::shell::Command;
 use ichor_rules::text::printable;
 use ichor_rules::{Rule, Verdict};
 use kube::api::{DeleteParams, Preconditions};
 
-use super::progress::message;
-use super::{Operate, verb};
+use super::progress::{has_report, message};
+use super::{Operate, is_power_cycle, verb};
 use crate::error::{Error, Request};
-use crate::plan::{PlanCheck, gather};
+use crate::plan::{PlanCheck, gather, rollout};
 use crate::resources::{self, OPERATIONS, name_of};
 
 const WHOLE_CLUSTER: &str = "Ichor preserves etcd quorum, so it cannot shut down a whole cluster. Use talosctl shutdown for that: https://github.com/maesh-dev/ichor/blob/main/docs/reboot.md#shut-down-a-whole-cluster";
@@ -37,8 +37,9 @@ fn cannot_start(operation: &TalosOperation) -> bool {
     matches!(
         operation.phase(),
         OperationPhase::Pending | OperationPhase::Paused
-    ) && !message(operation).is_empty()
-        && machines.all(|machine| machine.boot_id.is_none())
+    ) && has_report(operation)
+        && machines
+            .all(|machine| machine.boot_id.is_none() && machine.phase != OperationPhase::Running)
 }
 
 /// Why the agent is not making progress.
@@ -50,12 +51,10 @@ pub(super) fn reason(operation: &TalosOperation) -> Option<BlockedReason> {
 impl Operate<'_> {
     /// Fails if the plan of the first machine does not allow the operation to start.
     pub(super) async fn check_plan(&self) -> Result<(), Error> {
-        // A rolling reboot skips machines that are not part of the cluster.
-        let is_member = |m: &&TalosMachine| !m.is_being_deleted() && m.identity().node_id.is_some();
         let Some(machine) = self
             .machines
             .iter()
-            .find(is_member)
+            .find(|m| rollout::is_member(m))
             .or(self.machines.first())
         else {
             return Ok(());
@@ -94,12 +93,23 @@ impl Operate<'_> {
             let command = Command::new("kubectl ichor")
                 .arg(&verb)
                 .arg(name)
+                .words(self.mode_flag())
                 .words("--override");
             lines.push(format!("To accept the downtime:\n  {command}{here}"));
         } else {
             let command = Command::new("kubectl ichor plan").arg(&verb).arg(name);
             lines.push(format!("For details:\n  {command}{here}"));
             lines.extend((!refused).then(|| self.queue_advice()));
+            if self.spec.reboot.is_some()
+                && blocking
+                    .iter()
+                    .any(|check| check.reason == Some(BlockedReason::NodeUnreachable))
+            {
+                let skip = self
+                    .session
+                    .suggest("kubectl ichor resume --skip", name, "");
+                lines.push(format!("Then, to continue without {name}:\n  {skip}"));
+            }
         }
         let text = lines.join("\n");
         Err(if refused {
@@ -164,16 +174,26 @@ impl Operate<'_> {
         Ok(())
     }
 
+    fn mode_flag(&self) -> &'static str {
+        if is_power_cycle(&self.spec) {
+            "--mode powercycle"
+        } else {
+            ""
+        }
+    }
+
     fn queue_advice(&self) -> String {
         let verb = verb(self.action);
         let command = self
             .selection
             .append_to(Command::new("kubectl ichor").arg(&verb));
-        let command = command.words(if self.args.override_ {
-            "--override --queue"
-        } else {
-            "--queue"
-        });
+        let command = command
+            .words(self.mode_flag())
+            .words(if self.args.override_ {
+                "--override --queue"
+            } else {
+                "--queue"
+            });
         format!(
             "To queue the {verb}, so that it starts automatically once it is safe:\n  {command}{}",
             self.session.given.at(&self.session.namespace)

@@ -11,8 +11,11 @@ use kube::runtime::watcher;
 use super::{Operate, blocked, verb};
 use crate::error::{Error, exit};
 use crate::follow::{self, Change, Frame};
+use crate::format::Format;
 use crate::io::Io;
 use crate::resources::{OPERATIONS, name_of};
+use crate::view::operation::is_starting;
+use crate::view::rollout;
 
 /// How long a command without `--watch` waits for the agent's first report. The agent needs
 /// several seconds to find that a machine is unreachable.
@@ -26,11 +29,16 @@ pub(super) fn message(operation: &TalosOperation) -> &str {
         .map_or("", |status| &status.message)
 }
 
+/// Whether the agent has said that the operation starts, or why it does not.
+pub(super) fn has_report(operation: &TalosOperation) -> bool {
+    !message(operation).is_empty() && !is_starting(operation)
+}
+
 impl Operate<'_> {
     /// Waits briefly for the agent to report whether the operation starts.
     pub(super) async fn first_report(&self, mut operation: TalosOperation) -> TalosOperation {
         let poll = async {
-            while message(&operation).is_empty() {
+            while !has_report(&operation) {
                 tokio::time::sleep(Duration::from_millis(250)).await;
                 match self.get(name_of(&operation.metadata)).await {
                     Ok(current) => operation = current,
@@ -48,10 +56,12 @@ impl Operate<'_> {
         &self,
         operation: &TalosOperation,
         quorum_advice: Option<&str>,
+        format: &Format,
     ) -> Vec<String> {
         let message = printable(message(operation));
         let state = match operation.phase() {
-            OperationPhase::Pending if message.is_empty() => "queued, waiting for the agent",
+            OperationPhase::Pending if !has_report(operation) => "queued, waiting for the agent",
+            OperationPhase::Pending if rollout::finished(operation) > 0 => "waiting",
             OperationPhase::Pending => "queued, but blocked",
             OperationPhase::Running => "in progress",
             OperationPhase::Paused => "PAUSED",
@@ -73,6 +83,13 @@ impl Operate<'_> {
         if blocked::reason(operation) == Some(BlockedReason::EtcdUnhealthy) {
             lines.extend(quorum_advice.map(str::to_owned));
         }
+        let notice = operation
+            .status
+            .iter()
+            .filter(|status| !status.notice.is_empty());
+        lines.extend(notice.map(|status| format!("Note: {}", printable(&status.notice))));
+        lines.extend(rollout::progress(operation, &self.machines, format.clock));
+        lines.extend(rollout::in_flight(operation, format));
         lines
     }
 
@@ -93,7 +110,7 @@ impl Operate<'_> {
             Some(&self.session.namespace),
         );
         let mut gone = false;
-        let followed = follow::run(self.session, io, changes, |change, _| {
+        let followed = follow::run(self.session, io, changes, |change, format| {
             let is_same = |o: &TalosOperation| o.metadata.uid == uid;
             match change {
                 Some(Change::All(all)) => match all.into_iter().find(is_same) {
@@ -108,9 +125,9 @@ impl Operate<'_> {
             if gone {
                 Frame::End(vec![format!("TalosOperation {name} was deleted.")])
             } else if phase.is_over() || phase == OperationPhase::Paused {
-                Frame::End(self.lines(&latest, advice))
+                Frame::End(self.lines(&latest, advice, format))
             } else {
-                Frame::Show(self.lines(&latest, advice))
+                Frame::Show(self.lines(&latest, advice, format))
             }
         })
         .await;

@@ -1,21 +1,32 @@
 //! Resolves the machines named on the command line into the spec of a TalosOperation.
 
-use ichor_api::operation::{MachineReference, NodeAction, NodeOperation, RebootOperation};
-use ichor_api::target::MachineTarget;
+use std::collections::BTreeMap;
+
+use ichor_api::operation::{
+    MachineReference, NodeAction, NodeOperation, RebootMode, RebootOperation,
+};
+use ichor_api::rollout::natural_order;
+use ichor_api::target::{MachineSelector, MachineTarget, SelectorOperator, SelectorRequirement};
 use ichor_api::{MachineRole, TalosMachine, TalosOperationSpec};
 use ichor_rules::shell::Command;
+use k8s_openapi::api::core::v1::Node;
+use kube::api::{Api, ListParams};
 
+use crate::cli::SelectionArgs;
 use crate::commands::removal::find;
-use crate::error::Error;
-use crate::resources::{self, name_of};
+use crate::error::{Error, Request};
+use crate::resources::{self, name_of, node_of};
 use crate::session::Session;
+
+/// The API rejects an empty selector, so `--all` selects the machines without this label.
+const UNUSED_LABEL: &str = "ichor.maesh.dev/unused";
 
 /// The machines to operate on.
 #[derive(Clone, Copy, Debug)]
 pub enum Selection<'a> {
     /// Names of TalosMachines or Nodes.
     Names(&'a [String]),
-    /// The approved machines that match every filter.
+    /// The approved machines that match every filter. `--all` sets none.
     Matching {
         /// `--role`.
         role: Option<MachineRole>,
@@ -26,8 +37,26 @@ pub enum Selection<'a> {
     },
 }
 
-impl Selection<'_> {
-    pub(super) async fn machines(self, session: &Session) -> Result<Vec<TalosMachine>, Error> {
+impl<'a> Selection<'a> {
+    /// Fails if no flag selects anything, as with `--all=false`.
+    pub fn new(args: &'a SelectionArgs) -> Result<Self, Error> {
+        if !args.machines.is_empty() {
+            return Ok(Self::Names(&args.machines));
+        }
+        if !args.all && !args.pending && args.role.is_none() && args.selector.is_none() {
+            return Err(Error::Usage("no machines are selected: name them, or use --all, --pending, --role or --selector".to_owned()));
+        }
+        Ok(Self::Matching {
+            role: args.role.as_deref().map(|role| match role {
+                "worker" => MachineRole::Worker,
+                _ => MachineRole::ControlPlane,
+            }),
+            labels: args.selector.as_deref(),
+            pending: args.pending,
+        })
+    }
+
+    pub(crate) async fn machines(self, session: &Session) -> Result<Vec<TalosMachine>, Error> {
         let namespace = &session.namespace;
         match self {
             Self::Names(names) => {
@@ -57,17 +86,25 @@ impl Selection<'_> {
                         && role.is_none_or(|role| machine.spec.role == role)
                         && (!pending || machine.waits_for_boot())
                 });
-                found.sort_by_key(TalosMachine::is_control_plane);
+                found.sort_by(|a, b| natural_order(name_of(&a.metadata), name_of(&b.metadata)));
+                let zones = zone_positions(session, &found).await.unwrap_or_default();
+                found.sort_by_key(|m| {
+                    (
+                        m.is_control_plane(),
+                        zones.get(name_of(&m.metadata)).copied(),
+                    )
+                });
                 Ok(found)
             }
         }
     }
 
-    pub(super) fn spec(
+    pub(crate) fn spec(
         self,
         session: &Session,
         machines: &[TalosMachine],
         action: NodeAction,
+        mode: Option<RebootMode>,
         overridden: bool,
     ) -> Result<TalosOperationSpec, Error> {
         let Some((first, rest)) = machines.split_first() else {
@@ -93,6 +130,7 @@ impl Selection<'_> {
                 override_rules: overridden,
                 override_reason: None,
                 break_glass_reason: None,
+                mode,
             });
         } else if overridden {
             return Err(Error::Usage(format!(
@@ -102,25 +140,38 @@ impl Selection<'_> {
         } else {
             let mut target = MachineTarget::default();
             if let Self::Matching {
-                role: Some(role),
+                role,
                 labels: None,
                 pending: false,
             } = self
             {
-                target.role = Some(role);
+                target.role = role;
+                target.selector = role.is_none().then(|| MachineSelector {
+                    match_expressions: vec![SelectorRequirement {
+                        key: UNUSED_LABEL.to_owned(),
+                        operator: SelectorOperator::DoesNotExist,
+                        values: Vec::new(),
+                    }],
+                    ..MachineSelector::default()
+                });
             } else {
                 let names = machines.iter().map(|m| name_of(&m.metadata).to_owned());
                 target.machines = Some(names.collect());
             }
-            spec.reboot = Some(RebootOperation { target });
+            spec.reboot = Some(RebootOperation { target, mode });
         }
         Ok(spec)
     }
 
     /// Appends the arguments that repeat this selection.
-    pub(super) fn append_to(self, mut command: Command) -> Command {
+    pub(crate) fn append_to(self, mut command: Command) -> Command {
         match self {
             Self::Names(names) => command.args(names),
+            Self::Matching {
+                role: None,
+                labels: None,
+                pending: false,
+            } => command.words("--all"),
             Self::Matching {
                 role,
                 labels,
@@ -144,7 +195,8 @@ impl Selection<'_> {
             Self::Matching {
                 labels: Some(_), ..
             } => "matches the selector; Node labels are not used",
-            _ => "has that role",
+            Self::Matching { role: Some(_), .. } => "has that role",
+            _ => "was found",
         };
         Error::Failed {
             what: format!("no approved TalosMachine in namespace {namespace} {filter}"),
@@ -154,4 +206,47 @@ impl Selection<'_> {
             ),
         }
     }
+}
+
+/// For each worker, the position of the first worker in its zone.
+///
+/// Only workers of one zone restart together, and the agent keeps the order of a list of names.
+/// A list that alternates between zones would therefore restart one worker at a time.
+async fn zone_positions(
+    session: &Session,
+    machines: &[TalosMachine],
+) -> Option<BTreeMap<String, usize>> {
+    let cluster = resources::cluster(session, &machines.first()?.spec.cluster_ref.name)
+        .await
+        .ok()?;
+    if !cluster.is_local() || cluster.max_unavailable(usize::MAX) < 2 {
+        return None;
+    }
+    let (api, params) = (Api::<Node>::all(session.client()), ListParams::default());
+    let request = Request::many("list", "nodes", None);
+    let nodes = session
+        .bounded(request, api.list_metadata(&params))
+        .await
+        .ok()?;
+    let zones: BTreeMap<_, _> = nodes
+        .into_iter()
+        .filter_map(|node| {
+            Some((
+                node.metadata.name?,
+                node.metadata
+                    .labels?
+                    .remove("topology.kubernetes.io/zone")?,
+            ))
+        })
+        .collect();
+    let mut first = BTreeMap::new();
+    let workers = machines.iter().filter(|m| !m.is_control_plane());
+    let positions = workers.enumerate().map(|(position, worker)| {
+        let zone = node_of(worker).and_then(|node| zones.get(&node));
+        (
+            name_of(&worker.metadata).to_owned(),
+            *first.entry(zone).or_insert(position),
+        )
+    });
+    Some(positions.collect())
 }

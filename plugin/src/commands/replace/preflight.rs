@@ -9,14 +9,13 @@ use ichor_api::conditions::JOINING;
 use ichor_api::machine::RejoinCheck;
 use ichor_api::{TalosMachine, names};
 use ichor_rules::text::printable;
-use kube::api::{Api, Patch, PatchParams};
 use serde_json::json;
 
 use super::in_maintenance;
 use crate::commands::remove::{admitted, is_in_git};
-use crate::error::{Error, Request};
+use crate::error::Error;
 use crate::io::{Env, Io};
-use crate::resources::{self, MACHINES, name_of};
+use crate::resources::{self, name_of};
 use crate::session::Session;
 
 /// How long to wait for the result. This includes a failover of the agent from a failed machine.
@@ -127,15 +126,6 @@ async fn annotate(
     machine: &TalosMachine,
     token: Option<&str>,
 ) -> Result<(), Error> {
-    let (name, namespace) = (name_of(&machine.metadata), &session.namespace);
-    let patch = Patch::Merge(json!({"metadata": {
-        "uid": machine.metadata.uid,
-        "annotations": {names::CHECK_REJOIN: token},
-    }}));
-    let api: Api<TalosMachine> = Api::namespaced(session.client(), namespace);
-    let request = Request::one("patch", MACHINES, namespace, name);
-    session
-        .bounded(request, api.patch(name, &PatchParams::default(), &patch))
-        .await?;
-    Ok(())
+    let patch = json!({"metadata": {"annotations": {names::CHECK_REJOIN: token}}});
+    resources::patch(session, machine, patch).await.map(drop)
 }

@@ -159,7 +159,7 @@ impl Advisor<'_> {
     pub(super) fn configuration(&self, machine: &TalosMachine, reason: &str) -> Advice {
         match ConfigurationReason::parse(reason) {
             Some(ConfigurationReason::RebootPending) => self.run(
-                "To reboot the machines that require it, one at a time:",
+                "To reboot the machines that require it:",
                 Command::new("kubectl ichor reboot --pending"),
             ),
             Some(ConfigurationReason::Conflict) => self.run(
@@ -178,6 +178,7 @@ impl Advisor<'_> {
                 "Correct or delete the TalosConfigPatch. To list the patches:",
                 Command::new("kubectl get tcp"),
             ),
+Some(ConfigurationReason::Waiting) => Advice::note("The agent applies the change when this wait ends."),
             _ => Advice::note(AUTOMATIC),
         }
     }

@@ -1,23 +1,39 @@
-//! Advice for reboots and shutdowns.
+//! Advice for reboots, shutdowns and resets.
 
 use ichor_api::TalosOperation;
-use ichor_api::cluster::Reboots;
-use ichor_api::conditions::BlockedReason as Reason;
+use ichor_api::conditions::{BlockedReason as Reason, RolloutReason};
 use ichor_api::operation::OperationPhase;
 use ichor_rules::shell::Command;
-use serde_json::json;
 
 use super::{Advice, Advisor, ichor};
 use crate::resources::name_of;
-use crate::view::trouble::{Trouble, subcommand};
-
-/// The name prefix of the operations that the agent creates under `reboots: Automatic`.
-const AUTOMATIC_PREFIX: &str = "configuration-";
+use crate::view::operation::{action, reset_machine};
+use crate::view::rollout;
+use crate::view::trouble::Trouble;
 
 impl Advisor<'_> {
     pub(super) fn operation(&self, operation: &TalosOperation, matter: &Trouble<'_>) -> Advice {
         let (name, machine) = (name_of(&operation.metadata), &matter.on.name);
-        let action = subcommand(operation);
+        let action = action(operation);
+        if operation.phase() == OperationPhase::Failed {
+            let text = if operation.is_automatic() {
+                "Fix the cause, then delete the operation so that the agent retries"
+            } else {
+                "A failed operation is not retried. To dismiss it"
+            };
+            return self.cancel_operation(text, name);
+        }
+        if reset_machine(operation).is_some() {
+            return self.cancel_operation(
+                &format!("The reset removes and wipes {machine}. To cancel it"),
+                name,
+            );
+        }
+        if let Some(gate) = RolloutReason::parse(&matter.on.reason) {
+            return self.gate(gate, operation);
+        }
+        let can_skip =
+            operation.spec.reboot.is_some() && rollout::entry(operation, machine).is_some();
         let reason = Reason::parse(&matter.on.reason);
         let control_planes = self
             .group
@@ -34,6 +50,9 @@ impl Advisor<'_> {
         if let Some(protected) = protected
             && operation.current().is_some_and(|node| !node.is_override())
         {
+            if operation.is_automatic() {
+                return self.run(format!("An automatic {action} of the {protected} requires spec.rollout.allowDowntime. To {action} it now:"), ichor("reboot", machine).words("--override"));
+            }
             let text = format!(
                 "A {action} of the {protected} requires a new request with --override. To cancel this one"
             );
@@ -43,15 +62,21 @@ impl Advisor<'_> {
             OperationPhase::Complete => {
                 Advice::note(format!("Power {machine} on to return it to service."))
             }
-            OperationPhase::Paused => self.run(
-                format!("The {action} is paused. Fix the cause, then resume:"),
-                ichor("resume", name),
-            ),
+            OperationPhase::Paused => Advice {
+                steps: Vec::from_iter(
+                    (can_skip && !matter.on.moving).then(|| self.skip(operation, machine)),
+                ),
+                ..self.run(
+                    format!("The {action} is paused. Fix the cause, then resume:"),
+                    ichor("resume", name),
+                )
+            },
+            _ if can_skip && reason == Some(Reason::NodeUnreachable) => {
+                self.skip(operation, machine)
+            }
             _ if reason == Some(Reason::DrainFailed) => self.run(
                 "The agent keeps retrying the drain. To see how to unblock it:",
-                Command::new("kubectl ichor plan")
-                    .words(action)
-                    .arg(machine),
+                Command::new("kubectl ichor plan").arg(&action).arg(machine),
             ),
             _ if matter.wants_somebody() => self.cancel_operation(
                 &format!("The {action} continues when the cause is fixed. To cancel it"),
@@ -67,21 +92,6 @@ impl Advisor<'_> {
     /// `text` ends with the purpose, such as "To cancel it".
     pub(super) fn cancel_operation(&self, text: &str, name: &str) -> Advice {
         let delete = Command::new("kubectl delete").object("talosoperation", name);
-        let is_recreated = name.starts_with(AUTOMATIC_PREFIX)
-            && self.group.cluster.is_none_or(|cluster| {
-                let configuration = cluster.spec.configuration.as_ref();
-                configuration.is_some_and(|c| c.reboots == Reboots::Automatic)
-            });
-        if !is_recreated {
-            return self.run(format!("{text}:"), delete);
-        }
-        let manual = json!({"spec": {"configuration": {"reboots": "Manual"}}});
-        self.run(
-            format!("{text}, first set reboots: Manual (in Git, if Git manages the TalosCluster), or the agent starts another reboot:"),
-            Command::new("kubectl patch tcl")
-                .arg(self.group.name)
-                .merge_patch(&manual),
-        )
-        .and(delete, &self.here)
+        self.run(format!("{text}:"), delete)
     }
 }

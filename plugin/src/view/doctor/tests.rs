@@ -53,6 +53,7 @@ fn well() -> Found {
         clusters: Ok(Some(vec![demo])),
         machines: Ok(Some(vec![control_plane("cp-1")])),
         listed: [("default".to_owned(), Ok(Some(())))].into(),
+        health_checks: Vec::new(),
         given: Given::default(),
         evidence: Evidence::default(),
     }

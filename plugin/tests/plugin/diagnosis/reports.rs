@@ -212,26 +212,6 @@ fn every_view_explains_a_restore_hold() {
 }
 
 #[test]
-fn canceling_an_automatic_reboot_turns_the_policy_off_first() {
-    let manual = r#"kubectl patch tcl demo --type merge -p '{"spec":{"configuration":{"reboots":"Manual"}}}' && "#;
-    for (name, policy, first) in [
-        ("configuration-a", "Automatic", manual),
-        ("configuration-a", "Manual", ""),
-        ("reboot-a", "Automatic", ""),
-    ] {
-        let server = cluster(|state| {
-            spec(state)["configuration"] = json!({"reboots": policy});
-            rebooting(state, name, "Drain");
-        });
-        let why = item(&document(&server, "why", 0)["items"], "operation", name);
-        assert_eq!(
-            why["advice"]["command"],
-            format!("{first}kubectl delete talosoperation {name}")
-        );
-    }
-}
-
-#[test]
 fn a_planned_reboot_is_no_incident_unless_another_member_fails() {
     let unhealthy = |member: usize| {
         cluster(|state| {

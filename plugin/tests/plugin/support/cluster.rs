@@ -28,6 +28,8 @@ pub struct World {
     pub first_report: Value,
     /// The status that the operation gets just before a deletion arrives.
     pub second_report: Option<Value>,
+    /// What another client changes just before a patch arrives.
+    pub concurrent_patch: Option<Value>,
     /// Why the join check fails.
     pub join_fault: Option<&'static str>,
     /// Requests with this method take effect, but their response is lost.
@@ -178,6 +180,33 @@ impl Cluster {
             .insert("talosoperations/paused".to_owned(), operation);
     }
 
+    /// Adds the operation `rolling`, a reboot of the workers.
+    pub fn roll(&self, status: Value) {
+        let mut operation = object(
+            "TalosOperation",
+            "rolling",
+            json!({"reboot": {"target": {"role": "worker"}}}),
+        );
+        operation["status"] = status;
+        self.world()
+            .objects
+            .insert("talosoperations/rolling".to_owned(), operation);
+    }
+
+    pub fn add_worker(&self, name: &str) {
+        let mut machine = in_maintenance(name, "worker");
+        join(&mut machine);
+        self.world()
+            .objects
+            .insert(format!("talosmachines/{name}"), machine);
+    }
+
+    /// Runs the plugin with `-o json` and checks its exit code.
+    #[track_caller]
+    pub fn json(&self, code: u8, words: &str) -> Value {
+        serde_json::from_str(&self.exits(code, &format!("{words} -o json")).out).unwrap()
+    }
+
     /// Runs the plugin and checks its exit code.
     #[track_caller]
     pub fn exits(&self, code: u8, words: &str) -> Ran {
@@ -230,7 +259,7 @@ impl World {
     }
 
     fn create(&mut self, asked: &Asked) -> (u16, Value) {
-        if asked.body["kind"] != "TalosOperation" {
+        if asked.body["kind"] != "TalosOperation" || asked.uri.contains("dryRun=All") {
             return (201, asked.body.clone());
         }
         let created = object("TalosOperation", "created", asked.body["spec"].clone());
@@ -258,6 +287,14 @@ impl World {
     fn access(&mut self, key: &str, asked: &Asked) -> Option<(u16, Value)> {
         let object = self.objects.get_mut(key)?;
         if asked.method == "PATCH" {
+            if let Some(patch) = self.concurrent_patch.take() {
+                merge(object, &patch);
+                object["metadata"]["resourceVersion"] = json!("2");
+            }
+            let version = &asked.body["metadata"]["resourceVersion"];
+            if version.is_string() && *version != object["metadata"]["resourceVersion"] {
+                return Some((409, status(409, "Conflict", "modified")));
+            }
             merge(object, &asked.body);
             if let Some(token) = asked.body["metadata"]["annotations"][names::CHECK_REJOIN].as_str()
             {

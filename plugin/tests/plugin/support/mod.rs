@@ -353,6 +353,7 @@ pub fn ichor_env(vars: &[(&str, &str)], words: &str, answer: Option<&str>) -> Ra
     let code = {
         let mut io = Io::new(&mut out, &mut err, input.as_bytes());
         io.in_is_terminal = answer.is_some();
+        io.err_is_terminal = answer.is_some();
         kubectl_ichor::run(args, &env, &mut io)
     };
     Ran {

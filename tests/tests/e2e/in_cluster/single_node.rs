@@ -20,7 +20,7 @@ static BED: SharedBed = SharedBed::slow(|| {
     options
 });
 
-fn on_single_node(test: impl AsyncFnOnce(&Stage)) {
+pub fn on_single_node(test: impl AsyncFnOnce(&Stage)) {
     BED.run(async |bed| {
         let stage = Stage::unrestored(bed).await;
         until_agents_are_ready(&stage).await;

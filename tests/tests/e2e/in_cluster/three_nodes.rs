@@ -14,7 +14,7 @@ use crate::common::patches::until;
 
 static BED: SharedBed = SharedBed::slow(|| all_purpose(3));
 
-fn on_three_nodes(test: impl AsyncFnOnce(&Stage)) {
+pub fn on_three_nodes(test: impl AsyncFnOnce(&Stage)) {
     BED.run(async |bed| {
         let stage = Stage::unrestored(bed).await;
         until_agents_are_ready(&stage).await;

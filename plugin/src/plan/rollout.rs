@@ -1,0 +1,251 @@
+//! Combines the plans of several machines into the plan of a rolling reboot, without I/O.
+
+use std::collections::BTreeSet;
+
+use anstyle::AnsiColor;
+use ichor_api::conditions::{MachineReadyReason, READY};
+use ichor_api::{TalosCluster, TalosMachine};
+use ichor_rules::Verdict;
+use ichor_rules::shell::Command;
+use ichor_rules::text::count;
+use serde::Serialize;
+
+use super::gather::Snapshot;
+use super::{Plan, PlanCheck, exit_code, render};
+use crate::format::{Format, abridged, escaped};
+use crate::resources::name_of;
+use crate::table::Table;
+use crate::view::advice::Advice;
+use crate::view::reachability::is_cut_off;
+
+/// The result of `plan reboot` for several machines.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct RolloutPlan {
+    verdict: Verdict,
+    max_unavailable: Option<usize>,
+    machines: Vec<Plan>,
+    /// Selected machines that are not members of the cluster.
+    skipped: Vec<String>,
+    next: Advice,
+    #[serde(skip)]
+    notes: Vec<String>,
+    /// What the plan could not check.
+    #[serde(skip)]
+    pub unseen: BTreeSet<String>,
+}
+
+/// Whether the machine has joined and is not being removed. A rollout skips all others.
+pub fn is_member(machine: &TalosMachine) -> bool {
+    !machine.is_being_deleted() && machine.identity().node_id.is_some()
+}
+
+fn workers(machines: &[TalosMachine]) -> impl Iterator<Item = &TalosMachine> {
+    machines
+        .iter()
+        .filter(|m| is_member(m) && !m.is_control_plane())
+}
+
+fn ready_reason(machine: &TalosMachine) -> Option<MachineReadyReason> {
+    MachineReadyReason::parse(&machine.condition(READY)?.reason)
+}
+
+/// The unavailable workers that the rollout does not reboot.
+fn unavailable_outside<'a>(selected: &[TalosMachine], all: &'a [TalosMachine]) -> Vec<&'a str> {
+    use MachineReadyReason::{NodeNotReady, NodeUnreachable};
+    workers(all)
+        .filter(|m| {
+            matches!(ready_reason(m), Some(NodeNotReady | NodeUnreachable)) && !is_cut_off(m)
+        })
+        .filter(|m| selected.iter().all(|s| s.metadata.name != m.metadata.name))
+        .map(|m| name_of(&m.metadata))
+        .collect()
+}
+
+/// Describes the pace of a rollout of `selected`, and the machines that would block it.
+pub fn notes(
+    selected: &[TalosMachine],
+    cluster: Option<&TalosCluster>,
+    all: &[TalosMachine],
+    here: &str,
+) -> Vec<String> {
+    let mut lines = Vec::new();
+    let has_workers = workers(selected).next().is_some();
+    if let Some(cluster) = cluster.filter(|_| has_workers) {
+        lines.push(match cluster.max_unavailable(workers(all).count()) {
+            0 => "Warning: no worker can restart, because spec.workers.maxUnavailable is 0."
+                .to_owned(),
+            1 => "Workers restart one at a time.".to_owned(),
+            limit => {
+                format!("One worker restarts first as a canary, then up to {limit} at a time.")
+            }
+        });
+    }
+    if selected.iter().any(TalosMachine::is_control_plane) {
+        lines.push("Control planes restart one at a time.".to_owned());
+    }
+    if cluster.is_some_and(|c| c.rollout().paused || !c.rollout().windows.is_empty()) {
+        lines.push(
+            "A reboot that you request ignores spec.rollout.paused and maintenance windows."
+                .to_owned(),
+        );
+    }
+    let mut down: Vec<_> = selected
+        .iter()
+        .filter(|m| is_member(m) && ready_reason(m) == Some(MachineReadyReason::NodeUnreachable))
+        .map(|m| name_of(&m.metadata))
+        .collect();
+    if has_workers {
+        down.extend(unavailable_outside(selected, all));
+    }
+    if !down.is_empty() {
+        lines.push(format!(
+            "Warning: unreachable or not Ready: {}. This can block the rollout.",
+            abridged(&down, 20)
+        ));
+        let skip = Command::new("kubectl ichor resume").flag("--skip", down.join(","));
+        lines.extend(
+            Advice::run(
+                "To continue anyway, start the rollout with --queue or -w, then run:",
+                skip,
+                here,
+            )
+            .lines(),
+        );
+    }
+    escaped(lines)
+}
+
+impl RolloutPlan {
+    /// `machines` are the plans of the members among `selected`. `start` begins the rollout.
+    pub fn new(
+        selected: &[TalosMachine],
+        mut machines: Vec<Plan>,
+        snapshot: &Snapshot,
+        start: Command,
+        here: &str,
+    ) -> Self {
+        let (cluster, all) = (snapshot.cluster.as_ref(), &snapshot.machines[..]);
+        let max_unavailable = cluster.map(|c| c.max_unavailable(workers(all).count()));
+        let down = unavailable_outside(selected, all).len();
+        if let Some(limit) = max_unavailable.filter(|limit| *limit <= down && selected.len() > 1) {
+            let message = format!(
+                "spec.workers.maxUnavailable allows {}, with {down} already unavailable",
+                count(limit, "worker")
+            );
+            for (plan, machine) in machines
+                .iter_mut()
+                .zip(selected.iter().filter(|m| is_member(m)))
+            {
+                // Rebooting a worker that is not Ready is a repair, which the limit does not cover.
+                if !machine.is_control_plane()
+                    && ready_reason(machine) != Some(MachineReadyReason::NodeNotReady)
+                {
+                    plan.checks
+                        .push(PlanCheck::own("max-unavailable", Verdict::Wait, &message));
+                    if plan.verdict == Verdict::Proceed {
+                        plan.verdict = Verdict::Wait;
+                        plan.next = Some(Advice::note(
+                            "Raise spec.workers.maxUnavailable, or repair or skip the unavailable workers.",
+                        ));
+                    }
+                }
+            }
+        }
+        let verdict = machines
+            .iter()
+            .map(|plan| plan.verdict)
+            .max()
+            .unwrap_or(Verdict::Proceed);
+        let next = match machines.iter().find(|plan| plan.verdict == verdict) {
+            Some(blocked) if verdict != Verdict::Proceed => match &blocked.next {
+                Some(advice) if advice.command.is_none() => advice.clone(),
+                // The suggested command of one machine could start a reboot of only that machine.
+                _ => Advice::run(
+                    "For details:",
+                    Command::new("kubectl ichor plan reboot").arg(&blocked.machine),
+                    here,
+                ),
+            },
+            _ => Advice::run("To start the rollout:", start, here),
+        };
+        let mut unseen: BTreeSet<_> = machines
+            .iter()
+            .flat_map(|plan| plan.unseen.clone())
+            .collect();
+        unseen.insert(
+            "health checks and replicated storage, which the agent checks before each machine"
+                .to_owned(),
+        );
+        let skipped = selected.iter().filter(|m| !is_member(m));
+        Self {
+            verdict,
+            max_unavailable,
+            machines,
+            skipped: skipped.map(|m| name_of(&m.metadata).to_owned()).collect(),
+            next,
+            notes: notes(selected, cluster, all, here),
+            unseen,
+        }
+    }
+
+    /// The exit code for the most restrictive verdict.
+    pub fn exit_code(&self) -> u8 {
+        exit_code(self.verdict)
+    }
+
+    /// One row for each machine. `wide` adds its rules and pods.
+    pub fn lines(&self, format: &Format, wide: bool) -> Vec<String> {
+        let (colour, word) = match self.verdict {
+            Verdict::Proceed => (AnsiColor::Green, "Yes"),
+            Verdict::Wait => (AnsiColor::Yellow, "Not yet"),
+            Verdict::Refuse => (AnsiColor::Red, "No"),
+        };
+        let ready = self
+            .machines
+            .iter()
+            .filter(|plan| plan.verdict == Verdict::Proceed)
+            .count();
+        let summary = format!(
+            ": {ready} of {} can be rebooted.",
+            count(self.machines.len(), "machine")
+        );
+        let mut table = Table::new(["NAME", "VERDICT", "EVICTIONS", "BLOCKED BY"]);
+        for plan in &self.machines {
+            table.row([
+                plan.machine.clone(),
+                render::word(plan.verdict).to_owned(),
+                plan.pods
+                    .iter()
+                    .filter(|pod| pod.action == "Evict")
+                    .count()
+                    .to_string(),
+                plan.blocking()
+                    .first()
+                    .map(|check| check.message.clone())
+                    .unwrap_or_default(),
+            ]);
+        }
+        let mut lines = vec![format.headline(colour, word, &summary), String::new()];
+        lines.extend(table.lines());
+        for plan in self.machines.iter().filter(|_| wide) {
+            lines.extend([String::new(), format!("{}:", plan.machine)]);
+            lines.extend(render::answer(plan, format, true));
+        }
+        lines.push(String::new());
+        if !self.skipped.is_empty() {
+            lines.push(format!(
+                "Skipped (not joined, or being removed): {}",
+                abridged(&self.skipped, 20)
+            ));
+        }
+        lines.extend_from_slice(&self.notes);
+        lines.extend(escaped(
+            self.unseen
+                .iter()
+                .map(|what| format!("Not checked: {what}")),
+        ));
+        lines.extend(self.next.clone().lines());
+        lines
+    }
+}

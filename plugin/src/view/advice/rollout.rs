@@ -1,0 +1,70 @@
+//! Advice for a rollout that is waiting, paused or canceled.
+
+use ichor_api::conditions::RolloutReason as Reason;
+use ichor_api::{TalosCluster, TalosOperation, names};
+use ichor_rules::shell::Command;
+
+use super::{AUTOMATIC, Advice, Advisor, ichor};
+use crate::resources::name_of;
+use crate::view::operation::CANCELED;
+use crate::view::rollout;
+
+impl Advisor<'_> {
+    pub(super) fn gate(&self, reason: Reason, operation: &TalosOperation) -> Advice {
+        let name = name_of(&operation.metadata);
+        match reason {
+            Reason::RolloutPaused if operation.is_automatic() && !rollout::is_paused_by_user(operation) => self.stopped_rollouts(reason.as_str()),
+            Reason::RolloutPaused => self.run("To resume the rollout:", ichor("resume", name)),
+            Reason::WindowClosed => self.run(
+                "The rollout continues when the maintenance window opens. To reboot now instead:",
+                Command::new("kubectl ichor reboot --pending"),
+            ),
+            Reason::HealthCheckFailed => self.run(
+                "The rollout continues when the check passes. To see the checks:",
+                Command::new("kubectl get tcl").arg(self.group.name).flag("-o", "jsonpath={.spec.rollout.healthChecks}"),
+            ),
+            Reason::HealthCheckForbidden if self.group.cluster.is_none_or(TalosCluster::is_local) => {
+                self.doctor("To print the ClusterRole that the agent needs:")
+            }
+            Reason::HealthCheckForbidden => Advice::note(
+                "In the managed cluster, allow the user of spec.kubernetes.credentialsSecretRef to list these objects.",
+            ),
+            Reason::StorageRecovering | Reason::StorageUnknown => self.run(
+                "The rollout continues when storage is healthy. To continue now, and risk taking the last replica of a volume offline:",
+                Command::new("kubectl annotate talosoperation").arg(name).arg(format_args!("{}=true", names::SKIP_STORAGE_WAIT)),
+            ),
+            Reason::WorkloadsNotReady | Reason::Delay => Advice::note(AUTOMATIC),
+            Reason::MaxUnavailable => self.run(
+                "Raise spec.workers.maxUnavailable, or repair the unavailable workers. To stop counting one of them:",
+                ichor("resume", name).words("--skip MACHINE"),
+            ),
+        }
+    }
+
+    pub(super) fn skip(&self, operation: &TalosOperation, machine: &str) -> Advice {
+        let was_rebooted =
+            rollout::entry(operation, machine).is_some_and(|entry| entry.boot_id.is_some());
+        let condition = if was_rebooted {
+            ", which requires the RBAC verb override"
+        } else {
+            ""
+        };
+        self.run(
+            format!("Repair {machine}, or continue without it{condition}:"),
+            ichor("resume", name_of(&operation.metadata)).flag("--skip", machine),
+        )
+    }
+
+    pub(super) fn stopped_rollouts(&self, reason: &str) -> Advice {
+        if reason == CANCELED {
+            return self.run(
+                "To see which machines were rebooted:",
+                Command::new("kubectl ichor history"),
+            );
+        }
+        self.run(
+            "To resume automatic rollouts:",
+            ichor("resume", &format!("tcl/{}", self.group.name)),
+        )
+    }
+}

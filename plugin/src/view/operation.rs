@@ -1,0 +1,296 @@
+//! Collects what `status` and `why` report about TalosOperations and their machines.
+
+use ichor_api::common::find_condition;
+use ichor_api::conditions::{BlockedReason, MachineReadyReason, PROGRESSING, READY, RolloutReason};
+use ichor_api::operation::{NodeAction, OperationMachine, OperationPhase};
+use ichor_api::{Condition, TalosMachine, TalosOperation};
+use ichor_rules::text::count;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+
+use crate::age::seconds_between;
+use crate::resources::name_of;
+use crate::view::rollout;
+use crate::view::status::Group;
+use crate::view::trouble::{Activity, Subject, Trouble};
+
+/// The reason while a canceled automatic rollout is held.
+pub const HELD: &str = "RolloutHeld";
+/// The reason for a rollout that was canceled partway.
+pub const CANCELED: &str = "RolloutCanceled";
+
+/// The agent notices within this many seconds that a machine is off.
+const NOTICED: i64 = 120;
+/// For how many seconds an outcome that needs no action is reported.
+const RECENT: i64 = 86_400;
+
+/// The type of the operation in lowercase, such as `reboot`.
+pub fn action(operation: &TalosOperation) -> String {
+    operation
+        .spec
+        .operation()
+        .unwrap_or("operation")
+        .to_lowercase()
+}
+
+/// The machine of a single-machine operation.
+pub fn single_machine(operation: &TalosOperation) -> Option<&str> {
+    Some(&operation.spec.node.as_ref()?.machine_ref.name)
+}
+
+/// The machine that the operation resets.
+pub fn reset_machine(operation: &TalosOperation) -> Option<&str> {
+    let node = operation.spec.node.as_ref()?;
+    (node.action == NodeAction::Reset).then_some(node.machine_ref.name.as_str())
+}
+
+/// Whether `matter` belongs to the operation `name`, or explains why the machine `name` is waiting.
+pub fn concerns(matter: &Trouble<'_>, name: &str) -> bool {
+    let Subject::Operation(operation) = matter.subject else {
+        return false;
+    };
+    let own = name_of(&operation.metadata);
+    let is_waiting = rollout::entry(operation, name)
+        .is_some_and(|entry| entry.phase != OperationPhase::Complete);
+    own == name
+        || single_machine(operation) == Some(name)
+        || (is_waiting && (matter.on.name == own || matter.wants_somebody()))
+}
+
+fn progressing(operation: &TalosOperation) -> Option<&Condition> {
+    find_condition(&operation.status.as_ref()?.conditions, PROGRESSING)
+}
+
+/// Whether the agent has accepted the operation, but has not checked its first machine yet.
+pub fn is_starting(operation: &TalosOperation) -> bool {
+    progressing(operation).is_some_and(|c| c.reason == OperationPhase::Pending.as_str())
+}
+
+/// The state of the whole operation, reported under `name`.
+fn overall<'a>(operation: &'a TalosOperation, name: &str) -> Trouble<'a> {
+    let (action, phase) = (action(operation), operation.phase());
+    let (reason, moving, since, message) = match (&operation.status, progressing(operation)) {
+        (Some(status), _) if phase == OperationPhase::Failed => (
+            "Failed",
+            false,
+            status.finished_at.as_ref(),
+            format!("{action}: {}", status.message),
+        ),
+        (_, Some(condition)) if !is_starting(operation) => (
+            condition.reason.as_str(),
+            phase == OperationPhase::Running && !is_wait(&condition.reason),
+            Some(&condition.last_transition_time),
+            format!("{action}: {}", condition.message),
+        ),
+        _ => (
+            "Pending",
+            true,
+            operation.metadata.creation_timestamp.as_ref(),
+            format!("{action} requested; waiting for the agent"),
+        ),
+    };
+    Trouble {
+        on: Activity {
+            kind: "TalosOperation",
+            name: name.to_owned(),
+            reason: reason.to_owned(),
+            moving,
+            since: since.cloned(),
+            message,
+        },
+        subject: Subject::Operation(operation),
+    }
+}
+
+fn is_wait(reason: &str) -> bool {
+    BlockedReason::parse(reason).is_some() || RolloutReason::parse(reason).is_some()
+}
+
+/// Whether the machine is in flight, failed or blocked, and not just waiting for its turn.
+fn stands_out(entry: &OperationMachine) -> bool {
+    match entry.phase {
+        OperationPhase::Running | OperationPhase::Paused => true,
+        OperationPhase::Pending => BlockedReason::parse(&entry.reason).is_some(),
+        OperationPhase::Complete | OperationPhase::Failed => false,
+    }
+}
+
+fn on_machine<'a>(operation: &'a TalosOperation, name: &str) -> Option<Trouble<'a>> {
+    if let Some(machine) = single_machine(operation) {
+        return (machine == name).then(|| overall(operation, name));
+    }
+    let entry = rollout::entry(operation, name).filter(|entry| stands_out(entry))?;
+    let mut matter = overall(operation, name);
+    // Older agents report a reason only for the whole operation.
+    if !entry.reason.is_empty() {
+        matter.on = Activity {
+            reason: entry.reason.clone(),
+            moving: entry.phase == OperationPhase::Running && !is_wait(&entry.reason),
+            since: entry
+                .blocked_since
+                .clone()
+                .or_else(|| entry.started_at.clone()),
+            message: format!("{}: {}", action(operation), entry.message),
+            ..matter.on
+        };
+    }
+    Some(matter)
+}
+
+/// The unfinished operation on `machine`, or the shutdown that powered it off.
+pub fn of_an_operation<'a>(machine: &TalosMachine, group: &Group<'a>) -> Option<Trouble<'a>> {
+    let name = name_of(&machine.metadata);
+    let unfinished = group.operations.iter().filter(|o| !o.phase().is_over());
+    unfinished
+        .filter_map(|operation| Some((operation.phase(), on_machine(operation, name)?)))
+        .min_by_key(|(phase, _)| *phase == OperationPhase::Pending)
+        .map(|(_, matter)| matter)
+        .or_else(|| powered_off(machine, group))
+}
+
+/// A machine that became unreachable at about the time of its shutdown is off.
+fn powered_off<'a>(machine: &TalosMachine, group: &Group<'a>) -> Option<Trouble<'a>> {
+    let name = name_of(&machine.metadata);
+    let ready = machine
+        .condition(READY)
+        .filter(|ready| ready.reason == MachineReadyReason::NodeUnreachable.as_str())?;
+    group.operations.iter().find_map(|operation| {
+        let at = operation.status.as_ref()?.finished_at.as_ref()?;
+        let is_off = single_machine(operation) == Some(name)
+            && operation.spec.node.as_ref()?.action == NodeAction::Shutdown
+            && operation.phase() == OperationPhase::Complete
+            && seconds_between(at, ready.last_transition_time.0) < NOTICED;
+        is_off.then(|| Trouble {
+            on: Activity {
+                kind: "TalosOperation",
+                name: name.to_owned(),
+                reason: "PoweredOff".to_owned(),
+                moving: false,
+                since: Some(at.clone()),
+                message: format!(
+                    "shut down by TalosOperation {}",
+                    name_of(&operation.metadata)
+                ),
+            },
+            subject: Subject::Operation(operation),
+        })
+    })
+}
+
+/// The reboot or shutdown of `machine` that is running and not blocked.
+pub fn running_operation<'a>(
+    machine: &TalosMachine,
+    group: &Group<'a>,
+) -> Option<&'a TalosOperation> {
+    match of_an_operation(machine, group)
+        .filter(|matter| matter.on.moving)?
+        .subject
+    {
+        Subject::Operation(operation) if operation.phase() != OperationPhase::Pending => {
+            Some(operation)
+        }
+        _ => None,
+    }
+}
+
+/// What no single machine reports: waiting rollouts, failed operations, pauses and cancellations.
+pub fn matters<'a>(group: &Group<'a>) -> Vec<Trouble<'a>> {
+    let mut found = stopped_rollouts(group);
+    for operation in &group.operations {
+        let matter = overall(operation, name_of(&operation.metadata));
+        let is_reported = match operation.phase() {
+            OperationPhase::Complete => false,
+            // The agent does not retry while the failed operation exists.
+            OperationPhase::Failed if operation.is_automatic() => true,
+            OperationPhase::Failed => {
+                !is_superseded(
+                    group,
+                    single_machine(operation),
+                    operation.metadata.creation_timestamp.as_ref(),
+                ) && (matter.wants_somebody() || is_recent(group, matter.on.since.as_ref()))
+            }
+            _ => {
+                let mut machines = rollout::entries(operation)
+                    .iter()
+                    .filter(|entry| stands_out(entry));
+                operation.spec.reboot.is_some()
+                    && !machines.any(|entry| {
+                        matter.on.moving
+                            || entry.reason.is_empty()
+                            || entry.reason == matter.on.reason
+                    })
+            }
+        };
+        found.extend(is_reported.then_some(matter));
+    }
+    found
+}
+
+/// Whether the machine has had another operation since `at`, or the cluster another rollout.
+fn is_superseded(group: &Group<'_>, machine: Option<&str>, at: Option<&Time>) -> bool {
+    group
+        .operations
+        .iter()
+        .any(|o| single_machine(o) == machine && o.metadata.creation_timestamp.as_ref() > at)
+}
+
+/// Measures the age at the agent's last report.
+fn is_recent(group: &Group<'_>, at: Option<&Time>) -> bool {
+    let now = group
+        .cluster
+        .and_then(|c| c.status.as_ref()?.etcd.as_ref()?.observed_at.as_ref());
+    at.zip(now)
+        .is_none_or(|(at, now)| seconds_between(at, now.0) < RECENT)
+}
+
+fn stopped_rollouts<'a>(group: &Group<'a>) -> Vec<Trouble<'a>> {
+    let mut found = Vec::new();
+    let Some(cluster) = group.cluster else {
+        return found;
+    };
+    let mut add = |reason: &str, message| {
+        found.push(Trouble {
+            on: Activity {
+                kind: "TalosCluster",
+                name: group.name.to_owned(),
+                reason: reason.to_owned(),
+                moving: false,
+                since: None,
+                message,
+            },
+            subject: Subject::Rollouts,
+        });
+    };
+    if cluster.rollout().paused {
+        add(
+            RolloutReason::RolloutPaused.as_str(),
+            "spec.rollout.paused stops automatic rollouts".to_owned(),
+        );
+    }
+    if let Some(hold) = rollout::hold(cluster) {
+        add(
+            HELD,
+            format!(
+                "the automatic reboot {} was canceled, and does not restart until the pending configuration changes",
+                hold.operation
+            ),
+        );
+    } else if let Some(last) = cluster
+        .status
+        .as_ref()
+        .and_then(|s| s.canceled_rollouts.last())
+        && !last.done.is_empty()
+        && is_recent(group, Some(&last.canceled_at))
+        && !is_superseded(group, None, Some(&last.canceled_at))
+    {
+        let total = count(last.done.len() + last.remaining.len(), "machine");
+        add(
+            CANCELED,
+            format!(
+                "{} was canceled after {} of {total}",
+                last.operation,
+                last.done.len()
+            ),
+        );
+    }
+    found
+}

@@ -1,0 +1,213 @@
+//! Reads and renders the progress of a rollout: a bar, the machines in flight and an estimate.
+
+use std::collections::BTreeSet;
+
+use ichor_api::cluster::RolloutHold;
+use ichor_api::operation::{OperationMachine, OperationPhase};
+use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
+use ichor_rules::text::printable;
+use k8s_openapi::jiff::Timestamp;
+use serde::Serialize;
+
+use crate::age::{Clock, human, seconds_between};
+use crate::format::{Format, abridged};
+use crate::resources::name_of;
+
+const BAR_WIDTH: usize = 20;
+
+/// Whether the operation is a rollout that has neither ended nor been canceled.
+pub fn is_active(operation: &TalosOperation) -> bool {
+    operation.spec.reboot.is_some() && !operation.phase().is_over() && !operation.is_being_deleted()
+}
+
+/// Whether `kubectl ichor pause` has paused the rollout.
+pub fn is_paused_by_user(operation: &TalosOperation) -> bool {
+    is_active(operation) && operation.annotation(names::PAUSE) == Some("true")
+}
+
+/// The hold after an automatic rollout was canceled.
+pub fn hold(cluster: &TalosCluster) -> Option<&RolloutHold> {
+    cluster.status.as_ref()?.rollout_hold.as_ref()
+}
+
+/// The machines in the operation's status.
+pub fn entries(operation: &TalosOperation) -> &[OperationMachine] {
+    operation
+        .status
+        .as_ref()
+        .map_or(&[], |status| &status.machines)
+}
+
+/// The status of one machine in the operation.
+pub fn entry<'a>(operation: &'a TalosOperation, machine: &str) -> Option<&'a OperationMachine> {
+    entries(operation)
+        .iter()
+        .find(|entry| entry.name == machine)
+}
+
+/// How many machines have finished or were skipped.
+pub fn finished(operation: &TalosOperation) -> usize {
+    entries(operation)
+        .iter()
+        .filter(|entry| entry.phase.is_over())
+        .count()
+}
+
+/// The machines of an operation, by their state.
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Machines<'a> {
+    /// Finished successfully.
+    pub done: Vec<&'a str>,
+    /// Skipped by a user or by the agent.
+    pub skipped: Vec<&'a str>,
+    /// Being drained or restarted.
+    pub in_flight: Vec<&'a str>,
+    /// Not started, paused or failed.
+    pub remaining: Vec<&'a str>,
+}
+
+impl<'a> Machines<'a> {
+    /// Groups the machines in the operation's status.
+    pub fn of(operation: &'a TalosOperation) -> Self {
+        let mut machines = Self::default();
+        for entry in entries(operation) {
+            let list = match entry.phase {
+                _ if entry.skipped => &mut machines.skipped,
+                OperationPhase::Complete => &mut machines.done,
+                OperationPhase::Running => &mut machines.in_flight,
+                _ => &mut machines.remaining,
+            };
+            list.push(entry.name.as_str());
+        }
+        machines
+    }
+}
+
+/// The progress bar of a rollout. `machines` supplies the roles for the estimate.
+pub fn progress<'a>(
+    operation: &TalosOperation,
+    machines: impl IntoIterator<Item = &'a TalosMachine>,
+    clock: Clock,
+) -> Option<String> {
+    operation.spec.reboot.as_ref()?;
+    let (done, total) = (finished(operation), entries(operation).len());
+    let bar = "#".repeat((done * BAR_WIDTH).checked_div(total)?);
+    let mut parts = vec![format!("[{bar:-<BAR_WIDTH$}] {done}/{total}")];
+    let Machines {
+        skipped, in_flight, ..
+    } = Machines::of(operation);
+    if !in_flight.is_empty() {
+        parts.push(format!("{} in flight", in_flight.len()));
+    }
+    let control_planes = machines.into_iter().filter(|m| m.is_control_plane());
+    let control_planes = control_planes.map(|m| name_of(&m.metadata)).collect();
+    if operation.phase() == OperationPhase::Running
+        && let Some(seconds) = estimate(entries(operation), &control_planes, clock.now)
+    {
+        parts.push(match (seconds + 59) / 60 {
+            ..=1 => "about 1m left".to_owned(),
+            minutes => format!("about {} left", human(minutes * 60)),
+        });
+    }
+    if !skipped.is_empty() {
+        parts.push(format!("skipped {}", printable(&abridged(&skipped, 3))));
+    }
+    Some(parts.join(", "))
+}
+
+/// One line for each machine that a rollout is working on.
+pub fn in_flight(operation: &TalosOperation, format: &Format) -> Vec<String> {
+    entries(operation)
+        .iter()
+        .filter(|entry| operation.spec.reboot.is_some() && entry.phase == OperationPhase::Running)
+        .map(|entry| {
+            let lasting = format.clock.lasting(entry.started_at.as_ref());
+            format.cut(
+                printable(&format!("  {}{lasting}: {}", entry.name, entry.message)).into_owned(),
+            )
+        })
+        .collect()
+}
+
+/// The seconds left, from the median time of a machine and the highest concurrency so far.
+///
+/// The observed concurrency reflects zones and storage, which `maxUnavailable` alone does not.
+/// There is no estimate before the first machine finishes, or while one takes far too long.
+fn estimate(
+    entries: &[OperationMachine],
+    control_planes: &BTreeSet<&str>,
+    now: Timestamp,
+) -> Option<i64> {
+    let (mut durations, mut ages, mut changes) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut serial, mut parallel) = (0, 0);
+    for entry in entries.iter().filter(|entry| !entry.skipped) {
+        match (entry.phase, &entry.started_at, &entry.finished_at) {
+            (OperationPhase::Complete, Some(start), Some(end)) => {
+                durations.push(seconds_between(start, end.0));
+                changes.extend([(start.0, 1), (end.0, -1)]);
+            }
+            (OperationPhase::Running, Some(start), _) => {
+                ages.push(seconds_between(start, now));
+                changes.push((start.0, 1));
+            }
+            (phase, ..) if phase.is_over() => {}
+            _ if control_planes.contains(entry.name.as_str()) => serial += 1,
+            _ => parallel += 1,
+        }
+    }
+    durations.sort_unstable();
+    let each = *durations.get(durations.len() / 2)?;
+    if ages.iter().any(|age| *age > 3 * each) {
+        return None;
+    }
+    changes.sort_unstable();
+    let (mut running, mut width) = (0, 1_i64);
+    for (_, change) in changes {
+        running += change;
+        width = width.max(running);
+    }
+    let current = ages.iter().min().map_or(0, |age| (each - age).max(0));
+    Some(current + each * (serial + (parallel + width - 1) / width))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::ago;
+
+    fn machine(name: &str, started: Option<i64>, finished: Option<i64>) -> OperationMachine {
+        OperationMachine {
+            name: name.to_owned(),
+            phase: match (started, finished) {
+                (None, _) => OperationPhase::Pending,
+                (_, None) => OperationPhase::Running,
+                _ => OperationPhase::Complete,
+            },
+            started_at: started.map(ago),
+            finished_at: finished.map(ago),
+            ..OperationMachine::default()
+        }
+    }
+
+    #[test]
+    fn the_estimate_counts_workers_in_waves_and_control_planes_singly() {
+        let mut entries = [
+            vec![machine("canary", Some(140), Some(40))],
+            vec![machine("worker", Some(40), None); 3],
+            vec![machine("worker", None, None); 4],
+            vec![machine("cp", None, None); 3],
+        ]
+        .concat();
+        let control_planes = BTreeSet::from(["cp"]);
+        assert_eq!(
+            estimate(&entries, &control_planes, ago(0).0),
+            Some(60 + 2 * 100 + 3 * 100)
+        );
+        // A machine is stuck.
+        assert_eq!(estimate(&entries, &control_planes, ago(-600).0), None);
+        // A skipped machine is no sample.
+        entries[0].skipped = true;
+        assert_eq!(estimate(&entries, &control_planes, ago(0).0), None);
+    }
+}

@@ -1,0 +1,175 @@
+//! Tests how `status`, `why`, `drain`, `history` and `-w` report rollouts and resets.
+
+use ichor_api::conditions::RolloutReason;
+use ichor_api::names;
+use serde_json::{Value, json};
+
+use super::{DEMO, OPERATION, ROLLING, cluster, condition, power_off};
+use crate::diagnosis::ago;
+
+/// The status of a rollout that has finished `w-1` and has not started `w-10`.
+fn rollout(phase: &str, reason: &str, others: &[(&str, &str, &str)]) -> Value {
+    let mut machines = vec![
+        json!({"name": "w-1", "phase": "Complete", "startedAt": ago(3997), "finishedAt": ago(1000)}),
+    ];
+    machines.extend(others.iter().map(|(name, phase, reason)| {
+        json!({"name": name, "phase": phase, "reason": reason, "message": format!("step of {name}"), "startedAt": ago(900)})
+    }));
+    machines.push(json!({"name": "w-10", "phase": "Pending"}));
+    let mut progressing = condition("Progressing", "False", reason);
+    progressing["message"] = json!("the cause");
+    json!({"phase": phase, "message": "the cause", "conditions": [progressing], "machines": machines})
+}
+
+#[test]
+fn every_machine_in_flight_is_reported_and_is_no_incident() {
+    let cluster = cluster();
+    power_off(&cluster, "w-3");
+    cluster.roll(rollout(
+        "Running",
+        "Drain",
+        &[
+            ("w-2", "Running", "Drain"),
+            ("w-3", "Running", "ComingBack"),
+        ],
+    ));
+    assert_eq!(
+        cluster.json(0, "why top/rolling")["items"]
+            .as_array()
+            .unwrap()
+            .len(),
+        2
+    );
+    assert_eq!(
+        cluster.json(0, "status")["clusters"][0]["rollouts"][0]["inFlight"],
+        json!(["w-2", "w-3"])
+    );
+    assert_eq!(cluster.json(0, "drain w-2")["draining"], true);
+    assert_eq!(cluster.json(0, "drain w-3")["draining"], false);
+    let status = cluster.exits(0, "status").out;
+    let summary = status.split("\n\n").next().unwrap();
+    let reboot = cluster.exits(0, "reboot --role worker").out;
+    insta::assert_snapshot!(format!("{summary}\n\n{reboot}"));
+}
+
+#[test]
+fn why_gives_the_cause_of_every_wait() {
+    use RolloutReason::{HealthCheckFailed, HealthCheckForbidden, MaxUnavailable, StorageUnknown};
+    let cluster = cluster();
+    let mut advice = Vec::new();
+    for reason in RolloutReason::ALL {
+        cluster.roll(rollout("Pending", reason.as_str(), &[]));
+        let needs_action = [
+            HealthCheckFailed,
+            HealthCheckForbidden,
+            MaxUnavailable,
+            StorageUnknown,
+        ]
+        .contains(reason);
+        let code = if needs_action { 4 } else { 0 };
+        let why = cluster.json(code, "why");
+        assert_eq!(why["items"][0]["reason"], reason.as_str());
+        assert_eq!(why["items"][0]["message"], "reboot: the cause");
+        assert_eq!(cluster.json(code, "why w-10"), why);
+        assert_eq!(cluster.json(0, "why w-1")["items"], json!([]));
+        advice.push(format!(
+            "{reason}: {}",
+            why["items"][0]["advice"]["command"]
+        ));
+    }
+    insta::assert_snapshot!(advice.join("\n"));
+}
+
+#[test]
+fn an_unreachable_machine_can_be_skipped_as_advised() {
+    let cluster = cluster();
+    for phase in ["Pending", "Paused"] {
+        cluster.roll(rollout(
+            phase,
+            "NodeUnreachable",
+            &[("w-2", phase, "NodeUnreachable")],
+        ));
+        let skip = "resume rolling --skip w-2";
+        assert!(cluster.exits(4, "why w-10").out.contains(skip));
+        cluster.exits(0, skip);
+    }
+    assert!(
+        cluster
+            .exits(4, "reboot --role worker -w")
+            .out
+            .contains("] 1/3")
+    );
+}
+
+#[test]
+fn a_failed_rollout_needs_attention_until_another_starts() {
+    let cluster = cluster();
+    cluster.roll(rollout("Failed", "Failed", &[("w-2", "Failed", "Failed")]));
+    assert_eq!(cluster.json(4, "why")["items"][0]["reason"], "Failed");
+    assert!(cluster.exits(0, "status").out.contains("rolling: Failed"));
+    cluster.exits(0, "reboot --all -w");
+    cluster.patch(
+        OPERATION,
+        json!({"metadata": {"creationTimestamp": ago(0)}}),
+    );
+    assert_eq!(cluster.json(0, "why")["items"], json!([]));
+    cluster.patch(
+        ROLLING,
+        json!({"metadata": {"annotations": {names::AUTOMATIC: "configuration"}}}),
+    );
+    cluster.exits(4, "why");
+}
+
+#[test]
+fn canceled_rollouts_and_resets_are_in_the_history_once() {
+    let cluster = cluster();
+    let (start, end) = (ago(1950), ago(960));
+    cluster.roll(json!({"phase": "Complete", "finishedAt": ago(1200), "machines": [
+        {"name": "w-1", "phase": "Complete"}, {"name": "w-2", "phase": "Complete", "skipped": true},
+    ]}));
+    cluster.pause_a_reboot();
+    cluster.patch(
+        "talosoperations/paused",
+        json!({"spec": {"node": {"action": "Reset"}}, "status": {"phase": "Complete"}}),
+    );
+    cluster.patch(DEMO, json!({"status": {
+        "canceledRollouts": [{"operation": "reboot-a", "uid": "a", "canceledAt": ago(600), "done": ["w-1"], "remaining": ["w-2"]}],
+        "removals": [{"machine": "w-2", "uid": "u", "operation": "paused", "requestedBy": "bob", "requestedAt": start, "finishedAt": end, "outcome": "Wiped"}],
+    }}));
+    insta::assert_snapshot!(cluster.exits(0, "history").out);
+    assert_eq!(cluster.json(0, "history")[0]["done"], json!(["w-1"]));
+    assert_eq!(
+        cluster.json(0, "why")["items"][0]["reason"],
+        "RolloutCanceled"
+    );
+    cluster.patch(
+        DEMO,
+        json!({"status": {"rolloutHold": {"operation": "reboot-a", "cause": "c", "token": "t"}}}),
+    );
+    assert_eq!(
+        cluster.json(0, "why")["items"][0]["advice"]["command"],
+        "kubectl ichor resume tcl/demo"
+    );
+}
+
+#[test]
+fn a_reset_is_reported_as_the_removal_of_its_machine() {
+    let cluster = cluster();
+    cluster.pause_a_reboot();
+    cluster.patch(
+        "talosoperations/paused",
+        json!({"spec": {"node": {"action": "Reset"}}, "status": {"hold": null}}),
+    );
+    cluster.patch("talosmachines/w-2", json!({
+        "metadata": {"deletionTimestamp": ago(60)},
+        "status": {"reset": {"operation": "paused", "requestedBy": "bob"}, "conditions": [condition("Removal", "False", "Held")]},
+    }));
+    let why = cluster.json(4, "why top/paused");
+    assert_eq!(
+        why["items"][0]["advice"]["command"],
+        "kubectl ichor remove w-2 --queue"
+    );
+    assert_eq!(cluster.json(4, "why"), why);
+    cluster.exits(1, "resume paused");
+    assert!(cluster.writes().is_empty());
+}
