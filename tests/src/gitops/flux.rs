@@ -39,12 +39,19 @@ pub(super) fn status(revision: &str, now: &str, all: &[Applied]) -> Value {
             json!({"id": format!("{namespace}_{name}_ichor.maesh.dev_{kind}"), "v": "v1alpha1"})
         })
         .collect();
+    let digest = format!("sha1:{revision}");
     let revision = format!("{BRANCH}@sha1:{revision}");
     json!({"status": {
         "conditions": ready(&format!("Applied revision: {revision}"), now),
         "lastAppliedRevision": revision,
         "lastAttemptedRevision": revision,
         "inventory": {"entries": entries},
+        // The agent reads the time of the last sync here to settle overrides.
+        "history": [{
+            "digest": digest, "firstReconciled": now, "lastReconciled": now,
+            "lastReconciledDuration": "1s", "lastReconciledStatus": "ReconciliationSucceeded",
+            "totalReconciliations": 1,
+        }],
     }})
 }
 

@@ -177,6 +177,8 @@ impl GitOps {
                 {"apiGroups": ["ichor.maesh.dev"],
                  "resources": ["talosclusters", "talosconfigpatches", "talosmachines", "talosoperations"],
                  "verbs": ["get", "list", "watch", "create", "update", "patch", "delete"]},
+                // For `spec.join`. A default Argo CD or Flux installation has every verb.
+                {"apiGroups": ["ichor.maesh.dev"], "resources": ["talosmachines"], "verbs": ["approve"]},
                 {"apiGroups": ["argoproj.io", "kustomize.toolkit.fluxcd.io", "source.toolkit.fluxcd.io"],
                  "resources": ["*"], "verbs": ["get", "list", "watch", "patch"]},
             ]}),

@@ -74,7 +74,7 @@ impl GitOps {
             }
         })
         .await?
-        .map_err(|e| BedError::api(format!("failed: {what}"), e))
+        .map_err(|e| failure(format!("{what} failed"), e))
     }
 
     async fn report(&self, client: &Client, revision: &str, all: &[Applied]) -> Result<()> {
@@ -126,6 +126,14 @@ impl GitOps {
     }
 }
 
+/// Reports a rejection by its message, because `kube::Error` also prints the whole response.
+fn failure(what: String, error: kube::Error) -> BedError {
+    match error {
+        kube::Error::Api(status) => BedError::Refused(format!("{what}: {}", status.message)),
+        error => BedError::api(what, error),
+    }
+}
+
 /// Kind, namespace and name of a document, which is one of Ichor's resources.
 fn identity(document: &Value) -> Result<Applied> {
     let text = |pointer: &str| {
@@ -160,7 +168,7 @@ async fn prune(client: &Client, object: &Applied) -> Result<()> {
     let api = api_of(client, object);
     match api.delete(&object.2, &DeleteParams::default()).await {
         Err(kube::Error::Api(status)) if status.is_not_found() => Ok(()),
-        Err(error) => Err(BedError::api(
+        Err(error) => Err(failure(
             format!("failed to prune {} {}", object.0, object.2),
             error,
         )),
