@@ -285,6 +285,19 @@ mod tests {
     }
 
     #[test]
+    fn a_grant_does_not_use_the_credentials_that_were_denied() {
+        let flags = ConnectionFlags {
+            context: Some("editor".into()),
+            user: Some("editor".into()),
+            ..ConnectionFlags::default()
+        };
+        assert_eq!(
+            Given::new(&flags, "default").by_others("shop"),
+            " -n shop --context ADMIN_CONTEXT"
+        );
+    }
+
+    #[test]
     fn a_grant_names_the_caller_as_a_shell_takes_it() {
         let odd = granted("get", "talosmachines", "a", "o'brien $(x)");
         let words = shlex::split(&odd).unwrap_or_default();

@@ -82,9 +82,16 @@ impl Given {
 
     /// The same for what somebody else runs, as themselves; an empty `namespace` is none.
     pub fn by_others(&self, namespace: &str) -> String {
+        // The caller's flags select the credentials that were denied, unless `--as` replaced them.
+        // A placeholder keeps the command from reaching whichever cluster is the default.
+        let place = if self.place.is_empty() || self.impersonates() {
+            &self.place
+        } else {
+            " --context ADMIN_CONTEXT"
+        };
         match namespace {
-            "" => self.place.clone(),
-            namespace => Command::new("").namespace(namespace).to_string() + &self.place,
+            "" => place.to_owned(),
+            namespace => Command::new("").namespace(namespace).to_string() + place,
         }
     }
 

@@ -47,6 +47,8 @@ impl Run<'_> {
                 finished.add_proposal(request.edit, proposed);
                 match forecast {
                     Some(forecast) => self.warn_of_revert(&mut finished, forecast),
+                    None if !is_deletion(self.call.action) => finished
+                        .note("A sync of the latest Git revision will not revert the change."),
                     None => finished.note(&format!(
                         "A sync of the current revision will not recreate {}.",
                         self.object()

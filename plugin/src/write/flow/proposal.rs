@@ -18,7 +18,7 @@ pub(super) struct Proposed {
     pub outcome: Option<Outcome>,
     pub patch: String,
     pub notes: Vec<String>,
-    /// `None` for the deletion of an object that Git no longer contains.
+    /// `None` if Git already contains the change.
     pub forecast: Option<Forecast>,
 }
 
@@ -86,9 +86,8 @@ impl Run<'_> {
         let prepared = prepared.map_err(|error| (error, None))?;
         git::check_assumed_source(gathered, request, &self.wanted.write, &prepared)
             .map_err(|error| (error, None))?;
-        let is_gone = work == Work::Remove && prepared.before.is_none();
-
-        let forecast = (!is_gone).then(|| self.forecast(in_git(&prepared, &work)));
+        let forecast =
+            (!prepared.patch.is_empty()).then(|| self.forecast(in_git(&prepared, &work)));
         let mut notes = prepared.notes.clone();
         notes.extend(self.drifted(&prepared, &work));
         let outcome = if prepared.patch.is_empty() {

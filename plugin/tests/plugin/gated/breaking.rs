@@ -7,7 +7,7 @@ use kubectl_ichor::kubeconfig;
 use kubectl_ichor::session::Session;
 use serde_json::{Value, json};
 
-use super::bed::{Bed, CONFLICT, PAUSE};
+use super::bed::{Bed, CONFLICT, FILE, MACHINES, PAUSE, json_of};
 use crate::support::status;
 
 fn patches_sent(bed: &Bed) -> usize {
@@ -306,4 +306,15 @@ fn ctrl_c_during_the_write_says_that_it_is_not_known() {
     assert!(err.contains("kubectl get tm m1 -o yaml"), "{err}");
     assert!(bed.patches().is_empty());
     assert!(!bed.asked_git());
+}
+
+#[test]
+fn an_override_after_a_merge_that_did_not_sync_forecasts_no_revert() {
+    let bed = Bed::new().declares().flux();
+    bed.commit(FILE, &MACHINES.replace("approved: false", "approved: true"));
+    let ran = bed.ichor("approve m1 --override -o json");
+    assert!(ran.code == 0 && bed.approved("m1"), "{ran:?}");
+    assert_eq!(json_of(&ran)["git"], "upToDate");
+    assert_eq!(json_of(&ran)["revert"], Value::Null);
+    assert!(!ran.out.contains("suspend"), "{ran:?}");
 }
