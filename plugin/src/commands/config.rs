@@ -49,7 +49,8 @@ pub async fn diff(
             continue;
         }
         let name = name_of(&machine.metadata);
-        let differences = all.into_iter().map(Setting::from).collect();
+        let pending = machine.pending_boot_changes();
+        let differences = all.into_iter().map(|d| Setting::new(d, pending)).collect();
         report.machines.push(Machine { name, differences });
         waits |= machine.waits_for_boot();
         theirs = theirs.or_else(|| machine.conflict().map(|_| name));

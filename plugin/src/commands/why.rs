@@ -1,17 +1,18 @@
 //! `kubectl ichor why [MACHINE]`: explains what is blocked and how to fix it.
 
-use ichor_api::TalosMachine;
-use ichor_api::conditions::BlockedReason;
+use ichor_api::conditions::{BlockedReason, ConfigurationReason};
 use ichor_api::machine::DrainPodStatus;
+use ichor_api::{TalosConfigPatch, TalosMachine};
+use kube::api::{Api, ListParams};
 
 use crate::cli::Output;
 use crate::commands::removal;
-use crate::error::{Error, exit};
+use crate::error::{Error, Request, exit};
 use crate::format::Format;
 use crate::hold::hold;
 use crate::io::Io;
 use crate::output;
-use crate::resources::{self, name_of};
+use crate::resources::{self, PATCHES, name_of};
 use crate::session::Session;
 use crate::view::advice::{self, Advice};
 use crate::view::status::{Group, group_all};
@@ -128,6 +129,19 @@ async fn advise(
     group: &Group<'_>,
     format: &Format,
 ) -> Advice {
+    if let Subject::Configuration(machine) = matter.subject
+        && matter.on.reason == ConfigurationReason::Reverted.as_str()
+    {
+        let api: Api<TalosConfigPatch> = Api::namespaced(session.client(), group.namespace);
+        let request = Request::many("list", PATCHES, Some(group.namespace));
+        // Without permission to list patches, the advice only lacks their names.
+        if let Ok(patches) = session
+            .bounded(request, api.list(&ListParams::default()))
+            .await
+        {
+            return advice::reverted(machine, &patches.items, group, format);
+        }
+    }
     let is_draining = matches!(matter.subject, Subject::Machine(_))
         && matter.on.reason == BlockedReason::DrainFailed.as_str();
     if !is_draining || matter.is_held(group) {

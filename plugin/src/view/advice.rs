@@ -9,9 +9,9 @@ mod membership;
 mod operation;
 mod restore;
 
-use ichor_api::TalosMachine;
 use ichor_api::conditions::BlockedReason;
 use ichor_api::restore::HeldWork;
+use ichor_api::{TalosConfigPatch, TalosMachine};
 use ichor_rules::shell::Command;
 use ichor_rules::text::printable;
 use serde::Serialize;
@@ -169,6 +169,16 @@ pub fn blocked(
     format: &Format,
 ) -> Advice {
     Advisor::new(group, format).blocked(reason, machine)
+}
+
+/// The next step after a failed boot. Names those of `patches` that were reverted.
+pub fn reverted(
+    machine: &TalosMachine,
+    patches: &[TalosConfigPatch],
+    group: &Group<'_>,
+    format: &Format,
+) -> Advice {
+    Advisor::new(group, format).reverted(machine, patches)
 }
 
 /// How to approve `machine`.

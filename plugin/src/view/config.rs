@@ -1,6 +1,6 @@
 //! Renders `config diff`: the settings in which machines differ from their patches.
 
-use ichor_api::machine::EntryState;
+use ichor_api::machine::{BootChange, EntryState};
 use ichor_machine_config::{Difference, is_sealed};
 use serde::Serialize;
 
@@ -32,6 +32,8 @@ pub struct Setting {
     wanted: Option<String>,
     found: Option<String>,
     redacted: bool,
+    #[serde(skip)]
+    awaits_staging: bool,
 }
 
 #[derive(Clone, Copy, Debug, Serialize)]
@@ -45,8 +47,9 @@ enum State {
 
 const REDACTED: &str = "<redacted>";
 
-impl From<Difference> for Setting {
-    fn from(difference: Difference) -> Self {
+impl Setting {
+    /// `pending` holds the machine's boot-time changes that are not staged yet.
+    pub fn new(difference: Difference, pending: &[BootChange]) -> Self {
         let Difference {
             title,
             wanted,
@@ -54,6 +57,10 @@ impl From<Difference> for Setting {
             state,
             ..
         } = difference;
+        let awaits_staging = state == EntryState::Staged
+            && pending
+                .iter()
+                .any(|c| ichor_machine_config::title(&c.map, &c.key) == title);
         let redact = |value: String| {
             if is_sealed(&value) {
                 REDACTED.to_owned()
@@ -66,18 +73,17 @@ impl From<Difference> for Setting {
             state: match state {
                 EntryState::Conflict => State::Conflict,
                 EntryState::Failed => State::Failed,
-                EntryState::Staged => State::Staged,
+                EntryState::Staged if !awaits_staging => State::Staged,
                 _ if wanted.is_none() => State::Removing,
                 _ => State::Pending,
             },
             redacted: wanted.iter().chain(&found).any(|value| is_sealed(value)),
             wanted: wanted.map(redact),
             found: found.map(redact),
+            awaits_staging,
         }
     }
-}
 
-impl Setting {
     fn line(&self) -> String {
         let show = |value: &str| {
             if value.starts_with('{') || value == REDACTED {
@@ -95,6 +101,7 @@ impl Setting {
             (State::Conflict, None) => "removed outside Ichor",
             (State::Failed, _) => "failed: the machine was unhealthy with this value",
             (State::Staged, _) => "staged; reboot required",
+            _ if self.awaits_staging => "not staged yet; reboot required",
             (State::Removing, _) => "not reverted yet",
             (State::Pending, _) => "not applied yet",
         };

@@ -475,7 +475,8 @@ fn verdict(group: &Group<'_>, matters: &[Trouble<'_>], format: &Format) -> Strin
     if names.is_empty() {
         names.extend(of_cluster.iter().map(|m| m.on.reason.as_str()));
     }
-    names.dedup();
+    let mut seen = std::collections::BTreeSet::new();
+    names.retain(|name| seen.insert(*name));
     let quorum = still_has_quorum(cluster);
     if !names.is_empty() {
         let rest = format!(": {}{quorum}", abridged(&names, 3));

@@ -143,6 +143,12 @@ impl Trouble<'_> {
         printable(drain.and_then(held).as_ref().unwrap_or(&self.on.message)).into_owned()
     }
 
+    /// Whether the machine lacks a change only because another machine failed to boot with it.
+    fn is_withheld(&self) -> bool {
+        self.on.reason == ConfigurationReason::Reverted.as_str()
+            && matches!(self.subject, Subject::Configuration(m) if m.boot_failure().is_none())
+    }
+
     /// What and since when, without why.
     pub fn headline(&self, format: &Format) -> String {
         let lasting = format.clock.lasting(self.on.since.as_ref());
@@ -155,11 +161,12 @@ impl Trouble<'_> {
         } else {
             ""
         };
-        printable(&format!(
-            "{}: {}{lasting}{state}",
-            self.on.name, self.on.reason
-        ))
-        .into_owned()
+        let reason = if self.is_withheld() {
+            "change withheld"
+        } else {
+            &self.on.reason
+        };
+        printable(&format!("{}: {reason}{lasting}{state}", self.on.name)).into_owned()
     }
 }
 
@@ -187,6 +194,9 @@ pub fn going_on<'a>(group: &Group<'a>) -> Vec<Trouble<'a>> {
     let mut found = clusters_own(group);
     for machine in &group.machines {
         let name = name_of(&machine.metadata);
+        let mut operation = of_an_operation(machine, group);
+        // Another machine's failure does not hide this machine's own state.
+        found.extend(operation.take_if(|matter| matter.on.name != name));
         let on = if let Some(finalizers) = machine.kept_by_others() {
             Activity {
                 kind: "TalosMachine",
@@ -218,9 +228,7 @@ pub fn going_on<'a>(group: &Group<'a>) -> Vec<Trouble<'a>> {
                     message: format!("the agent has not started the removal of {name}"),
                 },
             }
-        } else if let Some(matter) =
-            of_an_operation(machine, group).or_else(|| awaiting_power_on(machine, group))
-        {
+        } else if let Some(matter) = operation.or_else(|| awaiting_power_on(machine, group)) {
             found.push(matter);
             continue;
         } else if let Some(trouble) = unready(machine)
@@ -280,7 +288,16 @@ pub fn of_an_operation<'a>(machine: &TalosMachine, group: &Group<'a>) -> Option<
         let moving = operation.phase() == OperationPhase::Running && !blocked;
         let message = format!("{word}: {}", condition.message);
         let since = Some(condition.last_transition_time.clone());
-        return Some(on(operation, &condition.reason, moving, since, message));
+        let mut matter = on(operation, &condition.reason, moving, since, message);
+        if let Some(failed) = paused_by(operation, condition) {
+            failed.clone_into(&mut matter.on.name);
+            matter.on.message =
+                matter
+                    .on
+                    .message
+                    .replacen(&format!("{word}: {failed}:"), &format!("{word}:"), 1);
+        }
+        return Some(matter);
     }
     // What went silent about when it was powered off is off.
     let ready = machine.condition(READY)?;
@@ -295,6 +312,17 @@ pub fn of_an_operation<'a>(machine: &TalosMachine, group: &Group<'a>) -> Option<
         (seconds_between(&at, silent) < NOTICED)
             .then(|| on(o, "PoweredOff", false, Some(at.clone()), message))
     })
+}
+
+/// The machine whose failure paused a rolling reboot before the next machine started.
+fn paused_by<'a>(operation: &'a TalosOperation, progressing: &Condition) -> Option<&'a str> {
+    let machines = &operation.status.as_ref()?.machines;
+    let failed = machines
+        .iter()
+        .rfind(|m| m.phase == OperationPhase::Failed)?;
+    (operation.phase() == OperationPhase::Paused
+        && progressing.reason == OperationPhase::Failed.as_str())
+    .then_some(failed.name.as_str())
 }
 
 /// The plugin's subcommand for `operation`.
@@ -512,7 +540,9 @@ pub fn merged<'a>(matters: &[Trouble<'a>]) -> Vec<Trouble<'a>> {
     let mut causes: Vec<(&Trouble<'a>, Vec<&str>)> = Vec::new();
     for matter in matters {
         let same = causes.iter_mut().find(|(first, _)| {
-            first.on.message == matter.on.message && !first.on.message.is_empty()
+            first.on.message == matter.on.message
+                && !first.on.message.is_empty()
+                && first.is_withheld() == matter.is_withheld()
         });
         match same {
             Some((first, _)) if matches!(first.subject, Subject::Cluster) => {}

@@ -54,6 +54,8 @@ pub fn waits_for(first: &TalosMachine) -> String {
 }
 
 /// Describes the failed boot of `machine`, if it had one.
+///
+/// A failed reboot keeps this message, so the text must stay true after the revert.
 pub fn reverted(machine: &TalosMachine) -> Option<String> {
     let failure = machine.boot_failure()?;
     let next = match &failure.operation {
@@ -62,16 +64,15 @@ pub fn reverted(machine: &TalosMachine) -> Option<String> {
             command("kubectl ichor resume", machine)
         ),
         Some(operation) => format!(
-            "The previous configuration is staged, and TalosOperation {operation} reboots the machine. If that operation has failed or was deleted: {}",
+            "The reboot that reverts the change is TalosOperation {operation}. If that operation has failed or was deleted: {}",
             command("kubectl ichor reboot", machine)
         ),
-        None => "Ichor is restoring the previous configuration and will reboot the machine once"
-            .to_owned(),
+        None => "Ichor reverts such a change automatically, with one more reboot".to_owned(),
     };
     Some(format!(
-        "{} was unhealthy after booting with a change to {}: {}. {next}",
-        machine.name_any(),
+        "booting with a change to {} left {} unhealthy: {}. {next}",
         titles(&failure.changes),
+        machine.name_any(),
         failure.cause
     ))
 }

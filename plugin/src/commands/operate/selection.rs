@@ -146,12 +146,15 @@ impl Selection<'_> {
             } => "matches the selector; Node labels are not used",
             _ => "has that role",
         };
+        let next = match self {
+            Self::Matching { pending: true, .. } => {
+                "The agent acts on a new or edited patch only after spec.configuration.settle (two minutes by default). To see the state of the patches:\n  kubectl get tcp"
+            }
+            _ => "To list the machines:\n  kubectl get talosmachines --show-labels",
+        };
         Error::Failed {
             what: format!("no approved TalosMachine in namespace {namespace} {filter}"),
-            next: format!(
-                "To list the machines:\n  kubectl get talosmachines --show-labels{}",
-                session.given.at(namespace)
-            ),
+            next: format!("{next}{}", session.given.at(namespace)),
         }
     }
 }

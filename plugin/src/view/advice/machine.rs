@@ -3,7 +3,7 @@
 use ichor_api::conditions::{
     BlockedReason, ConfigurationReason, JOINING, MachineReadyReason as Ready, READY,
 };
-use ichor_api::{TalosCluster, TalosMachine, names};
+use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, names};
 use ichor_rules::shell::Command;
 
 use super::etcd::{has_left_etcd, rejoin};
@@ -166,19 +166,40 @@ impl Advisor<'_> {
                 "Remove the setting from the patch, or overwrite the change made outside Ichor. To compare the values:",
                 Command::new("kubectl ichor config diff"),
             ),
-            Some(ConfigurationReason::Reverted) if machine.boot_failure().is_some() => self.run(
-                "Correct or delete the TalosConfigPatch. If the patch did not cause the failure, retry the same value:",
-                ichor("resume", name_of(&machine.metadata)),
-            ),
-            Some(
-                ConfigurationReason::Reverted
-                | ConfigurationReason::Refused
-                | ConfigurationReason::NotWell,
-            ) => self.run(
+            Some(ConfigurationReason::Reverted) => self.reverted(machine, &[]),
+            Some(ConfigurationReason::Refused | ConfigurationReason::NotWell) => self.run(
                 "Correct or delete the TalosConfigPatch. To list the patches:",
                 Command::new("kubectl get tcp"),
             ),
             _ => Advice::note(AUTOMATIC),
         }
+    }
+
+    pub(super) fn reverted(&self, machine: &TalosMachine, patches: &[TalosConfigPatch]) -> Advice {
+        let name = name_of(&machine.metadata);
+        let is_reverted = |patch: &&TalosConfigPatch| {
+            let mut machines = patch.status.iter().flat_map(|status| &status.machines);
+            machines.any(|m| m.name == name && m.reason == ConfigurationReason::Reverted.as_str())
+        };
+        let reverted: Vec<_> = patches
+            .iter()
+            .filter(is_reverted)
+            .map(|patch| name_of(&patch.metadata))
+            .collect();
+        let patch = if reverted.is_empty() {
+            "the TalosConfigPatch that reports Refused".to_owned()
+        } else {
+            format!("TalosConfigPatch {}", reverted.join(" or "))
+        };
+        if machine.boot_failure().is_none() {
+            return self.run(
+                format!("Correct or delete {patch}. To list the patches:"),
+                Command::new("kubectl get tcp"),
+            );
+        }
+        self.run(
+            format!("Correct or delete {patch}. If the patch did not cause the failure, retry the same value:"),
+            ichor("resume", name),
+        )
     }
 }

@@ -43,10 +43,16 @@ impl Advisor<'_> {
             OperationPhase::Complete => {
                 Advice::note(format!("Power {machine} on to return it to service."))
             }
-            OperationPhase::Paused => self.run(
-                format!("The {action} is paused. Fix the cause, then resume:"),
-                ichor("resume", name),
-            ),
+            OperationPhase::Paused => Advice {
+                steps: vec![self.cancel_operation(
+                    &format!("To cancel the {action} if it is no longer needed"),
+                    name,
+                )],
+                ..self.run(
+                    format!("To continue the paused {action}, fix the cause, then resume:"),
+                    ichor("resume", name),
+                )
+            },
             _ if reason == Some(Reason::DrainFailed) => self.run(
                 "The agent keeps retrying the drain. To see how to unblock it:",
                 Command::new("kubectl ichor plan")

@@ -332,6 +332,86 @@ fn a_reverted_boot_change_is_retried_only_on_the_machine_where_it_failed() {
     );
 }
 
+fn put_etcd_patch(state: &mut State, status: &Value) {
+    let patch = json!({
+        "metadata": {"name": "etcd-tuning", "namespace": "default"},
+        "spec": {
+            "clusterRef": {"name": "demo"},
+            "target": {"role": "controlplane"},
+            "patch": "cluster: {etcd: {extraArgs: {snapshot-count: '20000'}}}",
+        },
+        "status": status,
+    });
+    put(state, &format!("{OWN}/talosconfigpatches"), list(&[patch]));
+}
+
+#[test]
+fn only_the_canary_is_reported_as_staged() {
+    let server = cluster(|state| {
+        put_etcd_patch(state, &Value::Null);
+        let mut change =
+            json!({"map": "cluster.etcd.extraArgs", "key": "snapshot-count", "value": "20000"});
+        machine_status(state, "cp-2")["pendingBootChanges"] = json!([change]);
+        change["patch"] = json!("etcd-tuning");
+        change["state"] = json!("Staged");
+        machine_status(state, "cp-1")["configuration"] = json!([change]);
+    });
+    let diff = document(&server, "config diff", 4);
+    for (name, state) in [("cp-1", "Staged"), ("cp-2", "Pending")] {
+        assert_eq!(
+            item(&diff["machines"], "name", name)["differences"][0]["state"],
+            state
+        );
+    }
+    insta::assert_snapshot!(ichor(&server, "config diff").out);
+}
+
+#[test]
+fn a_failed_boot_is_attributed_to_its_machine_and_patch() {
+    let server = cluster(|state| {
+        for name in ["cp-1", "cp-2", "cp-3"] {
+            machine_status(state, name)["conditions"] = json!([
+                condition("Ready", "True", "Healthy"),
+                condition("ConfigApplied", "False", "Reverted")
+            ]);
+        }
+        machine_status(state, "cp-2")["bootFailure"] =
+            json!({"bootID": "b", "cause": "etcd", "reverted": true});
+        put_etcd_patch(
+            state,
+            &json!({"machines": [{"name": "cp-2", "state": "Refused", "reason": "Reverted"}]}),
+        );
+        let operation = json!({
+            "metadata": {"name": "rolling", "namespace": "default"},
+            "spec": {"clusterRef": {"name": "demo"}, "reboot": {"target": {"role": "controlplane"}}},
+            "status": {
+                "phase": "Paused",
+                "conditions": [condition("Progressing", "False", "Failed")],
+                "machines": [{"name": "cp-2", "phase": "Failed"}, {"name": "cp-3", "phase": "Pending"}],
+            },
+        });
+        put(state, &format!("{OWN}/talosoperations"), list(&[operation]));
+    });
+    let machines = ["cp-2: Failed", "cp-2: Reverted", "cp-1, cp-3: "];
+    let wrong = ["cp-3: Failed", "cp-3: Reverted", "cp-2, cp-2"];
+    expect(ichor(&server, "why"), 4, &machines, &wrong);
+    expect(ichor(&server, "status"), 0, &machines, &wrong);
+    let advice = [
+        "etcd-tuning",
+        "ichor resume cp-2",
+        "ichor resume rolling",
+        "delete talosoperation rolling",
+    ];
+    expect(ichor(&server, "why cp-2"), 4, &advice, &[]);
+}
+
+#[test]
+fn no_pending_reboot_points_to_the_settle_time() {
+    let ran = ichor(&cluster(|_| {}), "reboot --pending");
+    assert_eq!(ran.code, 1, "{ran:?}");
+    assert!(ran.err.contains("spec.configuration.settle"), "{ran:?}");
+}
+
 #[test]
 fn a_second_control_plane_requires_a_higher_count_first() {
     let server = installed(|state| {
