@@ -65,8 +65,9 @@ TIMES := $(CURDIR)/target/e2e-times.txt
 REPORT := 2>&1 | .ci/test-report.sh
 
 # Tests use their own links to the programs, because one test rebuilds the agent with other features.
+# Naming a test selects the tests' features, so that the workspace is not compiled twice.
 programs: control-plane
-	$(PROGRAMS)
+	$(PROGRAMS) --test e2e
 	@mkdir -p "$(PREBUILT)" && ln -f target/debug/{ichor-agent,kubectl-ichor} "$(PREBUILT)"
 
 unit:

@@ -47,12 +47,12 @@ impl Metrics {
         );
         sub.register(
             "irreversible_calls_sent",
-            "Talos API calls that change a machine or the etcd membership",
+            "Number of Talos API calls that change a machine or the etcd membership",
             self.calls_sent.clone(),
         );
         sub.register(
             "outcomes_unknown",
-            "Talos API calls that change a machine or the etcd membership and got no response",
+            "Number of Talos API calls that change a machine or the etcd membership and got no response",
             self.outcomes_unknown.clone(),
         );
         sub.register(

@@ -186,22 +186,22 @@ impl Tenure {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum Lost {
     /// The Lease is gone.
-    #[error("the Lease was deleted")]
+    #[error("the lock's Lease was deleted")]
     Deleted,
     /// The Lease has another UID.
-    #[error("the Lease was deleted and recreated")]
+    #[error("the lock's Lease was deleted and recreated")]
     Replaced,
     /// The Lease names nobody.
     #[error("another client cleared the Lease's holderIdentity")]
     Cleared,
     /// The Lease names another.
-    #[error("the Lease is now held by {holder:?}")]
+    #[error("the lock's Lease is now held by {holder:?}")]
     Taken {
         /// Who, as the Lease says.
         holder: String,
     },
     /// The Lease names us, but not from the acquisition that this hold began with.
-    #[error("the Lease was acquired again (leaseTransitions is {found}, was {ours})")]
+    #[error("the lock's Lease was acquired again (leaseTransitions is {found}, was {ours})")]
     AcquiredAgain {
         /// Ours.
         ours: i64,
@@ -210,7 +210,7 @@ pub enum Lost {
     },
     /// No renewal succeeded in time (an API server that did not answer, or this process was
     /// frozen): others may have taken the Lease without our seeing it.
-    #[error("the Lease could not be renewed for {silent:?} (limit {limit:?})")]
+    #[error("the lock's Lease could not be renewed for {silent:?} (limit {limit:?})")]
     NotRenewed {
         /// Since the last renewal was sent, by our clock.
         silent: Duration,

@@ -103,7 +103,7 @@ pub fn local_data(machine: &str, seen: &Seen, accepted: &str) -> Check {
     let advice = if open.iter().all(|kept| kept.copying) {
         "The removal continues automatically once the storage system reports healthy copies elsewhere. To accept the loss instead"
     } else {
-        "Back up or move the data, then accept the loss"
+        "Back up or move the data, then confirm that this machine's copy may be lost"
     };
     Check::wait(
         Rule::LocalData,

@@ -26,7 +26,7 @@ use crate::view::status::Group;
 use crate::view::trouble::{Subject, Trouble};
 
 /// How to undo a patch while the webhook is unavailable.
-pub const EDIT_THE_PATCH: &str = "Kubelet, control plane and network patches roll back automatically within minutes. If another TalosConfigPatch caused this, correct it with kubectl edit tcp, or in Git. While the webhook is unavailable, nobody can delete a patch, but GitOps accounts and users with the override verb can still edit it";
+pub const EDIT_THE_PATCH: &str = "A kubelet, control plane or network patch that breaks a machine is reverted automatically within minutes. If a patch of any other setting stopped the agent, correct it with kubectl edit tcp, or in Git. While the webhook is unavailable, nobody can delete a patch, but GitOps accounts and users with the override verb can still edit it";
 
 pub(super) const AUTOMATIC: &str = "No action is needed. The agent continues automatically.";
 

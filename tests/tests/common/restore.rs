@@ -428,12 +428,7 @@ async fn healthy(client: &Client) {
             .not_wiped
             .first()
             .map(|n| n.hardware_uuid.clone())
-            .or_else(|| {
-                status
-                    .abandoned
-                    .first()
-                    .and_then(|a| a.hardware_uuid.clone())
-            });
+            .or_else(|| status.abandoned.first().map(|a| a.uid.clone()));
         if let Some(uuid) = left {
             let forget = json!({"metadata": {"annotations": {names::FORGET: uuid}}});
             clusters

@@ -115,7 +115,7 @@ pub(super) fn verdict(
         return (
             Reason::RebootPending,
             format!(
-                "reboot required to change {}. The change will be staged {when}",
+                "reboot required to change {}. Ichor will stage the change for this machine's next boot {when}",
                 titles(pending)
             ),
         );

@@ -123,7 +123,7 @@ pub async fn ask(reader: &DirectReader, question: &Question) -> Answer {
             if is("/metadata/name") == Some(name) && is("/kind").is_none_or(|k| k == kind.kind) {
                 Answer::Found(object)
             } else {
-                Answer::Failed("the API server returned an object with a different kind or name than requested".to_owned())
+                Answer::Failed("the API server returned an object with a different kind or metadata.name than requested".to_owned())
             }
         }
     }

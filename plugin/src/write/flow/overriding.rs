@@ -61,7 +61,7 @@ impl Run<'_> {
                 finished.note(why.next());
                 if !why.is_permanent() && is_deletion(self.call.action) && !self.call.dry_run {
                     finished.note(&format!(
-                        "Running the command again works only while {} still exists. After that, open the pull request manually.",
+                        "You can run the command again while {} still exists in the cluster. Once it is gone, open the pull request manually.",
                         self.object()
                     ));
                 }
