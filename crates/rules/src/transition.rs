@@ -29,7 +29,7 @@ pub fn transitioning(
             causes.push((
                 TransitioningReason::EvenVoterCount,
                 format!(
-                    "etcd has {voters} voting members, which tolerate no more failures than {}",
+                    "etcd has {voters} voting members, which is no safer than having {}",
                     voters - 1
                 ),
             ));
@@ -62,7 +62,7 @@ pub fn may_disrupt(
             BlockedReason::ClusterTransitioning,
             None,
             format!(
-                "{message}. Wait for joining members to become voters, and add or remove a control plane if their number is even. The operation then continues automatically"
+                "{message}. If a member is still joining, wait for it. Otherwise add or remove a control plane to reach an odd number. The operation then continues automatically"
             ),
         ),
         Some((reason, _)) => Check::proceed(

@@ -43,14 +43,10 @@ pub async fn run(
     if !yes {
         if !io.in_is_terminal {
             return Err(Error::Usage(
-                "the held work was not released: confirmation needs a terminal. To release it without a prompt, add --yes".to_owned(),
+                "the held work was not resumed: confirmation needs a terminal. To resume it without a prompt, add --yes".to_owned(),
             ));
         }
-        if io
-            .ask(&format!("Type {name} to release the hold: "))
-            .as_deref()
-            != Some(name)
-        {
+        if io.ask(&format!("Type {name} to resume: ")).as_deref() != Some(name) {
             return Err(Error::Failed {
                 what: "not confirmed: the work remains held".to_owned(),
                 next: String::new(),

@@ -600,7 +600,7 @@ pub fn lines(groups: &[Group<'_>], format: &Format, wide: bool) -> Vec<String> {
                 Command::new("kubectl ichor resume").arg(format_args!("tcl/{}", group.name));
             let here = format.given.at(group.namespace);
             lines.push(format!(
-                "  Cancel any unwanted work, then release the rest: {resume}{here}"
+                "  Cancel any unwanted work, then let the rest run: {resume}{here}"
             ));
         }
         if wide && let Some(cluster) = group.cluster {

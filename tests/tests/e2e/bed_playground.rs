@@ -476,9 +476,9 @@ fn a_playground_with_gitops_goes_as_the_pages_say() {
         diff.contains("\n-  approved: false # ") && diff.contains("\n+  approved: true # "),
         "{diff}"
     );
-    let listed = playground.kubectl(&["ichor", "override", "list"]);
+    let listed = playground.kubectl(&["ichor", "override", "list", "-o", "json"]);
     let listed = String::from_utf8(listed.stdout).unwrap();
-    assert!(listed.contains("merged"), "{listed}");
+    assert!(listed.contains(r#""git": "merged""#), "{listed}");
     let again = playground.ctl(&["git", "merge", "1"]);
     assert_eq!(exit_code(&again), Some(1));
     let text = String::from_utf8_lossy(&again.stderr);

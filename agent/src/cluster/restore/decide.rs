@@ -125,7 +125,7 @@ pub(crate) fn update(
             .take_if(|_| suspicion == Suspicion::IndexDecreased);
         *record = advanced(record, &assessment.evidence);
         let message =
-            "an administrator released the work that was held after a possible etcd restore";
+            "an administrator resumed the work that was held after a possible etcd restore";
         (
             ConditionStatus::False,
             RestoredReason::Acknowledged,
@@ -142,7 +142,7 @@ pub(crate) fn update(
         };
         let message = format!(
             "removals, reboots, joins and configuration changes are held because {suspicion}. \
-             A restore brings back requests that were canceled or completed. To review and release them: {resume}"
+             A restore brings back requests that were canceled or completed. To review them and let them run: {resume}"
         );
         (value, suspicion.reason(), message)
     };

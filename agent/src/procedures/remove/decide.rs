@@ -149,7 +149,7 @@ fn without_cluster(s: &Snapshot) -> Step {
         return let_go(s, LetGo::Cancelled);
     }
     let cancel = format!(
-        "delete only the TalosMachine and leave the machine unchanged: {}",
+        "cancel the removal, which here deletes the TalosMachine but leaves the machine unchanged: {}",
         s.machine.cancel()
     );
     match &s.governing {

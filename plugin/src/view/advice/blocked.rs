@@ -153,7 +153,7 @@ impl Advisor<'_> {
                 self.doctor("If the agent does not adopt the machine within a minute, check the agent:")
             }
             Reason::ClusterMissing => self.run(
-                "Recreate the TalosCluster. Or delete only the TalosMachine and leave the machine unchanged:",
+                "Recreate the TalosCluster. Or cancel the removal, which here deletes the TalosMachine but leaves the machine unchanged:",
                 cancel,
             ),
             Reason::ClusterReplaced => self.adopt(machine),

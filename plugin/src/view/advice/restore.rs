@@ -25,11 +25,11 @@ impl Advisor<'_> {
             Some(RestoredReason::ControlPlanesUnreachable) => {
                 "The held work continues automatically if the agent reaches the control planes and finds that etcd was not restored."
             }
-            _ => "A restore can bring back requests that were canceled or completed.",
+            _ => "An etcd restore can bring back requests that were canceled or completed.",
         };
         let resume = self.run(
             format!(
-                "{context} To release all remaining work, which requires the RBAC verb override:"
+                "{context} To let all the held work run, which requires the RBAC verb override:"
             ),
             ichor("resume", &format!("tcl/{}", self.group.name)),
         );
@@ -46,7 +46,7 @@ impl Advisor<'_> {
                 ichor("status", name),
             ),
             HeldWorkKind::Removal => self.run(
-                format!("The removal of {name} is held, and wipes the machine if released. To cancel it:"),
+                format!("The removal of {name} is held, and wipes the machine if you resume it. To cancel it:"),
                 ichor("remove", name).words("--cancel"),
             ),
             HeldWorkKind::Operation => self.cancel_operation(
