@@ -431,7 +431,7 @@ fn reset(s: &Snapshot) -> Step {
                 if rebooted && !etcd_cannot_start(answer) {
                     return blocked(
                         BlockedReason::Rejoining,
-                        "the machine rebooted after leaving etcd and is about to rejoin. Ichor will remove the new member and continue",
+                        "the machine rebooted after leaving etcd and is about to rejoin. Ichor will take it out of etcd again and continue the removal",
                     );
                 }
             }

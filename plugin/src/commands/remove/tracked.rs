@@ -73,7 +73,7 @@ impl Remove<'_> {
         match plan {
             WritePlan::Direct => {
                 let then = if self.args.again {
-                    " The machine then rejoins the cluster."
+                    " Ichor then reinstalls the machine into the same cluster."
                 } else {
                     ""
                 };

@@ -70,7 +70,7 @@ impl Advisor<'_> {
                 Advice::note("The agent retries every 30 seconds.")
             }
             Reason::OutcomeUnknown => {
-                Advice::note("No action is needed. The agent determines the result of its request within a few minutes.")
+                Advice::note("No action is needed. Within a few minutes, the agent finds out whether Talos acted on its last request.")
             }
             Reason::ClusterTransitioning
             | Reason::LastControlPlane
