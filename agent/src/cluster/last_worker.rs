@@ -48,3 +48,19 @@ pub(crate) async fn check(
     }
     rule(&read)
 }
+
+/// While another reboot holds the lock, its machine is unavailable only for the moment. A refusal
+/// of the request `uid` is then a wait for its turn.
+pub fn or_queued(ctx: &Context, cluster: &TalosCluster, uid: &str, check: Check) -> Check {
+    let meta = &cluster.metadata;
+    let lease = ichor_api::names::lease_name(meta.name.as_deref().unwrap_or_default());
+    let lease = ichor_lock::LeaseKey::new(meta.namespace.clone().unwrap_or_default(), lease);
+    match ctx.locks.live(&lease) {
+        Some(holder) if !check.passes() && holder.kind == "TalosOperation" && holder.uid != uid => {
+            let message = format!("waiting for TalosOperation {} to finish", holder.name);
+            let reason = BlockedReason::ClusterLockHeld;
+            Check::wait(Rule::LastWorker, reason, None, message)
+        }
+        _ => check,
+    }
+}

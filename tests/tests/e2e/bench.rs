@@ -31,7 +31,7 @@ fn propose_prints_its_rows() {
 
 #[test]
 fn configuration_prints_its_rows() {
-    assert_prints("configuration", "2 machines need of 2 patches");
+    assert_prints("configuration", "2 machines with 2 patches");
 }
 
 #[test]

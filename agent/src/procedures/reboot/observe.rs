@@ -247,8 +247,9 @@ async fn probe(
         } else {
             let waived =
                 is_repair || request.is_override() || found.consents(names::ALLOW_LAST_WORKER);
-            snapshot.checks =
-                vec![Box::pin(last_worker::check(ctx, of, machines, found, waived)).await];
+            let check = Box::pin(last_worker::check(ctx, of, machines, found, waived)).await;
+            let uid = &run.operation.uid;
+            snapshot.checks = vec![last_worker::or_queued(ctx, of, uid, check)];
         }
         snapshot.checks.extend(duplicate_cluster(of));
         if !snapshot.shutdown

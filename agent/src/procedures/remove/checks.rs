@@ -32,6 +32,8 @@ pub(super) async fn checks(
                 .and_then(|s| s.removal.as_ref())
                 .is_some_and(|r| r.last_worker_waived_by.is_some());
         let last = Box::pin(last_worker::check(ctx, cluster, machines, machine, waived)).await;
+        let uid = machine.metadata.uid.as_deref().unwrap_or_default();
+        let last = last_worker::or_queued(ctx, cluster, uid, last);
         return Ok(std::iter::once(last)
             .chain(duplicate_cluster(cluster))
             .collect());

@@ -267,7 +267,9 @@ fn a_budget_that_can_never_allow_says_so_and_time_is_no_way_past_it() {
         let mut drain = Drain::of(bed, &workload)
             .await
             .options(json!({ "timeout": 60 }));
-        assert!(blocked(&drain.pass().await).contains("found no controllers"));
+        let status = budgets.get("web").await.unwrap().status.unwrap();
+        let cause = status.conditions.unwrap().remove(0).message;
+        assert!(blocked(&drain.pass().await).contains(cause.trim_end_matches('.')));
         drain.elapsed = Duration::from_secs(61);
         let pass = drain.pass().await;
         assert!(

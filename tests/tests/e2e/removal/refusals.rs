@@ -455,7 +455,7 @@ fn the_declared_count_does_not_go_to_one_and_an_approval_is_not_taken_back() {
             .try_patch(&stage.voters[0], json!({"spec": {"approved": false}}))
             .await;
         let refused = answer.expect_err("un-approved").to_string();
-        assert!(refused.contains("delet"), "{refused}");
+        assert!(refused.contains("kubectl ichor remove"), "{refused}");
         let answer = stage
             .try_patch(&stage.voters[0], json!({"spec": {"role": "worker"}}))
             .await;
