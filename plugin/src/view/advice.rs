@@ -10,9 +10,9 @@ mod operation;
 mod restore;
 mod rollout;
 
-use ichor_api::TalosMachine;
 use ichor_api::conditions::BlockedReason;
 use ichor_api::restore::HeldWork;
+use ichor_api::{TalosConfigPatch, TalosMachine};
 use ichor_rules::shell::Command;
 use ichor_rules::text::printable;
 use serde::Serialize;
@@ -27,7 +27,7 @@ use crate::view::status::Group;
 use crate::view::trouble::{Subject, Trouble};
 
 /// How to undo a patch while the webhook is unavailable.
-pub const EDIT_THE_PATCH: &str = "Kubelet, control plane and network patches roll back automatically within minutes. If another TalosConfigPatch caused this, correct it with kubectl edit tcp, or in Git. While the webhook is unavailable, nobody can delete a patch, but GitOps accounts and users with the override verb can still edit it";
+pub const EDIT_THE_PATCH: &str = "A kubelet, control plane or network patch that breaks a machine is reverted automatically within minutes. If a patch of any other setting stopped the agent, correct it with kubectl edit tcp, or in Git. While the webhook is unavailable, nobody can delete a patch, but GitOps accounts and users with the override verb can still edit it";
 
 pub(super) const AUTOMATIC: &str = "No action is needed. The agent continues automatically.";
 
@@ -171,6 +171,16 @@ pub fn blocked(
     format: &Format,
 ) -> Advice {
     Advisor::new(group, format).blocked(reason, machine)
+}
+
+/// The next step after a failed boot. Names those of `patches` that were reverted.
+pub fn reverted(
+    machine: &TalosMachine,
+    patches: &[TalosConfigPatch],
+    group: &Group<'_>,
+    format: &Format,
+) -> Advice {
+    Advisor::new(group, format).reverted(machine, patches)
 }
 
 /// How to approve `machine`.

@@ -464,7 +464,8 @@ fn verdict(group: &Group<'_>, matters: &[Trouble<'_>], format: &Format) -> Strin
     if names.is_empty() {
         names.extend(of_cluster.iter().map(|m| m.on.reason.as_str()));
     }
-    names.dedup();
+    let mut seen = std::collections::BTreeSet::new();
+    names.retain(|name| seen.insert(*name));
     let quorum = still_has_quorum(cluster);
     if !names.is_empty() {
         let rest = format!(": {}{quorum}", abridged(&names, 3));
@@ -597,7 +598,7 @@ pub fn lines(groups: &[Group<'_>], format: &Format, wide: bool) -> Vec<String> {
                 Command::new("kubectl ichor resume").arg(format_args!("tcl/{}", group.name));
             let here = format.given.at(group.namespace);
             lines.push(format!(
-                "  Cancel any unwanted work, then release the rest: {resume}{here}"
+                "  Cancel any unwanted work, then let the rest run: {resume}{here}"
             ));
         }
         if wide && let Some(cluster) = group.cluster {

@@ -171,6 +171,12 @@ impl Trouble<'_> {
         printable(drain.and_then(held).as_ref().unwrap_or(&self.on.message)).into_owned()
     }
 
+    /// Whether the machine lacks a change only because another machine failed to boot with it.
+    fn is_withheld(&self) -> bool {
+        self.on.reason == ConfigurationReason::Reverted.as_str()
+            && matches!(self.subject, Subject::Configuration(m) if m.boot_failure().is_none())
+    }
+
     /// What and since when, without why.
     pub fn headline(&self, format: &Format) -> String {
         let lasting = format.clock.lasting(self.on.since.as_ref());
@@ -186,11 +192,12 @@ impl Trouble<'_> {
         } else {
             ""
         };
-        printable(&format!(
-            "{}: {}{lasting}{state}",
-            self.on.name, self.on.reason
-        ))
-        .into_owned()
+        let reason = if self.is_withheld() {
+            "change withheld"
+        } else {
+            &self.on.reason
+        };
+        printable(&format!("{}: {reason}{lasting}{state}", self.on.name)).into_owned()
     }
 }
 
@@ -219,6 +226,9 @@ pub fn going_on<'a>(group: &Group<'a>) -> Vec<Trouble<'a>> {
     found.extend(operation::matters(group));
     for machine in &group.machines {
         let name = name_of(&machine.metadata);
+        let mut operation = of_an_operation(machine, group);
+        // Another machine's failure does not hide this machine's own state.
+        found.extend(operation.take_if(|matter| matter.on.name != name));
         let on = if let Some(finalizers) = machine.kept_by_others() {
             Activity {
                 kind: "TalosMachine",
@@ -257,9 +267,7 @@ pub fn going_on<'a>(group: &Group<'a>) -> Vec<Trouble<'a>> {
                     message: format!("the agent has not started the removal of {name}"),
                 },
             }
-        } else if let Some(matter) =
-            of_an_operation(machine, group).or_else(|| awaiting_power_on(machine, group))
-        {
+        } else if let Some(matter) = operation.or_else(|| awaiting_power_on(machine, group)) {
             found.push(matter);
             continue;
         } else if let Some(trouble) = unready(machine)
@@ -468,7 +476,9 @@ pub fn merged<'a>(matters: &[Trouble<'a>]) -> Vec<Trouble<'a>> {
     let mut causes: Vec<(&Trouble<'a>, Vec<&str>)> = Vec::new();
     for matter in matters {
         let same = causes.iter_mut().find(|(first, _)| {
-            first.on.message == matter.on.message && !first.on.message.is_empty()
+            first.on.message == matter.on.message
+                && !first.on.message.is_empty()
+                && first.is_withheld() == matter.is_withheld()
         });
         match same {
             Some((first, _)) if matches!(first.subject, Subject::Cluster) => {}

@@ -149,7 +149,7 @@ fn without_cluster(s: &Snapshot) -> Step {
         return let_go(s, LetGo::Cancelled);
     }
     let cancel = format!(
-        "delete only the TalosMachine and leave the machine unchanged: {}",
+        "cancel the removal, which here deletes the TalosMachine but leaves the machine unchanged: {}",
         s.machine.cancel()
     );
     match &s.governing {
@@ -431,7 +431,7 @@ fn reset(s: &Snapshot) -> Step {
                 if rebooted && !etcd_cannot_start(answer) {
                     return blocked(
                         BlockedReason::Rejoining,
-                        "the machine rebooted after leaving etcd and is about to rejoin. Ichor will remove the new member and continue",
+                        "the machine rebooted after leaving etcd and is about to rejoin. Ichor will take it out of etcd again and continue the removal",
                     );
                 }
             }

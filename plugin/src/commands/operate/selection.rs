@@ -198,12 +198,15 @@ impl<'a> Selection<'a> {
             Self::Matching { role: Some(_), .. } => "has that role",
             _ => "was found",
         };
+        let next = match self {
+            Self::Matching { pending: true, .. } => {
+                "The agent acts on a new or edited patch only after spec.configuration.settle (two minutes by default). To see the state of the patches:\n  kubectl get tcp"
+            }
+            _ => "To list the machines:\n  kubectl get talosmachines --show-labels",
+        };
         Error::Failed {
             what: format!("no approved TalosMachine in namespace {namespace} {filter}"),
-            next: format!(
-                "To list the machines:\n  kubectl get talosmachines --show-labels{}",
-                session.given.at(namespace)
-            ),
+            next: format!("{next}{}", session.given.at(namespace)),
         }
     }
 }

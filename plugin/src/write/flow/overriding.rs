@@ -47,6 +47,8 @@ impl Run<'_> {
                 finished.add_proposal(request.edit, proposed);
                 match forecast {
                     Some(forecast) => self.warn_of_revert(&mut finished, forecast),
+                    None if !is_deletion(self.call.action) => finished
+                        .note("A sync of the latest Git revision will not revert the change."),
                     None => finished.note(&format!(
                         "A sync of the current revision will not recreate {}.",
                         self.object()
@@ -59,7 +61,7 @@ impl Run<'_> {
                 finished.note(why.next());
                 if !why.is_permanent() && is_deletion(self.call.action) && !self.call.dry_run {
                     finished.note(&format!(
-                        "Running the command again works only while {} still exists. After that, open the pull request manually.",
+                        "You can run the command again while {} still exists in the cluster. Once it is gone, open the pull request manually.",
                         self.object()
                     ));
                 }
