@@ -196,7 +196,9 @@ pub fn running_operation<'a>(
 pub fn matters<'a>(group: &Group<'a>) -> Vec<Trouble<'a>> {
     let mut found = stopped_rollouts(group);
     for operation in &group.operations {
-        let matter = overall(operation, name_of(&operation.metadata));
+        let name = paused_by(operation).unwrap_or(name_of(&operation.metadata));
+        let mut matter = overall(operation, name);
+        matter.on.message = matter.on.message.replacen(&format!(": {name}:"), ":", 1);
         let is_reported = match operation.phase() {
             OperationPhase::Complete => false,
             // The agent does not retry while the failed operation exists.
@@ -223,6 +225,17 @@ pub fn matters<'a>(group: &Group<'a>) -> Vec<Trouble<'a>> {
         found.extend(is_reported.then_some(matter));
     }
     found
+}
+
+/// The machine whose failure paused a rollout before the next machine started.
+fn paused_by(operation: &TalosOperation) -> Option<&str> {
+    let failed = rollout::entries(operation)
+        .iter()
+        .filter(|entry| entry.phase == OperationPhase::Failed);
+    let last = failed.max_by_key(|entry| entry.finished_at.as_ref())?;
+    (operation.phase() == OperationPhase::Paused
+        && progressing(operation)?.reason == OperationPhase::Failed.as_str())
+    .then_some(last.name.as_str())
 }
 
 /// Whether the machine has had another operation since `at`, or the cluster another rollout.

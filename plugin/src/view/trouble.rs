@@ -226,9 +226,6 @@ pub fn going_on<'a>(group: &Group<'a>) -> Vec<Trouble<'a>> {
     found.extend(operation::matters(group));
     for machine in &group.machines {
         let name = name_of(&machine.metadata);
-        let mut operation = of_an_operation(machine, group);
-        // Another machine's failure does not hide this machine's own state.
-        found.extend(operation.take_if(|matter| matter.on.name != name));
         let on = if let Some(finalizers) = machine.kept_by_others() {
             Activity {
                 kind: "TalosMachine",
@@ -267,7 +264,9 @@ pub fn going_on<'a>(group: &Group<'a>) -> Vec<Trouble<'a>> {
                     message: format!("the agent has not started the removal of {name}"),
                 },
             }
-        } else if let Some(matter) = operation.or_else(|| awaiting_power_on(machine, group)) {
+        } else if let Some(matter) =
+            of_an_operation(machine, group).or_else(|| awaiting_power_on(machine, group))
+        {
             found.push(matter);
             continue;
         } else if let Some(trouble) = unready(machine)

@@ -63,11 +63,16 @@ impl Advisor<'_> {
                 Advice::note(format!("Power {machine} on to return it to service."))
             }
             OperationPhase::Paused => Advice {
-                steps: Vec::from_iter(
-                    (can_skip && !matter.on.moving).then(|| self.skip(operation, machine)),
-                ),
+                steps: (can_skip && !matter.on.moving)
+                    .then(|| self.skip(operation, machine))
+                    .into_iter()
+                    .chain([self.cancel_operation(
+                        &format!("To cancel the {action} if it is no longer needed"),
+                        name,
+                    )])
+                    .collect(),
                 ..self.run(
-                    format!("The {action} is paused. Fix the cause, then resume:"),
+                    format!("To continue the paused {action}, fix the cause, then resume:"),
                     ichor("resume", name),
                 )
             },
