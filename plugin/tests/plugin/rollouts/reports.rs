@@ -13,7 +13,7 @@ fn rollout(phase: &str, reason: &str, others: &[(&str, &str, &str)]) -> Value {
         json!({"name": "w-1", "phase": "Complete", "startedAt": ago(3997), "finishedAt": ago(1000)}),
     ];
     machines.extend(others.iter().map(|(name, phase, reason)| {
-        json!({"name": name, "phase": phase, "reason": reason, "message": format!("step of {name}"), "startedAt": ago(900)})
+        json!({"name": name, "phase": phase, "reason": reason, "message": format!("step of {name}"), "startedAt": ago(910)})
     }));
     machines.push(json!({"name": "w-10", "phase": "Pending"}));
     let mut progressing = condition("Progressing", "False", reason);
@@ -123,8 +123,8 @@ fn a_failed_rollout_needs_attention_until_another_starts() {
 #[test]
 fn canceled_rollouts_and_resets_are_in_the_history_once() {
     let cluster = cluster();
-    let (start, end) = (ago(1950), ago(960));
-    cluster.roll(json!({"phase": "Complete", "finishedAt": ago(1200), "machines": [
+    let (start, end) = (ago(1950), ago(970));
+    cluster.roll(json!({"phase": "Complete", "finishedAt": ago(1210), "machines": [
         {"name": "w-1", "phase": "Complete"}, {"name": "w-2", "phase": "Complete", "skipped": true},
     ]}));
     cluster.pause_a_reboot();
@@ -133,7 +133,7 @@ fn canceled_rollouts_and_resets_are_in_the_history_once() {
         json!({"spec": {"node": {"action": "Reset"}}, "status": {"phase": "Complete"}}),
     );
     cluster.patch(DEMO, json!({"status": {
-        "canceledRollouts": [{"operation": "reboot-a", "uid": "a", "canceledAt": ago(600), "done": ["w-1"], "remaining": ["w-2"]}],
+        "canceledRollouts": [{"operation": "reboot-a", "uid": "a", "canceledAt": ago(610), "done": ["w-1"], "remaining": ["w-2"]}],
         "removals": [{"machine": "w-2", "uid": "u", "operation": "paused", "requestedBy": "bob", "requestedAt": start, "finishedAt": end, "outcome": "Wiped"}],
     }}));
     insta::assert_snapshot!(cluster.exits(0, "history").out);
