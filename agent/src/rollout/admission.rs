@@ -82,7 +82,7 @@ impl<'a> Admission<'a> {
         if start == Ok(Start::Repair) {
             return Ok(Start::Repair);
         }
-        if operation.is_automatic() {
+        if super::requests::obeys_schedule(operation) {
             gates::schedule(self.cluster, Timestamp::now())?;
         }
         start.map_err(|wait| refusal(operation, &wait))?;

@@ -8,11 +8,11 @@ use ichor_api::operation::{MachineReference, NodeAction, NodeOperation, TalosOpe
 use ichor_api::{TalosMachine, TalosOperation};
 use jiff::Timestamp;
 use kube::ResourceExt as _;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, OwnedMutexGuard};
 
 use super::admission::Admission;
 use super::progress::{self, entries, entry};
-use super::schedule::{Start, State, Wait};
+use super::schedule::{Health, Start, State, Wait};
 use super::survey::{is_sending, unreadable};
 use super::{boot_changes, gates, ledger, requests};
 use crate::cluster::error::PassError;
@@ -20,7 +20,7 @@ use crate::cluster::status::write;
 use crate::procedures::reboot::{
     BootOutcome, Checkpoint, DRAIN, Orders, Pause, Progress, Refusal, Rollout, Subject,
 };
-use crate::runtime::context::{Context, ObjectState};
+use crate::runtime::context::{Context, ObjectState, part_key};
 use crate::runtime::settings::Settings;
 use crate::runtime::timers::Timers;
 
@@ -37,6 +37,20 @@ impl Started {
     pub async fn of(ctx: &Context, operation_uid: &str) -> Arc<Notify> {
         ctx.state::<Self>(operation_uid).lock().await.0.clone()
     }
+}
+
+/// Whether the machine started as a repair, and so has passed no gate.
+struct Ungated(bool);
+
+impl ObjectState for Ungated {
+    fn new(_: &Settings) -> Self {
+        Self(false)
+    }
+}
+
+async fn ungated(ctx: &Context, subject: Subject<'_>) -> OwnedMutexGuard<Ungated> {
+    let key = part_key(&subject.operation.uid().unwrap_or_default(), subject.name);
+    ctx.state(&key).lock_owned().await
 }
 
 pub struct Member;
@@ -120,6 +134,7 @@ impl Rollout for Member {
         let checked = async {
             let mut admission = Admission::read(ctx, cluster).await?;
             let start = admission.check(ctx, operation, at).await?;
+            ungated(ctx, subject).await.0 = start == Start::Repair;
             let workloads = match admission
                 .survey
                 .node_of(name)
@@ -173,6 +188,9 @@ impl Rollout for Member {
             Err(refusal) => return Some(refusal.message),
         };
         let mut schedule = admission.schedule(subject.operation);
+        if ungated(ctx, subject).await.0 && schedule.machines[own].health == Health::Available {
+            return Some("the Node is Ready again, so the machine waits for its turn".to_owned());
+        }
         let verdict = match (at, admission.rival) {
             (Checkpoint::BlockedDrain, Some(rival)) => Err(Wait::Yielded(rival)),
             (Checkpoint::Call, _) => {
@@ -223,7 +241,7 @@ fn is_unchanged(subject: Subject<'_>, latest: &TalosOperation) -> bool {
 
 fn apply(status: &mut TalosOperationStatus, subject: Subject<'_>, new: Progress<'_>) {
     progress::record(status, subject.operation, new);
-    if !subject.operation.is_automatic()
+    if !requests::obeys_schedule(subject.operation)
         && let Some(cluster) = subject.cluster
         && let Err(closed) = gates::schedule(cluster, Timestamp::now())
     {

@@ -69,6 +69,10 @@ pub fn record(status: &mut TalosOperationStatus, operation: &TalosOperation, new
     } else {
         new.phase
     };
+    let is_at_gate = status
+        .conditions
+        .iter()
+        .any(|c| RolloutReason::parse(&c.reason).is_some());
     let now = Time(Timestamp::now());
     status.operation = operation.spec.operation().map(str::to_owned);
     let machines = &mut status.machines;
@@ -78,6 +82,16 @@ pub fn record(status: &mut TalosOperationStatus, operation: &TalosOperation, new
         machines.len() - 1
     });
     let machine = &mut machines[at];
+    if is_rollout
+        && phase == Pending
+        && machine.phase == Pending
+        && machine.reason == reason
+        && machine.message.starts_with(new.message)
+        && (machine.blocked_since.is_some() || is_at_gate)
+    {
+        // Repeating a wait must not replace the gate in the operation's message.
+        return;
+    }
     let has_recovered = machine.phase == Paused && phase == Complete && reason != SKIPPED;
     let has_failed = phase == Paused || (phase == Failed && machine.boot_id.is_some());
     machine.phase = phase;
@@ -193,6 +207,9 @@ pub fn summarize(
         restart_waits(status);
     }
     let machines = &status.machines;
+    // A blocked repair explains an exhausted limit, but must not hide a gate.
+    let gate = next.and_then(|next| RolloutReason::parse(next.reason));
+    let is_gated = gate.is_some_and(|reason| reason != RolloutReason::MaxUnavailable);
     let current = machines
         .iter()
         .filter(|m| !m.phase.is_over() && !m.reason.is_empty())
@@ -203,7 +220,7 @@ pub fn summarize(
             resume(operation, None)
         );
         (Paused, RolloutReason::RolloutPaused.as_str(), message)
-    } else if let Some(machine) = current {
+    } else if let Some(machine) = current.filter(|_| in_flight > 0 || !is_gated) {
         let phase = if in_flight > 0 || machine.reason == STAGING {
             Running
         } else {

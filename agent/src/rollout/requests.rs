@@ -20,12 +20,17 @@ pub fn is_pause_requested(operation: &TalosOperation) -> bool {
     operation.annotation(names::PAUSE) == Some("true")
 }
 
+/// Whether windows and `spec.rollout.paused` apply. Unlike a privilege, this needs no mark.
+pub fn obeys_schedule(operation: &TalosOperation) -> bool {
+    operation.is_automatic() || super::boot_changes::is_for_configuration(operation)
+}
+
 /// Why a rollout is paused. A resume takes effect once [`apply`] has stored it.
 pub fn pause(operation: &TalosOperation, cluster: Option<&TalosCluster>) -> Option<Pause> {
     if hold(operation).is_some() {
         return Some(Pause::AfterFailure);
     }
-    let by_cluster = operation.is_automatic() && cluster.is_some_and(|c| c.rollout().paused);
+    let by_cluster = obeys_schedule(operation) && cluster.is_some_and(|c| c.rollout().paused);
     (by_cluster || is_pause_requested(operation)).then_some(Pause::Requested)
 }
 

@@ -252,7 +252,7 @@ impl Runner<'_> {
                     }
                 }
                 if let Some(refusal) = &proposal.refusal
-                    && wanted.is_empty()
+                    && status.machines.iter().all(|m| m.phase != Running)
                 {
                     progress::note_refusal(
                         status,

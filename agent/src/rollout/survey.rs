@@ -159,9 +159,9 @@ impl Survey {
             .filter_map(|m| m.finished_at.as_ref())
             .max();
         let state = |entry: &OperationMachine| match entry.phase {
-            OperationPhase::Complete if entry.skipped || operation.skips(&entry.name) => {
-                State::Skipped
-            }
+            OperationPhase::Complete if operation.skips(&entry.name) => State::Skipped,
+            // Only a user's skip exempts a worker from the limit.
+            OperationPhase::Complete if entry.skipped => State::Outside,
             OperationPhase::Complete => State::Healthy {
                 proves: entry.finished_at.as_ref() > last_skip,
                 delaying: entry

@@ -152,7 +152,7 @@ fn a_refused_lock_is_recognized_by_its_message() {
 }
 
 #[test]
-fn paused_and_allow_downtime_apply_only_to_marked_operations() {
+fn paused_holds_automatic_operations_and_allow_downtime_needs_the_mark() {
     let spec = json!({"controlPlane": {"count": 1}, "talos": {"credentialsSecretRef": {"name": "talos"}}, "rollout": {"paused": true, "allowDowntime": true}});
     let cluster = TalosCluster::new("demo", serde_json::from_value(spec).unwrap());
     let orders = |operation: &TalosOperation| {
@@ -166,8 +166,9 @@ fn paused_and_allow_downtime_apply_only_to_marked_operations() {
         (orders.pause, orders.request.is_override())
     };
     let mut operation = rollout();
-    operation.metadata.generate_name = Some("configuration-".into());
     assert_eq!(orders(&operation), (None, false));
+    operation.metadata.generate_name = Some("configuration-".into());
+    assert_eq!(orders(&operation), (Some(Pause::Requested), false));
     annotate(&mut operation, names::AUTOMATIC, "configuration");
     assert_eq!(orders(&operation), (Some(Pause::Requested), true));
 }
@@ -190,4 +191,22 @@ fn a_hold_outlasts_manual_reboots_but_not_a_new_change() {
     assert!(cancel::covers(&held, &[needs(&[]), needs(&["2"])]));
     assert!(!cancel::covers(&held, &[needs(&["1"]), needs(&["3"])]));
     assert!(!cancel::covers(&held, &[needs(&[])]));
+}
+
+#[test]
+fn a_dead_worker_neither_hides_a_closed_window_nor_pauses_the_rollout_during_it() {
+    let mut operation = rollout();
+    report(&mut operation, "a", Complete, "Skipped");
+    assert_eq!(states(&operation)[0], State::Outside);
+    report(&mut operation, "b", Complete, "Complete");
+    report(&mut operation, "c", Pending, "NodeUnreachable");
+    let closed = Refusal {
+        reason: "WindowClosed",
+        message: String::new(),
+    };
+    let mut status = operation.status.clone().unwrap();
+    progress::note_refusal(&mut status, &operation, &closed, Duration::ZERO);
+    progress::summarize(&mut status, &operation, Some(&closed));
+    assert_eq!(status.conditions[0].reason, closed.reason);
+    assert_eq!(status.blocked_since, None);
 }

@@ -247,6 +247,19 @@ async fn probe(
             &node
         },
     );
+    // Unlike a control plane, whose etcd member may still vote, a stuck worker must not keep a rollout's lock.
+    if let Seen::Machine(answer) = &snapshot.seen
+        && snapshot.left_boot.as_ref() == Some(&answer.boot_id)
+        && !answer.running
+        && snapshot.away >= snapshot.limits.leave_boot
+        && !found.is_control_plane()
+        && observed.orders.in_flight.is_some()
+    {
+        snapshot.seen = Seen::Silent(format!(
+            "it is stuck in the Talos stage {} and needs a power cycle",
+            answer.stage
+        ));
+    }
     if let (Some(left), false) = (&snapshot.left_boot, snapshot.shutdown) {
         snapshot.boot = rollout.after_reboot(found, left);
         if matches!(
