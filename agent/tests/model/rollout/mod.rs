@@ -36,14 +36,13 @@ const WORKERS: Rollout = Rollout {
         Fault::Worker,
         Fault::Person,
     ],
-    budget: 1,
+    budget: 2,
     disabled: None,
 };
 
 const MIXED: Rollout = Rollout {
     workers: 1,
     control_planes: 2,
-    budget: 2,
     ..WORKERS
 };
 
@@ -152,6 +151,7 @@ fn proof_larger_rollouts_with_more_faults() {
     let wide = Rollout {
         workers: 5,
         limit: 3,
+        budget: 1,
         ..WORKERS
     };
     let long = Rollout {

@@ -27,7 +27,7 @@ fn a_pause_holds_only_trials_which_then_keep_the_worker_limit() {
     on_stage(&BED, async |stage| {
         let spec = json!({"configuration": {"settle": "1s"}, "workers": {"maxUnavailable": 2}, "rollout": {"paused": true}});
         stage.patch_cluster(json!({"spec": spec})).await;
-        let text = "machine: {sysctls: {vm.swappiness: \"10\"}, kubelet: {extraConfig: {kubeReserved: {cpu: 100m}}}}";
+        let text = "machine: {sysctls: {vm.swappiness: \"10\"}, kubelet: {extraMounts: [{destination: /var/mnt/data, type: bind, source: /var/mnt/data, options: [bind, rshared, rw]}]}}";
         patches::apply(stage, &patches::patch("mixed", "worker", text)).await;
         for name in WORKERS {
             let is_held = |m: &TalosMachine| {
@@ -48,7 +48,7 @@ fn a_pause_holds_only_trials_which_then_keep_the_worker_limit() {
                 !stage
                     .machine_of(name)
                     .active_config()
-                    .contains("kubeReserved"),
+                    .contains("/var/mnt/data"),
                 "{name}"
             );
         }
@@ -62,7 +62,7 @@ fn a_pause_holds_only_trials_which_then_keep_the_worker_limit() {
         for machine in stage.history.machines.versions() {
             if on_record(&machine)
                 .iter()
-                .any(|e| e.is_open() && e.key == "cpu")
+                .any(|e| e.is_open() && e.map == "machine.kubelet.extraMounts")
             {
                 restarting.insert(machine.name_any());
             } else {
