@@ -234,17 +234,32 @@ fn a_reset_that_is_canceled_or_refused_before_the_deletion_leaves_no_consent() {
         stage.bed.proxy().faults().clear();
         assert_unchanged().await;
 
-        stage
-            .patch_cluster(json!({"spec": {"schedulable": "false"}}))
-            .await;
+        // Another admission policy forbids the deletion.
+        let forbidden = Fault::Status {
+            code: 403,
+            after: false,
+        };
+        let deletions = Matcher::parse("DELETE /talosmachines/").unwrap();
+        stage.bed.proxy().faults().set(forbidden, deletions, None);
+        let name = reset(stage, WORKER).await;
+        reaches(stage, &name, Failed, "Failed").await;
+        assert_unchanged().await;
+        delete(stage, &name).await;
+    });
+}
+
+#[test]
+fn the_override_field_does_not_allow_a_reset_of_the_last_worker() {
+    on_stage(&BED, async |stage| {
+        let old = stage.machine(WORKER).await;
         stage
             .patch("worker-2", json!({"spec": {"approved": false}}))
             .await;
         let name = reset(stage, WORKER).await;
-        let message = reaches(stage, &name, Failed, "Failed").await;
-        assert!(message.contains("[rule: last-worker]"), "{message}");
-        assert_unchanged().await;
+        reaches(stage, &name, Pending, "LastWorker").await;
         delete(stage, &name).await;
+        stage.managed_again(&old).await;
+        assert_eq!(stage.changing_calls(), [""; 0]);
         stage.approve("worker-2").await;
     });
 }
