@@ -244,7 +244,7 @@ prop_compose! {
         drain in select(vec![
             DrainFact::Open,
             DrainFact::Blocked { message: "pod web-1: blocked by budget web".into() },
-            DrainFact::TimedOut { message: "pod web-1: blocked by budget web; tried again by itself when that changes".into() },
+            DrainFact::TimedOut { message: "the drain timed out (spec.drain.timeout): pod web-1 is blocked by budget web".into() },
         ]),
         urgent in maybe("the removal of cp-3".to_owned()),
     ) -> Snapshot {
