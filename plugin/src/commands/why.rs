@@ -95,7 +95,7 @@ pub async fn run(
         (Some(form), _) => output::document(io, form, &report)?,
         _ if !paragraphs.is_empty() => io.out_lines(paragraphs.join(&String::new())),
         (None, Some(name)) if named.is_none() => {
-            io.out_lines([format!("{name} is healthy. Nothing is blocked.")])
+            io.out_lines([format!("{name} is healthy. Nothing is blocked.")]);
         }
         (None, _) => io.out_lines(["Nothing is blocked."]),
     }
