@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
-use ichor_api::conditions::RolloutReason;
+use ichor_api::conditions::{BlockedReason, RolloutReason};
 use ichor_api::operation::OperationPhase::{Complete, Pending, Running};
 use ichor_api::{TalosCluster, TalosOperation};
 use ichor_lock::Operation;
@@ -242,8 +242,12 @@ impl Runner<'_> {
                     if proposal.recovered.contains(&machine.name) {
                         machine.workloads.clear();
                     }
-
+                    // A sole control plane may stage only while it has a reason, so that survives a yield to its own staging.
+                    let refusal = proposal.refusal.as_ref().map(|refusal| refusal.reason);
+                    let is_staging = machine.reason == reboot::STAGING
+                        && refusal == Some(BlockedReason::Yielded.as_str());
                     if machine.phase == Pending
+                        && !is_staging
                         && !wanted.contains(&machine.name)
                         && !self.is_running(&machine.name)
                     {
