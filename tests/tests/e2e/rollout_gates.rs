@@ -31,13 +31,23 @@ async fn succeeds(stage: &Stage, line: &str, more: &[&str]) -> String {
 }
 
 async fn merge(stage: &Stage, object: &str, patch: Value) {
-    succeeds(stage, &format!("patch {object} --type=merge -p"), &[&patch.to_string()]).await;
+    succeeds(
+        stage,
+        &format!("patch {object} --type=merge -p"),
+        &[&patch.to_string()],
+    )
+    .await;
 }
 
 async fn try_apply(stage: &Stage, object: Value) -> Ran {
     let file = tempfile::NamedTempFile::new().unwrap();
     serde_json::to_writer(&file, &object).unwrap();
-    kubectl(stage, "apply --validate=false -f", &[file.path().to_str().unwrap()]).await
+    kubectl(
+        stage,
+        "apply --validate=false -f",
+        &[file.path().to_str().unwrap()],
+    )
+    .await
 }
 
 async fn apply(stage: &Stage, object: Value) {
@@ -46,7 +56,9 @@ async fn apply(stage: &Stage, object: Value) {
 }
 
 async fn configure(stage: &Stage, rollout: Value) {
-    stage.patch_cluster(json!({"spec": {"rollout": rollout}})).await;
+    stage
+        .patch_cluster(json!({"spec": {"rollout": rollout}}))
+        .await;
 }
 
 fn reboot_of_workers(name: &str) -> Value {
@@ -56,21 +68,34 @@ fn reboot_of_workers(name: &str) -> Value {
 }
 
 fn rebooted(stage: &Stage) -> Vec<String> {
-    stage.calls_of("Reboot").into_iter().map(|call| call.node).collect()
+    stage
+        .calls_of("Reboot")
+        .into_iter()
+        .map(|call| call.node)
+        .collect()
 }
 
 /// Waits until the operation has a condition with this reason that names `subject`.
 async fn until(stage: &Stage, name: &str, reason: &str, subject: &str) {
     let check = |operation: &TalosOperation| {
         let mut conditions = operation.status.iter().flat_map(|s| &s.conditions);
-        if conditions.any(|c| c.reason == reason && c.message.contains(subject)) || operation.phase().is_over() {
+        if conditions.any(|c| c.reason == reason && c.message.contains(subject))
+            || operation.phase().is_over()
+        {
             return Ok(operation.clone());
         }
         Err(format!("{:?}", operation.status))
     };
-    let found = stage.history.operations.until(stage, name, reason, check).await;
+    let found = stage
+        .history
+        .operations
+        .until(stage, name, reason, check)
+        .await;
     let conditions = &found.status.as_ref().unwrap().conditions;
-    assert!(conditions.iter().any(|c| c.reason == reason), "{name} ended without {reason}: {conditions:?}");
+    assert!(
+        conditions.iter().any(|c| c.reason == reason),
+        "{name} ended without {reason}: {conditions:?}"
+    );
 }
 
 /// Asserts that the rollout waits after rebooting `done`, with no lock and no cordon, and that
@@ -79,7 +104,13 @@ async fn is_held(stage: &Stage, name: &str, reason: &str, subject: &str, done: &
     until(stage, name, reason, subject).await;
     stage.until_unlocked().await;
     let why = kubectl(stage, "ichor why", &[]).await.stdout;
-    assert!(why.split_whitespace().collect::<Vec<_>>().join(" ").contains(subject), "{subject}: {why}");
+    assert!(
+        why.split_whitespace()
+            .collect::<Vec<_>>()
+            .join(" ")
+            .contains(subject),
+        "{subject}: {why}"
+    );
     for worker in ["worker-1", "worker-2"] {
         let node = stage.nodes().get(worker).await.unwrap();
         assert_ne!(node.spec.unwrap().unschedulable, Some(true), "{worker}");

@@ -9,7 +9,10 @@ use crate::common::{Ran, WORK, on_stage};
 #[track_caller]
 fn assert_verdict(ran: &Ran, refusal: Option<&str>) {
     assert_eq!(ran.code == 0, refusal.is_none(), "{refusal:?}: {ran:?}");
-    assert!(ran.stderr.contains(refusal.unwrap_or_default()), "{refusal:?}: {ran:?}");
+    assert!(
+        ran.stderr.contains(refusal.unwrap_or_default()),
+        "{refusal:?}: {ran:?}"
+    );
 }
 
 fn check(kind: &str, namespace: Option<&str>, expression: &str) -> Value {
@@ -19,9 +22,19 @@ fn check(kind: &str, namespace: Option<&str>, expression: &str) -> Value {
 #[test]
 fn rollout_settings_are_validated_and_authorized() {
     on_stage(&BED, async |stage| {
-        succeeds(stage, "create clusterrole planner --verb=get,list,patch --resource=talosclusters,pods,nodes", &[]).await;
+        succeeds(
+            stage,
+            "create clusterrole planner --verb=get,list,patch --resource=talosclusters,pods,nodes",
+            &[],
+        )
+        .await;
         for namespace in ["default", WORK] {
-            succeeds(stage, "create rolebinding planner --clusterrole=planner --user=planner -n", &[namespace]).await;
+            succeeds(
+                stage,
+                "create rolebinding planner --clusterrole=planner --user=planner -n",
+                &[namespace],
+            )
+            .await;
         }
         let is_bound = async || {
             let ran = kubectl(stage, "auth can-i list pods --as=planner -n", &[WORK]).await;
@@ -35,18 +48,35 @@ fn rollout_settings_are_validated_and_authorized() {
             (json!({"delay": "1h30m"}), None),
             (json!({"delay": "soon"}), Some("spec.rollout.delay")),
             (check("Pod", Some(WORK), "true"), None),
-            (check("Pod", Some(WORK), "1 +"), Some("healthChecks[0].expression")),
-            (check("Secret", Some(WORK), "true"), Some("[rule: health-check]")),
+            (
+                check("Pod", Some(WORK), "1 +"),
+                Some("healthChecks[0].expression"),
+            ),
+            (
+                check("Secret", Some(WORK), "true"),
+                Some("[rule: health-check]"),
+            ),
             (check("Pod", None, "true"), Some("[rule: needs-list]")),
-            (check("Node", Some(WORK), "true"), Some("[rule: needs-list]")),
-            (json!({"allowDowntime": true}), Some("[rule: needs-override]")),
+            (
+                check("Node", Some(WORK), "true"),
+                Some("[rule: needs-list]"),
+            ),
+            (
+                json!({"allowDowntime": true}),
+                Some("[rule: needs-override]"),
+            ),
         ] {
             let patch = json!({"spec": {"rollout": rollout}}).to_string();
             let line = "patch tcl demo --as=planner --dry-run=server --type=merge -p";
             assert_verdict(&kubectl(stage, line, &[&patch]).await, refusal);
         }
         let unknown = json!({"spec": {"rollout": check("Pood", None, "true")}}).to_string();
-        let ran = kubectl(stage, "patch tcl demo --dry-run=server --type=merge -p", &[&unknown]).await;
+        let ran = kubectl(
+            stage,
+            "patch tcl demo --dry-run=server --type=merge -p",
+            &[&unknown],
+        )
+        .await;
         assert!(ran.code == 0 && ran.stderr.contains("Pood"), "{ran:?}");
     });
 }
@@ -56,7 +86,10 @@ fn only_the_agent_marks_an_operation_and_skipping_a_broken_machine_is_an_overrid
     on_stage(&BED, async |stage| {
         let mut operation = reboot_of_workers("steered");
         operation["metadata"]["annotations"] = json!({names::AUTOMATIC: ""});
-        assert_verdict(&try_apply(stage, operation.clone()).await, Some("[rule: automatic]"));
+        assert_verdict(
+            &try_apply(stage, operation.clone()).await,
+            Some("[rule: automatic]"),
+        );
 
         // The agent leaves a finished operation alone, so the test can write its status.
         operation["metadata"]["annotations"] = json!({names::SKIP: "worker-1,worker-2"});
@@ -69,25 +102,48 @@ fn only_the_agent_marks_an_operation_and_skipping_a_broken_machine_is_an_overrid
             {"name": "retried", "phase": "Pending", "retried": true},
             {"name": "next", "phase": "Pending"},
         ]);
-        merge(stage, "top/steered --subresource=status", json!({"status": {"machines": machines}})).await;
+        merge(
+            stage,
+            "top/steered --subresource=status",
+            json!({"status": {"machines": machines}}),
+        )
+        .await;
         for (user, annotation, refusal) in [
             ("admin", "automatic=true", Some("[rule: automatic]")),
             ("editor", "skip=done,next", None),
-            ("editor", "skip=next, broken", Some("[rule: needs-override]")),
+            (
+                "editor",
+                "skip=next, broken",
+                Some("[rule: needs-override]"),
+            ),
             ("editor", "skip=unconfirmed", Some("[rule: needs-override]")),
             ("editor", "skip=retried", Some("[rule: needs-override]")),
-("admin", "skip=broken", None),
+            ("admin", "skip=broken", None),
             ("editor", "skip=broken,next", None),
         ] {
             let annotation = format!("{}/{annotation}", names::GROUP);
-            let ran = kubectl(stage, "annotate top steered --overwrite --context", &[user, &annotation]).await;
+            let ran = kubectl(
+                stage,
+                "annotate top steered --overwrite --context",
+                &[user, &annotation],
+            )
+            .await;
             assert_verdict(&ran, refusal);
         }
         let recorded = async || {
             let overrides = stage.cluster().await.status.unwrap().overrides;
-            overrides.into_iter().find(|entry| entry.name == "steered").ok_or_else(String::new)
+            overrides
+                .into_iter()
+                .find(|entry| entry.name == "steered")
+                .ok_or_else(String::new)
         };
-        assert_eq!(stage.wait("the override to be recorded", recorded).await.user, "admin");
+        assert_eq!(
+            stage
+                .wait("the override to be recorded", recorded)
+                .await
+                .user,
+            "admin"
+        );
         succeeds(stage, "delete top steered", &[]).await;
     });
 }

@@ -12,7 +12,14 @@ fn a_forbidden_unmatched_or_invalid_check_holds_the_rollout_without_quoting_obje
             "selector": "app=database", "expression": "int(data.lag) < 10"});
         configure(stage, json!({"healthChecks": [check]})).await;
         apply(stage, reboot_of_workers("checked")).await;
-        is_held(stage, "checked", "HealthCheckForbidden", "app=database", &[]).await;
+        is_held(
+            stage,
+            "checked",
+            "HealthCheckForbidden",
+            "app=database",
+            &[],
+        )
+        .await;
         let transitions = stage.lock_transitions().await;
 
         // This control plane runs no aggregation controller, so the test fills in the role.
@@ -27,12 +34,23 @@ fn a_forbidden_unmatched_or_invalid_check_holds_the_rollout_without_quoting_obje
         };
         apply(stage, replica("private-b", "private")).await;
         apply(stage, replica("private-a", "0")).await;
-        is_held(stage, "checked", "HealthCheckFailed", "cannot be evaluated", &[]).await;
+        is_held(
+            stage,
+            "checked",
+            "HealthCheckFailed",
+            "cannot be evaluated",
+            &[],
+        )
+        .await;
         assert_eq!(stage.lock_transitions().await, transitions);
 
         apply(stage, replica("private-b", "9")).await;
         completes(stage, "checked").await;
-        assert!(!json!(stage.history.operations.versions()).to_string().contains("private"));
+        assert!(
+            !json!(stage.history.operations.versions())
+                .to_string()
+                .contains("private")
+        );
         merge(stage, role, json!({"rules": null})).await;
         succeeds(stage, "delete configmaps -l app=database -n", &[WORK]).await;
     });
@@ -49,7 +67,14 @@ fn a_check_that_turns_false_holds_the_next_machine() {
         stage.until_cordoned("worker-1", true).await;
         succeeds(stage, "label node worker-1 alert=firing", &[]).await;
         stage.free("worker-1").await;
-        is_held(stage, "rechecked", "HealthCheckFailed", "healthChecks[0] (Node worker-1)", &["worker-1"]).await;
+        is_held(
+            stage,
+            "rechecked",
+            "HealthCheckFailed",
+            "healthChecks[0] (Node worker-1)",
+            &["worker-1"],
+        )
+        .await;
         succeeds(stage, "label node worker-1 alert-", &[]).await;
         completes(stage, "rechecked").await;
     });

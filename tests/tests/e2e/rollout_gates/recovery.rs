@@ -29,8 +29,18 @@ fn unknown_or_rebuilding_storage_holds_the_rollout_until_it_recovers_or_is_waive
         for object in [definition, volume, claim] {
             apply(stage, object).await;
         }
-        succeeds(stage, "wait crd/volumes.longhorn.io --for=condition=Established", &[]).await;
-        succeeds(stage, "wait pv/ledger --for=jsonpath={.status.phase}=Bound --timeout=2m", &[]).await;
+        succeeds(
+            stage,
+            "wait crd/volumes.longhorn.io --for=condition=Established",
+            &[],
+        )
+        .await;
+        succeeds(
+            stage,
+            "wait pv/ledger --for=jsonpath={.status.phase}=Bound --timeout=2m",
+            &[],
+        )
+        .await;
         apply(stage, reboot_of_workers("stored")).await;
         is_held(stage, "stored", "StorageUnknown", "ledger", &[]).await;
 
@@ -48,7 +58,12 @@ fn unknown_or_rebuilding_storage_holds_the_rollout_until_it_recovers_or_is_waive
         is_held(stage, "stored", "StorageRecovering", &waiver, &["worker-1"]).await;
         succeeds(stage, "annotate top stored", &[&waiver]).await;
         completes(stage, "stored").await;
-        succeeds(stage, "delete pvc,pv,volumes.longhorn.io ledger -n", &[WORK]).await;
+        succeeds(
+            stage,
+            "delete pvc,pv,volumes.longhorn.io ledger -n",
+            &[WORK],
+        )
+        .await;
     });
 }
 
@@ -61,23 +76,43 @@ async fn evict_slow_workload(stage: &Stage, name: &str) {
         "spec": {"selector": {"matchLabels": {"app": name}}, "template": template}});
     apply(stage, set).await;
     let set = format!("rs/{name} -n {WORK}");
-    succeeds(stage, &format!("wait {set} --timeout=2m"), &["--for=jsonpath={.status.readyReplicas}=1"]).await;
+    succeeds(
+        stage,
+        &format!("wait {set} --timeout=2m"),
+        &["--for=jsonpath={.status.readyReplicas}=1"],
+    )
+    .await;
     let slow = json!({"metadata": {"annotations": {READY: "false"}}, "spec": {"nodeName": stage.voters[0]}});
     merge(stage, &set, json!({"spec": {"template": slow}})).await;
     apply(stage, reboot_of_workers(name)).await;
-    is_held(stage, name, "WorkloadsNotReady", &format!("{WORK}/{name}"), &["worker-1"]).await;
+    is_held(
+        stage,
+        name,
+        "WorkloadsNotReady",
+        &format!("{WORK}/{name}"),
+        &["worker-1"],
+    )
+    .await;
 }
 
 async fn warnings(stage: &Stage, name: &str) -> usize {
     let fields = format!("type=Warning,reason=WorkloadsNotReady,involvedObject.name={name}");
-    succeeds(stage, "get events -o name --field-selector", &[&fields]).await.lines().count()
+    succeeds(stage, "get events -o name --field-selector", &[&fields])
+        .await
+        .lines()
+        .count()
 }
 
 #[test]
 fn the_next_machine_waits_for_ready_replacements() {
     on_stage(&BED, async |stage| {
         evict_slow_workload(stage, "web").await;
-        succeeds(stage, &format!("annotate pods -l app=web -n {WORK} {READY}-"), &[]).await;
+        succeeds(
+            stage,
+            &format!("annotate pods -l app=web -n {WORK} {READY}-"),
+            &[],
+        )
+        .await;
         completes(stage, "web").await;
         assert_eq!(warnings(stage, "web").await, 0);
         succeeds(stage, "delete rs web -n", &[WORK]).await;
@@ -92,8 +127,14 @@ fn the_wait_for_replacements_survives_a_restart_and_ends_with_a_warning() {
         let agents = stage.bed.agents().unwrap();
         agents.stop(None, SOON).await.unwrap();
         let earlier = Timestamp::now() - SignedDuration::from_mins(5);
-        let patch = json!([{"op": "replace", "path": "/status/machines/0/finishedAt", "value": earlier}]);
-        succeeds(stage, "patch top stuck --subresource=status --type=json -p", &[&patch.to_string()]).await;
+        let patch =
+            json!([{"op": "replace", "path": "/status/machines/0/finishedAt", "value": earlier}]);
+        succeeds(
+            stage,
+            "patch top stuck --subresource=status --type=json -p",
+            &[&patch.to_string()],
+        )
+        .await;
         agents.start_again(None).await.unwrap();
         completes(stage, "stuck").await;
         assert_eq!(warnings(stage, "stuck").await, 1);
