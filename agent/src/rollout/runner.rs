@@ -164,7 +164,7 @@ impl Runner<'_> {
         if is_over && wanted.is_empty() && self.tasks.is_empty() {
             let canceled = cancel::record(ctx, &operation, cluster.as_ref()).await?;
             write(&ctx.client, &operation, |status| {
-                progress::finish(status, &operation, canceled)
+                progress::finish(status, &operation, canceled);
             })
             .await?;
             return Ok(Outcome::Done);
@@ -318,7 +318,7 @@ impl Runner<'_> {
 async fn store_requests(ctx: &Context, operation: &TalosOperation) -> kube::Result<TalosOperation> {
     let mut skipped = Vec::new();
     let stored = write(&ctx.client, operation, |status| {
-        skipped = requests::apply(status, operation)
+        skipped = requests::apply(status, operation);
     })
     .await?;
     for machine in skipped {

@@ -62,7 +62,7 @@ pub fn may_disrupt(
             BlockedReason::ClusterTransitioning,
             None,
             format!(
-                "{message}. If a member is still joining, wait for it. Otherwise add or remove a control plane to reach an odd number. The operation then continues automatically"
+                "{message}. Wait if a member is still joining. Otherwise add or remove a control plane to reach an odd number. The operation then continues automatically"
             ),
         ),
         Some((reason, _)) => Check::proceed(
