@@ -188,7 +188,7 @@ impl Rollout {
             Step::Paused => {}
             Step::Left { .. } if node.entry != Entry::Sent => node.entry = Entry::Sent,
             Step::Left { .. } | Step::WithdrawIntent { .. } => {
-                (node.intent, node.accepted) = (false, false)
+                (node.intent, node.accepted) = (false, false);
             }
             Step::End {
                 phase: OperationPhase::Complete,
