@@ -301,6 +301,10 @@ fn the_last_worker_goes_only_under_override() {
 #[ignore = "make proof: additional scenario"]
 fn a_last_worker_under_removal_stands_until_a_holder_of_override_waives_the_rule() {
     on_stage(&BED, async |stage| {
+        // Under `auto`, the tainted control planes would already protect the last worker.
+        stage
+            .patch_cluster(json!({"spec": {"schedulable": "true"}}))
+            .await;
         stage.delete("worker-1").await;
         stage.gone("worker-1").await;
         stage.blocked_pod("worker-2").await;

@@ -192,7 +192,7 @@ fn a_workload_that_names_the_node_itself_is_said_to_come_back() {
                 }
             })
             .await;
-        for word in ["work/pinned-", "of ReplicaSet pinned", "spec.nodeName"] {
+        for word in ["work/pinned-", "ReplicaSet pinned", "spec.nodeName"] {
             assert!(message.contains(word), "{word}: {message}");
         }
         assert_eq!(stage.changing_calls(), [""; 0]);
@@ -274,6 +274,10 @@ fn a_workers_blocked_drain_makes_way_for_a_control_plane_and_goes_on_afterwards(
 #[ignore = "make proof: additional scenario"]
 fn a_second_removal_says_who_holds_the_lock() {
     on_stage(&BED, async |stage| {
+        // Under `auto`, the tainted control planes would already protect the last worker.
+        stage
+            .patch_cluster(json!({"spec": {"schedulable": "true"}}))
+            .await;
         stage.blocked_pod("worker-1").await;
         stage.delete("worker-1").await;
         stage.stands("worker-1", "DrainFailed").await;

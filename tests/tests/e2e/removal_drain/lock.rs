@@ -111,22 +111,19 @@ fn a_lease_that_cannot_be_renewed_lets_nothing_be_sent_and_leaves_no_trace_of_it
         assert!(message.contains("500"), "{message}");
 
         // It stands: nothing is written over and over, and nothing says that it was told to wipe.
-        let stood = stage
-            .until_machine("worker-1", "stand unchanged for three looks", {
-                let seen = std::cell::RefCell::new((String::new(), 0));
-                move |m| {
-                    let version = m.metadata.resource_version.clone().unwrap_or_default();
-                    let mut seen = seen.borrow_mut();
-                    let times = if seen.0 == version { seen.1 + 1 } else { 0 };
-                    *seen = (version, times);
-                    if times >= 20 {
-                        Ok(m.clone())
-                    } else {
-                        Err(format!("seen unchanged {times} times"))
-                    }
-                }
-            })
-            .await;
+        // Polled, because the watch history reports only changes.
+        let seen = std::cell::RefCell::new((String::new(), 0));
+        let is_unchanged = async || {
+            let machine = stage.machine("worker-1").await;
+            let version = machine.metadata.resource_version.clone().unwrap();
+            let mut seen = seen.borrow_mut();
+            let times = if seen.0 == version { seen.1 + 1 } else { 0 };
+            *seen = (version, times);
+            (times >= 20)
+                .then_some(machine)
+                .ok_or(format!("seen unchanged {times} times"))
+        };
+        let stood = stage.wait("worker-1 to stay unchanged", is_unchanged).await;
         let status = stood.status.clone().unwrap();
         assert_eq!(status.intent, None);
         let removal = status.removal.unwrap();

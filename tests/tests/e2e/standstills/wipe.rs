@@ -75,6 +75,9 @@ fn workers_that_go_one_after_the_other() {
         play.edit("worker-2", awaited, &editor).await;
 
         // The last one. Its platform configures it anew.
+        // Under `auto`, the deletion itself would waive the last-worker rule.
+        let schedulable = json!({"spec": {"schedulable": "true"}});
+        stage.patch_cluster(schedulable).await;
         web(stage).await;
         stage.delete("worker-1").await;
         let budget = Why::Removal(Removal::DrainFailed);
