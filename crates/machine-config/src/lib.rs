@@ -252,8 +252,8 @@ pub struct Difference {
     pub title: String,
     /// What the patches say; none: they do not name it any more.
     pub wanted: Option<String>,
-    /// `Conflict`: somebody else has written it. `Failed`: the machine was not well with it. `Staged`: it comes with
-    /// the next boot. Else it is to come.
+    /// `Conflict`: changed outside Ichor. `Failed`: the value made the machine unhealthy.
+    /// `Staged`: the value needs a reboot. In any other state, the change is pending.
     pub state: EntryState,
     /// What they have set.
     pub found: Option<String>,

@@ -194,7 +194,7 @@ async fn check_volumes(talos: &TalosClient, given: &[ConfigurationEntry]) -> Res
     Ok(())
 }
 
-/// Whether a program of Talos' starts anew with it.
+/// Whether applying the entry restarts a service or static pod.
 pub(super) fn restarts_one(own: &ConfigurationEntry) -> bool {
     let is_of = |part| own.map.starts_with(part);
     own.is_open() && (is_of("cluster.") || is_of("machine.kubelet."))

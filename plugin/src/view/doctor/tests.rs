@@ -25,7 +25,7 @@ fn certificate_authority() -> k8s_openapi::ByteString {
     k8s_openapi::ByteString(certificate.unwrap().pem().into_bytes())
 }
 
-/// An installation with which all is well.
+/// A healthy installation.
 fn well() -> Found {
     let container = json!({"name": "agent", "image": format!("ghcr.io/maesh-dev/ichor-agent:{OWN}"),
         "env": [{"name": EXEMPT, "value": ARGO}]});

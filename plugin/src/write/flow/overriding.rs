@@ -1,6 +1,6 @@
 //! Performs an override: checks the permission, writes the object, then brings the change to Git.
 //!
-//! Whatever happens in Git, the user is told whether a sync will revert the write.
+//! The command reports whether a sync will revert the write, even if the pull request fails.
 
 use ichor_gitops::forecast::{Forecast, InGit};
 
