@@ -24,9 +24,9 @@ pub fn votes(member: Option<u64>, observation: Option<&Observation>) -> bool {
     own.is_some_and(Member::healthy_voter)
 }
 
-/// Whether the control plane's pods are not ready, or have not been checked since it booted. This
-/// reads the status, so that a plan made right after the join agrees with it.
-pub fn awaits_pods(machine: &TalosMachine) -> bool {
+/// Whether the machine's health has not been checked since it booted, or its control plane pods are
+/// not ready. This reads the status, because clients take `Ready` as the result once `Joining` is gone.
+pub fn awaits_health(machine: &TalosMachine) -> bool {
     use MachineReadyReason::{CredentialsInvalid, Maintenance, NodeUnreachable};
     let reason = machine
         .condition(READY)

@@ -9,7 +9,7 @@ use ichor_rules::text::printable;
 use ichor_talos::TalosClient;
 use ichor_talos::maintenance::Maintenance;
 
-use super::assess::{Refused, awaits_pods, etcd_refusal, votes, was_configured};
+use super::assess::{Refused, awaits_health, etcd_refusal, votes, was_configured};
 use super::decide::{Found, Snapshot};
 use super::state::State;
 use crate::cluster::error::PassError;
@@ -96,10 +96,9 @@ pub(super) async fn observe(
     let waited = run.state.starting.note(&(), on_its_way, now);
     // The wait is bounded, because a patch that fixes the pods is applied only after the join.
     if let Found::Joined { complete } = &mut found
-        && machine.is_control_plane()
         && waited.unwrap_or_default() < ctx.settings.return_wait
     {
-        *complete &= !awaits_pods(&machine);
+        *complete &= !awaits_health(&machine);
     }
 
     let hardware_uuid = waiting
