@@ -1,0 +1,1 @@
+//! Verifies, encodes and stores etcd snapshots.

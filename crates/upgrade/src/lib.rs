@@ -1,0 +1,1 @@
+//! Plans Talos and Kubernetes upgrades. Does no I/O.
