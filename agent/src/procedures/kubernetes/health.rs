@@ -1,0 +1,117 @@
+//! Determines which version a component actually runs, and whether it is ready.
+
+use ichor_api::kubernetes::KubernetesReason::ComponentNotReady;
+use ichor_rules::DirectReader;
+use ichor_rules::text::printable;
+use ichor_upgrade::Version;
+use ichor_upgrade::kubernetes::{Component, image_version};
+use k8s_openapi::api::core::v1::{Node, Pod};
+
+use super::contract::Block;
+use super::inspect::Inspection;
+use crate::cluster::node::is_ready;
+use crate::runtime::errors::chain;
+
+pub(super) struct Running {
+    pub version: Option<Version>,
+    pub is_ready: bool,
+}
+
+pub(super) fn not_ready(message: &str) -> Block {
+    Block::new(ComponentNotReady.as_str(), printable(message))
+}
+
+/// Checks that the enabled `components` are ready, and run `version` if one is given.
+pub(super) async fn check(
+    reader: &DirectReader,
+    machine: &Inspection,
+    components: &[Component],
+    version: Option<&Version>,
+) -> Result<(), Block> {
+    for &component in components.iter().filter(|c| machine.images.contains_key(c)) {
+        let running = running(reader, machine, component).await?;
+        if let Some(version) = version.filter(|v| running.version.as_ref() != Some(v)) {
+            return Err(not_ready(&format!(
+                "{component} has not started with {version}"
+            )));
+        }
+        if !running.is_ready {
+            return Err(not_ready(&format!("{component} is not ready")));
+        }
+    }
+    Ok(())
+}
+
+pub(super) async fn running(
+    reader: &DirectReader,
+    machine: &Inspection,
+    component: Component,
+) -> Result<Running, Block> {
+    let unknown = |error: &dyn std::error::Error| {
+        not_ready(&format!("cannot check {component}: {}", chain(error)))
+    };
+    let node = machine
+        .answer
+        .node_name
+        .as_deref()
+        .ok_or_else(|| not_ready("Talos reports no Node name"))?;
+    // Pods and Nodes keep their last status after the kubelet has stopped.
+    let has_kubelet = !machine.answer.lacks.contains("kubelet not");
+    match component {
+        // Its pods change with the manifests.
+        Component::Proxy => Ok(Running {
+            version: machine
+                .images
+                .get(&component)
+                .and_then(|image| image_version(image)),
+            is_ready: true,
+        }),
+        Component::Kubelet => {
+            let node = reader
+                .get_cluster::<Node>(node)
+                .await
+                .map_err(|e| unknown(&e))?
+                .unwrap_or_default();
+            Ok(Running {
+                is_ready: has_kubelet && is_ready(&node),
+                version: node
+                    .status
+                    .and_then(|status| status.node_info?.kubelet_version.parse().ok()),
+            })
+        }
+        _ => {
+            // The mirror pod is more recent than Talos' copy, but admission can reject it.
+            let name = format!("{component}-{node}");
+            let selector = format!("metadata.name={name}");
+            let mirror = reader
+                .list::<Pod>("kube-system", Some(&selector))
+                .await
+                .map_err(|e| unknown(&e))?
+                .pop();
+            let (spec, status) = match mirror {
+                Some(pod) => (pod.spec, pod.status),
+                None => (
+                    None,
+                    machine
+                        .talos
+                        .static_pod_status(&name)
+                        .await
+                        .map_err(|e| unknown(&e))?,
+                ),
+            };
+            let status = status.unwrap_or_default();
+            let container = status.container_statuses.iter().flatten().next();
+            // The runtime reports no tag for an image that is pinned by digest.
+            let version = container.and_then(|c| {
+                image_version(&c.image)
+                    .or_else(|| image_version(spec.as_ref()?.containers.first()?.image.as_ref()?))
+            });
+            let mut conditions = status.conditions.iter().flatten();
+            Ok(Running {
+                version,
+                is_ready: has_kubelet
+                    && conditions.any(|c| c.type_ == "Ready" && c.status == "True"),
+            })
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! Reads and checks one machine's Kubernetes settings, both in the preflight and before each call.
+
+use ichor_api::conditions::BlockedReason;
+use ichor_api::kubernetes::KubernetesReason::{
+    ConfigurationInProgress, ImageUnavailable, RemovedFeatureInUse,
+};
+use ichor_api::{TalosCluster, TalosMachine};
+use ichor_rules::belonging::{Belonging, belonging};
+use ichor_rules::shell::Command;
+use ichor_rules::text::printable;
+use ichor_talos::TalosClient;
+use ichor_talos::lifecycle::Namespace;
+use ichor_upgrade::Version;
+use ichor_upgrade::kubernetes::{Component, PathError, image_version, removed, retag};
+use kube::ResourceExt as _;
+
+use super::contract::Block;
+use crate::cluster::components::{self, ComponentError, Images};
+use crate::cluster::facts::{Answer, TargetFact};
+use crate::cluster::owner::duplicate_cluster;
+use crate::cluster::probe::look;
+use crate::runtime::context::Context;
+
+/// Connects to the machine, and checks that it is the recorded one and has finished booting.
+pub async fn connect(
+    ctx: &Context,
+    cluster: &TalosCluster,
+    machine: &TalosMachine,
+) -> Result<(Box<Answer>, TalosClient), Block> {
+    use BlockedReason::{CredentialsInvalid, IdentityMismatch, NodeUnreachable, OtherMayLeave};
+    if let Some(duplicate) = duplicate_cluster(cluster) {
+        return Err(Block::check(duplicate));
+    }
+    let is_managed =
+        machine.has_finalizer() && belonging(machine, Some(cluster)) == Belonging::Governed;
+    let config = ctx.credentials.talos(cluster).await;
+    let (reason, message) = match look(ctx, machine, config.as_deref(), false).await {
+        (TargetFact::Answers(answer), Some(talos))
+            if is_managed && machine.identity().node_id.as_ref() == Some(&answer.node_id) =>
+        {
+            if answer.running {
+                return Ok((answer, talos));
+            }
+            (
+                OtherMayLeave,
+                format!("the machine is in the Talos stage {}", answer.stage),
+            )
+        }
+        (TargetFact::Silent { why }, _) => (NodeUnreachable, why),
+        (TargetFact::Credentials { why }, _) => (CredentialsInvalid, why),
+        _ => {
+            let why = Command::new("kubectl ichor why")
+                .arg(machine.name_any())
+                .namespace(machine.namespace().unwrap_or_default());
+            (
+                IdentityMismatch,
+                format!(
+                    "the machine at spec.address is not a known member of this cluster. To see why: {why}"
+                ),
+            )
+        }
+    };
+    Err(Block::new(reason.as_str(), printable(&message)))
+}
+
+/// One machine's configuration and images. It contains keys, so it has no `Debug`.
+pub struct Inspection {
+    pub answer: Box<Answer>,
+    pub talos: TalosClient,
+    pub configuration: String,
+    pub images: Images,
+    /// The next boot would use another configuration than the active one.
+    has_pending_change: bool,
+    reboot: Command,
+}
+
+impl Inspection {
+    pub async fn read(
+        ctx: &Context,
+        cluster: &TalosCluster,
+        machine: &TalosMachine,
+    ) -> Result<Self, Block> {
+        let (answer, talos) = connect(ctx, cluster, machine).await?;
+        let (configuration, persistent) =
+            talos.configurations().await.map_err(ComponentError::from)?;
+        let has_pending_change = match persistent {
+            Some(persistent) => persistent != configuration,
+            None => talos.has_changed().await.map_err(ComponentError::from)?,
+        };
+        let images = components::enabled(&talos).await?;
+        for (component, is_required) in [
+            (Component::Kubelet, true),
+            (Component::ApiServer, machine.is_control_plane()),
+        ] {
+            if is_required && !images.contains_key(&component) {
+                return Err(ComponentError::Missing(component).into());
+            }
+        }
+        let reboot = Command::new("kubectl ichor reboot")
+            .arg(machine.name_any())
+            .namespace(machine.namespace().unwrap_or_default());
+        Ok(Self {
+            answer,
+            talos,
+            configuration,
+            images,
+            has_pending_change,
+            reboot,
+        })
+    }
+
+    /// Talos replaces the whole configuration, which would discard a staged one or keep a trial.
+    pub(super) fn check_settled(&self) -> Result<(), Block> {
+        if !self.has_pending_change {
+            return Ok(());
+        }
+        let message = format!(
+            "the machine has a staged configuration or runs a trial. A trial ends within minutes. To apply a staged configuration: {}",
+            self.reboot
+        );
+        Err(Block::new(ConfigurationInProgress.as_str(), message))
+    }
+
+    /// Checks that every component can change to `version`. Only a user may lower a patch version.
+    pub fn check(&self, version: &Version, is_automatic: bool) -> Result<(), Block> {
+        self.check_settled()?;
+        let documents = components::documents(&self.configuration)?;
+        let mut settings = Vec::new();
+        for (&component, image) in &self.images {
+            let current = image_version(image).ok_or(ComponentError::Untagged(component))?;
+            component
+                .check_path(&current, version)
+                .map_err(Block::check)?;
+            if is_automatic && current > *version {
+                return Err(Block::check(PathError::Downgrade(component, current)));
+            }
+            settings.extend(removed::settings(&documents, component, &current, version));
+        }
+        if settings.is_empty() {
+            return Ok(());
+        }
+        let message = format!(
+            "Kubernetes {version} does not support these settings: {}. Remove them from the machine configuration",
+            settings.join(", ")
+        );
+        Err(Block::new(RemovedFeatureInUse.as_str(), message))
+    }
+}
+
+/// Pulls `version` of each image. Talos skips those that it already has.
+pub async fn pull(
+    ctx: &Context,
+    talos: &TalosClient,
+    images: &Images,
+    version: &Version,
+) -> Result<(), Block> {
+    for (&component, image) in images {
+        let namespace = if component == Component::Kubelet {
+            Namespace::System
+        } else {
+            Namespace::Cri
+        };
+        let image = retag(image, version);
+        if let Err(error) = talos
+            .pull_image(&image, namespace, ctx.settings.pull_deadline)
+            .await
+        {
+            let message = format!(
+                "failed to pull {image}: {error}. Check the version and the registry; the agent keeps retrying"
+            );
+            return Err(Block::new(ImageUnavailable.as_str(), printable(&message)));
+        }
+    }
+    Ok(())
+}

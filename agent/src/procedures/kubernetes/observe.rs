@@ -1,0 +1,237 @@
+//! Reads the state on which one step of a machine's Kubernetes upgrade is decided.
+
+use ichor_api::kubernetes::KubernetesReason::{ConfigurationInProgress, DowntimeNotAllowed};
+use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
+use ichor_rules::DirectReader;
+use ichor_upgrade::kubernetes::{Component, image_version};
+use ichor_upgrade::running::is_member;
+use kube::ResourceExt as _;
+
+use super::contract::{Block, Orders, Rollout, Subject};
+use super::decide::{Facts, Found};
+use super::health::{self, not_ready};
+use super::inspect::Inspection;
+use super::state::{State, Timer};
+use crate::cluster::error::PassError;
+use crate::cluster::overwrite::{Overwritten, overwritten};
+use crate::cluster::{components, machines};
+use crate::engine::steps::Run;
+use crate::runtime::context::Context;
+
+/// The facts for one decision, and the objects and connections to act on.
+pub struct Observed {
+    pub facts: Facts,
+    pub subject: Subject,
+    pub orders: Orders,
+    pub inspection: Option<Inspection>,
+    /// The configuration to send.
+    pub edited: Option<String>,
+    /// The other control planes that take part, if the machine is one.
+    pub peers: Vec<TalosMachine>,
+}
+
+pub(super) async fn observe(
+    ctx: &Context,
+    rollout: &dyn Rollout,
+    name: &str,
+    run: &mut Run<State>,
+) -> Result<Observed, PassError> {
+    let namespace = &run.operation.namespace;
+    let (operation, cluster, machines) = tokio::try_join!(
+        ctx.reader
+            .get::<TalosOperation>(namespace, &run.operation.name),
+        ctx.reader.get::<TalosCluster>(namespace, &run.cluster),
+        machines::related(ctx, namespace, &run.cluster, name),
+    )?;
+    let operation = operation
+        .filter(|o| o.metadata.uid.as_ref() == Some(&run.operation.uid))
+        .ok_or(PassError::Gone)?;
+    let machine = machines.iter().find(|m| m.name_any() == name).cloned();
+    let is_peer = |m: &&TalosMachine| {
+        m.is_control_plane()
+            && is_member(m)
+            && m.name_any() != name
+            && !operation.skips(&m.name_any())
+    };
+    let peers = machines.iter().filter(is_peer).cloned().collect();
+    let subject = Subject {
+        operation,
+        name: name.to_owned(),
+        machine,
+        cluster,
+    };
+    let orders = rollout.orders(&subject).ok_or(PassError::Gone)?;
+
+    let now = ctx.clock.now();
+    let mut intent = None;
+    if let Some(machine) = &subject.machine {
+        let is_ours = machine
+            .intent()
+            .is_some_and(|i| i.operation == run.operation.to_string());
+        intent = run
+            .intents
+            .observe(ctx, machine, now)
+            .await?
+            .map(|facts| (facts, is_ours));
+        if orders.in_flight
+            && run.state.overwritten.is_none()
+            && let Some(stored) = overwritten(machine)
+            && let Ok(key) = ctx.encryption_key().await
+        {
+            run.state.overwritten = Overwritten::decrypt(stored, key);
+        }
+    }
+    let waited = run
+        .state
+        .timers
+        .note(&Timer::InFlight, orders.in_flight && intent.is_none(), now);
+    let facts = Facts {
+        found: Found::Outdated(None),
+        intent,
+        skip: orders.skip.clone(),
+        is_abandoned: subject.operation.skips(name)
+            || subject
+                .machine
+                .as_ref()
+                .is_none_or(TalosMachine::is_being_deleted),
+        is_held: orders.is_held,
+        in_flight: orders.in_flight,
+        lock_held: run.lock.is_held(),
+        pulled: run.state.pulled,
+        has_expired: !subject.operation.is_automatic()
+            && orders.blocked_for >= ctx.settings.hold_after,
+        is_overdue: waited.is_some_and(|waited| waited >= ctx.settings.configuration_boot),
+    };
+    let mut observed = Observed {
+        facts,
+        subject,
+        orders,
+        inspection: None,
+        edited: None,
+        peers,
+    };
+    let found = Box::pin(probe(ctx, &mut observed, &mut run.state))
+        .await
+        .unwrap_or_else(Found::Unknown);
+    let ready_for = run
+        .state
+        .timers
+        .note(&Timer::Ready, found == Found::Ready, ctx.clock.now());
+    // A container without probes is briefly Ready each time that it starts, even if it then exits.
+    let is_stable = ready_for.is_some_and(|time| time >= ctx.settings.configuration_health / 12);
+    observed.facts.found = if is_stable { Found::Stable } else { found };
+    Ok(observed)
+}
+
+async fn probe(ctx: &Context, observed: &mut Observed, state: &mut State) -> Result<Found, Block> {
+    let (Some(machine), Some(cluster)) = (&observed.subject.machine, &observed.subject.cluster)
+    else {
+        return Err(Block::check(
+            "the TalosMachine or its TalosCluster does not exist",
+        ));
+    };
+    let Orders {
+        components,
+        version,
+        ..
+    } = &observed.orders;
+    let reader = DirectReader::new(
+        ctx.credentials
+            .kubernetes(cluster)
+            .await
+            .map_err(Block::check)?,
+    );
+    let inspection = Inspection::read(ctx, cluster, machine).await?;
+    let active = &inspection.configuration;
+    state
+        .overwritten
+        .take_if(|edit| edit.text(machine, active).is_none());
+    let restored = state
+        .overwritten
+        .as_ref()
+        .and_then(|edit| edit.text(machine, active));
+    let edited = components::upgraded(
+        restored.unwrap_or(active),
+        &inspection.images,
+        components,
+        version,
+    )?;
+    let edited = edited
+        .or(restored.map(str::to_owned))
+        .filter(|text| text != active);
+    let found = if edited.is_none() {
+        state.overwritten = None;
+        let health = health::check(&reader, &inspection, components, Some(version)).await;
+        health.map_or_else(|why| Found::Starting(why.message), |()| Found::Ready)
+    } else if restored.is_some() {
+        Found::Outdated(inspection.check_settled().err())
+    } else {
+        let checked = async {
+            inspection.check(version, observed.subject.operation.is_automatic())?;
+            check_machine(&reader, machine, &inspection).await?;
+            if machine.is_control_plane() {
+                check_peers(ctx, &reader, cluster, observed).await?;
+            }
+            Ok::<_, Block>(())
+        };
+        Found::Outdated(checked.await.err())
+    };
+    (observed.inspection, observed.edited) = (Some(inspection), edited);
+    Ok(found)
+}
+
+async fn check_machine(
+    reader: &DirectReader,
+    machine: &TalosMachine,
+    inspection: &Inspection,
+) -> Result<(), Block> {
+    if overwritten(machine).is_some() {
+        return Err(Block::new(
+            ConfigurationInProgress.as_str(),
+            "waiting for the agent to restore another client's configuration change",
+        ));
+    }
+    let kubelet = health::running(reader, inspection, Component::Kubelet).await?;
+    let configured = inspection
+        .images
+        .get(&Component::Kubelet)
+        .and_then(|image| image_version(image));
+    // Another version may repair a kubelet that never started with its current image.
+    if kubelet.is_ready || (kubelet.version.is_some() && kubelet.version != configured) {
+        return Ok(());
+    }
+    Err(not_ready(
+        "the Node is not Ready, so an upgrade could not be verified",
+    ))
+}
+
+/// Checks that the other control planes can take over, and that earlier ones are still healthy.
+async fn check_peers(
+    ctx: &Context,
+    reader: &DirectReader,
+    cluster: &TalosCluster,
+    observed: &Observed,
+) -> Result<(), Block> {
+    if observed.peers.is_empty() && !observed.orders.allows_downtime {
+        let message = "the upgrade would restart the only API server. To accept that, set spec.rollout.allowDowntime to true";
+        return Err(Block::new(DowntimeNotAllowed.as_str(), message));
+    }
+    for peer in &observed.peers {
+        let checked = async {
+            let inspection = Inspection::read(ctx, cluster, peer).await?;
+            // An API server uses only the etcd member on its own machine.
+            if inspection.answer.member_id.is_none() {
+                return Err(not_ready("etcd is not healthy"));
+            }
+            health::check(reader, &inspection, observed.orders.components, None).await
+        };
+        checked.await.map_err(|why| {
+            not_ready(&format!(
+                "waiting for control plane {}: {}",
+                peer.name_any(),
+                why.message
+            ))
+        })?;
+    }
+    Ok(())
+}

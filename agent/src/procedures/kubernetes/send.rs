@@ -1,0 +1,82 @@
+//! The Talos call that sets the images.
+//!
+//! It is never a trial: a newer API server may write data that the previous one cannot read.
+
+use std::time::Duration;
+
+use ichor_api::TalosMachine;
+use ichor_api::conditions::{BlockedReason, IntentStep};
+use ichor_api::machine::{Intent, TalosMachineStatus};
+use ichor_lock::Permit;
+use ichor_talos::{ApplyMode, CallError};
+
+use super::decide::{Step, next};
+use super::execute::UpgradeComponents;
+use super::inspect::Inspection;
+use super::observe::{Observed, observe};
+use super::state::State;
+use crate::engine::send::{Rechecked, Request, Unsent};
+use crate::engine::steps::Run;
+use crate::runtime::context::Context;
+use crate::runtime::errors::without_configuration;
+
+impl Request for UpgradeComponents<'_> {
+    type State = State;
+    type Observed = Observed;
+    /// The machine, and its new configuration.
+    type Ready = (Inspection, String);
+    /// The configuration that was sent and a concurrent one that it overwrote, if any.
+    type Response = Option<(String, String)>;
+
+    fn step(&self, _: &Observed) -> IntentStep {
+        IntentStep::UpgradeKubernetes
+    }
+
+    fn machine(observed: &Observed) -> Option<&TalosMachine> {
+        observed.subject.machine.as_ref()
+    }
+
+    fn begin(&self, _: &Observed, _: &mut Intent, _: &mut TalosMachineStatus) {}
+
+    async fn recheck(
+        &self,
+        ctx: &Context,
+        run: &mut Run<State>,
+        _: &Observed,
+    ) -> Rechecked<Observed, Self::Ready> {
+        let mut now = Box::pin(observe(ctx, self.rollout, self.machine, run)).await?;
+        if let Some(why) = self.rollout.gives_way(ctx, &now.subject).await {
+            return Ok((now, Err(Unsent::Refused(BlockedReason::Yielded, why))));
+        }
+        now.facts.intent = None;
+        now.facts.lock_held = true;
+        let ready = match (
+            next(&now.facts),
+            now.inspection.take().zip(now.edited.take()),
+        ) {
+            (Step::Send, Some(ready)) => Ok(ready),
+            (step, _) => Err(Unsent::Changed(format!("the next step is now {step:?}"))),
+        };
+        Ok((now, ready))
+    }
+
+    async fn call(
+        (machine, new): Self::Ready,
+        permit: Permit<'_>,
+        timeout: Duration,
+    ) -> Result<Self::Response, CallError> {
+        let result = machine
+            .talos
+            .reconfigure(
+                permit,
+                &machine.configuration,
+                &new,
+                ApplyMode::Now,
+                timeout,
+            )
+            .await;
+        Ok(result
+            .map_err(without_configuration)?
+            .map(|theirs| (new, theirs)))
+    }
+}

@@ -1,0 +1,306 @@
+//! Orders the steps of a Kubernetes upgrade.
+//!
+//! Each step that changes machines is an ordinary rollout: it fills `status.machines`, and the
+//! runner calls [`advance`] when they have all finished.
+
+mod manifests;
+mod member;
+mod preflight;
+
+use ichor_api::kubernetes::{KubernetesReason, KubernetesStep};
+use ichor_api::operation::OperationPhase::{self, Complete, Failed, Paused, Pending};
+use ichor_api::operation::TalosOperationStatus;
+use ichor_api::rollout::natural_order;
+use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
+use ichor_upgrade::Version;
+use ichor_upgrade::running::is_member;
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::ResourceExt as _;
+
+pub use self::member::drive_machine;
+use super::progress::{self, describe, entry};
+use super::{gates, requests};
+use crate::cluster::error::PassError;
+use crate::cluster::restore;
+use crate::cluster::status::write;
+use crate::engine::Outcome;
+use crate::procedures::kubernetes::Block;
+use crate::runtime::context::Context;
+use crate::runtime::failpoint;
+use crate::runtime::time::{elapsed, minutes};
+
+/// An upgrade while none of its machines is in flight.
+struct Upgrade<'a> {
+    ctx: &'a Context,
+    operation: TalosOperation,
+    cluster: &'a TalosCluster,
+    version: Version,
+    /// Control planes first.
+    machines: Vec<TalosMachine>,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum Stop {
+    #[error("{}", .0.message)]
+    Blocked(Block),
+    #[error(transparent)]
+    Write(#[from] kube::Error),
+}
+
+impl From<Block> for Stop {
+    fn from(block: Block) -> Self {
+        Self::Blocked(block)
+    }
+}
+
+/// Runs the work between two rollouts, and then begins the next step or ends the operation.
+pub async fn advance(
+    ctx: &Context,
+    operation: &TalosOperation,
+    cluster: Option<&TalosCluster>,
+) -> Result<Outcome, PassError> {
+    let version = operation
+        .kubernetes_target()
+        .unwrap_or_default()
+        .parse::<Version>();
+    let (phase, message) = match (cluster.filter(|c| !c.is_being_deleted()), version) {
+        (None, _) => (
+            Failed,
+            "the TalosCluster does not exist or is being deleted".to_owned(),
+        ),
+        (_, Err(error)) => (Failed, error.to_string()),
+        (Some(cluster), _) if operation.is_superseded(cluster) => (
+            Complete,
+            "the upgrade ended early, because it is held or its target has changed".to_owned(),
+        ),
+        (Some(cluster), Ok(version)) => {
+            let all = ctx
+                .reader
+                .machines_of(
+                    &cluster.namespace().unwrap_or_default(),
+                    &cluster.name_any(),
+                )
+                .await?;
+            let mut machines: Vec<_> = all.iter().filter(|m| is_member(m)).cloned().collect();
+            machines.sort_by(|a, b| {
+                b.is_control_plane()
+                    .cmp(&a.is_control_plane())
+                    .then_with(|| natural_order(&a.name_any(), &b.name_any()))
+            });
+            let mut upgrade = Upgrade {
+                ctx,
+                operation: operation.clone(),
+                cluster,
+                version,
+                machines,
+            };
+            return match ctx
+                .stopping
+                .run_until_cancelled(Box::pin(upgrade.run()))
+                .await
+            {
+                Some(Ok(outcome)) => Ok(outcome),
+                Some(Err(Stop::Write(error))) => Err(error.into()),
+                Some(Err(Stop::Blocked(why))) => {
+                    Ok(upgrade.report(Pending, why.reason, &why.message).await?)
+                }
+                None => Ok(Outcome::After(ctx.settings.retry)),
+            };
+        }
+    };
+    write(&ctx.client, operation, |status| {
+        end(status, operation, phase, &message)
+    })
+    .await?;
+    Ok(Outcome::Done)
+}
+
+fn end(
+    status: &mut TalosOperationStatus,
+    operation: &TalosOperation,
+    phase: OperationPhase,
+    message: &str,
+) {
+    status.finished_at = Some(Time(Timestamp::now()));
+    describe(
+        status,
+        operation.metadata.generation,
+        phase,
+        phase.as_str(),
+        message,
+    );
+}
+
+impl Upgrade<'_> {
+    async fn run(&mut self) -> Result<Outcome, Stop> {
+        use KubernetesStep::{ApiServer, Controllers, Kubelet, Manifests, Preflight};
+        let (ctx, operation) = (self.ctx, &self.operation);
+        if requests::hold(operation).is_some() || requests::is_pause_requested(operation) {
+            write(&ctx.client, operation, |status| {
+                progress::summarize(status, operation, None)
+            })
+            .await?;
+            return Ok(Outcome::After(ctx.settings.retry));
+        }
+        let status = operation.status.clone().unwrap_or_default();
+        let limit = ctx.settings.hold_after;
+        if !operation.is_automatic()
+            && status
+                .blocked_since
+                .is_some_and(|since| elapsed(&since) >= limit)
+        {
+            let message = format!(
+                "paused after being blocked for {}: {}",
+                minutes(limit),
+                status.message
+            );
+            return Ok(self
+                .report(
+                    Paused,
+                    ichor_api::conditions::BlockedReason::Held.as_str(),
+                    &message,
+                )
+                .await?);
+        }
+        let step = operation.kubernetes_step();
+        let mut from = status.kubernetes.unwrap_or_default().from;
+        // Machines may have joined since the step began, or a user may have withdrawn a skip.
+        let mut names = self.names(step);
+        names.retain(|name| {
+            entry(operation, name).is_none_or(|m| m.skipped && !operation.skips(name))
+        });
+        let next = match step {
+            _ if !names.is_empty() => step,
+            Preflight => {
+                from = Box::pin(self.preflight()).await?.to_string();
+                ApiServer
+            }
+            ApiServer => Controllers,
+            Controllers => Kubelet,
+            Kubelet => Manifests,
+            Manifests => return Box::pin(self.apply_manifests()).await,
+        };
+        if next != step {
+            if step <= ApiServer {
+                self.check_skew(&from)?;
+            }
+            names = self.names(next);
+        }
+        write(&ctx.client, &self.operation, |status| {
+            let progress = status.kubernetes.get_or_insert_default();
+            (progress.step, progress.from) = (next, from);
+            status
+                .machines
+                .retain(|m| next == Manifests || (next == step && !names.contains(&m.name)));
+            let done = status.machines.len();
+            status
+                .machines
+                .extend(names.into_iter().map(progress::pending));
+            status.progress = Some(format!("{done}/{}", status.machines.len()));
+            progress::summarize(status, &self.operation, None);
+        })
+        .await?;
+        failpoint::hit("kubernetes-after-step");
+        Ok(Outcome::Again)
+    }
+
+    /// The machines that `step` changes.
+    fn names(&self, step: KubernetesStep) -> Vec<String> {
+        let changed = self
+            .machines
+            .iter()
+            .filter(|m| !member::components(step, m.is_control_plane()).is_empty());
+        changed.map(kube::ResourceExt::name_any).collect()
+    }
+
+    /// The machines that no user has skipped.
+    fn included(&self) -> impl Iterator<Item = &TalosMachine> {
+        self.machines
+            .iter()
+            .filter(|m| !self.operation.skips(&m.name_any()))
+    }
+
+    fn first_control_plane(&self) -> Result<&TalosMachine, Block> {
+        let first = self.included().find(|m| m.is_control_plane());
+        first.ok_or_else(|| Block::check("the upgrade includes no approved control plane"))
+    }
+
+    /// No component may have a newer minor version than any API server.
+    fn check_skew(&self, from: &str) -> Result<(), Block> {
+        let is_current = |version: &str| {
+            version
+                .parse::<Version>()
+                .is_ok_and(|v| v.minor() == self.version.minor())
+        };
+        let is_left_behind = |m: &&TalosMachine| {
+            let version = m
+                .status
+                .as_ref()
+                .and_then(|s| s.api_server_version.as_deref());
+            m.is_control_plane()
+                && self.operation.skips(&m.name_any())
+                && !is_current(version.unwrap_or(from))
+        };
+        self.machines.iter().find(is_left_behind).map_or(Ok(()), |machine| {
+            Err(Block::check(format!(
+                "control plane {} cannot be skipped, because every API server must run {} before any other component. \
+                 Remove the machine, or repair it and delete its name from the annotation {}",
+                machine.name_any(), self.version.minor(), ichor_api::names::SKIP
+            )))
+        })
+    }
+
+    /// The gates of the steps that start no machine.
+    async fn pass_gates(&self) -> Result<(), Block> {
+        if requests::obeys_schedule(&self.operation) {
+            gates::schedule(self.cluster, Timestamp::now())
+                .map_err(|closed| Block::new(closed.reason.as_str(), closed.message))?;
+        }
+        let namespace = self.cluster.namespace().unwrap_or_default();
+        let restored = Box::pin(restore::check(
+            self.ctx,
+            &namespace,
+            &self.cluster.name_any(),
+        ))
+        .await;
+        restored.map_err(|hold| Block::new(hold.reason().as_str(), hold.to_string()))
+    }
+
+    fn reports(&self, reason: KubernetesReason) -> bool {
+        self.operation
+            .status
+            .iter()
+            .flat_map(|s| &s.conditions)
+            .any(|c| c.reason == reason.as_str())
+    }
+
+    async fn report(
+        &mut self,
+        phase: OperationPhase,
+        reason: &str,
+        message: &str,
+    ) -> kube::Result<Outcome> {
+        let operation = &self.operation;
+        let message = match phase {
+            Paused => format!(
+                "{message}. To resume: {}",
+                progress::resume(operation, None)
+            ),
+            _ => message.to_owned(),
+        };
+        self.operation = write(&self.ctx.client, operation, |status| {
+            status.operation = operation.spec.operation().map(str::to_owned);
+            status.kubernetes.get_or_insert_default();
+            describe(
+                status,
+                operation.metadata.generation,
+                phase,
+                reason,
+                &message,
+            );
+        })
+        .await?;
+        Ok(Outcome::After(self.ctx.settings.retry))
+    }
+}

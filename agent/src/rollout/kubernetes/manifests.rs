@@ -1,0 +1,129 @@
+//! The last step of a Kubernetes upgrade: apply Talos' manifests and wait for their workloads.
+
+use ichor_api::kubernetes::KubernetesReason::{ApplyingManifests, ManifestFailed};
+use ichor_api::kubernetes::UnappliedManifest;
+use ichor_api::operation::OperationPhase::{Complete, Paused, Running};
+use ichor_rules::deletion::list;
+use ichor_rules::text::count;
+use kube::ResourceExt as _;
+
+use super::{Stop, Upgrade, end};
+use crate::cluster::manifests::{Admin, Applied, ManifestError};
+use crate::cluster::status::write;
+use crate::engine::Outcome;
+use crate::procedures::kubernetes::{Block, connect};
+use crate::rollout::{gates, progress};
+use crate::runtime::context::ObjectState;
+use crate::runtime::failpoint;
+use crate::runtime::settings::Settings;
+use crate::runtime::time::minutes;
+use crate::runtime::timers::Timers;
+
+/// The length of `status.kubernetes.unappliedManifests`.
+const REPORTED: usize = 100;
+
+/// The applied workloads, and how long each has made no progress. A restarted agent applies again.
+struct Waiting(Option<(Applied, Timers<String>)>);
+
+impl ObjectState for Waiting {
+    fn new(_: &Settings) -> Self {
+        Self(None)
+    }
+}
+
+fn failed(error: ManifestError) -> Block {
+    Block::new(
+        ManifestFailed.as_str(),
+        format!("cannot apply Talos' manifests: {error}. The agent keeps retrying"),
+    )
+}
+
+impl Upgrade<'_> {
+    pub(super) async fn apply_manifests(&mut self) -> Result<Outcome, Stop> {
+        let settings = &self.ctx.settings;
+        let mut waiting = self
+            .ctx
+            .state::<Waiting>(&self.operation.uid().unwrap_or_default())
+            .lock_owned()
+            .await;
+        let (applied, mut timers) = match waiting.0.take() {
+            Some(state) => state,
+            None => (
+                Box::pin(self.apply()).await?,
+                Timers::new(settings.timer_gap()),
+            ),
+        };
+        let Some(workload) = applied.unfinished().await.map_err(failed)? else {
+            return self.complete(applied.unapplied, None).await;
+        };
+        if timers.note(&workload, true, self.ctx.clock.now()) < Some(settings.configuration_boot) {
+            waiting.0 = Some((applied, timers));
+            self.report(
+                Running,
+                ApplyingManifests.as_str(),
+                &format!("waiting for {workload}"),
+            )
+            .await?;
+            return Ok(Outcome::After(settings.wipe_poll * 2));
+        }
+        let problem = format!(
+            "{workload} has made no progress for {}",
+            minutes(settings.configuration_boot)
+        );
+        // A DaemonSet cannot finish while a skipped machine is down.
+        if self.included().count() < self.machines.len() {
+            return self.complete(applied.unapplied, Some(problem)).await;
+        }
+        let message =
+            format!("{problem}. To see its pods: kubectl get pods -n kube-system -o wide");
+        Ok(self
+            .report(Paused, ManifestFailed.as_str(), &message)
+            .await?)
+    }
+
+    async fn apply(&self) -> Result<Applied, Block> {
+        self.pass_gates().await?;
+        let managed = self
+            .ctx
+            .credentials
+            .kubernetes(self.cluster)
+            .await
+            .map_err(|error| failed(error.into()))?;
+        gates::health_checks(&managed, self.cluster)
+            .await
+            .map_err(|closed| Block::new(closed.reason.as_str(), closed.message))?;
+        let (_, talos) = connect(self.ctx, self.cluster, self.first_control_plane()?).await?;
+        let admin = Admin::connect(self.ctx, self.cluster, &talos)
+            .await
+            .map_err(failed)?;
+        let applied = admin.apply(&talos).await.map_err(failed)?;
+        failpoint::hit("kubernetes-after-manifests");
+        Ok(applied)
+    }
+
+    async fn complete(
+        &self,
+        mut unapplied: Vec<UnappliedManifest>,
+        problem: Option<String>,
+    ) -> Result<Outcome, Stop> {
+        let mut sentences = vec![format!("Kubernetes was upgraded to {}", self.version)];
+        let skipped = progress::names(progress::entries(&self.operation), |m| m.skipped);
+        if !skipped.is_empty() {
+            sentences.push(format!("Skipped: {}", list(&skipped)));
+        }
+        sentences.extend(problem);
+        if !unapplied.is_empty() {
+            sentences.push(format!("Ichor left {} of the bootstrap manifests unchanged; see status.kubernetes.unappliedManifests", count(unapplied.len(), "object")));
+        }
+        unapplied.truncate(REPORTED);
+        write(&self.ctx.client, &self.operation, |status| {
+            status
+                .kubernetes
+                .get_or_insert_default()
+                .unapplied_manifests = unapplied;
+            end(status, &self.operation, Complete, &sentences.join(". "));
+        })
+        .await?;
+        Ok(Outcome::Done)
+    }
+}

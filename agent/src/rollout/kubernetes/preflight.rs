@@ -1,0 +1,156 @@
+//! Checks every machine and pulls its images before anything changes. Needs no lock.
+
+use std::collections::BTreeMap;
+
+use futures::{StreamExt as _, TryStreamExt as _};
+use ichor_api::TalosMachine;
+use ichor_api::kubernetes::KubernetesReason::{
+    ImageUnavailable, PullingImages, RemovedFeatureInUse,
+};
+use ichor_api::operation::OperationPhase::Pending;
+use ichor_rules::DirectReader;
+use ichor_rules::text::{count, printable};
+use ichor_upgrade::kubernetes::{Component, image_version, removed};
+use ichor_upgrade::{Version, check_kubernetes};
+use k8s_openapi::api::core::v1::Node;
+use kube::ResourceExt as _;
+
+use super::{Stop, Upgrade};
+use crate::cluster::components::{self, Images};
+use crate::cluster::manifests::Admin;
+use crate::procedures::kubernetes::{Block, Inspection, connect, pull};
+use crate::rollout::progress::skip_advice;
+
+/// How many machines are checked, or pull, at the same time.
+const CONCURRENCY: usize = 8;
+
+impl Upgrade<'_> {
+    /// Returns the lowest version of any API server.
+    pub(super) async fn preflight(&mut self) -> Result<Version, Stop> {
+        self.pass_gates().await?;
+        check_kubernetes(self.included(), &self.version).map_err(Block::check)?;
+        self.check_control_planes().await?;
+        let checks: Vec<_> = self
+            .included()
+            .map(|machine| Box::pin(self.inspect(machine)))
+            .collect();
+        let mut images: BTreeMap<String, Images> = futures::stream::iter(checks)
+            .buffered(CONCURRENCY)
+            .try_collect()
+            .await?;
+
+        let first = self.first_control_plane()?;
+        let versions = images
+            .values()
+            .filter_map(|images| image_version(images.get(&Component::ApiServer)?));
+        let from = versions.min().unwrap_or_else(|| self.version.clone());
+        self.check_skew(&from.to_string())?;
+        self.check_apis(first, &from).await?;
+        // The DaemonSet from this control plane runs on every machine.
+        if let Some(proxy) = images[&first.name_any()].get(&Component::Proxy).cloned() {
+            for images in images.values_mut() {
+                images.insert(Component::Proxy, proxy.clone());
+            }
+        }
+
+        // A retry must not hide the failure.
+        if !self.reports(ImageUnavailable) {
+            let message = format!(
+                "pulling the images of Kubernetes {} on {}",
+                self.version,
+                count(images.len(), "machine")
+            );
+            self.report(Pending, PullingImages.as_str(), &message)
+                .await?;
+        }
+        let pulls: Vec<_> = self
+            .included()
+            .map(|machine| Box::pin(self.pull(machine, &images[&machine.name_any()])))
+            .collect();
+        futures::stream::iter(pulls)
+            .buffered(CONCURRENCY)
+            .try_collect::<()>()
+            .await?;
+        Ok(from)
+    }
+
+    async fn inspect(&self, machine: &TalosMachine) -> Result<(String, Images), Block> {
+        let checked = Box::pin(Inspection::read(self.ctx, self.cluster, machine))
+            .await
+            .and_then(|found| {
+                found.check(&self.version, self.operation.is_automatic())?;
+                components::upgraded(
+                    &found.configuration,
+                    &found.images,
+                    &Component::ALL,
+                    &self.version,
+                )?;
+                Ok((machine.name_any(), found.images))
+            });
+        checked.map_err(|why| self.on_machine(machine, why))
+    }
+
+    async fn pull(&self, machine: &TalosMachine, images: &Images) -> Result<(), Block> {
+        let pulled = async {
+            let (_, talos) = connect(self.ctx, self.cluster, machine).await?;
+            pull(self.ctx, &talos, images, &self.version).await
+        };
+        Box::pin(pulled)
+            .await
+            .map_err(|why| self.on_machine(machine, why))
+    }
+
+    fn on_machine(&self, machine: &TalosMachine, why: Block) -> Block {
+        let name = machine.name_any();
+        let mut sentences = vec![format!("{name}: {}", why.message)];
+        sentences
+            .extend((!machine.is_control_plane()).then(|| skip_advice(&self.operation, &name)));
+        Block::new(why.reason, sentences.join(". "))
+    }
+
+    /// An API server that Ichor does not manage would end up older than the kubelets.
+    async fn check_control_planes(&self) -> Result<(), Block> {
+        let client = self
+            .ctx
+            .credentials
+            .kubernetes(self.cluster)
+            .await
+            .map_err(Block::check)?;
+        let nodes: Vec<Node> = DirectReader::new(client)
+            .list_all()
+            .await
+            .map_err(Block::check)?;
+        let unmanaged = nodes.iter().find(|node| {
+            node.labels()
+                .contains_key("node-role.kubernetes.io/control-plane")
+                && self
+                    .machines
+                    .iter()
+                    .all(|m| m.identity().node_name != node.metadata.name)
+        });
+        unmanaged.map_or(Ok(()), |node| {
+            Err(Block::check(format!(
+                "the control plane Node {} has no approved TalosMachine, so it would not be upgraded. Approve its machine, or delete the Node if the machine is gone",
+                printable(&node.name_any())
+            )))
+        })
+    }
+
+    /// Also proves that the credentials for the manifests work.
+    async fn check_apis(&self, control_plane: &TalosMachine, from: &Version) -> Result<(), Block> {
+        let (_, talos) = connect(self.ctx, self.cluster, control_plane).await?;
+        let admin = Admin::connect(self.ctx, self.cluster, &talos)
+            .await
+            .map_err(Block::check)?;
+        for resource in removed::resources(from, &self.version) {
+            if admin.has_objects(resource).await.map_err(Block::check)? {
+                let message = format!(
+                    "Kubernetes {} cannot read the cluster's {resource}. Delete them. To list them: kubectl get --raw /apis/{resource}",
+                    self.version
+                );
+                return Err(Block::new(RemovedFeatureInUse.as_str(), message));
+            }
+        }
+        Ok(())
+    }
+}
