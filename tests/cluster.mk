@@ -27,6 +27,7 @@ cluster: lab-release
 	$(WITH_CLUSTER) target/debug/cluster $(CLUSTER_NODES)
 
 cluster-test: lab-release
+	previous=$$(tests/go/build-cluster.sh 1.33.4) && ICHOR_PREVIOUS_KUBERNETES=$$previous \
 	$(WITH_CLUSTER) $(TESTS) --test extended -- --ignored --nocapture --test-threads=$(CLUSTER_JOBS) cluster::$(FILTER) $(REPORT)
 	@sed -n 's/^proof:/ /p' "$(LAB)"/cluster-$(subst ::,-,$(FILTER))*/transcript.txt
 
@@ -37,4 +38,5 @@ real-talos: lab programs
 
 # A machine in an emulator, which can also reboot and wipe itself. Not part of `make proof`.
 real-talos-metal: lab programs
-	image=$$(tests/go/build-talos-metal.sh) && ICHOR_TALOS_METAL=$$image $(LAB_TESTS) real_talos::metal::$(FILTER) $(REPORT)
+	image=$$(tests/go/build-talos-metal.sh) && installers=$$(tests/go/build-talos-installers.sh) && \
+		ICHOR_TALOS_METAL=$$image ICHOR_TALOS_INSTALLERS=$$installers $(LAB_TESTS) real_talos::metal::$(FILTER) $(REPORT)

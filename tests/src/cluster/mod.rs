@@ -32,14 +32,22 @@ pub struct Cluster {
     pub terminal: Terminal,
     /// The directory in which logs are kept.
     pub logs: PathBuf,
-    client: Client,
+    /// The administrator's client.
+    pub client: Client,
 }
 
 impl Cluster {
     /// Starts `count` nodes and waits for their system pods. Ichor is not installed yet.
     /// Call it within [`isolated`](crate::real_talos::isolated).
     pub async fn start(count: usize) -> Result<Self> {
+        Self::start_from(count, None).await
+    }
+
+    /// Like [`start`](Self::start), but with the older Kubernetes in `previous`, a directory from
+    /// `build-cluster.sh`. The registry has the images of both versions.
+    pub async fn start_from(count: usize, previous: Option<PathBuf>) -> Result<Self> {
         let kubernetes = Kubernetes {
+            previous,
             files: variable("ICHOR_KUBERNETES")?.into(),
             release: variable("ICHOR_RELEASE")?.into(),
         };
@@ -87,6 +95,22 @@ impl Cluster {
         };
         cluster.system_pods_ready(count).await?;
         Ok(cluster)
+    }
+
+    /// Wipes the only node, and bootstraps it again with its original configuration and secrets.
+    pub async fn recreate_single_node(&self) -> Result<()> {
+        self.nodes.power_off(1).await?;
+        self.terminal
+            .run("mv ../nodes/cp-1 ../nodes/wiped-cp-1")
+            .await?;
+        self.nodes.power_on(1).await?;
+        self.nodes.configure(1).await?;
+        let talosctl = format!("talosctl -n {}", address(1));
+        let script = format!(
+            "until {talosctl} service etcd 2>&1 | grep Preparing >/dev/null; do sleep 1; done; {talosctl} bootstrap"
+        );
+        self.terminal.run(&script).await?;
+        self.system_pods_ready(1).await
     }
 
     /// Waits until `count` nodes each have three ready static pods and kube-proxy.

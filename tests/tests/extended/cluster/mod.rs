@@ -4,8 +4,11 @@
 
 mod configuration;
 mod membership;
+mod recovery;
+mod upgrade;
 
 use std::panic::{AssertUnwindSafe, resume_unwind};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
@@ -20,8 +23,13 @@ use serde_json::Value;
 
 /// Runs a test against a new cluster with `nodes` control planes.
 fn scenario(nodes: usize, test: impl AsyncFnOnce(&Cluster)) {
+    scenario_from(nodes, None, test);
+}
+
+/// Like [`scenario`], but starts with the older Kubernetes in the directory `previous`.
+fn scenario_from(nodes: usize, previous: Option<PathBuf>, test: impl AsyncFnOnce(&Cluster)) {
     isolated_test(async || {
-        let cluster = Cluster::start(nodes).await.unwrap();
+        let cluster = Cluster::start_from(nodes, previous).await.unwrap();
         let result = AssertUnwindSafe(Box::pin(test(&cluster)))
             .catch_unwind()
             .await;
