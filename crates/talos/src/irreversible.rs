@@ -143,7 +143,7 @@ impl TalosClient {
     /// A read goes before it. So the connection stands when the permit's time is checked for the
     /// last time, the call itself leaves at once, and a node that cannot be reached is found out
     /// before anything was sent.
-    async fn once<T, Q, F>(
+    pub(crate) async fn once<T, Q, F>(
         &self,
         permit: Permit<'_>,
         (kind, method): (Kind, &str),

@@ -95,6 +95,7 @@ impl Node {
     /// Starts the machine from what its disk holds.
     pub(super) fn boot(self: &Arc<Self>) {
         let life = CancellationToken::new();
+        lock(&self.boot).start();
         self.update(|inner| {
             inner.powered = true;
             inner.wanted = true;
@@ -458,6 +459,7 @@ impl Node {
             }
             if whole || wiped("EPHEMERAL") {
                 inner.disk.ephemeral = false;
+                let _ = std::fs::remove_dir_all(self.var());
             }
             inner.start = Start::Join;
         });
