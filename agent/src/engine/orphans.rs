@@ -44,7 +44,7 @@ pub async fn clear_vanished(
             activity::wake_removals(ctx, namespace, name);
         }
         Err(error) => {
-            tracing::warn!(cluster = name, error = %error, "failed to release the cluster lock of a deleted TalosMachine");
+            tracing::warn!(cluster = name, error = %error, "failed to release the cluster lock of an operation that has ended; will retry");
         }
     }
 }

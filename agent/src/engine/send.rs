@@ -113,6 +113,9 @@ fn profile(settings: &Settings, step: IntentStep) -> (Duration, &'static str) {
         IntentStep::Join => (settings.reset_deadline, "join"),
         IntentStep::Configure | IntentStep::RevertTrial => (settings.reset_deadline, "configure"),
         IntentStep::Reboot | IntentStep::Shutdown => (settings.reset_deadline, "reboot"),
+        IntentStep::PinImages => (settings.reset_deadline, "install-pin"),
+        IntentStep::Install => (settings.install_deadline, "install"),
+        IntentStep::UpgradeKubernetes => (settings.reset_deadline, "kubernetes"),
         IntentStep::Unknown => (settings.reset_deadline, "unknown"),
     }
 }

@@ -90,9 +90,18 @@ impl<'a> Admission<'a> {
             .pass_gates(ctx, &self.managed, self.cluster, Some(operation))
             .await?;
         // Only now is it known which machines restart alone.
-        self.schedule(operation)
+        let schedule = self.schedule(operation);
+        let start = schedule
             .may_start(at)
-            .map_err(|wait| refusal(operation, &wait))
+            .map_err(|wait| refusal(operation, &wait))?;
+        Box::pin(super::planned::backup_gate(
+            ctx,
+            self.cluster,
+            operation,
+            &schedule.machines[at].name,
+        ))
+        .await?;
+        Ok(start)
     }
 }
 

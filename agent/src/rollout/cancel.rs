@@ -34,13 +34,19 @@ pub async fn record(
         .metadata
         .deletion_timestamp
         .clone()
-        .filter(|_| !remaining.is_empty())
+        // The machines of a Kubernetes upgrade describe only its current step.
+        .filter(|_| !remaining.is_empty() || operation.kubernetes_target().is_some())
     else {
         return Ok(None);
     };
     let done = progress::names(entries(operation), |m| m.phase == Complete && !m.skipped);
+    let verb = if operation.spec.reboot.is_some() {
+        "Rebooted"
+    } else {
+        "Finished"
+    };
     let mut message = format!(
-        "the rollout was canceled. Rebooted: {}. Not finished: {}",
+        "the rollout was canceled. {verb}: {}. Not finished: {}",
         list(&done),
         list(&remaining)
     );
@@ -49,6 +55,22 @@ pub async fn record(
             operation.namespace().unwrap_or_default(),
             operation.uid().unwrap_or_default(),
         );
+        if operation.installs_talos() {
+            let machines = ctx
+                .reader
+                .machines_of(&namespace, &cluster.name_any())
+                .await?;
+            let pending = machines
+                .iter()
+                .filter(|m| m.pending_installation().is_some());
+            let pending: Vec<_> = pending.map(TalosMachine::name_any).collect();
+            if !pending.is_empty() {
+                message = format!(
+                    "{message}. Installed, so that the next boot is an upgrade: {}",
+                    list(&pending)
+                );
+            }
+        }
         let mut hold = None;
         if is_for_configuration(operation) {
             let machines = ctx

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use ichor_api::conditions::RolloutReason;
+use ichor_api::kubernetes::KubernetesReason;
 use ichor_api::operation::OperationPhase::Running;
 use ichor_api::operation::{MachineReference, NodeAction, NodeOperation, TalosOperationStatus};
 use ichor_api::{TalosMachine, TalosOperation};
@@ -67,7 +68,7 @@ impl Rollout for Member {
         if operation.phase().is_over() {
             return None;
         }
-        let Some(reboot) = &operation.spec.reboot else {
+        if !operation.is_rollout() {
             let is_paused = requests::hold(operation).is_some() && !requests::is_resumed(operation);
             return Some(Orders {
                 request: operation.spec.node.clone()?,
@@ -80,7 +81,7 @@ impl Rollout for Member {
                     .as_ref()
                     .and_then(|s| s.blocked_since.clone()),
             });
-        };
+        }
         let own = entry(operation, name).filter(|own| !own.phase.is_over())?;
         // A machine whose own call was lost may repeat it, or two such machines would wait for each other.
         let sending = entries(operation)
@@ -92,8 +93,14 @@ impl Rollout for Member {
                     name: name.to_owned(),
                 },
                 action: NodeAction::Reboot,
-                mode: reboot.mode,
-                override_rules: boot_changes::allows_downtime(subject),
+                mode: operation
+                    .spec
+                    .reboot
+                    .as_ref()
+                    .and_then(|reboot| reboot.mode),
+                // A user needs the verb `override` to create an upgrade or a rollback.
+                override_rules: boot_changes::allows_downtime(subject)
+                    || (operation.installs_talos() && !operation.is_automatic()),
                 override_reason: None,
                 break_glass_reason: None,
             },
@@ -131,6 +138,13 @@ impl Rollout for Member {
             .cluster
             .zip(position(subject))
             .ok_or(PassError::Gone)?;
+        let (reason, message) = match operation.kubernetes_target() {
+            Some(_) => (
+                KubernetesReason::UpgradingComponent.as_str(),
+                "setting the image",
+            ),
+            None => (DRAIN, "draining the Node"),
+        };
         let checked = async {
             let mut admission = Admission::read(ctx, cluster).await?;
             let start = admission.check(ctx, operation, at).await?;
@@ -138,7 +152,7 @@ impl Rollout for Member {
             let workloads = match admission
                 .survey
                 .node_of(name)
-                .filter(|_| start == Start::Gated)
+                .filter(|_| start == Start::Gated && reason == DRAIN)
             {
                 Some(node) => gates::workloads_on(&admission.managed, &node)
                     .await
@@ -158,8 +172,8 @@ impl Rollout for Member {
             let new = Progress {
                 machine: name,
                 phase: Running,
-                reason: DRAIN,
-                message: "draining the Node",
+                reason,
+                message,
                 ended_boot: None,
             };
             apply(status, subject, new);
@@ -181,8 +195,7 @@ impl Rollout for Member {
         subject: Subject<'_>,
         at: Checkpoint,
     ) -> Option<String> {
-        subject.operation.spec.reboot.as_ref()?;
-        let own = position(subject)?;
+        let own = position(subject).filter(|_| subject.operation.is_rollout())?;
         let admission = match Admission::read(ctx, subject.cluster?).await {
             Ok(admission) => admission,
             Err(refusal) => return Some(refusal.message),
@@ -216,7 +229,7 @@ impl Rollout for Member {
         new: Progress<'_>,
     ) -> kube::Result<TalosOperation> {
         let operation = subject.operation;
-        if operation.spec.reboot.is_none() {
+        if !operation.is_rollout() {
             return write(&ctx.client, operation, |status| apply(status, subject, new)).await;
         }
         ledger::update(

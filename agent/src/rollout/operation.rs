@@ -4,7 +4,7 @@ use ichor_api::{TalosOperation, names};
 use ichor_lock::Operation;
 
 use super::member::Member;
-use super::{progress, runner, targets};
+use super::{planned, progress, runner, targets};
 use crate::cluster::error::PassError;
 use crate::cluster::finalizers;
 use crate::engine::Outcome;
@@ -18,10 +18,12 @@ pub async fn run(ctx: &Context, operation: &TalosOperation) -> Result<Outcome, P
     if operation.phase().is_over() {
         return end(ctx, operation).await;
     }
-    if let Some(rolling) = &operation.spec.reboot
+    Box::pin(planned::record(ctx, operation)).await?;
+    if operation.is_rollout()
+        && operation.kubernetes_target().is_none()
         && progress::entries(operation).is_empty()
     {
-        return targets::select(ctx, operation, &rolling.target).await;
+        return Box::pin(targets::select(ctx, operation)).await;
     }
     let (holder, cluster) = (lock_operation(operation), &operation.spec.cluster_ref.name);
     let outcome = if let Some(node) = &operation.spec.node {
@@ -48,6 +50,7 @@ pub async fn run(ctx: &Context, operation: &TalosOperation) -> Result<Outcome, P
 }
 
 async fn end(ctx: &Context, operation: &TalosOperation) -> Result<Outcome, PassError> {
+    Box::pin(planned::record(ctx, operation)).await?;
     finalizers::set(&ctx.client, operation, names::OPERATION_FINALIZER, false).await?;
     Ok(Outcome::Done)
 }

@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use ichor_api::conditions::{BlockedReason, PROGRESSING, RolloutReason};
+use ichor_api::conditions::{BlockedReason, PROGRESSING, RolloutReason, UpgradeReason};
+use ichor_api::installation::InstallReason;
 use ichor_api::operation::OperationPhase::{self, Complete, Failed, Paused, Pending, Running};
 use ichor_api::operation::{OperationMachine, TalosOperationStatus};
+use ichor_api::upgrade::UpgradeRequest;
 use ichor_api::{ConditionStatus, TalosOperation};
 use ichor_rules::deletion::list;
 use ichor_rules::shell::Command;
@@ -62,7 +64,7 @@ pub fn names(
 /// Applies one machine's progress to `status`. The entries of other machines are not changed.
 pub fn record(status: &mut TalosOperationStatus, operation: &TalosOperation, new: Progress<'_>) {
     let (name, reason) = (new.machine, new.reason);
-    let is_rollout = operation.spec.reboot.is_some();
+    let is_rollout = operation.is_rollout();
     // In a rollout, `Running` means that the machine holds a slot.
     let phase = if is_rollout && reason == STAGING {
         Pending
@@ -265,12 +267,22 @@ pub fn summarize(
     (status.hold, status.blocked_since) = (None, blocked_since);
 }
 
+/// What the operation does to a machine, as an infinitive and a participle.
+fn verbs(operation: &TalosOperation) -> (&'static str, &'static str) {
+    match operation.upgrade_request() {
+        Some(UpgradeRequest::Rollback) => ("roll back", "rolled back"),
+        Some(_) => ("upgrade", "upgraded"),
+        None => ("reboot", "rebooted"),
+    }
+}
+
 /// Ends a rollout. `canceled` describes its cancellation.
 pub fn finish(
     status: &mut TalosOperationStatus,
     operation: &TalosOperation,
     canceled: Option<String>,
 ) {
+    let (verb, done) = verbs(operation);
     let failed = names(&status.machines, |m| m.phase == Failed);
     let skipped = names(&status.machines, |m| m.skipped);
     let (phase, message) = if let Some(message) = canceled {
@@ -278,18 +290,18 @@ pub fn finish(
     } else if !failed.is_empty() {
         (
             Failed,
-            format!("these machines failed to reboot: {}", failed.join(", ")),
+            format!("these machines failed to {verb}: {}", failed.join(", ")),
         )
     } else if skipped.is_empty() {
         (
             Complete,
-            "all machines have rebooted and are healthy".to_owned(),
+            format!("all machines have {done} and are healthy"),
         )
     } else {
-        let rebooted = count(status.machines.len() - skipped.len(), "machine");
+        let finished = count(status.machines.len() - skipped.len(), "machine");
         (
             Complete,
-            format!("{rebooted} rebooted; skipped: {}", list(&skipped)),
+            format!("{finished} {done}; skipped: {}", list(&skipped)),
         )
     };
     for machine in &mut status.machines {
@@ -312,7 +324,7 @@ pub fn skip_advice(operation: &TalosOperation, machine: &str) -> String {
     )
 }
 
-fn resume(operation: &TalosOperation, skip: Option<&str>) -> Command {
+pub fn resume(operation: &TalosOperation, skip: Option<&str>) -> Command {
     let mut command = Command::new("kubectl ichor resume").arg(operation.name_any());
     if let Some(machine) = skip {
         command = command.flag("--skip", machine);
@@ -356,7 +368,16 @@ pub(crate) fn describe(
 /// Whether time with this reason counts towards the pause. Waiting for a turn does not.
 fn counts_as_blocked(reason: &str) -> bool {
     use BlockedReason::{ClusterLockHeld, ClusterTransitioning, Restored, Yielded};
-    BlockedReason::parse(reason).is_some_and(|r| {
+    if let Some(reason) = ichor_api::kubernetes::KubernetesReason::parse(reason) {
+        return reason.blocks();
+    }
+    if let Some(reason) = InstallReason::parse(reason) {
+        return !matches!(
+            reason,
+            InstallReason::PullingInstaller | InstallReason::Installing
+        );
+    }
+    BlockedReason::parse(reason).map_or(UpgradeReason::parse(reason).is_some(), |r| {
         !matches!(
             r,
             ClusterLockHeld | ClusterTransitioning | Restored | Yielded

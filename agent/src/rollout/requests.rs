@@ -1,8 +1,9 @@
 //! Interprets a user's requests to pause, resume and skip. No I/O.
 
+use ichor_api::installation::InstallReason;
 use ichor_api::operation::OperationPhase::{Complete, Failed, Paused, Pending, Running};
 use ichor_api::operation::{OperationMachine, TalosOperationStatus};
-use ichor_api::{TalosCluster, TalosOperation, names};
+use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 
 use super::progress;
 use crate::procedures::reboot::{COMING_BACK, Pause, Progress, SKIPPED, Subject};
@@ -43,17 +44,48 @@ pub fn skip(subject: Subject<'_>) -> Option<String> {
     let Subject {
         operation, name, ..
     } = subject;
-    let is_unsent = progress::entry(operation, name)?.boot_id.is_none();
+    let entry = progress::entry(operation, name)?;
+    let is_unsent = entry.boot_id.is_none();
+    let is_superseded = subject
+        .cluster
+        .is_some_and(|cluster| operation.is_superseded(cluster));
     let cause = match subject.machine {
         _ if operation.skips(name) => return Some(skipped_by_user(name)),
         None => "its TalosMachine does not exist in this cluster",
         Some(machine) if machine.is_being_deleted() => "it is being removed",
-        Some(machine) if operation.is_automatic() && is_unsent && !machine.waits_for_boot() => {
+        Some(machine) if is_superseded && !is_committed(operation, entry, machine) => {
+            "the upgrade is held or its target has changed"
+        }
+        Some(machine)
+            if operation.is_automatic()
+                && operation.spec.reboot.is_some()
+                && is_unsent
+                && !machine.waits_for_boot() =>
+        {
             "it no longer needs a reboot"
         }
         Some(_) => return None,
     };
     Some(format!("{name} was skipped, because {cause}"))
+}
+
+/// Whether the operation has begun a change on the machine that it must finish.
+fn is_committed(
+    operation: &TalosOperation,
+    entry: &OperationMachine,
+    machine: &TalosMachine,
+) -> bool {
+    if operation.kubernetes_target().is_some() {
+        return entry.phase == Running;
+    }
+    let pending = machine.pending_installation();
+    (entry.boot_id.is_some() && !has_fallen_back(entry))
+        || pending
+            .is_some_and(|record| Some(&record.operation_uid) == operation.metadata.uid.as_ref())
+}
+
+fn has_fallen_back(entry: &OperationMachine) -> bool {
+    entry.reason == InstallReason::FallbackBoot.as_str()
 }
 
 /// Stores a resume and the skips of failed machines, and returns the names of those machines.
@@ -82,14 +114,14 @@ pub fn apply(status: &mut TalosOperationStatus, operation: &TalosOperation) -> V
         status.hold = None;
         for machine in &mut status.machines {
             match (machine.phase, &machine.boot_id) {
-                (Paused, Some(_)) => {
+                (Paused, Some(_)) if !has_fallen_back(machine) => {
                     machine.phase = Running;
                     COMING_BACK.clone_into(&mut machine.reason);
                     "resumed; waiting for the machine".clone_into(&mut machine.message);
                 }
                 // An earlier release has already continued past its failures.
                 (Failed, _) if machine.reason.is_empty() => {}
-                (Paused, None) | (Failed, Some(_)) => {
+                (Paused, _) | (Failed, Some(_)) => {
                     *machine = OperationMachine {
                         retried: machine.retried || machine.boot_id.is_some(),
                         workloads: std::mem::take(&mut machine.workloads),

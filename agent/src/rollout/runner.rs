@@ -1,4 +1,4 @@
-//! Drives the machines of a rolling reboot, each in its own task, under one cluster lock.
+//! Drives the machines of a rolling reboot or upgrade, each in its own task, under one cluster lock.
 //!
 //! A round only proposes machines. Each takes its slot itself, under the lock and on new reads.
 
@@ -19,7 +19,7 @@ use super::member::{Member, Started};
 use super::progress::{self, entries, entry, is_active};
 use super::schedule::{Hold, Schedule, Start, State};
 use super::survey::Survey;
-use super::{cancel, ledger, requests};
+use super::{cancel, kubernetes, ledger, preflight, requests};
 use crate::cluster::error::PassError;
 use crate::cluster::events;
 use crate::cluster::status::write;
@@ -155,13 +155,16 @@ impl Runner<'_> {
         let mut wanted = Vec::new();
         for (entry, machine) in entries(&operation).iter().zip(&schedule.machines) {
             if is_active(entry) || machine.state.is_in_flight() {
-                self.spawn(&entry.name);
+                self.spawn(&operation, &entry.name);
                 wanted.push(entry.name.clone());
             }
         }
         let is_over =
             operation.is_being_deleted() || entries(&operation).iter().all(|m| m.phase.is_over());
         if is_over && wanted.is_empty() && self.tasks.is_empty() {
+            if operation.kubernetes_target().is_some() && !operation.is_being_deleted() {
+                return Box::pin(kubernetes::advance(ctx, &operation, cluster.as_ref())).await;
+            }
             let canceled = cancel::record(ctx, &operation, cluster.as_ref()).await?;
             write(&ctx.client, &operation, |status| {
                 progress::finish(status, &operation, canceled);
@@ -176,7 +179,7 @@ impl Runner<'_> {
             wanted.extend_from_slice(&proposal.machines);
             self.report(&operation, &proposal, &wanted).await?;
             for machine in &proposal.machines {
-                self.spawn(machine);
+                self.spawn(&operation, machine);
             }
             if let Some(refusal) = proposal.refusal {
                 pause = match RolloutReason::parse(refusal.reason) {
@@ -272,7 +275,7 @@ impl Runner<'_> {
     }
 
     /// Runs the machine's procedure, unless it is running or has asked to wait.
-    fn spawn(&mut self, machine: &str) {
+    fn spawn(&mut self, operation: &TalosOperation, machine: &str) {
         if self.is_running(machine)
             || self
                 .due
@@ -281,9 +284,13 @@ impl Runner<'_> {
         {
             return;
         }
+        let is_kubernetes = operation.kubernetes_target().is_some();
         let (ctx, name) = (self.ctx.clone(), machine.to_owned());
         let (operation, cluster) = (self.run.operation.clone(), self.run.cluster.clone());
         let task = self.tasks.spawn(async move {
+            if is_kubernetes {
+                return Box::pin(kubernetes::drive_machine(&ctx, operation, &cluster, &name)).await;
+            }
             let mut run = Run::open_machine(&ctx, operation, &cluster, &name).await;
             drive(&ctx, &Reboot(&Member, &name), &mut run).await
         });
@@ -363,7 +370,11 @@ async fn propose(
     let Some(cluster) = cluster.filter(|_| may_start) else {
         return proposal;
     };
-    let mut admission = match Admission::read(ctx, cluster).await {
+    let admission = async {
+        preflight::check(ctx, operation, cluster, survey).await?;
+        Admission::read(ctx, cluster).await
+    };
+    let mut admission = match Box::pin(admission).await {
         Ok(admission) => admission,
         Err(refusal) => {
             return Proposal {

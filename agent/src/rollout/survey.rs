@@ -199,11 +199,20 @@ impl Survey {
                 },
             ));
         }
-        let reboot = operation.spec.reboot.as_ref();
+        let named = super::targets::is_named(operation);
+        if operation.spec.upgrade.is_some() && !named {
+            // A new version is no repair: it must not bypass the order, the window or the backup.
+            for machine in machines
+                .iter_mut()
+                .filter(|m| m.health == Health::Unavailable)
+            {
+                machine.health = Health::Unknown;
+            }
+        }
         Schedule {
             machines,
             limit: cluster.map_or(1, |cluster| self.limit(cluster)),
-            named: !operation.is_automatic() && reboot.is_some_and(|r| r.target.machines.is_some()),
+            named,
             hold: match requests::pause(operation, cluster) {
                 _ if operation.is_being_deleted() => Some(Hold::Canceled),
                 Some(Pause::AfterFailure) => Some(Hold::Failed),

@@ -1,45 +1,91 @@
 //! Selects the machines of a rolling operation.
 
-use ichor_api::TalosOperation;
 use ichor_api::operation::OperationPhase;
 use ichor_api::rollout::natural_order;
 use ichor_api::target::MachineTarget;
+use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
+use ichor_upgrade::running::is_member;
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
 use super::progress::describe;
 use crate::cluster::error::PassError;
 use crate::cluster::status::write;
 use crate::engine::Outcome;
+use crate::procedures::reboot::has_work;
 use crate::runtime::context::Context;
 use crate::runtime::errors::is_conflict;
 
-/// Stores the machines in their order, once. Later label changes have no effect.
-pub async fn select(
-    ctx: &Context,
-    operation: &TalosOperation,
-    target: &MachineTarget,
-) -> Result<Outcome, PassError> {
-    let namespace = operation.metadata.namespace.as_deref().unwrap_or_default();
-    let all = ctx
-        .reader
-        .machines_of(namespace, &operation.spec.cluster_ref.name)
-        .await?;
-    let names = if let Some(names) = &target.machines {
-        names.clone()
-    } else {
-        let selected = all.iter().filter(|m| m.spec.approved && target.includes(m));
-        let mut selected: Vec<_> = selected
-            .map(|m| (m.is_control_plane(), m.name_any()))
-            .collect();
-        selected.sort_by(|a, b| a.0.cmp(&b.0).then_with(|| natural_order(&a.1, &b.1)));
-        selected.into_iter().map(|(_, name)| name).collect()
+fn target(operation: &TalosOperation) -> Option<&MachineTarget> {
+    match (&operation.spec.reboot, &operation.spec.rollback) {
+        (Some(reboot), _) => Some(&reboot.target),
+        (_, Some(rollback)) => Some(&rollback.target),
+        _ => operation.spec.upgrade.as_ref()?.target.as_ref(),
+    }
+}
+
+/// Whether a user chose the machines and their order.
+pub fn is_named(operation: &TalosOperation) -> bool {
+    !operation.is_automatic() && target(operation).is_some_and(|target| target.machines.is_some())
+}
+
+/// Workers reboot first. An upgrade starts with the control planes, and etcd's leader is the last of
+/// them, so that leadership moves only once.
+fn rank(machine: &TalosMachine, upgraded: Option<&TalosCluster>) -> (bool, bool) {
+    let Some(cluster) = upgraded else {
+        return (machine.is_control_plane(), false);
     };
+    let leader = cluster
+        .status
+        .as_ref()
+        .and_then(|status| status.etcd.as_ref()?.leader.as_ref());
+    (
+        !machine.is_control_plane(),
+        leader.is_some() && leader == machine.identity().etcd_member_name.as_ref(),
+    )
+}
+
+/// Stores the machines in their order, once. Later label changes have no effect.
+pub async fn select(ctx: &Context, operation: &TalosOperation) -> Result<Outcome, PassError> {
+    let namespace = operation.metadata.namespace.as_deref().unwrap_or_default();
+    let cluster = &operation.spec.cluster_ref.name;
+    let all = ctx.reader.machines_of(namespace, cluster).await?;
+    let upgraded: Option<TalosCluster> = if operation.installs_talos() {
+        ctx.reader.get(namespace, cluster).await?
+    } else {
+        None
+    };
+    let target = target(operation);
+    let mut selected: Vec<_> = all
+        .iter()
+        .filter(|m| m.spec.approved && target.is_none_or(|t| t.includes(m)))
+        .collect();
+    let has_matches = !selected.is_empty();
+    if let Some(cluster) = &upgraded {
+        selected.retain(|m| is_member(m) && has_work(operation, cluster, m));
+    }
+    selected.sort_by(|a, b| natural_order(&a.name_any(), &b.name_any()));
+    selected.sort_by_cached_key(|m| rank(m, upgraded.as_ref()));
+    let named = target.and_then(|target| target.machines.clone());
+    let names = named.unwrap_or_else(|| selected.iter().map(|m| m.name_any()).collect());
     let written = write(&ctx.client, operation, |status| {
         let (phase, message) = if names.is_empty() {
-            (
-                OperationPhase::Failed,
-                "the operation's target matches no approved TalosMachine",
-            )
+            status.finished_at = Some(Time(Timestamp::now()));
+            match (has_matches, &operation.spec.rollback) {
+                (false, _) => (
+                    OperationPhase::Failed,
+                    "the operation's target matches no approved TalosMachine",
+                ),
+                (true, Some(_)) => (
+                    OperationPhase::Failed,
+                    "no selected machine runs an upgrade by Ichor that can be rolled back",
+                ),
+                (true, None) => (
+                    OperationPhase::Complete,
+                    "all selected machines already run the requested image",
+                ),
+            }
         } else {
             (OperationPhase::Pending, "")
         };
@@ -63,5 +109,30 @@ pub async fn select(
     match written.await {
         Err(error) if !is_conflict(&error) => Err(error.into()),
         _ => Ok(Outcome::Again),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn an_upgrade_starts_with_the_control_planes_and_leaves_their_leader_for_last() {
+        let spec = json!({"controlPlane": {"count": 3}, "talos": {"credentialsSecretRef": {"name": "talos"}}});
+        let mut cluster: TalosCluster = from_value(json!({"metadata": {}, "spec": spec})).unwrap();
+        cluster
+            .status
+            .get_or_insert_default()
+            .etcd
+            .get_or_insert_default()
+            .leader = Some("leader".to_owned());
+        let [follower, leader, worker] = [("controlplane", Some("follower")), ("controlplane", Some("leader")), ("worker", None)].map(|(role, member)| {
+            let spec = json!({"clusterRef": {"name": "demo"}, "role": role, "address": "node.test"});
+            let machine = from_value(json!({"metadata": {}, "spec": spec, "status": {"identity": {"etcdMemberName": member}}})).unwrap();
+            rank(&machine, Some(&cluster))
+        });
+        assert!(follower < leader && leader < worker);
     }
 }

@@ -10,6 +10,8 @@ use ichor_rules::Check;
 use ichor_talos::Stage;
 
 use super::contract::BootOutcome;
+pub use super::install::decide::InstallFact;
+use super::install::decide::{self as install, Evidence, InstallStep};
 use crate::cluster::facts::{Answer, DrainFact, IntentFacts};
 use crate::runtime::time::minutes;
 
@@ -66,6 +68,7 @@ pub struct Snapshot {
     pub staging: Option<String>,
     /// Whether the configuration changes that the machine booted with have proved healthy.
     pub boot: BootOutcome,
+    pub install: InstallFact,
     /// The rules' answers, in order.
     pub checks: Vec<Check>,
     /// The machine's unsettled intent, and whether it is this operation's.
@@ -121,6 +124,7 @@ pub enum Step {
         message: String,
     },
     Drain,
+    Install(InstallStep),
     /// Have the machine give up etcd's leadership.
     Forfeit,
     /// Send the reboot or shutdown.
@@ -182,11 +186,42 @@ pub fn next(s: &Snapshot) -> Step {
     if let Some(why) = &s.impossible {
         return end(OperationPhase::Failed, why);
     }
-    if s.paused {
-        return Step::Paused;
+    match &s.install {
+        InstallFact::Failed(failure) if s.intent.is_none() => {
+            return Step::Install(InstallStep::Pause(failure.clone()));
+        }
+        _ if s.paused => return Step::Paused,
+        InstallFact::Booted(boot_id) if s.intent.is_none() => {
+            return Step::Left {
+                boot_id: boot_id.clone(),
+            };
+        }
+        InstallFact::Unnecessary => {
+            let message = format!(
+                "{} was skipped, because it needs no installation",
+                s.machine
+            );
+            return Step::Skip { message };
+        }
+        _ => {}
     }
     let step = begin(s);
+    let disrupts = matches!(
+        step,
+        Step::Drain
+            | Step::Forfeit
+            | Step::Send
+            | Step::Install(InstallStep::Pin | InstallStep::Install)
+    );
     match step {
+        Step::Install(InstallStep::Block(mut refusal)) if s.waited >= s.limits.begin => {
+            refusal.message = format!(
+                "paused after being blocked for {}: {}",
+                minutes(s.limits.begin),
+                refusal.message
+            );
+            Step::Install(InstallStep::Expire(refusal))
+        }
         Step::Blocked { reason, message }
             if s.waited >= s.limits.begin && reason != BlockedReason::Yielded =>
         {
@@ -206,8 +241,8 @@ pub fn next(s: &Snapshot) -> Step {
                 minutes(s.limits.begin)
             ),
         },
-        Step::Drain | Step::Forfeit | Step::Send if !s.lock_held => Step::AcquireLock,
-        Step::Drain | Step::Forfeit | Step::Send if !s.started => Step::Start,
+        _ if disrupts && !s.lock_held => Step::AcquireLock,
+        _ if disrupts && !s.started => Step::Start,
         step => step,
     }
 }
@@ -245,6 +280,11 @@ fn begin(s: &Snapshot) -> Step {
             BlockedReason::OtherMayLeave,
             "waiting for a configuration trial on the machine to finish, which takes a few minutes",
         );
+    }
+    match &s.install {
+        InstallFact::Blocked(refusal) => return Step::Install(InstallStep::Block(refusal.clone())),
+        InstallFact::NeedsPull => return Step::Install(InstallStep::Pull),
+        _ => {}
     }
     if let Some(check) = s.checks.iter().find(|check| !check.passes()) {
         let reason = check.reason.unwrap_or(BlockedReason::Held);
@@ -284,8 +324,12 @@ fn begin(s: &Snapshot) -> Step {
     if let Some(why) = &s.gives_way {
         return blocked(BlockedReason::Yielded, why);
     }
-    if !s.drained {
+    if s.install == InstallFact::NeedsPins {
+        Step::Install(InstallStep::Pin)
+    } else if !s.drained {
         Step::Drain
+    } else if s.install == InstallFact::NeedsInstall {
+        Step::Install(InstallStep::Install)
     } else if leads && !s.forfeit_tried {
         Step::Forfeit
     } else {
@@ -295,6 +339,13 @@ fn begin(s: &Snapshot) -> Step {
 
 /// What became of a call whose outcome is not recorded.
 fn settle(s: &Snapshot, intent: &IntentFacts) -> Step {
+    if install::is_install_call(intent.call) {
+        let evidence = match s.install {
+            InstallFact::Sent(evidence) => evidence,
+            _ => Evidence::Inconclusive,
+        };
+        return Step::Install(install::settle(intent, evidence));
+    }
     if intent.never_sent {
         return Step::WithdrawIntent {
             why: "the request was never sent",
@@ -345,6 +396,12 @@ fn back(s: &Snapshot, left: &str) -> Step {
                 ),
             };
         }
+        _ if let InstallFact::Failed(failure) = &s.install => {
+            return Step::Install(InstallStep::Pause(failure.clone()));
+        }
+        _ if s.install == InstallFact::FellBack => {
+            "the machine did not boot the installed image".to_owned()
+        }
         // Ending releases the lock for the revert.
         _ if let BootOutcome::Failed(message) = &s.boot => {
             return Step::End {
@@ -375,6 +432,7 @@ fn back(s: &Snapshot, left: &str) -> Step {
         }
         Seen::Machine(_) => match &s.member {
             Ok(()) if let BootOutcome::Verifying(message) = &s.boot => message.clone(),
+            Ok(()) if let InstallFact::Blocked(refusal) = &s.install => refusal.message.clone(),
             Ok(()) => return end(Complete, "the machine has rebooted and is healthy"),
             Err(why) => format!("waiting for the machine's etcd member to become healthy: {why}"),
         },

@@ -26,9 +26,16 @@ pub(super) fn notice(ctx: &Context, observed: &Observed) -> Option<String> {
     } else {
         "has rebooted"
     };
+    let fix = if observed.machine.as_ref()?.pending_installation().is_some() {
+        format!(
+            "\"{talosctl} rollback\" to boot the previous Talos version, unless etcd has already upgraded its data"
+        )
+    } else {
+        format!("\"{talosctl} edit machineconfig\" to fix the configuration")
+    };
     Some(format!(
         "the Kubernetes API and Ichor are unavailable until {name}, the only control plane, {until}. \
-         If the API does not return, run \"{talosctl} dmesg\" to find the cause and \"{talosctl} edit machineconfig\" to fix the configuration"
+         If the API does not return, run \"{talosctl} dmesg\" to find the cause and {fix}"
     ))
 }
 

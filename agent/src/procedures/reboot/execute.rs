@@ -8,12 +8,12 @@ use ichor_api::operation::OperationPhase::{self, Complete, Paused, Pending, Runn
 use super::assess::node_ready;
 use super::contract::{COMING_BACK, DRAIN, Rollout, SKIPPED, STAGING};
 use super::decide::{Seen, Step, next};
-use super::downtime;
 use super::drain::{drain, undo_cordon};
 use super::observe::{Observed, observe};
 use super::report::report;
 use super::send::EndBoot;
 use super::state::State;
+use super::{downtime, install};
 use crate::cluster::error::PassError;
 use crate::cluster::events;
 use crate::cluster::facts::{Answer, TargetFact};
@@ -59,6 +59,7 @@ impl Procedure for Reboot<'_> {
         mut observed: Observed,
         step: Step,
     ) -> Result<Pass<Observed>, PassError> {
+        Box::pin(install::store_boot(ctx, &mut observed)).await?;
         let prepares = matches!(step, Step::Drain | Step::Forfeit);
         let outcome = Box::pin(execute(ctx, run, &mut observed, step)).await?;
         if prepares && outcome == Outcome::Again {
@@ -157,6 +158,7 @@ async fn execute(
             Ok(Outcome::After(refused.again))
         }
         Step::Drain => Box::pin(drain(ctx, run, observed)).await,
+        Step::Install(step) => Box::pin(install::execute(ctx, run, observed, step)).await,
         Step::Forfeit => {
             run.state.forfeit_tried = true;
             if !observed.is_sole_voter {
@@ -171,7 +173,7 @@ async fn execute(
             }
             downtime::announce(ctx, observed).await?;
             // Before the call, which may stop the API server.
-            if observed.orders.request.is_override() && !observed.operation.is_automatic() {
+            if observed.orders.request.is_override() && observed.operation.spec.node.is_some() {
                 events::override_used(ctx, &observed.operation, &observed.snapshot.machine).await;
             }
             match send(ctx, run, &EndBoot, observed).await? {
@@ -179,18 +181,8 @@ async fn execute(
                     Seen::Machine(answer) => record_sent(ctx, run, &now, &answer.boot_id).await,
                     _ => Ok(Outcome::Again),
                 },
-                Ok((_, None)) | Err(Unsent::Changed(_)) => Ok(Outcome::Again),
-                // The lock could not be renewed.
-                Err(Unsent::Refused(BlockedReason::ClusterLockHeld, _)) => {
-                    Ok(Outcome::After(retry))
-                }
-                Err(Unsent::Refused(
-                    reason @ (BlockedReason::Restored | BlockedReason::Yielded),
-                    why,
-                )) => block(ctx, run, observed, Pending, reason.as_str(), &why).await,
-                Err(Unsent::Refused(reason, why)) => {
-                    block(ctx, run, observed, Paused, reason.as_str(), &why).await
-                }
+                Ok((_, None)) => Ok(Outcome::Again),
+                Err(unsent) => not_sent(ctx, run, observed, unsent).await,
             }
         }
         Step::Left { boot_id } => record_sent(ctx, run, observed, &boot_id).await,
@@ -235,6 +227,24 @@ async fn execute(
     }
 }
 
+pub(super) async fn not_sent(
+    ctx: &Context,
+    run: &mut Run<State>,
+    observed: &Observed,
+    unsent: Unsent,
+) -> Result<Outcome, PassError> {
+    let Unsent::Refused(reason, why) = unsent else {
+        return Ok(Outcome::Again);
+    };
+    let phase = match reason {
+        // The lock could not be renewed.
+        BlockedReason::ClusterLockHeld => return Ok(Outcome::After(ctx.settings.retry)),
+        BlockedReason::Restored | BlockedReason::Yielded => Pending,
+        _ => Paused,
+    };
+    block(ctx, run, observed, phase, reason.as_str(), &why).await
+}
+
 /// Records that the call took effect and ends the boot `boot_id`.
 async fn record_sent(
     ctx: &Context,
@@ -254,7 +264,7 @@ async fn record_sent(
 }
 
 /// Blocks, and uncordons the Node unless the call may have been sent.
-async fn block(
+pub(super) async fn block(
     ctx: &Context,
     run: &mut Run<State>,
     observed: &Observed,

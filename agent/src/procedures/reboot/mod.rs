@@ -1,4 +1,5 @@
 //! Reboots or shuts down a machine: drain, send the request once, and wait for the result.
+//! A Talos upgrade is a reboot with the additional steps of `install`.
 
 mod assess;
 mod contract;
@@ -7,6 +8,7 @@ mod downtime;
 mod drain;
 mod execute;
 mod expiry;
+mod install;
 mod observe;
 mod report;
 mod send;
@@ -19,4 +21,5 @@ pub use contract::{
     SKIPPED, STAGING, Subject,
 };
 pub use execute::Reboot;
+pub use install::{has_work, prepare};
 pub use state::State;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ichor_api::machine::{EntryState, MachineIdentity};
-use ichor_api::operation::NodeAction;
+use ichor_api::operation::{NodeAction, OperationPhase};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_machine_config::boot::is_reverting;
 use ichor_rules::Check;
@@ -16,8 +16,9 @@ use kube::Client;
 
 use super::assess::{away_checks, check_member, identify, impossible, node_ready};
 use super::contract::{BootOutcome, Checkpoint, Orders, Pause, Rollout, Subject};
-use super::decide::{Limits, Seen, Snapshot};
+use super::decide::{InstallFact, Limits, Seen, Snapshot};
 use super::expiry::has_expired;
+use super::install;
 use super::state::{State, Timer};
 use crate::cluster::activity::waits_for_lock;
 use crate::cluster::error::PassError;
@@ -47,9 +48,23 @@ pub struct Observed {
     pub node: Option<String>,
     /// Whether the machine is etcd's only voter.
     pub is_sole_voter: bool,
+    pub install: Box<install::Details>,
 }
 
 impl Observed {
+    pub fn is_paused_for(&self, reason: &str) -> bool {
+        let mut entries = self
+            .operation
+            .status
+            .iter()
+            .flat_map(|status| &status.machines);
+        entries.any(|m| {
+            m.name == self.snapshot.machine
+                && m.phase == OperationPhase::Paused
+                && m.reason == reason
+        })
+    }
+
     pub fn subject(&self) -> Subject<'_> {
         Subject {
             operation: &self.operation,
@@ -136,6 +151,7 @@ pub(super) async fn observe(
         tries: false,
         staging: None,
         boot: BootOutcome::Settled,
+        install: InstallFact::Settled,
         checks: Vec::new(),
         intent: None,
         drained: run.state.drained,
@@ -167,8 +183,10 @@ pub(super) async fn observe(
         kubernetes: None,
         node: None,
         is_sole_voter: false,
+        install: Box::default(),
     };
     Box::pin(probe(ctx, run, &mut observed, &machines, now)).await?;
+    Box::pin(install::observe(ctx, &mut observed)).await;
     if run.state.drain.started.is_some()
         && !run.state.drained
         && observed.snapshot.left_boot.is_none()
@@ -234,7 +252,8 @@ async fn probe(
         snapshot.paused = false;
     }
     // The reboot that reverts a failed boot is a repair. A sole control plane has no etcd or API then.
-    let is_repair = !snapshot.shutdown && is_reverting(found);
+    let rolls_back = operation.spec.rollback.is_some() && snapshot.node_ready != Some(true);
+    let is_repair = rolls_back || (!snapshot.shutdown && is_reverting(found));
     let repairs_sole_voter =
         is_repair && found.is_control_plane() && etcd::asked(machines).len() == 1;
     snapshot.drained |= is_repair && snapshot.node_ready != Some(true);
@@ -308,7 +327,9 @@ async fn probe(
             snapshot.checks = vec![last_worker::or_queued(ctx, of, uid, check)];
         }
         snapshot.checks.extend(duplicate_cluster(of));
+        // The installer validates only the active configuration, so an upgrade stages nothing.
         if !snapshot.shutdown
+            && !operation.installs_talos()
             && of.restore_hold().is_none()
             && snapshot.checks.iter().all(Check::passes)
         {

@@ -15,6 +15,11 @@ pub(super) async fn report(
     message: &str,
     ended_boot: Option<&str>,
 ) -> kube::Result<TalosOperation> {
+    let message = &if phase != OperationPhase::Running && observed.snapshot.left_boot.is_none() {
+        super::install::with_pending(observed.subject(), message)
+    } else {
+        message.to_owned()
+    };
     let progress = Progress {
         machine: &observed.snapshot.machine,
         phase,

@@ -37,13 +37,17 @@ impl Request for EndBoot {
         observed.machine.as_ref()
     }
 
-    fn begin(&self, before: &Observed, intent: &mut Intent, _: &mut TalosMachineStatus) {
-        if let Seen::Machine(answer) = &before.snapshot.seen {
-            intent.node_id = Some(answer.node_id.clone());
-            intent.boot_id = Some(answer.boot_id.clone());
-        }
-        intent.hardware_uuid = Self::machine(before).and_then(|m| m.identity().hardware_uuid);
+    fn begin(&self, before: &Observed, intent: &mut Intent, status: &mut TalosMachineStatus) {
+        address(before, intent);
         intent.reboot = !before.snapshot.shutdown;
+        // The operation that boots an image also verifies it.
+        if let Some(record) = status
+            .installation
+            .as_mut()
+            .filter(|record| intent.reboot && record.is_pending())
+        {
+            record.operation_uid = before.operation.metadata.uid.clone().unwrap_or_default();
+        }
     }
 
     async fn recheck(
@@ -52,38 +56,13 @@ impl Request for EndBoot {
         run: &mut Run<State>,
         before: &Observed,
     ) -> Rechecked<Observed, Self::Ready> {
-        let mut now = Box::pin(observe(ctx, before.rollout, &before.snapshot.machine, run)).await?;
-        if let Some(why) = now.orders.call_waits.clone() {
-            return Ok((now, Err(Unsent::Changed(why))));
+        let (now, client) = confirm(ctx, run, before, Step::Send).await?;
+        let mut request = now.orders.request.clone();
+        if Self::machine(&now).is_some_and(|machine| machine.pending_installation().is_some()) {
+            // An image that runs after kexec may still fail to boot from the firmware.
+            request.mode = Some(RebootMode::PowerCycle);
         }
-        let displaced = now
-            .rollout
-            .gives_way(ctx, now.subject(), Checkpoint::Call)
-            .await;
-        if let Some(why) = displaced {
-            return Ok((now, Err(Unsent::Refused(BlockedReason::Yielded, why))));
-        }
-        now.snapshot.intent = None;
-        now.snapshot.lock_held = true;
-        let ready = match (
-            &before.snapshot.seen,
-            &now.snapshot.seen,
-            next(&now.snapshot),
-        ) {
-            (Seen::Machine(before), Seen::Machine(answer), Step::Send)
-                if before.boot_id == answer.boot_id =>
-            {
-                let client = now.talos.take();
-                let ready = client.map(|client| (client, now.orders.request.clone()));
-                ready.ok_or_else(|| {
-                    Unsent::Changed("the agent has no connection to the machine".to_owned())
-                })
-            }
-            (_, _, decision) => Err(Unsent::Changed(format!(
-                "the cluster changed just before the request was to be sent; the next step is now {decision:?}"
-            ))),
-        };
-        Ok((now, ready))
+        Ok((now, client.map(|client| (client, request))))
     }
 
     async fn call(
@@ -99,4 +78,52 @@ impl Request for EndBoot {
             client.reboot(permit, timeout).await.map(drop)
         }
     }
+}
+
+/// Records the machine and the boot that the call is meant for.
+pub(super) fn address(before: &Observed, intent: &mut Intent) {
+    if let Seen::Machine(answer) = &before.snapshot.seen {
+        intent.node_id = Some(answer.node_id.clone());
+        intent.boot_id = Some(answer.boot_id.clone());
+    }
+    intent.hardware_uuid = before
+        .machine
+        .as_ref()
+        .and_then(|m| m.identity().hardware_uuid);
+}
+
+/// Observes again, and returns the connection if the decision is still `step` in the same boot.
+pub(super) async fn confirm(
+    ctx: &Context,
+    run: &mut Run<State>,
+    before: &Observed,
+    step: Step,
+) -> Rechecked<Observed, TalosClient> {
+    let mut now = Box::pin(observe(ctx, before.rollout, &before.snapshot.machine, run)).await?;
+    if let Some(why) = now.orders.call_waits.clone() {
+        return Ok((now, Err(Unsent::Changed(why))));
+    }
+    let displaced = now
+        .rollout
+        .gives_way(ctx, now.subject(), Checkpoint::Call)
+        .await;
+    if let Some(why) = displaced {
+        return Ok((now, Err(Unsent::Refused(BlockedReason::Yielded, why))));
+    }
+    now.snapshot.intent = None;
+    now.snapshot.lock_held = true;
+    let decision = next(&now.snapshot);
+    let ready = match (&before.snapshot.seen, &now.snapshot.seen) {
+        (Seen::Machine(before), Seen::Machine(answer))
+            if decision == step && before.boot_id == answer.boot_id =>
+        {
+            now.talos.take().ok_or_else(|| {
+                Unsent::Changed("the agent has no connection to the machine".to_owned())
+            })
+        }
+        _ => Err(Unsent::Changed(format!(
+            "the cluster changed just before the request was to be sent; the next step is now {decision:?}"
+        ))),
+    };
+    Ok((now, ready))
 }

@@ -12,7 +12,7 @@ use crate::cluster::facts::{Answer, DrainFact, IntentFacts};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-fn answers(boot_id: &str) -> Seen {
+pub fn answers(boot_id: &str) -> Seen {
     Seen::Machine(Box::new(Answer {
         boot_id: boot_id.to_owned(),
         running: true,
@@ -31,7 +31,7 @@ fn at(stage: Stage) -> Seen {
 }
 
 /// A machine that is well, under the lock, its Node empty.
-fn ready() -> Snapshot {
+pub fn ready() -> Snapshot {
     Snapshot {
         machine: "cp-1".to_owned(),
         shutdown: false,
@@ -47,6 +47,7 @@ fn ready() -> Snapshot {
         member: Ok(()),
         tries: false,
         staging: None,
+        install: super::decide::InstallFact::Settled,
         boot: super::BootOutcome::Settled,
         checks: vec![Check::proceed(Rule::Away, None, "two are left")],
         intent: None,
@@ -66,7 +67,7 @@ fn ready() -> Snapshot {
 }
 
 /// Its call was sent to boot 1, and may have arrived.
-fn sent(change: impl FnOnce(&mut IntentFacts)) -> Snapshot {
+pub fn sent(change: impl FnOnce(&mut IntentFacts)) -> Snapshot {
     let mut intent = IntentFacts {
         call: IntentStep::Unknown,
         member_id: None,
@@ -88,7 +89,7 @@ fn sent(change: impl FnOnce(&mut IntentFacts)) -> Snapshot {
 }
 
 /// It was told to end boot 1.
-fn told(seen: Seen) -> Snapshot {
+pub fn told(seen: Seen) -> Snapshot {
     Snapshot {
         left_boot: Some("boot-1".to_owned()),
         seen,

@@ -113,6 +113,7 @@ impl Rollout {
             member: Ok(()),
             tries: false,
             staging: None,
+            install: ichor_agent::reboot::decide::InstallFact::Settled,
             boot: BootOutcome::Settled,
             checks: Vec::new(),
             intent: node.intent.then(|| (intent(), true)),
@@ -195,7 +196,7 @@ impl Rollout {
                 ..
             } => node.entry = Entry::Complete { proves: true },
             Step::End { .. } => node.entry = Entry::Failed,
-            step @ (Step::Forfeit | Step::AwaitStaging { .. }) => {
+            step @ (Step::Forfeit | Step::AwaitStaging { .. } | Step::Install(_)) => {
                 unreachable!("{step:?} is not modeled")
             }
         }

@@ -1,0 +1,275 @@
+//! Reads which Talos system a machine runs, and updates its installation record after a boot.
+
+use ichor_api::common::one_line;
+use ichor_api::installation::InstallationState::{Booted, Failed, FellBack};
+use ichor_api::upgrade::InstallerFacts;
+use ichor_api::{TalosMachine, TalosMachineStatus};
+use ichor_talos::{CallError, TalosClient};
+use ichor_upgrade::compatibility::release;
+use ichor_upgrade::{Installer, Version, running};
+use serde_json::Value;
+
+use super::components::{ComponentError, documents};
+use super::facts::Answer;
+
+/// The kernel arguments that Talos copies from the running system to the installer.
+const PRESERVED_ARGUMENTS: [&str; 9] = [
+    "em.events_url",
+    "module.sig_enforce",
+    "net.ifnames",
+    "siderolink.api",
+    "talos.auditd.disabled",
+    "talos.config",
+    "talos.dashboard.disabled",
+    "talos.events.sink",
+    "talos.logging.kernel",
+];
+
+/// The most names in one list of the status.
+const LIST_LIMIT: usize = 32;
+
+#[derive(Debug, thiserror::Error)]
+pub enum SystemError {
+    #[error(transparent)]
+    Talos(#[from] CallError),
+    #[error(transparent)]
+    Configuration(#[from] ComponentError),
+}
+
+/// What a machine runs in one boot.
+#[derive(Clone, Debug)]
+pub struct System {
+    pub version: String,
+    pub platform: String,
+    pub facts: InstallerFacts,
+}
+
+impl System {
+    /// Returns the system and its active configuration.
+    pub async fn read(talos: &TalosClient, boot_id: &str) -> Result<(Self, String), SystemError> {
+        let (version, image, (active, persistent)) = tokio::try_join!(
+            Box::pin(talos.version()),
+            Box::pin(talos.booted_image()),
+            Box::pin(talos.configurations())
+        )?;
+        let documents = documents(&active)?;
+        let install = documents
+            .iter()
+            .find_map(|d| d.pointer("/machine/install"))
+            .unwrap_or(&Value::Null);
+        let unattended = documents
+            .iter()
+            .find(|d| d["kind"] == "UnattendedInstallConfig");
+        let configured = unattended.map_or(&install["image"], |d| &d["installer"]["image"]);
+        let extensions = image
+            .extensions
+            .iter()
+            .filter(|_| image.schematic.is_none());
+        let facts = InstallerFacts {
+            boot_id: one_line(boot_id, 128),
+            extensions: bounded(extensions.map(String::as_str)),
+            schematic: image.schematic.map(|id| one_line(&id, 128)),
+            factory: image.factory.map(|host| one_line(&host, 256)),
+            secure_boot: image.secure_boot,
+            configured_image: configured
+                .as_str()
+                .filter(|image| !image.is_empty())
+                .map(|image| one_line(image, 512)),
+            endangered_kernel_args: if image.uki {
+                Vec::new()
+            } else {
+                endangered(install)
+            },
+            staged_configuration: persistent.is_some_and(|persistent| persistent != active),
+            ..InstallerFacts::default()
+        };
+        let (version, platform) = (one_line(&version.tag, 64), one_line(&version.platform, 64));
+        Ok((
+            Self {
+                version,
+                platform,
+                facts,
+            },
+            active,
+        ))
+    }
+
+    /// Reads the system only if the machine has booted, or its status has a fact that is expected to change.
+    pub async fn refresh(
+        talos: &TalosClient,
+        machine: &TalosMachine,
+        answer: &Answer,
+    ) -> Option<Self> {
+        let has_etcd = answer.member_id.is_some();
+        let is_current = machine.installer_facts().is_some_and(|facts| {
+            facts.boot_id == answer.boot_id
+                && !facts.staged_configuration
+                && facts.endangered_kernel_args.is_empty()
+                && (!has_etcd || is_storage_final(machine, facts))
+        });
+        if is_current {
+            return None;
+        }
+        let read = Self::read(talos, &answer.boot_id).await;
+        let (mut system, _) = read.inspect_err(|error| tracing::debug!(machine = machine.metadata.name, %error, "cannot read the machine's image")).ok()?;
+        if has_etcd {
+            system.facts.etcd_storage_version = storage_version(talos).await;
+        }
+        Some(system)
+    }
+
+    /// Whether the version and the schematic are those that `image` names.
+    pub fn runs(&self, image: &str) -> bool {
+        let installer = Installer::parse(image);
+        let tag = installer
+            .version
+            .map(|version| version.to_string())
+            .unwrap_or_default();
+        // A custom image may have a tag such as v1.14.1-nvidia.
+        let is_variant = |suffix: &str| {
+            suffix.starts_with('-')
+                && !["-alpha", "-beta", "-rc"]
+                    .iter()
+                    .any(|s| suffix.starts_with(s))
+        };
+        tag.strip_prefix(&self.version)
+            .is_some_and(|suffix| suffix.is_empty() || is_variant(suffix))
+            && (installer.schematic.is_none() || installer.schematic == self.facts.schematic)
+    }
+
+    pub fn store(&self, status: &mut TalosMachineStatus) {
+        let mut installed = status
+            .installer
+            .take()
+            .and_then(|facts| facts.installed_image);
+        if let Some(record) = &mut status.installation
+            && record.boot_id != self.facts.boot_id
+            && record.state != Failed
+        {
+            if self.runs(&record.image) {
+                record.state = Booted;
+                installed = Some(record.image.clone());
+            } else if record.state == Booted {
+                // Something else has replaced the image, so the record describes no way back.
+                status.installation = None;
+            } else if record.state != FellBack {
+                (record.state, record.reported) = (FellBack, false);
+            }
+        }
+        status.set_talos_version(&self.version);
+        status.platform = Some(self.platform.clone());
+        status.installer = Some(InstallerFacts {
+            installed_image: installed.filter(|image| self.runs(image)),
+            ..self.facts.clone()
+        });
+    }
+}
+
+/// The storage version of the machine's etcd member, if that responds.
+pub async fn storage_version(talos: &TalosClient) -> Option<String> {
+    Some(one_line(
+        &talos.etcd_status().await.ok()?.storage_version,
+        32,
+    ))
+}
+
+/// etcd raises its storage version only after its last member was upgraded.
+fn is_storage_final(machine: &TalosMachine, facts: &InstallerFacts) -> bool {
+    let release = running::talos(machine)
+        .ok()
+        .and_then(|talos| release(talos.minor()));
+    facts.etcd_storage_version.as_ref().is_some_and(|stored| {
+        let stored = stored.parse::<Version>().ok();
+        stored
+            .zip(release)
+            .is_none_or(|(stored, release)| stored.minor() >= release.etcd)
+    })
+}
+
+/// The names of the arguments that the installer would drop from GRUB's command line. Values may be secret.
+fn endangered(install: &Value) -> Vec<String> {
+    let arguments = install["extraKernelArgs"]
+        .as_array()
+        .filter(|_| install["grubUseUKICmdline"] != true);
+    let names = arguments
+        .into_iter()
+        .flatten()
+        .filter_map(|argument| argument.as_str()?.split('=').next());
+    bounded(names.filter(|name| !PRESERVED_ARGUMENTS.contains(name)))
+}
+
+pub fn bounded<'n>(names: impl Iterator<Item = &'n str>) -> Vec<String> {
+    names
+        .take(LIST_LIMIT)
+        .map(|name| one_line(name, 128))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use ichor_api::installation::Installation;
+    use ichor_api::installation::InstallationState::{Installed, Unconfirmed};
+    use serde_json::json;
+
+    use super::*;
+
+    fn system(boot_id: &str, version: &str, schematic: &str) -> System {
+        let facts = InstallerFacts {
+            boot_id: boot_id.to_owned(),
+            schematic: Some(schematic.repeat(64)),
+            ..InstallerFacts::default()
+        };
+        System {
+            version: version.to_owned(),
+            platform: "metal".to_owned(),
+            facts,
+        }
+    }
+
+    #[test]
+    fn a_boot_succeeds_only_with_the_installed_version_and_schematic() {
+        for (state, system, expected) in [
+            (Installed, system("old", "v1.14.1", "a"), Some(Installed)),
+            (Installed, system("new", "v1.14.10", "a"), Some(Booted)),
+            (Installed, system("new", "v1.14.1", "a"), Some(FellBack)),
+            (Installed, system("new", "v1.14.10", "b"), Some(FellBack)),
+            (Unconfirmed, system("new", "v1.14.10", "a"), Some(Booted)),
+            (FellBack, system("new", "v1.14.10", "a"), Some(Booted)),
+            (Failed, system("new", "v1.14.1", "a"), Some(Failed)),
+            (Booted, system("new", "v1.15.0", "a"), None),
+        ] {
+            let image = format!("factory.test/metal-installer/{}:v1.14.10", "a".repeat(64));
+            let installation = Some(Installation {
+                image,
+                state,
+                boot_id: "old".to_owned(),
+                ..Installation::default()
+            });
+            let mut status = TalosMachineStatus {
+                installation,
+                ..TalosMachineStatus::default()
+            };
+            system.store(&mut status);
+            assert_eq!(
+                status.installation.map(|record| record.state),
+                expected,
+                "{state:?} {system:?}"
+            );
+            assert_eq!(
+                status.installer.unwrap().installed_image.is_some(),
+                expected == Some(Booted)
+            );
+        }
+        let running = system("new", "v1.14.1", "a");
+        assert!(running.runs("registry.test/installer:v1.14.1-nvidia"));
+        assert!(!running.runs("registry.test/installer:v1.14.1-rc.1"));
+    }
+
+    #[test]
+    fn endangered_arguments_omit_values_and_what_talos_preserves() {
+        let mut install = json!({"extraKernelArgs": ["net.ifnames=0", "token=secret", "nosmt"]});
+        assert_eq!(endangered(&install), ["token", "nosmt"]);
+        install["grubUseUKICmdline"] = json!(true);
+        assert!(endangered(&install).is_empty());
+    }
+}

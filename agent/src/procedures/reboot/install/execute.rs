@@ -1,0 +1,245 @@
+//! Executes one step of an installation.
+
+use ichor_api::common::one_line;
+use ichor_api::installation::{InstallReason, InstallationState};
+use ichor_api::operation::OperationPhase::{Paused, Pending, Running};
+use ichor_api::{TalosMachine, TalosMachineStatus};
+use ichor_rules::text::printable;
+use kube::{Api, ResourceExt as _};
+
+use super::decide::{Evidence, InstallStep};
+use super::pull::Pull;
+use super::send::{Install, PinImages};
+use crate::cluster::error::PassError;
+use crate::cluster::events;
+use crate::cluster::overwrite::Overwritten;
+use crate::cluster::status::write;
+use crate::engine::Outcome;
+use crate::engine::send::send;
+use crate::engine::steps::{Run, WhileWaiting};
+use crate::procedures::reboot::drain::undo_cordon;
+use crate::procedures::reboot::execute::{block, not_sent};
+use crate::procedures::reboot::observe::Observed;
+use crate::procedures::reboot::report::report;
+use crate::procedures::reboot::{Refusal, State};
+use crate::runtime::context::Context;
+use crate::runtime::failpoint;
+
+/// Stores what the machine has booted, so that the planner never sees a finished operation with the old version.
+pub async fn store_boot(ctx: &Context, observed: &mut Observed) -> kube::Result<()> {
+    if let (Some(system), Some(machine)) = (observed.install.booted.take(), &mut observed.machine) {
+        *machine = write(&ctx.client, &*machine, |status| system.store(status)).await?;
+    }
+    Ok(())
+}
+
+pub async fn execute(
+    ctx: &Context,
+    run: &mut Run<State>,
+    observed: &mut Observed,
+    step: InstallStep,
+) -> Result<Outcome, PassError> {
+    let installing = InstallReason::Installing.as_str();
+    match step {
+        InstallStep::Block(refusal) => {
+            block(
+                ctx,
+                run,
+                observed,
+                Pending,
+                refusal.reason,
+                &refusal.message,
+            )
+            .await
+        }
+        InstallStep::Expire(refusal) => {
+            block(ctx, run, observed, Paused, refusal.reason, &refusal.message).await
+        }
+        InstallStep::Pause(failure) => Box::pin(pause(ctx, run, observed, &failure)).await,
+        InstallStep::Pull => Ok(pull(ctx, run, observed).await?.unwrap_or(Outcome::Again)),
+        InstallStep::Pin | InstallStep::Install if observed.orders.call_waits.is_some() => {
+            Ok(Outcome::After(ctx.settings.retry / 6))
+        }
+        InstallStep::Pin => Box::pin(pin(ctx, run, observed)).await,
+        InstallStep::Install => {
+            // Talos may have deleted the image during the drain.
+            Pull::of(ctx, observed.subject(), &observed.install.planned.image)
+                .await
+                .forget();
+            if let Some(outcome) = pull(ctx, run, observed).await? {
+                return Ok(outcome);
+            }
+            let message = format!("installing {}", observed.install.planned.image);
+            observed.operation = report(ctx, observed, Running, installing, &message, None).await?;
+            match Box::pin(send(ctx, run, &Install, observed)).await? {
+                Ok((now, Some(exit))) => {
+                    settle(ctx, run, &now, |status| {
+                        conclude(status, Evidence::Exited(exit.code), &exit.output)
+                    })
+                    .await?;
+                    failpoint::hit("install-after-record");
+                    Ok(Outcome::Again)
+                }
+                Ok((_, None)) => Ok(Outcome::Again),
+                Err(unsent) => not_sent(ctx, run, observed, unsent).await,
+            }
+        }
+        InstallStep::Await => {
+            let message = "the request got no response; waiting for its result to appear on the machine, which can take several minutes";
+            let status = report(ctx, observed, Running, installing, message, None);
+            run.wait(ctx, status, WhileWaiting::Keep { completes: true })
+                .await?;
+            // Talos logs every request, so frequent polling would push the result out of its log.
+            Ok(Outcome::After(ctx.settings.retry / 2))
+        }
+        InstallStep::Settle(evidence) => {
+            settle(ctx, run, observed, |status| conclude(status, evidence, "")).await
+        }
+    }
+}
+
+/// Returns `None` once the machine has the image.
+async fn pull(
+    ctx: &Context,
+    run: &mut Run<State>,
+    observed: &Observed,
+) -> Result<Option<Outcome>, PassError> {
+    let talos = observed.talos.as_ref().ok_or(PassError::Gone)?;
+    let polled = Pull::of(ctx, observed.subject(), &observed.install.planned.image)
+        .await
+        .poll(ctx, talos)
+        .await;
+    let Err(Refusal { reason, message }) = polled else {
+        return Ok(None);
+    };
+    if reason != InstallReason::PullingInstaller.as_str() {
+        return block(ctx, run, observed, Pending, reason, &message)
+            .await
+            .map(Some);
+    }
+    if observed.snapshot.started {
+        report(ctx, observed, Running, reason, &message, None).await?;
+    } else {
+        block(ctx, run, observed, Pending, reason, &message).await?;
+    }
+    Ok(Some(Outcome::After(ctx.settings.wipe_poll)))
+}
+
+async fn pin(
+    ctx: &Context,
+    run: &mut Run<State>,
+    observed: &Observed,
+) -> Result<Outcome, PassError> {
+    let (now, theirs) = match Box::pin(send(ctx, run, &PinImages, observed)).await? {
+        Ok((now, Some(theirs))) => (now, theirs),
+        Ok((_, None)) => return Ok(Outcome::Again),
+        Err(unsent) => return not_sent(ctx, run, observed, unsent).await,
+    };
+    let mut overwritten = None;
+    if let (Some(theirs), Some(machine), Some((_, ours))) =
+        (theirs, &now.machine, &now.install.pins)
+    {
+        let key = ctx.encryption_key().await.ok();
+        overwritten = key.and_then(|key| Overwritten::new(machine, ours, theirs).encrypt(key));
+        tracing::warn!(
+            machine = machine.metadata.name,
+            restorable = overwritten.is_some(),
+            "overwrote a concurrent configuration change"
+        );
+    }
+    settle(ctx, run, &now, |status| {
+        status.overwritten_configuration = overwritten
+    })
+    .await
+}
+
+/// Reads the machine again, because its status usually changes while an installer runs.
+async fn latest(ctx: &Context, observed: &Observed) -> kube::Result<TalosMachine> {
+    let namespace = observed.operation.namespace().unwrap_or_default();
+    Api::namespaced(ctx.client.clone(), &namespace)
+        .get(&observed.snapshot.machine)
+        .await
+}
+
+async fn settle(
+    ctx: &Context,
+    run: &mut Run<State>,
+    observed: &Observed,
+    change: impl FnOnce(&mut TalosMachineStatus),
+) -> Result<Outcome, PassError> {
+    let machine = latest(ctx, observed).await?;
+    if machine.intent() != observed.machine.as_ref().and_then(TalosMachine::intent) {
+        return Ok(Outcome::Again);
+    }
+    run.settle(ctx, &machine, change).await
+}
+
+fn conclude(status: &mut TalosMachineStatus, evidence: Evidence, output: &str) {
+    let Some(record) = status
+        .installation
+        .as_mut()
+        .filter(|record| record.state == InstallationState::Installing)
+    else {
+        return;
+    };
+    (record.state, record.message) = match evidence {
+        Evidence::Exited(0) => (InstallationState::Installed, String::new()),
+        Evidence::Exited(code) => {
+            let output = if output.is_empty() {
+                String::new()
+            } else {
+                format!(" ({})", printable(&one_line(output, 512)))
+            };
+            (
+                InstallationState::Failed,
+                format!("the installer exited with code {code}{output}"),
+            )
+        }
+        Evidence::NotStarted => (
+            InstallationState::Failed,
+            "the request did not reach the machine".to_owned(),
+        ),
+        Evidence::Visible | Evidence::Inconclusive => {
+            (InstallationState::Unconfirmed, String::new())
+        }
+    };
+    // A request that never arrived is repeated without a pause.
+    record.reported = evidence == Evidence::NotStarted;
+}
+
+/// Marks the failure as reported only after the pause is stored, so a crash can repeat the pause but not skip it.
+async fn pause(
+    ctx: &Context,
+    run: &mut Run<State>,
+    observed: &Observed,
+    failure: &Refusal,
+) -> Result<Outcome, PassError> {
+    let Refusal { reason, message } = failure;
+    if !observed.is_paused_for(reason) {
+        block(ctx, run, observed, Paused, reason, message).await?;
+    }
+    undo_cordon(observed).await?;
+    let seen = observed
+        .machine
+        .as_ref()
+        .and_then(TalosMachine::installation);
+    write(&ctx.client, &latest(ctx, observed).await?, |status| {
+        if let Some(record) = status
+            .installation
+            .as_mut()
+            .filter(|record| Some(&**record) == seen)
+        {
+            record.reported = true;
+        }
+    })
+    .await?;
+    events::rollout_warning(
+        ctx,
+        &observed.operation,
+        &observed.snapshot.machine,
+        reason,
+        message,
+    )
+    .await;
+    Ok(Outcome::After(ctx.settings.retry))
+}

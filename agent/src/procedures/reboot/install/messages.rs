@@ -1,0 +1,105 @@
+//! Describes pending and failed installations.
+
+use ichor_api::TalosMachine;
+use ichor_api::common::{MESSAGE, one_line};
+use ichor_api::conditions::BlockedReason;
+use ichor_api::installation::{InstallReason, Installation, InstallationState};
+use ichor_rules::shell::Command;
+use ichor_rules::text::printable;
+use kube::ResourceExt as _;
+
+use crate::procedures::reboot::{Refusal, Subject};
+
+/// `message` may quote the machine.
+pub fn refusal(reason: InstallReason, message: String) -> Refusal {
+    Refusal {
+        reason: reason.as_str(),
+        message: one_line(&printable(&message), MESSAGE),
+    }
+}
+
+pub fn unreadable(error: impl std::error::Error) -> Refusal {
+    let message = format!(
+        "cannot check the machine's installation: {}",
+        one_line(&printable(&error.to_string()), 400)
+    );
+    Refusal {
+        reason: BlockedReason::NodeUnreachable.as_str(),
+        message,
+    }
+}
+
+/// Why nothing else may be installed on the machine, and why it does not simply reboot.
+pub fn pending(machine: &TalosMachine, image: &str) -> Refusal {
+    let reboot = Command::new("kubectl ichor reboot")
+        .arg(machine.name_any())
+        .words("--override")
+        .namespace(machine.namespace().unwrap_or_default());
+    let message = format!(
+        "{} has installed {image} but not booted it, so its next boot is an upgrade. To boot it: {reboot}",
+        machine.name_any()
+    );
+    refusal(InstallReason::UpgradePending, message)
+}
+
+/// Adds a warning to the message of an upgrade that stops between the installation and the reboot.
+pub fn with_pending(subject: Subject<'_>, message: &str) -> String {
+    match subject.machine.and_then(TalosMachine::installation) {
+        Some(record)
+            if record.state == InstallationState::Installed
+                && Some(&record.operation_uid) == subject.operation.metadata.uid.as_ref() =>
+        {
+            format!(
+                "the next boot of {} runs the installed image {}; {message}",
+                subject.name, record.image
+            )
+        }
+        _ => message.to_owned(),
+    }
+}
+
+pub fn fell_back(machine: &TalosMachine) -> Refusal {
+    let version = machine
+        .status
+        .as_ref()
+        .and_then(|s| s.talos_version.as_deref());
+    let schematic = machine
+        .installer_facts()
+        .and_then(|facts| facts.schematic.as_deref());
+    let message = format!(
+        "{} booted Talos {} with the schematic {} instead of the installed image. Check its console for the cause. \
+         A retry installs again. If you chose the old boot entry by hand, that can overwrite it, so first run \"{}\"",
+        machine.name_any(),
+        version.unwrap_or("unknown"),
+        schematic.unwrap_or("none"),
+        talosctl(machine).words("rollback"),
+    );
+    refusal(InstallReason::FallbackBoot, message)
+}
+
+/// The failure that `record` describes, if any.
+pub fn failure(machine: &TalosMachine, record: &Installation) -> Option<Refusal> {
+    let (image, log) = (&record.image, talosctl(machine).words("logs machined"));
+    Some(match record.state {
+        InstallationState::Installed | InstallationState::Booted => return None,
+        InstallationState::FellBack => fell_back(machine),
+        InstallationState::Failed => refusal(
+            InstallReason::InstallFailed,
+            format!(
+                "failed to install {image}: {}. The machine was not rebooted. A retry runs the installer again, so first check \"{log}\"",
+                record.message
+            ),
+        ),
+        InstallationState::Installing | InstallationState::Unconfirmed => refusal(
+            InstallReason::InstallUnconfirmed,
+            format!(
+                "it is unknown whether {image} was installed: the response was lost, and \"{log}\" shows no result. \
+                 Resuming reboots the machine without installing again, and checks what it boots"
+            ),
+        ),
+    })
+}
+
+fn talosctl(machine: &TalosMachine) -> Command {
+    Command::new("talosctl").flag("-n", ichor_rules::owners::host(&machine.spec.address))
+}

@@ -1,0 +1,278 @@
+//! Determines how far a machine's installation has got.
+
+use ichor_api::conditions::{IntentStep, UpgradeReason};
+use ichor_api::installation::{InstallReason, Installation, InstallationState};
+use ichor_api::operation::NodeOperation;
+use ichor_api::{TalosCluster, TalosMachine};
+use ichor_talos::TalosClient;
+use ichor_talos::lifecycle::InstallerRun;
+use ichor_upgrade::Blocker;
+use kube::ResourceExt as _;
+
+use super::decide::{Evidence, InstallFact, is_install_call};
+use super::messages::{failure, fell_back, pending, refusal, unreadable};
+use super::prepare::Live;
+use super::pull::Pull;
+use super::target::running_image;
+use crate::cluster::components::pinned;
+use crate::cluster::installation::{System, bounded};
+use crate::procedures::reboot::decide::Seen;
+use crate::procedures::reboot::observe::Observed;
+use crate::procedures::reboot::{BootOutcome, Refusal};
+use crate::runtime::context::Context;
+
+/// What the installation's steps act on.
+#[derive(Default)]
+pub struct Details {
+    /// Set if the machine's status describes an earlier boot.
+    pub booted: Option<System>,
+    /// The installation that is due.
+    pub planned: Installation,
+    /// The active configuration, and the same with its Kubernetes images pinned.
+    pub pins: Option<(String, String)>,
+}
+
+/// Completes `observed`. An ordinary reboot of a machine without a pending installation reads nothing.
+pub async fn observe(ctx: &Context, observed: &mut Observed) {
+    let (Some(machine), Some(cluster), Some(talos), Seen::Machine(answer)) = (
+        &observed.machine,
+        &observed.cluster,
+        &observed.talos,
+        &observed.snapshot.seen,
+    ) else {
+        return;
+    };
+    let (operation, snapshot) = (&observed.operation, &observed.snapshot);
+    let is_affected = operation.installs_talos()
+        || own_record(observed, machine).is_some()
+        || (snapshot.left_boot.is_none() && machine.pending_installation().is_some());
+    if !is_affected || snapshot.left_boot.as_ref() == Some(&answer.boot_id) {
+        return;
+    }
+    let mut details = Box::<Details>::default();
+    let fact = async {
+        let mut live = Live::read(talos, machine, &answer.boot_id).await?;
+        if machine
+            .installer_facts()
+            .is_none_or(|facts| facts.boot_id != answer.boot_id)
+        {
+            details.booted = Some(live.system.clone());
+        }
+        match &snapshot.intent {
+            Some((intent, true)) if is_install_call(intent.call) && !intent.never_sent => {
+                return Ok(InstallFact::Sent(
+                    evidence(talos, &live, intent.call).await?,
+                ));
+            }
+            // The final check before the call must not take the call's own record for an earlier one.
+            Some((intent, true)) if intent.call == IntentStep::Install => {
+                if let Some(record) = &mut live.machine.status.get_or_insert_default().installation
+                {
+                    (record.state, record.reported) = (InstallationState::Failed, true);
+                }
+            }
+            _ => {}
+        }
+        if snapshot.left_boot.is_some() {
+            verify(observed, talos, &live.machine).await
+        } else if operation.installs_talos() {
+            before_upgrade(ctx, observed, cluster, talos, &mut live, &mut details).await
+        } else {
+            before_reboot(observed, talos, &live.machine).await
+        }
+    };
+    let fact = Box::pin(fact).await;
+    let (installs, snapshot) = (operation.installs_talos(), &mut observed.snapshot);
+    match fact {
+        Ok(InstallFact::Failed(failure)) if !installs => {
+            snapshot.boot = BootOutcome::Failed(failure.message)
+        }
+        Ok(fact) => snapshot.install = fact,
+        Err(refusal) => snapshot.install = InstallFact::Blocked(refusal),
+    }
+    observed.install = details;
+}
+
+fn own_record<'m>(observed: &Observed, machine: &'m TalosMachine) -> Option<&'m Installation> {
+    machine
+        .installation()
+        .filter(|record| Some(&record.operation_uid) == observed.operation.metadata.uid.as_ref())
+}
+
+/// Booting a pending image is an upgrade, so it takes a user's `override` unless it is a repair.
+async fn before_reboot(
+    observed: &Observed,
+    talos: &TalosClient,
+    machine: &TalosMachine,
+) -> Result<InstallFact, Refusal> {
+    if let Some(record) = machine.pending_installation() {
+        check_idle(talos).await?;
+        let is_override = observed
+            .operation
+            .spec
+            .node
+            .as_ref()
+            .is_some_and(NodeOperation::is_override);
+        if !is_override && observed.snapshot.node_ready != Some(false) {
+            return Err(pending(machine, &record.image));
+        }
+    }
+    Ok(InstallFact::Settled)
+}
+
+async fn before_upgrade(
+    ctx: &Context,
+    observed: &Observed,
+    cluster: &TalosCluster,
+    talos: &TalosClient,
+    live: &mut Live,
+    details: &mut Details,
+) -> Result<InstallFact, Refusal> {
+    let unreported = live
+        .machine
+        .installation()
+        .filter(|record| !record.reported);
+    if let Some(failure) = unreported.and_then(|record| failure(&live.machine, record)) {
+        return Ok(InstallFact::Failed(failure));
+    }
+    if let Some(record) = own_record(observed, &live.machine)
+        .filter(|record| record.state == InstallationState::Booted)
+    {
+        return Ok(InstallFact::Booted(record.boot_id.clone()));
+    }
+    let Some(target) = live.target(ctx, observed.subject(), cluster).await? else {
+        return Ok(InstallFact::Unnecessary);
+    };
+    if let Some(record) = live.machine.pending_installation() {
+        // Talos removes the process from its state shortly after it has sent the exit code.
+        if record.state != InstallationState::Installed {
+            check_idle(talos).await?;
+        }
+        return Ok(InstallFact::Settled);
+    }
+    check_idle(talos).await?;
+    details.planned.image.clone_from(&target.image);
+    let resolved = Pull::of(ctx, observed.subject(), &target.image)
+        .await
+        .resolved(ctx)
+        .map(str::to_owned);
+    let Some(resolved_image) = resolved else {
+        return Ok(InstallFact::NeedsPull);
+    };
+    let (log, status) =
+        tokio::try_join!(talos.installer_log(), talos.machine_status()).map_err(unreadable)?;
+    // Somebody used talosctl, or an etcd restore has erased the record.
+    if let InstallerRun::Started {
+        image,
+        exit_code: Some(0),
+    } = log.last_run()
+    {
+        return Err(pending(&live.machine, &image));
+    }
+    if let Some(text) = pinned(talos, &live.configuration)
+        .await
+        .map_err(unreadable)?
+    {
+        let (_, persistent) = talos.configurations().await.map_err(unreadable)?;
+        if persistent.is_none() && talos.has_changed().await.map_err(unreadable)? {
+            let message = "waiting for a configuration trial on the machine to end, because pinning the Kubernetes images would make it permanent";
+            return Err(Blocker::new(UpgradeReason::ConfigurationStaged, message).into());
+        }
+        details.pins = Some((live.configuration.clone(), text));
+        return Ok(InstallFact::NeedsPins);
+    }
+    details.planned = Installation {
+        image: target.image,
+        resolved_image,
+        previous_image: running_image(&live.machine),
+        rollback: observed.operation.spec.rollback.is_some(),
+        operation_uid: observed.operation.uid().unwrap_or_default(),
+        boot_id: live.system.facts.boot_id.clone(),
+        log_cursor: log.cursor(),
+        unmet_conditions: bounded(status.unmet.iter().map(|(name, _)| name.as_str())),
+        ..Installation::default()
+    };
+    Ok(InstallFact::NeedsInstall)
+}
+
+async fn check_idle(talos: &TalosClient) -> Result<(), Refusal> {
+    if talos.is_installing().await.map_err(unreadable)? {
+        return Err(refusal(
+            InstallReason::Installing,
+            "waiting for an installer that is running on the machine".to_owned(),
+        ));
+    }
+    Ok(())
+}
+
+async fn evidence(talos: &TalosClient, live: &Live, call: IntentStep) -> Result<Evidence, Refusal> {
+    if call == IntentStep::PinImages {
+        let missing = pinned(talos, &live.configuration)
+            .await
+            .map_err(unreadable)?;
+        return Ok(missing.map_or(Evidence::Visible, |_| Evidence::NotStarted));
+    }
+    let Some(record) = live.machine.pending_installation() else {
+        return Ok(Evidence::Visible);
+    };
+    check_idle(talos).await?;
+    Ok(
+        match talos
+            .installer_log()
+            .await
+            .map_err(unreadable)?
+            .run_since(&record.log_cursor)
+        {
+            InstallerRun::Started {
+                image,
+                exit_code: Some(code),
+            } if image == record.resolved_image => Evidence::Exited(code),
+            InstallerRun::NotStarted => Evidence::NotStarted,
+            InstallerRun::Started { .. } | InstallerRun::Unknown => Evidence::Inconclusive,
+        },
+    )
+}
+
+/// Checks the boot that followed the operation's reboot.
+async fn verify(
+    observed: &Observed,
+    talos: &TalosClient,
+    machine: &TalosMachine,
+) -> Result<InstallFact, Refusal> {
+    let Some(record) =
+        own_record(observed, machine).filter(|record| record.state == InstallationState::Booted)
+    else {
+        // A rollback has replaced the record, and needs the Node to stay cordoned.
+        let boot_id = machine.installer_facts().map(|facts| &facts.boot_id);
+        if machine
+            .installation()
+            .is_some_and(|record| Some(&record.boot_id) == boot_id)
+        {
+            return Err(refusal(
+                InstallReason::Installing,
+                "another operation has started an installation on the machine".to_owned(),
+            ));
+        }
+        let failure = fell_back(machine);
+        let is_reported = observed.is_paused_for(failure.reason)
+            && own_record(observed, machine).is_none_or(|record| record.reported);
+        return Ok(if is_reported {
+            InstallFact::FellBack
+        } else {
+            InstallFact::Failed(failure)
+        });
+    };
+    // Until Talos is ready, it can still return to the previous version.
+    let status = talos.machine_status().await.map_err(unreadable)?;
+    match status
+        .unmet
+        .iter()
+        .find(|(name, _)| !record.unmet_conditions.contains(name))
+    {
+        Some((name, cause)) => Err(refusal(
+            InstallReason::Installing,
+            format!("waiting for Talos to become ready ({name}: {cause})"),
+        )),
+        None => Ok(InstallFact::Settled),
+    }
+}

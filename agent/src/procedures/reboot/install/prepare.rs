@@ -1,0 +1,133 @@
+//! Checks a machine's live state against the image that it is to install.
+
+use futures::future::join_all;
+use ichor_api::conditions::UpgradeReason;
+use ichor_api::{TalosCluster, TalosMachine};
+use ichor_talos::TalosClient;
+use ichor_upgrade::{Blocker, Installer, Version, check_install, running};
+use kube::ResourceExt as _;
+
+use super::messages::{pending, unreadable};
+use super::pull::Pull;
+use super::target::resolve;
+use crate::cluster::facts::NodeFact;
+use crate::cluster::installation::{System, storage_version};
+use crate::cluster::probe::look;
+use crate::procedures::reboot::assess::identify;
+use crate::procedures::reboot::decide::Seen;
+use crate::procedures::reboot::{Refusal, Subject};
+use crate::runtime::context::Context;
+
+/// A machine as it is now.
+pub struct Live {
+    /// A copy whose status includes `system`.
+    pub machine: TalosMachine,
+    pub system: System,
+    /// The active configuration, which contains the cluster's keys.
+    pub configuration: String,
+}
+
+impl Live {
+    pub async fn read(
+        talos: &TalosClient,
+        machine: &TalosMachine,
+        boot_id: &str,
+    ) -> Result<Box<Self>, Refusal> {
+        let (system, configuration) = System::read(talos, boot_id).await.map_err(unreadable)?;
+        let mut machine = machine.clone();
+        system.store(machine.status.get_or_insert_default());
+        Ok(Box::new(Self {
+            machine,
+            system,
+            configuration,
+        }))
+    }
+
+    /// The image that the operation may install or boot, or `None` if the machine already runs it.
+    pub async fn target(
+        &mut self,
+        ctx: &Context,
+        subject: Subject<'_>,
+        cluster: &TalosCluster,
+    ) -> Result<Option<Installer>, Refusal> {
+        let target = resolve(subject.operation, cluster, &self.machine);
+        let target = match self.machine.pending_installation() {
+            // A changed spec cannot undo what this operation has installed.
+            Some(record)
+                if Some(&record.operation_uid) == subject.operation.metadata.uid.as_ref() =>
+            {
+                Some(Installer::parse(&record.image))
+            }
+            Some(record) if !matches!(&target, Ok(Some(target)) if target.image == record.image) => {
+                return Err(pending(&self.machine, &record.image));
+            }
+            _ => target?,
+        };
+        let Some(target) = target else {
+            return Ok(None);
+        };
+        let from = running::talos(&self.machine)?;
+        let is_downgrade = target
+            .version
+            .as_ref()
+            .is_some_and(|to| to.minor() < from.minor());
+        if is_downgrade && self.machine.is_control_plane() {
+            self.system.facts.etcd_storage_version = highest_storage_version(ctx, cluster).await;
+            self.system
+                .store(self.machine.status.get_or_insert_default());
+        }
+        check_install(&self.machine, &target)?;
+        if self
+            .machine
+            .status
+            .as_ref()
+            .is_some_and(|s| s.overwritten_configuration.is_some())
+        {
+            let message = "waiting for the agent to restore another client's configuration change";
+            return Err(Blocker::new(UpgradeReason::ConfigurationStaged, message).into());
+        }
+        Ok(Some(target))
+    }
+}
+
+/// Asks every member, because the one that needs the rollback may be down.
+async fn highest_storage_version(ctx: &Context, cluster: &TalosCluster) -> Option<String> {
+    let config = &ctx.credentials.talos(cluster).await.ok()?;
+    let mut members = ctx.watched_of(&cluster.namespace()?, &cluster.name_any());
+    members.retain(|m| m.is_control_plane() && m.spec.approved);
+    let mut reads = Vec::new();
+    for member in members {
+        reads.push(async move {
+            storage_version(&ctx.connect(config, &member.spec.address).ok()?).await
+        });
+    }
+    join_all(reads)
+        .await
+        .into_iter()
+        .flatten()
+        .max_by_key(|version| version.parse::<Version>().ok())
+}
+
+/// Checks a machine and pulls its installer ahead of its turn. An unreachable one is left to its turn.
+pub async fn prepare(ctx: &Context, subject: Subject<'_>) -> Result<(), Refusal> {
+    let (Some(machine), Some(cluster)) = (subject.machine, subject.cluster) else {
+        return Ok(());
+    };
+    let config = ctx.credentials.talos(cluster).await;
+    let (target, talos) = Box::pin(look(ctx, machine, config.as_deref(), false)).await;
+    let (Seen::Machine(answer), Some(talos)) =
+        (identify(machine, target, &NodeFact::NotAsked), talos)
+    else {
+        return Ok(());
+    };
+    let mut live = Live::read(&talos, machine, &answer.boot_id).await?;
+    match live.target(ctx, subject, cluster).await? {
+        Some(target) if live.machine.pending_installation().is_none() => {
+            Pull::of(ctx, subject, &target.image)
+                .await
+                .poll(ctx, &talos)
+                .await
+        }
+        _ => Ok(()),
+    }
+}

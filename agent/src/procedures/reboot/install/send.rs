@@ -1,0 +1,119 @@
+//! The Talos calls of an installation.
+
+use std::time::Duration;
+
+use ichor_api::TalosMachine;
+use ichor_api::conditions::IntentStep;
+use ichor_api::machine::{Intent, TalosMachineStatus};
+use ichor_lock::Permit;
+use ichor_talos::lifecycle::InstallerExit;
+use ichor_talos::{ApplyMode, CallError, TalosClient};
+
+use super::decide::InstallStep;
+use crate::engine::send::{Rechecked, Request, Unsent};
+use crate::engine::steps::Run;
+use crate::procedures::reboot::State;
+use crate::procedures::reboot::decide::Step;
+use crate::procedures::reboot::observe::Observed;
+use crate::procedures::reboot::send::{address, confirm};
+use crate::runtime::context::Context;
+
+pub struct Install;
+
+impl Request for Install {
+    type State = State;
+    type Observed = Observed;
+    type Ready = (TalosClient, String);
+    type Response = InstallerExit;
+
+    fn step(&self, _: &Observed) -> IntentStep {
+        IntentStep::Install
+    }
+
+    fn machine(observed: &Observed) -> Option<&TalosMachine> {
+        observed.machine.as_ref()
+    }
+
+    fn begin(&self, before: &Observed, intent: &mut Intent, status: &mut TalosMachineStatus) {
+        address(before, intent);
+        status.installation = Some(before.install.planned.clone());
+    }
+
+    fn withdraw(before: &Observed, _: &Unsent, status: &mut TalosMachineStatus) {
+        status.installation = Self::machine(before)
+            .and_then(TalosMachine::installation)
+            .cloned();
+    }
+
+    async fn recheck(
+        &self,
+        ctx: &Context,
+        run: &mut Run<State>,
+        before: &Observed,
+    ) -> Rechecked<Observed, Self::Ready> {
+        let (now, client) = confirm(ctx, run, before, Step::Install(InstallStep::Install)).await?;
+        let image = &before.install.planned.resolved_image;
+        let ready = match client {
+            Ok(_) if now.install.planned.resolved_image != *image => {
+                Err(Unsent::Changed("the image has changed".to_owned()))
+            }
+            client => client.map(|client| (client, image.clone())),
+        };
+        Ok((now, ready))
+    }
+
+    async fn call(
+        (client, image): Self::Ready,
+        permit: Permit<'_>,
+        timeout: Duration,
+    ) -> Result<InstallerExit, CallError> {
+        client.install(permit, &image, timeout).await
+    }
+}
+
+pub struct PinImages;
+
+impl Request for PinImages {
+    type State = State;
+    type Observed = Observed;
+    type Ready = (TalosClient, (String, String));
+    /// Another client's configuration, if the call overwrote one.
+    type Response = Option<String>;
+
+    fn step(&self, _: &Observed) -> IntentStep {
+        IntentStep::PinImages
+    }
+
+    fn machine(observed: &Observed) -> Option<&TalosMachine> {
+        observed.machine.as_ref()
+    }
+
+    fn begin(&self, before: &Observed, intent: &mut Intent, _: &mut TalosMachineStatus) {
+        address(before, intent);
+    }
+
+    async fn recheck(
+        &self,
+        ctx: &Context,
+        run: &mut Run<State>,
+        before: &Observed,
+    ) -> Rechecked<Observed, Self::Ready> {
+        let (now, client) = confirm(ctx, run, before, Step::Install(InstallStep::Pin)).await?;
+        let pins = now
+            .install
+            .pins
+            .clone()
+            .ok_or_else(|| Unsent::Changed("the images are pinned already".to_owned()));
+        Ok((now, client.and_then(|client| Ok((client, pins?)))))
+    }
+
+    async fn call(
+        (client, (base, text)): Self::Ready,
+        permit: Permit<'_>,
+        timeout: Duration,
+    ) -> Result<Option<String>, CallError> {
+        client
+            .reconfigure(permit, &base, &text, ApplyMode::Now, timeout)
+            .await
+    }
+}

@@ -1,0 +1,91 @@
+//! Checks every machine of a Talos upgrade, and pulls its installer, before the first one is drained.
+
+use std::collections::HashSet;
+
+use futures::future::join_all;
+use ichor_api::installation::InstallReason;
+use ichor_api::{TalosCluster, TalosOperation};
+use kube::ResourceExt as _;
+
+use super::progress::{self, entries, skip_advice};
+use super::requests;
+use super::survey::Survey;
+use crate::procedures::reboot::{Refusal, Subject, prepare};
+use crate::runtime::context::{Context, ObjectState};
+use crate::runtime::settings::Settings;
+
+/// The most machines that pull at the same time.
+const PARALLEL: usize = 16;
+
+/// The machines that have passed. Each is checked again at its turn.
+struct Passed(HashSet<String>);
+
+impl ObjectState for Passed {
+    fn new(_: &Settings) -> Self {
+        Self(HashSet::new())
+    }
+}
+
+pub async fn check(
+    ctx: &Context,
+    operation: &TalosOperation,
+    cluster: &TalosCluster,
+    survey: &Survey,
+) -> Result<(), Refusal> {
+    let has_started = operation
+        .status
+        .as_ref()
+        .is_some_and(|status| status.started_at.is_some());
+    // The repair of one machine must not wait for the others.
+    let is_rollback = operation.spec.rollback.is_some();
+    if !operation.installs_talos()
+        || is_rollback
+        || has_started
+        || requests::pause(operation, Some(cluster)).is_some()
+    {
+        return Ok(());
+    }
+    let mut passed = ctx
+        .state::<Passed>(&operation.uid().unwrap_or_default())
+        .lock_owned()
+        .await;
+    let waiting = progress::names(entries(operation), |m| {
+        !m.phase.is_over() && !passed.0.contains(&m.name)
+    });
+    for batch in waiting.chunks(PARALLEL) {
+        let mut checks = Vec::new();
+        for name in batch {
+            let subject = Subject {
+                operation,
+                name,
+                machine: survey.machine(name),
+                cluster: Some(cluster),
+            };
+            checks.push(Box::pin(prepare(ctx, subject)));
+        }
+        let (mut blocked, mut pulling) = (None, None);
+        for (result, name) in join_all(checks).await.into_iter().zip(batch) {
+            match result {
+                Ok(()) => {
+                    passed.0.insert(name.clone());
+                }
+                Err(Refusal { reason, message })
+                    if reason == InstallReason::PullingInstaller.as_str() =>
+                {
+                    pulling.get_or_insert(Refusal {
+                        reason,
+                        message: format!("{name}: {message}"),
+                    });
+                }
+                Err(Refusal { reason, message }) => {
+                    let message = format!("{name}: {message}. {}", skip_advice(operation, name));
+                    blocked.get_or_insert(Refusal { reason, message });
+                }
+            }
+        }
+        if let Some(refusal) = blocked.or(pulling) {
+            return Err(refusal);
+        }
+    }
+    Ok(())
+}
