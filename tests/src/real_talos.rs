@@ -3,6 +3,7 @@
 //!
 //! Node `cp-1` answers at 10.77.0.11, and with a hardware UUID at 10.77.0.21; and so on to 8.
 
+mod emulator;
 mod isolation;
 
 use std::collections::BTreeMap;
@@ -33,6 +34,8 @@ const MOST: usize = 8;
 pub(crate) struct Kubernetes {
     /// The output of `tests/go/build-cluster.sh`.
     pub files: PathBuf,
+    /// The same for an older version, which the nodes start with.
+    pub previous: Option<PathBuf>,
     /// The output of `tests/go/talos/release.sh`.
     pub release: PathBuf,
 }
@@ -80,7 +83,15 @@ impl RealTalos {
         });
         let mut serve = nodes.lab("serve");
         let mut addresses: Vec<_> = (1..=MOST).map(address).collect();
-        if let Some(Kubernetes { files, release }) = &nodes.kubernetes {
+        if let Some(Kubernetes {
+            files,
+            previous,
+            release,
+        }) = &nodes.kubernetes
+        {
+            if let Some(previous) = previous {
+                serve.arg("-previous").arg(previous);
+            }
             serve
                 .arg("-kubernetes")
                 .arg(files)
@@ -122,7 +133,7 @@ impl RealTalos {
     }
 
     /// The directory with each node's files and with `logs`.
-    pub(crate) fn dir(&self) -> &Path {
+    pub fn dir(&self) -> &Path {
         &self.dir
     }
 
@@ -207,45 +218,6 @@ impl RealTalos {
             );
         }
         Ok(command)
-    }
-
-    /// Starts a node as a machine of its own, in an emulator, from what
-    /// `tests/go/build-talos-metal.sh` has built: it has a disk, firmware, and can restart.
-    pub async fn power_on_machine(&self, node: usize) -> Result<()> {
-        let image = std::env::var("ICHOR_TALOS_METAL")
-            .map(PathBuf::from)
-            .map_err(|_| BedError::Refused("ICHOR_TALOS_METAL is not set".to_owned()))?;
-        let (name, ip, uuid) = (name(node), address(node), uuid(node));
-        let dir = self.dir.join(&name);
-        let disk = dir.join("disk");
-        std::fs::create_dir_all(&dir).map_err(|e| BedError::file(&dir, e))?;
-        // META is what an installer leaves, and what makes a disk the system's.
-        shell(&format!(
-            "set -e
-            [ -e {disk} ] || {{ truncate -s 8G {disk}
-                printf 'label: gpt\\nstart=1MiB, size=1MiB, type=0FC63DAF-8483-4772-8E79-3D69D8477DE4, name=META\\n' | sfdisk -q {disk}; }}
-            ip link show t{node} >/dev/null 2>&1 || {{ ip tuntap add t{node} mode tap; ip link set t{node} master br0 up; }}",
-            disk = disk.display(),
-        ))
-        .await?;
-        // Without `lpj` the kernel now and then measures the second processor's speed for ever.
-        let mut qemu = Command::new("qemu-system-x86_64");
-        qemu.args(["-machine", "q35", "-accel", "tcg,thread=multi,tb-size=1024", "-cpu", "max"])
-            .args(["-smp", "2", "-m", "3072", "-nographic", "-no-user-config", "-nodefaults"])
-            .args(["-serial", "stdio", "-device", "virtio-rng-pci", "-uuid", &uuid])
-            .arg("-kernel")
-            .arg(image.join("vmlinuz"))
-            .arg("-initrd")
-            .arg(image.join("initrd.img"))
-            .args(["-smbios", &format!("type=1,manufacturer=QEMU,product=ichor,uuid={uuid}")])
-            .args(["-append", &format!("talos.platform=metal console=ttyS0 lpj=10000000 slab_nomerge pti=on net.ifnames=0 talos.dashboard.disabled=1 ip={ip}::10.77.0.1:255.255.255.0:{name}:eth0:off")])
-            .args(["-drive", &format!("if=none,id=d,file={},format=raw,cache=unsafe", disk.display())])
-            .args(["-device", "virtio-blk-pci,drive=d,serial=system"])
-            .args(["-netdev", &format!("tap,id=n,ifname=t{node},script=no,downscript=no")])
-            .args(["-device", &format!("virtio-net-pci,netdev=n,mac=02:00:00:77:00:0{node}")]);
-        let process = self.supervisor.spawn(&name, qemu)?;
-        lock(&self.running).insert(node, process);
-        Ok(())
     }
 
     /// Takes a node's power away.

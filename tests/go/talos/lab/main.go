@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/siderolabs/talos/pkg/machinery/api/machine"
 	"github.com/siderolabs/talos/pkg/machinery/client"
 	"github.com/siderolabs/talos/pkg/machinery/config"
@@ -47,10 +48,12 @@ func main() {
 			}
 			return c.Bootstrap(ctx, &machine.BootstrapRequest{})
 		})
+	case "push": // DIR REGISTRY REFERENCE LAYER
+		mirror(args[1]).pushLayer(args[2], get(os.ReadFile(args[3])), v1.Config{})
 	case "shim":
 		shim(args[0], args[1], args[2], args[3])
 	default:
-		log.Fatal("serve, join, bootstrap or shim")
+		log.Fatal("serve, join, bootstrap, push or shim")
 	}
 }
 
@@ -79,7 +82,7 @@ func generated(dir, mirror, discovery, endpoint, version string, ips []string) {
 		generate.WithClusterDiscovery(true), generate.WithSkipUnattendedInstallConfig(true),
 		generate.WithAllowSchedulingOnControlPlanes(version != ""),
 	}
-	for _, image := range []string{constants.EtcdImage, constants.KubeletImage} {
+	for _, image := range []string{constants.EtcdImage, constants.KubeletImage, "factory.test/installer"} {
 		host, _, _ := strings.Cut(image, "/")
 		options = append(options, generate.WithRegistryMirror(host, "http://"+mirror))
 	}
@@ -120,6 +123,7 @@ func join(dir, hostname, ip string) {
 //	lab serve DIR [-kubernetes DIR -release DIR] REGISTRY DISCOVERY NODE...
 func serve(dir string, args []string) {
 	kubernetes := flag.String("kubernetes", "", "output of build-cluster.sh; without it, the kubelet is a stub")
+	previous := flag.String("previous", "", "output of build-cluster.sh for an older version, which the nodes start with")
 	release := flag.String("release", "", "output of release.sh, served at /release/")
 	must(flag.CommandLine.Parse(args))
 	address, discovery, ips := flag.Arg(0), flag.Arg(1), flag.Args()[2:]
@@ -131,6 +135,9 @@ func serve(dir string, args []string) {
 		images.pushProgram(constants.KubeletImage+":v"+constants.DefaultKubernetesVersion, "kubelet")
 	} else {
 		version = images.pushKubernetes(*kubernetes)
+		if *previous != "" {
+			version = images.pushKubernetes(*previous)
+		}
 		images.pushArchive(filepath.Join(*release, "image.tar"))
 		http.Handle("/release/", http.StripPrefix("/release/", http.FileServer(http.Dir(*release))))
 		endpoint, _, _ = strings.Cut(address, ":")

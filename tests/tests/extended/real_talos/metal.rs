@@ -1,5 +1,7 @@
 //! Reboot, wipe and removal of a real machine in an emulator: `make real-talos-metal`.
 
+mod upgrade;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -29,6 +31,12 @@ fn a_real_machine_is_removed_whole_and_so_it_is_where_the_agent_dies_meanwhile()
 async fn beside(containers: usize) -> (Arc<RealTalos>, Stage) {
     let real = RealTalos::start(containers).await.unwrap();
     real.power_on_machine(4).await.unwrap();
+    let stage = managing(&real, containers).await;
+    (real, stage)
+}
+
+/// Starts an agent that manages the first `containers` nodes.
+async fn managing(real: &Arc<RealTalos>, containers: usize) -> Stage {
     let mut declared = Vec::new();
     for node in 1..=containers {
         declared.push(real.info(node, real.with_uuid(node).await.unwrap()));
@@ -42,7 +50,7 @@ async fn beside(containers: usize) -> (Arc<RealTalos>, Stage) {
     let bed: &'static Bed = Box::leak(Box::new(Bed::start(options).await.unwrap()));
     let mut stage = Stage::of_real_nodes(bed).await;
     stage.patience = LATE;
-    (real, stage)
+    stage
 }
 
 #[test]
@@ -162,4 +170,10 @@ async fn play() {
     agents.start_again(None).await.unwrap();
     gone().await;
     assert_eq!(waits().await, uuid, "the machine that was wiped");
+}
+
+#[test]
+#[ignore = "by hand: make real-talos-metal"]
+fn a_real_machine_is_wiped_and_restored() {
+    real_talos::isolated_test(super::recovery::wipe_and_restore).unwrap();
 }
