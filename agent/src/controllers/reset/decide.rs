@@ -120,6 +120,8 @@ fn obstacle(facts: &Facts<'_>, machine: &TalosMachine) -> Option<String> {
         "the operation was deleted".to_owned()
     } else if machine.is_being_deleted() {
         format!("it is already being removed. For details: {why}")
+    } else if has_run_before(facts, machine) {
+        "an operation of this name has run before, and Git or a backup tool may have recreated that operation. To wipe the machine, create an operation with a new name".to_owned()
     } else if facts.age >= facts.expires_after {
         let limit = minutes(facts.expires_after);
         format!("the operation did not start within {limit}. {RETRY}")
@@ -131,6 +133,15 @@ fn obstacle(facts: &Facts<'_>, machine: &TalosMachine) -> Option<String> {
     } else {
         return None;
     })
+}
+
+/// Whether an earlier operation of the same name removed this machine, or was canceled doing so.
+fn has_run_before(facts: &Facts<'_>, machine: &TalosMachine) -> bool {
+    let name = Some(facts.operation.name_any());
+    let status = facts.cluster.and_then(|cluster| cluster.status.as_ref());
+    let mut removals = status.into_iter().flat_map(|status| &status.removals);
+    machine.identity().reset_by == name
+        || removals.any(|removal| removal.machine == facts.name && removal.operation == name)
 }
 
 fn mirror(machine: &TalosMachine) -> Report {

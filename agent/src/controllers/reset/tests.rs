@@ -134,3 +134,21 @@ fn a_reset_completes_only_if_its_own_removal_reset_the_machine() {
         assert_eq!(objects.step(), expected, "{operation:?} {outcome}");
     }
 }
+
+#[test]
+fn a_recreated_operation_does_not_reset_its_machine_again() {
+    for (earlier, expected) in [("wipe", "Failed/Failed"), ("other", "Start")] {
+        let mut objects = Objects::admitted();
+        objects.machine["status"]["identity"]["resetBy"] = json!(earlier);
+        assert_eq!(objects.step(), expected);
+
+        for outcome in ["Wiped", "TakenBack"] {
+            let mut objects = Objects::admitted();
+            objects.cluster["status"] = json!({"removals": [{
+                "machine": "m", "uid": "earlier", "operation": earlier, "outcome": outcome,
+                "requestedAt": TIME, "finishedAt": TIME,
+            }]});
+            assert_eq!(objects.step(), expected, "{outcome}");
+        }
+    }
+}
