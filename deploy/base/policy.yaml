@@ -133,11 +133,12 @@ spec:
     - expression: >-
         request.resource.resource != 'talosoperations' || variables.skips == variables.skipped || variables.holder ||
         !variables.old.?status.?machines.orValue([]).exists(m,
-        m.phase != 'Complete' && (has(m.bootID) || m.?retried.orValue(false) || m.?reason.orValue('') == 'ComingBack') &&
+        m.phase != 'Complete' && (has(m.bootID) || m.?retried.orValue(false) || m.?reason.orValue('') == 'ComingBack' ||
+        (variables.old.spec.?upgrade.?kubernetes.hasValue() && has(m.startedAt))) &&
         m.name in variables.skips && !(m.name in variables.skipped))
       reason: Forbidden
       messageExpression: >-
-        'the machine has not recovered since ' + variables.what + ' rebooted it, and the next one could fail in the same way. Skipping it requires ' +
+        'the machine has not recovered since ' + variables.what + ' restarted it, and the next one could fail in the same way. Skipping it requires ' +
         variables.verb + ' (ClusterRole ichor-override-role grants it) [rule: needs-override]'
     # The agent drains and deletes the Nodes that such a cluster's machines claim.
     - expression: >-

@@ -79,7 +79,7 @@ impl Wanted {
     }
 }
 
-/// What `action` makes of `object`, as it is stored. `content`: for an update.
+/// What `action` makes of `object`, as it is stored. `content`: for an update. `versions`: for an upgrade.
 /// `flags`: the connection flags for suggested commands.
 ///
 /// # Errors
@@ -89,6 +89,7 @@ pub fn wanted(
     name: &str,
     object: &Value,
     content: Option<&Content>,
+    versions: &[Change],
     flags: &str,
 ) -> Result<Wanted, Error> {
     let is_being_deleted = object["metadata"]["deletionTimestamp"].is_string();
@@ -102,6 +103,13 @@ pub fn wanted(
             };
             updated(name, object, content, is_being_deleted)
         }
+        Action::Upgrade if is_being_deleted => Err(Error::Refused(format!(
+            "TalosCluster {name} cannot be upgraded because it is being deleted"
+        ))),
+        Action::Upgrade => Ok(Wanted {
+            write: Write::Fields(versions.to_vec()),
+            is_live: versions.iter().all(|change| change.is_made(object)),
+        }),
         Action::DeletePatch | Action::DeleteMachine => Ok(Wanted {
             write: Write::Deletion,
             is_live: is_being_deleted,

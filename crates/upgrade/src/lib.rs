@@ -1,1 +1,21 @@
 //! Plans Talos and Kubernetes upgrades. Does no I/O.
+//!
+//! The agent and `kubectl ichor plan upgrade` call [`plan()`] with the same objects. The procedures
+//! repeat [`check_install`] and [`check_kubernetes`] on live facts.
+
+mod blocker;
+mod checks;
+pub mod compatibility;
+mod image;
+pub mod kubernetes;
+mod plan;
+pub mod running;
+#[cfg(test)]
+mod tests;
+mod version;
+
+pub use blocker::{Blocker, needs_action};
+pub use checks::{check_backup, check_install, check_kubernetes};
+pub use image::{Installer, installer, needs_install};
+pub use plan::{Hop, Plan, PlannedMachine, plan};
+pub use version::{InvalidVersion, Minor, Version};

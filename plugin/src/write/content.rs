@@ -23,7 +23,7 @@ const NOBODYS: [&str; 1] = ["kubectl.kubernetes.io/last-applied-configuration"];
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Wrong {
     /// No text.
-    #[error("the content is not valid UTF-8")]
+    #[error("the content is not valid UTF-8 or UTF-16")]
     NotText,
     /// More than the resource takes.
     #[error("the patch has {has} characters, which exceeds the limit of {PATCH_LIMIT}")]
@@ -77,8 +77,7 @@ impl Content {
     /// # Errors
     /// What is wrong with it. No message quotes a value: a patch may hold a secret.
     pub fn read(bytes: &[u8]) -> Result<Self, Wrong> {
-        let text = std::str::from_utf8(bytes).map_err(|_| Wrong::NotText)?;
-        let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+        let text = ichor_rules::text::decode(bytes).ok_or(Wrong::NotText)?;
         // To YAML either is a line's end; as part of a text only one of them can be written
         // as a block that people can read.
         let text = text.replace("\r\n", "\n");

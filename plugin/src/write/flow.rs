@@ -18,7 +18,7 @@ use super::{Wanted, git, wanted};
 use crate::access;
 use crate::error::{Error, exit};
 use crate::io::Env;
-use crate::propose::{Checkout, Error as GitError, Outcome};
+use crate::propose::{Change, Checkout, Error as GitError, Outcome};
 use crate::session::Session;
 use crate::write::plan::{self, Action, Edit, WritePlan, plan_write};
 
@@ -42,6 +42,8 @@ pub struct Call<'a> {
     /// For [`Action::Approve`]: the fingerprint of a machine in maintenance mode, which a person has
     /// confirmed.
     pub fingerprint: Option<&'a str>,
+    /// For [`Action::Upgrade`]: the new target versions.
+    pub versions: &'a [Change],
     /// `--override`.
     pub override_asked: bool,
     /// The API server judges the write without keeping it, and nothing is proposed.
@@ -200,6 +202,7 @@ impl<'a> Run<'a> {
             call.name,
             &gathered.object,
             call.content,
+            call.versions,
             &flags,
         )
         .map_err(boxed)?;

@@ -180,7 +180,11 @@ fn cannot_tell(read: String, error: &ReadError) -> CannotTell {
 
 async fn cluster(session: &Session, object: &Value) -> Cluster {
     let Some(name) = object
-        .pointer("/spec/clusterRef/name")
+        .pointer(if object["kind"] == "TalosCluster" {
+            "/metadata/name"
+        } else {
+            "/spec/clusterRef/name"
+        })
         .and_then(Value::as_str)
     else {
         return Cluster::Absent;

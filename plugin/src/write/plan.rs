@@ -26,16 +26,19 @@ pub enum Action {
     DeletePatch,
     /// A TalosMachine is deleted.
     DeleteMachine,
+    /// The target versions of a TalosCluster are set.
+    Upgrade,
 }
 
 impl Action {
     /// All of them.
-    pub const ALL: [Self; 5] = [
+    pub const ALL: [Self; 6] = [
         Self::Approve,
         Self::Reject,
         Self::UpdatePatch,
         Self::DeletePatch,
         Self::DeleteMachine,
+        Self::Upgrade,
     ];
 
     /// The verb in Events, records and branch names.
@@ -43,7 +46,7 @@ impl Action {
         match self {
             Self::Approve => "approve",
             Self::Reject => "reject",
-            Self::UpdatePatch => "update",
+            Self::UpdatePatch | Self::Upgrade => "update",
             Self::DeletePatch | Self::DeleteMachine => "delete",
         }
     }
@@ -53,6 +56,7 @@ impl Action {
         match self {
             Self::Approve | Self::Reject | Self::DeleteMachine => "talosmachines",
             Self::UpdatePatch | Self::DeletePatch => "talosconfigpatches",
+            Self::Upgrade => "talosclusters",
         }
     }
 
@@ -61,6 +65,7 @@ impl Action {
         match self {
             Self::Approve | Self::Reject | Self::DeleteMachine => "TalosMachine",
             Self::UpdatePatch | Self::DeletePatch => "TalosConfigPatch",
+            Self::Upgrade => "TalosCluster",
         }
     }
 
@@ -406,7 +411,7 @@ fn from_declared(gitops: &GitOpsSpec, edit: Edit, why: String) -> PullRequest {
 /// annotation is live, and a document that does not have it would take it away again.
 fn edit(snapshot: &Snapshot<'_>) -> Edit {
     match snapshot.action {
-        Action::Approve | Action::Reject | Action::UpdatePatch => Edit::SetFields,
+        Action::Approve | Action::Reject | Action::UpdatePatch | Action::Upgrade => Edit::SetFields,
         Action::DeletePatch => Edit::RemoveDocument,
         Action::DeleteMachine => match snapshot.allow_delete {
             AllowDelete {

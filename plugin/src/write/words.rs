@@ -25,11 +25,13 @@ pub fn words(action: Action) -> Words {
         Action::Approve => ("approve", "approved", "is already approved"),
         Action::Reject => ("reject", "rejected", "is already rejected"),
         Action::UpdatePatch => ("update-patch", "updated", "unchanged"),
+        Action::Upgrade => ("upgrade", "updated", "unchanged"),
         Action::DeletePatch => ("delete-patch", "deleted", "is already being deleted"),
         Action::DeleteMachine => ("remove", "is being removed", "is already being removed"),
     };
     let (singular, short) = match action.resource() {
         "talosmachines" => ("talosmachine", "tm"),
+        "talosclusters" => ("taloscluster", "tcl"),
         _ => ("talosconfigpatch", "tcp"),
     };
     let written = if is_deletion(action) {

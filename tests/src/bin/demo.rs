@@ -1,4 +1,4 @@
-//! `make demo`: replaces a control plane in a local test cluster, step by step.
+//! `make demo`: replaces a control plane in a local test cluster, then upgrades the cluster.
 //!
 //! The API server stores in the very etcd that the simulated control planes run: if a
 //! removal broke quorum, the API would be gone and the tour would fail.
@@ -7,18 +7,17 @@ use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::{Command, ExitCode, Output};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use ichor_api::TalosMachine;
 use ichor_api::conditions::REMOVAL;
+use ichor_tests::backups::Backups;
 use ichor_tests::bed::{Bed, BedOptions, EtcdMode};
 use ichor_tests::playground::Playground;
 use ichor_tests::playground::command::NodeAction;
 use ichor_tests::wait;
-use k8s_openapi::api::core::v1::ConfigMap;
-use kube::api::{Api, Patch, PatchParams, PostParams};
-use serde_json::json;
+use ichor_tests::writes::Writes;
+use kube::Api;
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
@@ -28,7 +27,7 @@ const LIMIT: Duration = Duration::from_secs(90);
 fn main() -> ExitCode {
     if std::env::args().len() > 1 {
         println!(
-            "demo takes no arguments. It replaces a control plane in a local test cluster, in about two minutes"
+            "demo takes no arguments. It replaces a control plane in a local test cluster and upgrades the cluster, in about four minutes"
         );
         return ExitCode::SUCCESS;
     }
@@ -74,13 +73,18 @@ impl Shell {
         }
     }
 
-    fn run(&self, line: &str) -> Result<Output, Error> {
+    fn command(&self, line: &str) -> Command {
         println!("\n$ {line}");
-        let output = Command::new("sh")
+        let mut command = Command::new("sh");
+        command
             .args(["-c", line])
             .env("KUBECONFIG", &self.kubeconfig)
-            .env("PATH", &self.path)
-            .output()?;
+            .env("PATH", &self.path);
+        command
+    }
+
+    fn run(&self, line: &str) -> Result<Output, Error> {
+        let output = self.command(line).output()?;
         let mut out = std::io::stdout();
         out.write_all(&output.stdout)?;
         out.write_all(&output.stderr)?;
@@ -103,58 +107,6 @@ impl Shell {
             return Err(format!("`{line}` was not refused for {why}").into());
         }
         Ok(())
-    }
-}
-
-/// Writes to the API all the time: it lives in the etcd that is worked on.
-struct Writes {
-    done: Arc<AtomicU64>,
-    again: Arc<AtomicU64>,
-    failed: Arc<AtomicU64>,
-    _task: tokio_util::task::AbortOnDropHandle<()>,
-}
-
-impl Writes {
-    async fn start(bed: &Bed) -> Result<Self, Error> {
-        let api: Api<ConfigMap> = Api::namespaced(bed.client("admin").await?, "default");
-        let map = ConfigMap {
-            metadata: kube::api::ObjectMeta {
-                name: Some("written-all-the-time".into()),
-                ..Default::default()
-            },
-            ..Default::default()
-        };
-        api.create(&PostParams::default(), &map).await?;
-        let [done, again, failed] = [(); 3].map(|()| Arc::new(AtomicU64::new(0)));
-        let task = tokio::spawn({
-            let (done, again, failed) = (done.clone(), again.clone(), failed.clone());
-            async move {
-                let mut n: u64 = 0;
-                loop {
-                    n += 1;
-                    let patch = Patch::Merge(json!({"data": {"n": n.to_string()}}));
-                    let params = PatchParams::default();
-                    let write = || api.patch("written-all-the-time", &params, &patch);
-                    // The API server drops what it had under way to the very member that
-                    // leaves; a client's second try tells that from a lost quorum.
-                    if write().await.is_ok() {
-                        done.fetch_add(1, Ordering::Relaxed);
-                    } else if let Err(error) = write().await {
-                        println!("a write failed twice: {error}");
-                        failed.fetch_add(1, Ordering::Relaxed);
-                    } else {
-                        again.fetch_add(1, Ordering::Relaxed);
-                    }
-                    tokio::time::sleep(Duration::from_millis(50)).await;
-                }
-            }
-        });
-        Ok(Self {
-            done,
-            again,
-            failed,
-            _task: tokio_util::task::AbortOnDropHandle::new(task),
-        })
     }
 }
 
@@ -224,21 +176,42 @@ spec:
   selector: { matchLabels: { app: shop } }
 ";
 
+fn upgrade(shell: &Shell) -> Result<(), Error> {
+    say(
+        "Finally, we upgrade. A new Kubernetes alone is refused, because the running Talos does not support it.",
+    );
+    shell.succeeds("kubectl ichor plan upgrade --kubernetes v1.37.0; test $? -eq 4")?;
+    say(
+        "With both versions, Ichor upgrades Talos and then Kubernetes. It backs up etcd to a local bucket first.",
+    );
+    let line = "timeout --foreground 600 kubectl ichor upgrade --talos v1.14.1 --kubernetes v1.37.0 --yes -w";
+    if !shell.command(line).status()?.success() {
+        return Err("the upgrade did not finish".into());
+    }
+    shell.succeeds("kubectl ichor backup list")?;
+    shell.succeeds("kubectl get tcl")?;
+    Ok(())
+}
+
 async fn tour() -> Result<(), Error> {
     let began = Instant::now();
     say(
-        "Starting three control planes, two workers and the agent. The API server uses the control planes' etcd, so a loss of quorum would end this demo.",
+        "Starting three control planes, three workers and the agent. The API server uses the control planes' etcd, so a loss of quorum would end this demo.",
     );
     let options = BedOptions {
         etcd: EtcdMode::Shared,
-        agent_args: vec!["--divide-durations=30".to_owned()],
+        workers: 3,
+        talos: "1.13".to_owned(),
+        agent_args: ["--divide-durations=30", "--return-wait=3m"]
+            .map(str::to_owned)
+            .into(),
         progress: Arc::new(|line| println!("   {line}")),
         ..BedOptions::default()
     };
     let playground = Playground::up(options).await?;
     let bed = playground.bed();
     let shell = Shell::new(&playground);
-    let writes = Writes::start(bed).await?;
+    let writes = Writes::start(bed.client("admin").await?, Duration::from_millis(50));
     shell.succeeds("kubectl get tm,tcl")?;
     let before = members(bed).await?;
 
@@ -320,13 +293,14 @@ async fn tour() -> Result<(), Error> {
             resets += usize::from(call.method == "Reset");
         }
     }
-    let [done, again, failed] =
-        [&writes.done, &writes.again, &writes.failed].map(|count| count.load(Ordering::Relaxed));
-    // What fails from here on fails because the API server is ended.
-    drop(writes);
+    let _backups = Backups::enable(bed).await?;
+    upgrade(&shell)?;
+    let tally = writes.finish().await?;
+    let failed = tally.failed.len();
     println!(
-        "\n{} API writes during the demo: {again} needed one retry, {failed} failed.",
-        done + again + failed
+        "\n{} API writes during the demo: {} needed one retry, {failed} failed.",
+        tally.total,
+        tally.retried.len()
     );
     if before != 3 || after != 3 || resets != 1 {
         return Err(format!(
@@ -335,7 +309,11 @@ async fn tour() -> Result<(), Error> {
         .into());
     }
     if failed > 0 {
-        return Err(format!("{failed} writes failed because etcd was unavailable").into());
+        return Err(format!(
+            "{failed} writes failed because etcd was unavailable: {:?}",
+            tally.failed
+        )
+        .into());
     }
     playground.down().await?;
     println!("\nThe demo took {} s.", began.elapsed().as_secs());

@@ -18,6 +18,17 @@ use crate::review::{Operation, Request};
 
 /// Judges a write to a TalosCluster.
 pub async fn judge(judge: &Judge, request: &Request) -> Result<Admitted, Refusal> {
+    super::backup::validate(request)?;
+    let admitted = judge_settings(judge, request).await?;
+    let old: Option<TalosCluster> = match request.operation {
+        Operation::Create => None,
+        Operation::Update => Some(request.stored()?),
+        Operation::Delete | Operation::Other => return Ok(admitted),
+    };
+    Ok(admitted.and(super::upgrade::cluster(judge, request, old.as_ref()).await?))
+}
+
+async fn judge_settings(judge: &Judge, request: &Request) -> Result<Admitted, Refusal> {
     match request.operation {
         Operation::Create => rollout::judge(judge, request, None).await,
         Operation::Update => {

@@ -246,6 +246,7 @@ async fn write(
         let asked = deletion(judge, request, new).await;
         admitted.crossing = asked.map_err(Refusal::of_an_owner)?.crossing;
     }
+    super::upgrade::labels(judge, request, old, new).await?;
     let relabelled = old.filter(|old| old.metadata.labels != new.metadata.labels);
     if let Some(old) = relabelled
         && !request.exempt

@@ -29,7 +29,7 @@ impl Run<'_> {
         let cluster = escape(
             live["spec"]["clusterRef"]["name"]
                 .as_str()
-                .unwrap_or_default(),
+                .unwrap_or(&self.gathered.name),
         );
         let (user, subject) = (self.public_user(), escape(&object.to_string()));
         let mut body = if overridden {
@@ -102,6 +102,9 @@ impl Run<'_> {
             Action::UpdatePatch => {
                 format!("Ichor updates the Talos configuration of {targets} in cluster {cluster}.")
             }
+            Action::Upgrade => format!(
+                "Ichor upgrades cluster {cluster}. A new Talos version drains and **reboots** every machine. Reverting this change does not downgrade anything."
+            ),
             Action::DeletePatch => format!(
                 "Ichor reverts the settings from patch {name} on {targets} in cluster {cluster}."
             ),
@@ -136,6 +139,9 @@ fn revert_warning(forecast: &Forecast) -> String {
 fn field(change: &Change, live: &Value) -> String {
     match &change.value {
         Value::Bool(new) => format!("- `{change}`: `{}` → `{new}`", *change.read(live) == true),
+        Value::String(new) if change.path.last() == Some(&"version") => {
+            format!("- `{change}`: {}", escape(new))
+        }
         _ => format!("- `{change}`: see the diff"),
     }
 }

@@ -1,0 +1,369 @@
+//! Decides the `UpToDate` condition and the next operation. No I/O.
+
+use std::time::Duration;
+
+use ichor_api::common::find_condition;
+use ichor_api::conditions::{PROGRESSING, RolloutReason, UpgradeReason as Reason};
+use ichor_api::operation::{OperationPhase, RebootOperation, UpgradeOperation};
+use ichor_api::target::MachineTarget;
+use ichor_api::upgrade::{Component, UpgradeHold, UpgradeOutcome, UpgradeStatus};
+use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
+use ichor_rules::deletion::list;
+use ichor_rules::shell::Command;
+use ichor_rules::text::count;
+use ichor_upgrade::{Hop, Plan, running};
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::ResourceExt as _;
+
+use super::UpgradeCheck;
+use crate::rollout::planned;
+use crate::runtime::time::elapsed;
+
+/// The most machines that one TalosOperation can name. The next operation takes the rest.
+const MACHINE_LIMIT: usize = 256;
+/// How long the machines' status may lag behind a finished Kubernetes upgrade.
+const STATUS_LAG: Duration = Duration::from_mins(2);
+
+pub(super) struct Facts<'a> {
+    pub cluster: &'a TalosCluster,
+    pub machines: &'a [TalosMachine],
+    /// Read after the cluster and the machines.
+    pub operations: &'a [TalosOperation],
+}
+
+impl Facts<'_> {
+    pub(super) fn decide(&self) -> UpgradeCheck {
+        let mut status = self.cluster.upgrade_status().cloned().unwrap_or_default();
+        [status.talos_version, status.kubernetes_version] = Component::ALL.map(|component| {
+            let lowest = self
+                .members()
+                .filter_map(|m| running::version(m, component))
+                .min();
+            lowest.map(|version| version.to_string())
+        });
+        status.hold.take_if(|hold| self.releases(hold));
+        self.hold_for_reverts(&mut status);
+        self.hold_for_vanished(&mut status);
+        let active = self.operations.iter().find(|o| is_active(o, &status));
+        status.operation = active.map(TalosOperation::name_any);
+        status.due = active.is_some();
+        let mut check = UpgradeCheck {
+            status,
+            condition: None,
+            start: None,
+        };
+        if self.cluster.manages_versions() {
+            check.condition = Some(match active {
+                Some(operation) => progress(operation),
+                None => self.next(&mut check),
+            });
+        }
+        check
+    }
+
+    fn members(&self) -> impl Iterator<Item = &TalosMachine> {
+        self.machines.iter().filter(|m| running::is_member(m))
+    }
+
+    fn command(&self, words: &'static str, object: String) -> Command {
+        Command::new(words)
+            .arg(object)
+            .namespace(self.cluster.namespace().unwrap_or_default())
+    }
+
+    fn releases(&self, hold: &UpgradeHold) -> bool {
+        self.cluster.annotation(names::RESUME_UPGRADE) == Some(&hold.token)
+            || Component::ALL
+                .iter()
+                .all(|c| !hold.targets.contains(&self.cluster.target_id(*c)))
+            || (!hold.machines.is_empty()
+                && self
+                    .members()
+                    .all(|m| !hold.machines.contains(&m.name_any())))
+    }
+
+    /// Covers what no operation records: `talosctl rollback`, the boot menu and a late fallback.
+    fn hold_for_reverts(&self, status: &mut UpgradeStatus) {
+        let reverted: Vec<_> = self
+            .members()
+            .filter(|m| running::has_reverted(m))
+            .map(TalosMachine::name_any)
+            .collect();
+        if reverted.iter().any(|name| !status.reverted.contains(name)) {
+            let message = format!("{} returned to an older Talos version", list(&reverted));
+            planned::hold(
+                status,
+                self.cluster,
+                Component::Talos,
+                Reason::RolledBack,
+                message,
+            );
+        }
+        status.reverted = reverted;
+    }
+
+    /// An operation whose finalizer was removed could not record its cancellation.
+    fn hold_for_vanished(&self, status: &mut UpgradeStatus) {
+        let exists = |uid: &String| {
+            self.operations
+                .iter()
+                .any(|o| o.metadata.uid.as_ref() == Some(uid))
+        };
+        while let Some(record) = status
+            .history
+            .iter_mut()
+            .find(|r| r.outcome.is_none() && !exists(&r.uid))
+        {
+            (record.outcome, record.finished_at) =
+                (Some(UpgradeOutcome::Canceled), Some(Time(Timestamp::now())));
+            let (component, message) = (
+                record.component,
+                format!("TalosOperation {} was deleted", record.operation),
+            );
+            planned::hold(
+                status,
+                self.cluster,
+                component,
+                Reason::UpgradeCanceled,
+                message,
+            );
+        }
+    }
+
+    /// The condition while no upgrade is running. Sets `check.start` if one should.
+    fn next(&self, check: &mut UpgradeCheck) -> (Reason, String) {
+        let plan = ichor_upgrade::plan(self.cluster, self.machines);
+        if plan.is_up_to_date() {
+            check.status.hold = None;
+        } else if let Some(stopped) = self.stopped(&plan, &mut check.status) {
+            return stopped;
+        }
+        let Some(hop) = plan.hops.first() else {
+            return (
+                Reason::VersionsMatch,
+                "every machine runs the requested versions".to_owned(),
+            );
+        };
+        check.status.due = true;
+        let subject = format!("the upgrade to {} {}", hop.component, hop.to);
+        if let Some(other) = self
+            .operations
+            .iter()
+            .find(|o| o.spec.reboot.is_some() && !o.phase().is_over())
+        {
+            return (
+                Reason::UpgradeWaiting,
+                format!("{subject} waits for TalosOperation {}", other.name_any()),
+            );
+        }
+        if let Some(machine) = self
+            .members()
+            .find(|m| m.boot_failure().is_some_and(|failure| !failure.reverted))
+        {
+            return (
+                Reason::UpgradeWaiting,
+                format!(
+                    "{subject} waits until the configuration of {} is reverted",
+                    machine.name_any()
+                ),
+            );
+        }
+        if self.has_just_finished(hop) {
+            return (
+                Reason::Upgrading,
+                format!("{subject} has finished; waiting for the machines to report it"),
+            );
+        }
+        let operation = self.operation(&plan, hop, &check.status);
+        check.status.operation = Some(operation.name_any());
+        check.start = Some(Box::new(operation));
+        (Reason::Upgrading, format!("starting {subject}"))
+    }
+
+    fn stopped(&self, plan: &Plan, status: &mut UpgradeStatus) -> Option<(Reason, String)> {
+        let resume = self.command(
+            "kubectl ichor resume",
+            format!("tcl/{}", self.cluster.name_any()),
+        );
+        if self.cluster.restore_hold().is_some() {
+            return Some((
+                Reason::Restored,
+                format!(
+                    "the upgrade is held, because etcd may have been restored. To review and continue: {resume}"
+                ),
+            ));
+        }
+        let has_failed = |o: &&TalosOperation| {
+            o.phase() == OperationPhase::Failed
+                && o.planned_for()
+                    .is_some_and(|(component, id)| id == self.cluster.target_id(component))
+                && !o.is_being_deleted()
+        };
+        if let Some(failed) = self
+            .operations
+            .iter()
+            .find(has_failed)
+            .filter(|_| status.hold.is_none())
+        {
+            status.operation = Some(failed.name_any());
+            let delete = self.command("kubectl delete talosoperation", failed.name_any());
+            return Some((
+                Reason::UpgradeStalled,
+                format!("{}. To retry: {delete}", progress(failed).1),
+            ));
+        }
+        if let Some(hold) = &status.hold {
+            return Some((
+                Reason::parse(&hold.reason).unwrap_or(Reason::UpgradeCanceled),
+                format!(
+                    "automatic upgrades are held until the target changes, because {}. To continue: {resume}",
+                    hold.message
+                ),
+            ));
+        }
+        let (first, others) = plan.blockers.split_first()?;
+        // This fact can be outdated just after a reboot, and staging more would never fix it.
+        status.due = first.reason == Reason::ConfigurationStaged;
+        let more = if others.is_empty() {
+            String::new()
+        } else {
+            format!(
+                " by {}, of which this is the first",
+                count(plan.blockers.len(), "problem")
+            )
+        };
+        Some((
+            first.reason,
+            format!("the upgrade is blocked{more}: {first}"),
+        ))
+    }
+
+    /// A Talos upgrade updates each machine's status itself.
+    fn has_just_finished(&self, hop: &Hop) -> bool {
+        hop.component == Component::Kubernetes
+            && self.operations.iter().any(|o| {
+                let finished = o.status.as_ref().and_then(|s| s.finished_at.as_ref());
+                o.kubernetes_target()
+                    .is_some_and(|to| to.parse() == Ok(hop.to.clone()))
+                    && o.phase() == OperationPhase::Complete
+                    && o.annotation(names::SKIP).is_none()
+                    && self
+                        .cluster
+                        .upgrade_status()
+                        .and_then(|s| s.history.last())
+                        .is_none_or(|r| r.outcome == Some(UpgradeOutcome::Complete))
+                    && finished.is_some_and(|at| elapsed(at) < STATUS_LAG)
+            })
+    }
+
+    fn operation(&self, plan: &Plan, hop: &Hop, status: &UpgradeStatus) -> TalosOperation {
+        let earlier = self
+            .operations
+            .iter()
+            .filter(|o| o.planned_for().is_some())
+            .filter_map(TalosOperation::uid);
+        let earlier = earlier
+            .chain(status.history.last().map(|record| record.uid.clone()))
+            .collect();
+        let to = hop.to.to_string();
+        let prefix = if plan.staged_reboots.is_empty() {
+            format!(
+                "{}-{}",
+                hop.component.key(),
+                to.split('-').next().unwrap_or_default()
+            )
+        } else {
+            "upgrade-reboot".to_owned()
+        };
+        let mut operation = planned::marked(
+            self.cluster,
+            &prefix,
+            &self.cluster.target_id(hop.component),
+            earlier,
+        );
+        // Even an immediate deletion has to leave a hold.
+        operation
+            .finalizers_mut()
+            .push(names::OPERATION_FINALIZER.to_owned());
+        if !plan.staged_reboots.is_empty() {
+            operation.spec.reboot = Some(RebootOperation {
+                target: named(&plan.staged_reboots),
+                mode: None,
+            });
+            return operation;
+        }
+        let approved = self.machines.iter().filter(|m| m.spec.approved).count();
+        operation.spec.upgrade = Some(match hop.component {
+            Component::Talos => UpgradeOperation {
+                talos: Some(to),
+                target: (hop.machines.len() < approved)
+                    .then(|| named(hop.machines.iter().map(|m| &m.name))),
+                ..UpgradeOperation::default()
+            },
+            Component::Kubernetes => UpgradeOperation {
+                kubernetes: Some(to),
+                ..UpgradeOperation::default()
+            },
+        });
+        operation
+    }
+}
+
+fn named<'a>(names: impl IntoIterator<Item = &'a String>) -> MachineTarget {
+    MachineTarget {
+        machines: Some(names.into_iter().take(MACHINE_LIMIT).cloned().collect()),
+        ..MachineTarget::default()
+    }
+}
+
+/// Whether the operation is part of an upgrade, and has not yet recorded its end.
+fn is_active(operation: &TalosOperation, status: &UpgradeStatus) -> bool {
+    let is_recorded = status
+        .history
+        .iter()
+        .any(|r| Some(&r.uid) == operation.metadata.uid.as_ref() && r.outcome.is_some());
+    let has_finalizer = operation
+        .finalizers()
+        .iter()
+        .any(|f| f == names::OPERATION_FINALIZER);
+    (operation.upgrade_request().is_some() || operation.planned_for().is_some())
+        && (!operation.phase().is_over() || (has_finalizer && !is_recorded))
+}
+
+fn progress(operation: &TalosOperation) -> (Reason, String) {
+    let status = operation.status.as_ref();
+    let progressing = status.and_then(|s| find_condition(&s.conditions, PROGRESSING));
+    let reason = match (
+        operation.phase(),
+        progressing.and_then(|c| RolloutReason::parse(&c.reason)),
+    ) {
+        _ if operation.is_being_deleted() => Reason::Upgrading,
+        (_, Some(RolloutReason::WindowClosed | RolloutReason::RolloutPaused)) => {
+            Reason::UpgradeWaiting
+        }
+        (OperationPhase::Paused | OperationPhase::Failed, _)
+        | (
+            OperationPhase::Pending,
+            Some(
+                RolloutReason::HealthCheckFailed
+                | RolloutReason::HealthCheckForbidden
+                | RolloutReason::StorageUnknown
+                | RolloutReason::MaxUnavailable,
+            ),
+        ) => Reason::UpgradeStalled,
+        _ if progressing.is_some_and(|c| ichor_upgrade::needs_action(&c.reason)) => {
+            Reason::UpgradeStalled
+        }
+        _ => Reason::Upgrading,
+    };
+    let message = status.map(|s| s.message.as_str()).filter(|m| !m.is_empty());
+    (
+        reason,
+        format!(
+            "TalosOperation {}: {}",
+            operation.name_any(),
+            message.unwrap_or("starting")
+        ),
+    )
+}

@@ -1,0 +1,50 @@
+//! What upgrade operations share with the upgrade planner: backups, history and holds.
+
+mod backup;
+mod history;
+
+use ichor_api::{TalosCluster, TalosOperation, TalosOperationSpec, names};
+use kube::ResourceExt as _;
+use kube::api::{Api, PostParams};
+use sha2::{Digest as _, Sha256};
+
+pub(super) use self::backup::backup_gate;
+pub(crate) use self::history::{hold, record};
+use crate::runtime::context::Context;
+
+/// An operation with the agent's mark. Its name depends on the UIDs of its `predecessors`, so a
+/// lost response or a second leader creates no duplicate.
+pub(crate) fn marked(
+    cluster: &TalosCluster,
+    prefix: &str,
+    mark: &str,
+    mut predecessors: Vec<String>,
+) -> TalosOperation {
+    predecessors.sort();
+    let digest = Sha256::digest(format!("{:?} {mark} {predecessors:?}", cluster.uid()));
+    let name = format!(
+        "{prefix}-{:02x}{:02x}{:02x}",
+        digest[0], digest[1], digest[2]
+    );
+    let mut operation = TalosOperation::new(&name, TalosOperationSpec::default());
+    operation.spec.cluster_ref.name = cluster.name_any();
+    operation.metadata.namespace = cluster.namespace();
+    // Only operations with this field are deleted some days after they end.
+    operation.metadata.generate_name = Some(format!("{prefix}-"));
+    operation
+        .annotations_mut()
+        .insert(names::AUTOMATIC.to_owned(), mark.to_owned());
+    operation
+}
+
+/// Creates the operation, unless it exists.
+pub(crate) async fn create(ctx: &Context, operation: &TalosOperation) -> Result<(), kube::Error> {
+    let api = Api::namespaced(
+        ctx.client.clone(),
+        &operation.namespace().unwrap_or_default(),
+    );
+    match api.create(&PostParams::default(), operation).await {
+        Err(kube::Error::Api(status)) if status.is_already_exists() => Ok(()),
+        created => created.map(drop),
+    }
+}

@@ -1,0 +1,240 @@
+//! Records upgrades on their TalosCluster, and holds automatic upgrades that would undo what a user did.
+
+use ichor_api::conditions::UpgradeReason as Reason;
+use ichor_api::operation::OperationPhase;
+use ichor_api::upgrade::{
+    Component, UpgradeHold, UpgradeOutcome as Outcome, UpgradeRecord, UpgradeRequest, UpgradeStatus,
+};
+use ichor_api::{TalosCluster, TalosOperation};
+use ichor_rules::deletion::list;
+use ichor_upgrade::Version;
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::ResourceExt as _;
+
+use crate::cluster::error::PassError;
+use crate::cluster::status::write;
+use crate::rollout::progress::{self, entries};
+use crate::runtime::context::Context;
+use crate::runtime::time::hold_token;
+
+/// The length of `status.upgrade.history`.
+const KEPT: usize = 20;
+
+/// Records the start or the end of an upgrade. Call it before the operation changes a machine, and
+/// before its finalizer is removed. Safe to repeat.
+pub async fn record(ctx: &Context, operation: &TalosOperation) -> Result<(), PassError> {
+    if operation.upgrade_request().is_none() && operation.planned_for().is_none() {
+        return Ok(());
+    }
+    let (namespace, name) = (
+        operation.namespace().unwrap_or_default(),
+        &operation.spec.cluster_ref.name,
+    );
+    let Some(cluster) = ctx.reader.get::<TalosCluster>(&namespace, name).await? else {
+        return Ok(());
+    };
+    let written = write(&ctx.client, &cluster, |status| {
+        apply(status.upgrade.get_or_insert_default(), &cluster, operation)
+    });
+    Box::pin(written).await?;
+    if operation.phase().is_over() {
+        ctx.wake_machines(&namespace, name);
+        ctx.wake_cluster(&namespace, name);
+    }
+    Ok(())
+}
+
+/// Holds automatic upgrades until the target of `component` changes, in addition to an earlier hold.
+pub fn hold(
+    status: &mut UpgradeStatus,
+    cluster: &TalosCluster,
+    component: Component,
+    reason: Reason,
+    message: String,
+) {
+    let is_managed = cluster.target_version(component).is_some()
+        || (component == Component::Talos && !cluster.installers().is_empty());
+    if !is_managed {
+        return;
+    }
+    let mut targets = status
+        .hold
+        .take()
+        .map(|hold| hold.targets)
+        .unwrap_or_default();
+    targets.retain(|target| !target.starts_with(component.key()));
+    targets.push(cluster.target_id(component));
+    status.hold = Some(UpgradeHold {
+        reason: reason.to_string(),
+        message,
+        targets,
+        machines: Vec::new(),
+        token: hold_token(&cluster.uid().unwrap_or_default()),
+    });
+}
+
+fn apply(status: &mut UpgradeStatus, cluster: &TalosCluster, operation: &TalosOperation) {
+    let uid = operation.uid().unwrap_or_default();
+    let request = operation.upgrade_request();
+    if let Some(request) = request
+        && status.history.iter().all(|record| record.uid != uid)
+    {
+        start(status, cluster, operation, request);
+    }
+    let outcome = match operation.phase() {
+        phase if !phase.is_over() => return,
+        _ if operation.is_superseded(cluster) => Outcome::Superseded,
+        OperationPhase::Complete => Outcome::Complete,
+        _ if operation.is_being_deleted() => Outcome::Canceled,
+        _ => Outcome::Failed,
+    };
+    if let Some(record) = status.history.iter_mut().find(|record| record.uid == uid) {
+        if record.outcome.is_some() {
+            return;
+        }
+        (record.outcome, record.finished_at) = (Some(outcome), Some(Time(Timestamp::now())));
+    }
+    let planned = operation.planned_for().map(|(component, _)| component);
+    let Some(component) = planned.or(request.map(UpgradeRequest::component)) else {
+        return;
+    };
+    let name = operation.name_any();
+    let skipped = progress::names(entries(operation), |m| {
+        m.skipped && operation.skips(&m.name)
+    });
+    match outcome {
+        Outcome::Canceled => hold(
+            status,
+            cluster,
+            component,
+            Reason::UpgradeCanceled,
+            format!("TalosOperation {name} was canceled"),
+        ),
+        Outcome::Complete if !skipped.is_empty() && status.hold.is_none() => {
+            hold(
+                status,
+                cluster,
+                component,
+                Reason::MachineSkipped,
+                format!("TalosOperation {name} skipped {}", list(&skipped)),
+            );
+            if let Some(hold) = &mut status.hold {
+                hold.machines = skipped;
+            }
+        }
+        _ => {}
+    }
+}
+
+fn start(
+    status: &mut UpgradeStatus,
+    cluster: &TalosCluster,
+    operation: &TalosOperation,
+    request: UpgradeRequest<'_>,
+) {
+    let (name, component) = (operation.name_any(), request.component());
+    status.history.push(UpgradeRecord {
+        operation: name.clone(),
+        uid: operation.uid().unwrap_or_default(),
+        component,
+        to: request.to().map(str::to_owned),
+        requested_at: operation
+            .creation_timestamp()
+            .unwrap_or(Time(Timestamp::now())),
+        finished_at: None,
+        outcome: None,
+    });
+    status
+        .history
+        .drain(..status.history.len().saturating_sub(KEPT));
+    let target = cluster.target_version(component).map(str::parse::<Version>);
+    let (reason, what) = match request.to() {
+        Some(to) if operation.is_automatic() || target == Some(to.parse()) => return,
+        Some(to) => (Reason::ExplicitUpgrade, to),
+        None => (Reason::RolledBack, "a rollback"),
+    };
+    hold(
+        status,
+        cluster,
+        component,
+        reason,
+        format!("TalosOperation {name} requested {what}"),
+    );
+}
+
+#[cfg(test)]
+mod tests {
+    use ichor_api::names;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn each_operation_is_recorded_once_and_holds_only_what_a_user_stopped_or_undid() {
+        let cluster: TalosCluster = serde_json::from_value(json!({"metadata": {}, "spec": {
+            "controlPlane": {"count": 3}, "talos": {"credentialsSecretRef": {"name": "t"}, "version": "v1.14.1"},
+        }})).unwrap();
+        let (target, deleted) = (
+            json!({"upgrade": {"talos": "1.14.1"}}),
+            "2026-01-01T00:00:00Z",
+        );
+        let outdated =
+            json!({"deletionTimestamp": deleted, "annotations": {names::AUTOMATIC: "talos-0"}});
+        for (spec, metadata, phase, reason) in [
+            (&target, json!({}), "Complete", None),
+            (&target, json!({}), "Failed", None),
+            (
+                &target,
+                json!({"deletionTimestamp": deleted}),
+                "Failed",
+                Some("UpgradeCanceled"),
+            ),
+            (&target, outdated, "Failed", None),
+            (
+                &target,
+                json!({"annotations": {names::SKIP: "w-1"}}),
+                "Complete",
+                Some("MachineSkipped"),
+            ),
+            (
+                &json!({"upgrade": {"talos": "v1.14.0"}}),
+                json!({}),
+                "Pending",
+                Some("ExplicitUpgrade"),
+            ),
+            (
+                &json!({"upgrade": {"image": "example.com/i:v1.14.1"}}),
+                json!({}),
+                "Pending",
+                Some("ExplicitUpgrade"),
+            ),
+            (
+                &json!({"rollback": {"target": {"role": "worker"}}}),
+                json!({}),
+                "Pending",
+                Some("RolledBack"),
+            ),
+            (
+                &json!({"upgrade": {"kubernetes": "v1.37.0"}}),
+                json!({}),
+                "Pending",
+                None,
+            ),
+        ] {
+            let machine = json!({"name": "w-1", "phase": phase, "skipped": phase == "Complete"});
+            let mut object = json!({"metadata": metadata, "spec": spec, "status": {"phase": phase, "machines": [machine]}});
+            object["spec"]["clusterRef"] = json!({"name": "demo"});
+            let operation = serde_json::from_value(object.clone()).unwrap();
+            let mut status = UpgradeStatus::default();
+            apply(&mut status, &cluster, &operation);
+            assert_eq!(
+                status.hold.take().map(|hold| hold.reason).as_deref(),
+                reason,
+                "{object}"
+            );
+            apply(&mut status, &cluster, &operation);
+            assert_eq!((status.history.len(), status.hold), (1, None), "{object}");
+        }
+    }
+}

@@ -1,0 +1,390 @@
+//! Settings and status of Talos and Kubernetes upgrades.
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+
+use crate::common::{Condition, find_condition};
+use crate::conditions::{UP_TO_DATE, UpgradeReason};
+use crate::target::MachineTarget;
+use crate::{TalosCluster, TalosMachine, TalosMachineStatus, TalosOperation, names};
+
+/// A complete version, such as `v1.14.1` or `v1.15.0-beta.1`.
+pub const VERSION_PATTERN: &str =
+    r"^v?[1-9][0-9]{0,3}(\.(0|[1-9][0-9]{0,3})){2}(-[0-9A-Za-z][0-9A-Za-z.-]*)?$";
+
+/// Settings for the upgrades that `spec.talos.version` and `spec.kubernetes.version` request.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct UpgradesSpec {
+    /// Intermediate versions. Each minor version between the running version and the target needs an entry. Entries outside that range are ignored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Via")]
+    pub via: Option<Via>,
+    /// Whether an upgrade to a new minor version waits for a verified etcd backup (`Required`), or proceeds without one (`Skip`).
+    #[serde(default)]
+    pub backup: BackupPolicy,
+    /// The installers for selected machines. The first matching entry applies. Other machines keep their schematic, platform and Secure Boot setting. Only a GitOps service account or a user with the RBAC verb `override` can change this list.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 32))]
+    pub installers: Vec<InstallerChoice>,
+}
+
+/// Intermediate versions. Each minor version between the running version and the target needs an entry. Entries outside that range are ignored.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Via {
+    /// Intermediate Talos versions.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16), inner(length(max = 64), regex(pattern = VERSION_PATTERN)))]
+    pub talos: Vec<String>,
+    /// Intermediate Kubernetes versions.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16), inner(length(max = 64), regex(pattern = VERSION_PATTERN)))]
+    pub kubernetes: Vec<String>,
+}
+
+/// Whether an upgrade to a new minor version waits for a verified etcd backup.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum BackupPolicy {
+    /// The upgrade waits for a backup.
+    #[default]
+    Required,
+    /// The upgrade takes no backup.
+    Skip,
+}
+
+/// The installer for a set of machines.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct InstallerChoice {
+    /// The machines that use this installer.
+    pub target: MachineTarget,
+    /// The installer image without a tag, such as `factory.talos.dev/metal-installer/SCHEMATIC`. The Talos version is the tag. Machines that run another schematic are upgraded to this one.
+    #[schemars(
+        length(max = 440),
+        regex(pattern = r"^[A-Za-z0-9][A-Za-z0-9.-]*(:[0-9]{1,5})?(/[a-z0-9][A-Za-z0-9._-]*)+$")
+    )]
+    pub repository: String,
+}
+
+/// What the machine reports about its running system. Upgrades derive its installer image from this.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct InstallerFacts {
+    /// The boot that these facts describe.
+    #[serde(default, rename = "bootID", skip_serializing_if = "String::is_empty")]
+    pub boot_id: String,
+    /// The ID of the running Image Factory schematic.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schematic: Option<String>,
+    /// The address of the Image Factory that built the running system.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub factory: Option<String>,
+    /// Whether the machine booted with Secure Boot.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub secure_boot: bool,
+    /// The system extensions of a machine that has no schematic.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub extensions: Vec<String>,
+    /// The installer image in the machine configuration. Upgrades do not update it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub configured_image: Option<String>,
+    /// The image from which Ichor installed the running system.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub installed_image: Option<String>,
+    /// The names of the entries of `machine.install.extraKernelArgs` that an upgrade would drop.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub endangered_kernel_args: Vec<String>,
+    /// Whether the configuration for the next boot differs from the running one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub staged_configuration: bool,
+    /// The storage version of the machine's etcd member. An older etcd cannot read its data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub etcd_storage_version: Option<String>,
+}
+
+/// The software that an upgrade changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum Component {
+    /// Talos Linux.
+    Talos,
+    /// Kubernetes.
+    Kubernetes,
+}
+
+impl Component {
+    /// Both components.
+    pub const ALL: [Self; 2] = [Self::Talos, Self::Kubernetes];
+
+    /// The name in field paths and flags.
+    pub fn key(self) -> &'static str {
+        match self {
+            Self::Talos => "talos",
+            Self::Kubernetes => "kubernetes",
+        }
+    }
+}
+
+impl std::fmt::Display for Component {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        std::fmt::Debug::fmt(self, f)
+    }
+}
+
+/// The running versions, and the state of automatic upgrades.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct UpgradeStatus {
+    /// The lowest Talos version that a machine runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub talos_version: Option<String>,
+    /// The lowest Kubernetes version that a machine runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kubernetes_version: Option<String>,
+    /// Whether an upgrade is running or waits only for its turn. Meanwhile, no new configuration is staged.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub due: bool,
+    /// The TalosOperation that is running, or whose failure stops the upgrade.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub operation: Option<String>,
+    /// Set while automatic upgrades wait for a new target or for `kubectl ichor resume tcl/NAME`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hold: Option<UpgradeHold>,
+    /// The machines that returned to an older Talos version. Each causes only one hold.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reverted: Vec<String>,
+    /// The last 20 upgrades and rollbacks, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub history: Vec<UpgradeRecord>,
+}
+
+/// Set while automatic upgrades wait for a new target or for `kubectl ichor resume tcl/NAME`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct UpgradeHold {
+    /// The reason of the `UpToDate` condition during the hold.
+    pub reason: String,
+    /// What caused the hold.
+    pub message: String,
+    /// Identifies the held targets. The hold ends when all of them have changed.
+    pub targets: Vec<String>,
+    /// The skipped machines. The hold also ends when all of them have been removed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub machines: Vec<String>,
+    /// To continue, set the annotation `ichor.maesh.dev/resume-upgrade` to this token.
+    pub token: String,
+}
+
+/// How an upgrade ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum UpgradeOutcome {
+    /// The operation finished.
+    Complete,
+    /// The operation failed.
+    Failed,
+    /// The operation was deleted before it finished.
+    Canceled,
+    /// The target changed, or a hold began, before the operation finished.
+    Superseded,
+}
+
+/// One upgrade or rollback.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct UpgradeRecord {
+    /// The name of the TalosOperation.
+    pub operation: String,
+    /// The UID of the TalosOperation.
+    pub uid: String,
+    /// The software that the operation changes.
+    pub component: Component,
+    /// The requested version or image. Absent for a rollback.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub to: Option<String>,
+    /// When the operation was created.
+    pub requested_at: Time,
+    /// When the operation ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub finished_at: Option<Time>,
+    /// How the operation ended. `Superseded` means that the target changed, or a hold began, first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outcome: Option<UpgradeOutcome>,
+}
+
+/// What an upgrade or rollback operation asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UpgradeRequest<'a> {
+    /// A Talos version, with each machine's own installer.
+    Talos(&'a str),
+    /// One installer image.
+    Image(&'a str),
+    /// A Kubernetes version.
+    Kubernetes(&'a str),
+    /// Each machine's previous image.
+    Rollback,
+}
+
+impl<'a> UpgradeRequest<'a> {
+    /// The software that the request changes.
+    pub fn component(self) -> Component {
+        match self {
+            Self::Kubernetes(_) => Component::Kubernetes,
+            _ => Component::Talos,
+        }
+    }
+
+    /// The requested version or image.
+    pub fn to(self) -> Option<&'a str> {
+        match self {
+            Self::Talos(to) | Self::Image(to) | Self::Kubernetes(to) => Some(to),
+            Self::Rollback => None,
+        }
+    }
+}
+
+impl TalosOperation {
+    /// The request, if this is an upgrade or a rollback.
+    pub fn upgrade_request(&self) -> Option<UpgradeRequest<'_>> {
+        if self.spec.rollback.is_some() {
+            return Some(UpgradeRequest::Rollback);
+        }
+        let upgrade = self.spec.upgrade.as_ref()?;
+        Some(match (&upgrade.talos, &upgrade.kubernetes) {
+            (Some(version), _) => UpgradeRequest::Talos(version),
+            (None, Some(version)) => UpgradeRequest::Kubernetes(version),
+            (None, None) => UpgradeRequest::Image(&upgrade.image),
+        })
+    }
+
+    /// The target for which the upgrade planner created this operation. See [`TalosCluster::target_id`].
+    pub fn planned_for(&self) -> Option<(Component, &str)> {
+        let id = self.annotation(names::AUTOMATIC)?;
+        let (key, _) = id.split_once('-')?;
+        Some((Component::ALL.into_iter().find(|c| c.key() == key)?, id))
+    }
+
+    /// Whether the target has changed, or a hold has begun, since the planner created this operation.
+    /// It must then start no further machine.
+    pub fn is_superseded(&self, cluster: &TalosCluster) -> bool {
+        self.planned_for().is_some_and(|(component, id)| {
+            id != cluster.target_id(component) || cluster.upgrade_hold().is_some()
+        })
+    }
+}
+
+impl TalosCluster {
+    /// The value of `spec.talos.version` or `spec.kubernetes.version`.
+    pub fn target_version(&self, component: Component) -> Option<&str> {
+        match component {
+            Component::Talos => self.spec.talos.version.as_deref(),
+            Component::Kubernetes => self.spec.kubernetes.as_ref()?.version.as_deref(),
+        }
+    }
+
+    /// The component's entries of `spec.upgrades.via`.
+    pub fn via(&self, component: Component) -> &[String] {
+        let via = self.spec.upgrades.as_ref().and_then(|u| u.via.as_ref());
+        via.map_or(&[], |via| match component {
+            Component::Talos => &via.talos,
+            Component::Kubernetes => &via.kubernetes,
+        })
+    }
+
+    /// The value of `spec.upgrades.installers`.
+    pub fn installers(&self) -> &[InstallerChoice] {
+        self.spec.upgrades.as_ref().map_or(&[], |u| &u.installers)
+    }
+
+    /// The repository of the first entry of `spec.upgrades.installers` that selects `machine`.
+    pub fn installer_for(&self, machine: &TalosMachine) -> Option<&str> {
+        let choice = self
+            .installers()
+            .iter()
+            .find(|c| c.target.includes(machine))?;
+        Some(&choice.repository)
+    }
+
+    /// Whether an upgrade to a new minor version waits for a backup.
+    pub fn requires_upgrade_backup(&self) -> bool {
+        self.spec
+            .upgrades
+            .as_ref()
+            .is_none_or(|u| u.backup == BackupPolicy::Required)
+    }
+
+    /// Whether the spec requests any version or installer. No default makes this true.
+    pub fn manages_versions(&self) -> bool {
+        !self.installers().is_empty()
+            || Component::ALL
+                .iter()
+                .any(|c| self.target_version(*c).is_some())
+    }
+
+    /// Identifies everything that the spec requests for `component`. Holds store this value, so it
+    /// must not change between releases.
+    pub fn target_id(&self, component: Component) -> String {
+        let installers = if component == Component::Talos {
+            self.installers()
+        } else {
+            &[]
+        };
+        let mut target = serde_json::json!([
+            self.target_version(component),
+            self.via(component),
+            installers
+        ]);
+        target.sort_all_objects();
+        let digest = Sha256::digest(target.to_string());
+        let number = u32::from_be_bytes([digest[0], digest[1], digest[2], digest[3]]);
+        format!("{}-{number:08x}", component.key())
+    }
+
+    /// The value of `status.upgrade`.
+    pub fn upgrade_status(&self) -> Option<&UpgradeStatus> {
+        self.status.as_ref()?.upgrade.as_ref()
+    }
+
+    /// The hold on automatic upgrades.
+    pub fn upgrade_hold(&self) -> Option<&UpgradeHold> {
+        self.upgrade_status()?.hold.as_ref()
+    }
+
+    /// The `UpToDate` condition, unless it describes an older spec.
+    pub fn up_to_date(&self) -> Option<&Condition> {
+        find_condition(&self.status.as_ref()?.conditions, UP_TO_DATE)
+            .filter(|condition| condition.observed_generation == self.metadata.generation)
+    }
+
+    /// Whether an upgrade is running or waits only for its turn. A target that the planner has not
+    /// seen yet counts. A blocked or held one does not, because its fix may be a patch.
+    pub fn upgrade_is_due(&self) -> bool {
+        self.upgrade_status().is_some_and(|status| status.due)
+            || (self.manages_versions() && self.up_to_date().is_none())
+    }
+}
+
+impl UpgradeReason {
+    /// Whether the upgrade stays stopped until somebody acts.
+    pub fn needs_action(self) -> bool {
+        !matches!(
+            self,
+            Self::VersionsMatch | Self::Upgrading | Self::UpgradeWaiting
+        )
+    }
+}
+
+impl TalosMachine {
+    /// The value of `status.installer`.
+    pub fn installer_facts(&self) -> Option<&InstallerFacts> {
+        self.status.as_ref()?.installer.as_ref()
+    }
+}
+
+impl TalosMachineStatus {
+    /// Records the running Talos version, and the one before it.
+    pub fn set_talos_version(&mut self, version: &str) {
+        if self.talos_version.as_deref() != Some(version) {
+            let previous = self.talos_version.replace(version.to_owned());
+            // Before the machine had a Node, it reported the version of its boot medium.
+            self.previous_talos_version = previous.filter(|_| self.kubernetes_version.is_some());
+        }
+    }
+}

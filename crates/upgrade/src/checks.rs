@@ -1,0 +1,217 @@
+//! The rules for one upgrade. They also apply to an operation that a user created, which may name a
+//! version that is newer than the compatibility table.
+
+use ichor_api::conditions::UpgradeReason as Reason;
+use ichor_api::upgrade::Component;
+use ichor_api::{TalosCluster, TalosMachine};
+use ichor_rules::shell::Command;
+
+use crate::compatibility::{OLDEST_UPGRADABLE, release};
+use crate::image::FactoryRepository;
+use crate::running::{self, name};
+use crate::{Blocker, Installer, Minor, Version};
+
+/// Whether `installer` may be installed on `machine` now.
+pub fn check_install(machine: &TalosMachine, installer: &Installer) -> Result<(), Blocker> {
+    check_machine(machine, installer)?;
+    if running::has_own_staged(machine) {
+        return Err(staged(machine));
+    }
+    let Some(to) = &installer.version else {
+        return Ok(());
+    };
+    let from = running::talos(machine)?;
+    if to.minor() > from.minor().next() {
+        return Err(skips(Component::Talos, machine, &from, to));
+    }
+    if to.minor() < from.minor() {
+        check_downgrade(machine, &from, to)?;
+    }
+    // A repair within a minor version must not depend on the Node.
+    if to.minor() != from.minor() {
+        let (lowest, highest) = running::kubernetes(machine)?;
+        check_pair(to.minor(), lowest.minor())?;
+        check_pair(to.minor(), highest.minor())?;
+    }
+    Ok(())
+}
+
+/// The part of [`check_install`] that earlier steps of a plan do not change.
+pub(crate) fn check_machine(machine: &TalosMachine, installer: &Installer) -> Result<(), Blocker> {
+    let (name, version) = (name(machine), running::talos(machine)?);
+    let platform = machine.status.as_ref().and_then(|s| s.platform.as_deref());
+    if platform == Some("container") {
+        return Err(Blocker::new(
+            Reason::NotUpgradable,
+            format!(
+                "{name} runs in a container, where Talos cannot be upgraded. Replace the container"
+            ),
+        ));
+    }
+    if version.minor() < OLDEST_UPGRADABLE {
+        return Err(Blocker::new(
+            Reason::NotUpgradable,
+            format!(
+                "{name} runs Talos {version}, and Ichor requires {OLDEST_UPGRADABLE} or later. Upgrade it with talosctl first"
+            ),
+        ));
+    }
+    let facts = machine
+        .installer_facts()
+        .ok_or_else(|| Blocker::unknown(machine, "its schematic and platform"))?;
+    if let Some(given) = FactoryRepository::parse(&installer.repository) {
+        let fitting = FactoryRepository {
+            platform: given.platform.and(platform),
+            secure_boot: facts.secure_boot,
+            ..given
+        };
+        if fitting.to_string() != installer.repository {
+            return Err(Blocker::new(
+                Reason::InstallerMismatch,
+                format!(
+                    "{} does not fit {name}, which runs on the platform {} {} Secure Boot. Use {fitting}",
+                    installer.repository,
+                    platform.unwrap_or("unknown"),
+                    if facts.secure_boot { "with" } else { "without" },
+                ),
+            ));
+        }
+    }
+    if !facts.endangered_kernel_args.is_empty() {
+        return Err(Blocker::new(
+            Reason::KernelArgsEndangered,
+            format!(
+                "an upgrade would drop these kernel arguments of {name}: {}. Add them to a schematic in spec.upgrades.installers, then remove machine.install.extraKernelArgs and set machine.install.grubUseUKICmdline to true",
+                facts.endangered_kernel_args.join(", ")
+            ),
+        ));
+    }
+    if facts.staged_configuration && !running::has_own_staged(machine) {
+        return Err(staged(machine));
+    }
+    Ok(())
+}
+
+fn staged(machine: &TalosMachine) -> Blocker {
+    let reboot = Command::new("kubectl ichor reboot")
+        .arg(name(machine))
+        .namespace(machine.metadata.namespace.as_deref().unwrap_or_default());
+    Blocker::new(
+        Reason::ConfigurationStaged,
+        format!(
+            "{} has a staged configuration, which the installer would not validate. To apply it first: {reboot}",
+            name(machine)
+        ),
+    )
+}
+
+fn skips(component: Component, machine: &TalosMachine, from: &Version, to: &Version) -> Blocker {
+    Blocker::new(
+        Reason::MinorSkipped,
+        format!(
+            "{} runs {component} {from}, so {to} would skip a minor version. Upgrade to {} first",
+            name(machine),
+            from.minor().next()
+        ),
+    )
+}
+
+fn check_downgrade(machine: &TalosMachine, from: &Version, to: &Version) -> Result<(), Blocker> {
+    let Some(older) = release(to.minor()).filter(|r| r.installs_over.contains(from.minor())) else {
+        return Err(Blocker::new(
+            Reason::Downgrade,
+            format!(
+                "Talos {to} is not known to install over {from}, which {} runs. Choose a newer version",
+                name(machine)
+            ),
+        ));
+    };
+    if !machine.is_control_plane() || release(from.minor()).is_some_and(|r| r.etcd == older.etcd) {
+        return Ok(());
+    }
+    let storage: Version = machine
+        .installer_facts()
+        .and_then(|facts| facts.etcd_storage_version.as_deref()?.parse().ok())
+        .ok_or_else(|| Blocker::unknown(machine, "its etcd storage version"))?;
+    if storage.minor() <= older.etcd {
+        return Ok(());
+    }
+    let downgrade = Command::new("talosctl")
+        .flag("--nodes", &machine.spec.address)
+        .words("etcd downgrade enable")
+        .arg(older.etcd);
+    Err(Blocker::new(
+        Reason::EtcdDowngrade,
+        format!(
+            "{} cannot return to Talos {to}, whose etcd {} cannot read the storage version {}. Take a backup, then downgrade etcd first: {downgrade}",
+            name(machine),
+            older.etcd,
+            storage.minor()
+        ),
+    ))
+}
+
+pub(crate) fn check_pair(talos: Minor, kubernetes: Minor) -> Result<(), Blocker> {
+    let Some(range) = release(talos)
+        .map(|r| r.kubernetes)
+        .filter(|r| !r.contains(kubernetes))
+    else {
+        return Ok(());
+    };
+    let fix = if kubernetes < range.0 {
+        format!(
+            "Set spec.kubernetes.version to a release of {} or later",
+            range.0
+        )
+    } else {
+        "Choose a newer Talos version or an older Kubernetes version".to_owned()
+    };
+    Err(Blocker::new(
+        Reason::UnsupportedPair,
+        format!("Talos {talos} supports Kubernetes {range}, not {kubernetes}. {fix}"),
+    ))
+}
+
+/// Whether the cluster of `machines` may change to the Kubernetes version `to` now.
+pub fn check_kubernetes<'m>(
+    machines: impl IntoIterator<Item = &'m TalosMachine>,
+    to: &Version,
+) -> Result<(), Blocker> {
+    let mut versions = Vec::new();
+    for machine in machines.into_iter().filter(|m| running::is_member(m)) {
+        check_pair(running::talos(machine)?.minor(), to.minor())?;
+        let (lowest, highest) = running::kubernetes(machine)?;
+        if highest.minor() > to.minor() {
+            return Err(Blocker::new(
+                Reason::Downgrade,
+                format!(
+                    "{} runs Kubernetes {highest}, which cannot return to {to}. Choose a release of {} or later",
+                    name(machine),
+                    highest.minor()
+                ),
+            ));
+        }
+        versions.push((machine, lowest, highest));
+    }
+    // A kubelet may catch up with its API server in one step.
+    let catches_up = versions
+        .iter()
+        .all(|(m, _, highest)| !m.is_control_plane() || highest.minor() == to.minor());
+    for (machine, lowest, _) in &versions {
+        if to.minor() > lowest.minor().next() && (machine.is_control_plane() || !catches_up) {
+            return Err(skips(Component::Kubernetes, machine, lowest, to));
+        }
+    }
+    Ok(())
+}
+
+/// Whether the backup that a new minor version requires can be taken.
+pub fn check_backup(cluster: &TalosCluster) -> Result<(), Blocker> {
+    if cluster.spec.backup.is_some() || !cluster.requires_upgrade_backup() {
+        return Ok(());
+    }
+    Err(Blocker::new(
+        Reason::BackupRequired,
+        "an upgrade to a new minor version requires an etcd backup, and none is configured. Set spec.backup, or set spec.upgrades.backup to Skip",
+    ))
+}

@@ -1,0 +1,199 @@
+//! Chooses each machine's installer image.
+
+use ichor_api::conditions::UpgradeReason;
+use ichor_api::upgrade::InstallerFacts;
+use ichor_api::{TalosCluster, TalosMachine};
+
+use crate::running::{self, name};
+use crate::{Blocker, Version};
+
+const DEFAULT_FACTORY: &str = "factory.talos.dev";
+/// The ID of the schematic without customizations, which replaces the generic installer.
+const EMPTY_SCHEMATIC: &str = "376567988ad370138ad8b2698212367b8edcb69b5fd68c80be1f2ec7d603b4ba";
+
+/// An installer image, and what its name implies about the system that it installs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Installer {
+    /// The complete reference.
+    pub image: String,
+    /// The reference without its tag and digest.
+    pub repository: String,
+    /// The tag, if it is a version.
+    pub version: Option<Version>,
+    /// The schematic, if this is an Image Factory reference.
+    pub schematic: Option<String>,
+}
+
+/// The parts of `FACTORY/[PLATFORM-]installer[-secureboot]/SCHEMATIC`.
+pub(crate) struct FactoryRepository<'a> {
+    pub factory: &'a str,
+    /// Absent in the older form, which keeps the running platform.
+    pub platform: Option<&'a str>,
+    pub secure_boot: bool,
+    pub schematic: &'a str,
+}
+
+impl<'a> FactoryRepository<'a> {
+    pub fn parse(repository: &'a str) -> Option<Self> {
+        let (rest, schematic) = repository.rsplit_once('/')?;
+        let (factory, kind) = rest.rsplit_once('/')?;
+        let plain = kind.strip_suffix("-secureboot");
+        let platform = match plain.unwrap_or(kind) {
+            "installer" => None,
+            other => Some(other.strip_suffix("-installer")?),
+        };
+        let is_id = schematic.len() == 64 && schematic.bytes().all(|b| b.is_ascii_hexdigit());
+        is_id.then_some(Self {
+            factory,
+            platform,
+            secure_boot: plain.is_some(),
+            schematic,
+        })
+    }
+}
+
+impl std::fmt::Display for FactoryRepository<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let platform = self.platform.map(|p| format!("{p}-")).unwrap_or_default();
+        let suffix = if self.secure_boot { "-secureboot" } else { "" };
+        write!(
+            f,
+            "{}/{platform}installer{suffix}/{}",
+            self.factory, self.schematic
+        )
+    }
+}
+
+impl Installer {
+    /// Reads an image reference.
+    pub fn parse(image: &str) -> Self {
+        let (repository, tag) = split(image);
+        Self {
+            image: image.to_owned(),
+            repository: repository.to_owned(),
+            version: tag.and_then(|tag| tag.parse().ok()),
+            schematic: FactoryRepository::parse(repository).map(|r| r.schematic.to_owned()),
+        }
+    }
+}
+
+/// The repository and the tag.
+fn split(image: &str) -> (&str, Option<&str>) {
+    let name = image.split_once('@').map_or(image, |(name, _)| name);
+    match name.rsplit_once(':') {
+        Some((repository, tag)) if !tag.contains('/') => (repository, Some(tag)),
+        _ => (name, None),
+    }
+}
+
+/// The image that installs `version` on `machine`: from its entry in `spec.upgrades.installers`, or
+/// else with its running schematic, platform and Secure Boot setting.
+pub fn installer(
+    cluster: &TalosCluster,
+    machine: &TalosMachine,
+    version: &Version,
+) -> Result<Installer, Blocker> {
+    match cluster.installer_for(machine) {
+        Some(repository) => Ok(Installer::parse(&format!("{repository}:{version}"))),
+        None => Installer::like_running(machine, version),
+    }
+}
+
+impl Installer {
+    /// The image that differs from the machine's running system only in its version. What one
+    /// machine reports is never used for another.
+    pub fn like_running(machine: &TalosMachine, version: &Version) -> Result<Self, Blocker> {
+        let platform = machine.status.as_ref().and_then(|s| s.platform.as_deref());
+        let (Some(facts), Some(platform)) = (machine.installer_facts(), platform) else {
+            return Err(Blocker::unknown(machine, "its schematic and platform"));
+        };
+        let repository = derive(facts, platform).map_err(|cause| {
+            Blocker::new(
+                UpgradeReason::InstallerUnknown,
+                format!("the installer for {} cannot be derived, because {cause}. Add an entry for the machine to spec.upgrades.installers", name(machine)),
+            )
+        })?;
+        Ok(Self::parse(&format!("{repository}:{version}")))
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+enum Underivable {
+    #[error("it has the extensions {0} but no schematic")]
+    Extensions(String),
+    #[error("it uses Secure Boot but has no schematic, so its image may be privately signed")]
+    PrivatelySigned,
+    #[error("it has no schematic and is configured with the custom installer {0}")]
+    Custom(String),
+    #[error("it reports an invalid factory, platform or schematic")]
+    Invalid,
+}
+
+fn derive(facts: &InstallerFacts, platform: &str) -> Result<String, Underivable> {
+    let is_custom = |repository: &&str| {
+        FactoryRepository::parse(repository).is_none()
+            && !repository.ends_with("/siderolabs/installer")
+    };
+    let [installed, configured] = [&facts.installed_image, &facts.configured_image]
+        .map(|image| Some(split(image.as_deref()?).0));
+    if let Some(repository) = installed.filter(is_custom) {
+        return Ok(repository.to_owned());
+    }
+    let schematic = match (&facts.schematic, configured.filter(is_custom)) {
+        (Some(schematic), _) => schematic.as_str(),
+        _ if !facts.extensions.is_empty() => {
+            return Err(Underivable::Extensions(facts.extensions.join(", ")));
+        }
+        _ if facts.secure_boot => return Err(Underivable::PrivatelySigned),
+        (None, Some(custom)) => return Err(Underivable::Custom(custom.to_owned())),
+        (None, None) => EMPTY_SCHEMATIC,
+    };
+    // A mirror serves images that still name the factory that built them.
+    let sources = [installed, configured].into_iter().flatten();
+    let source = sources
+        .filter_map(FactoryRepository::parse)
+        .find(|r| r.schematic == schematic);
+    let reported = facts.factory.as_deref().map(|url| {
+        url.split_once("://")
+            .map_or(url, |(_, rest)| rest)
+            .trim_end_matches('/')
+    });
+    let repository = FactoryRepository {
+        factory: source
+            .map(|r| r.factory)
+            .or(reported)
+            .unwrap_or(DEFAULT_FACTORY),
+        platform: Some(platform),
+        secure_boot: facts.secure_boot,
+        schematic,
+    }
+    .to_string();
+    let is_valid = FactoryRepository::parse(&repository).is_some_and(|r| !r.factory.is_empty())
+        && repository
+            .bytes()
+            .all(|b| b.is_ascii_alphanumeric() || b"._:/-".contains(&b));
+    is_valid.then_some(repository).ok_or(Underivable::Invalid)
+}
+
+/// Whether an automatic upgrade to `version` has work on `machine`: it runs an older version, or
+/// that version from another installer than its entry names. Never true for a newer version.
+pub fn needs_install(cluster: &TalosCluster, machine: &TalosMachine, version: &Version) -> bool {
+    match running::talos(machine) {
+        Ok(running) if running == *version => cluster
+            .installer_for(machine)
+            .is_some_and(|repository| !runs(machine, repository, version)),
+        Ok(running) => running < *version,
+        Err(_) => true,
+    }
+}
+
+fn runs(machine: &TalosMachine, repository: &str, version: &Version) -> bool {
+    let Some(facts) = machine.installer_facts() else {
+        return false;
+    };
+    match (FactoryRepository::parse(repository), &facts.installed_image) {
+        (Some(wanted), _) => facts.schematic.as_deref() == Some(wanted.schematic),
+        (None, Some(installed)) => split(installed).0 == repository,
+        (None, None) => facts.configured_image == Some(format!("{repository}:{version}")),
+    }
+}

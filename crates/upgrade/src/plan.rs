@@ -1,0 +1,425 @@
+//! Orders the hops from the running versions to the targets.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use ichor_api::conditions::UpgradeReason as Reason;
+use ichor_api::rollout::natural_order;
+use ichor_api::upgrade::{Component, UpgradeOutcome};
+use ichor_api::{TalosCluster, TalosMachine};
+use serde::Serialize;
+
+use crate::checks::{check_backup, check_kubernetes, check_machine, check_pair};
+use crate::compatibility::{release, releases};
+use crate::running::{self, name};
+use crate::{Blocker, Minor, Version, installer, needs_install};
+
+/// The work that brings a cluster to its targets. Nothing starts while it has a blocker.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Plan {
+    /// The machines that first reboot to apply the configuration that Ichor has staged.
+    pub staged_reboots: Vec<String>,
+    /// The upgrades, in order.
+    pub hops: Vec<Hop>,
+    /// What prevents the upgrade.
+    pub blockers: Vec<Blocker>,
+}
+
+/// One upgrade of one component, which becomes one TalosOperation.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Hop {
+    /// The software that changes.
+    pub component: Component,
+    /// The lowest version before the hop.
+    pub from: Version,
+    /// The version after the hop.
+    pub to: Version,
+    /// Whether the hop waits for verified backups.
+    pub backup: bool,
+    /// When and why the hop becomes irreversible.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub point_of_no_return: Option<String>,
+    /// The machines that change, control planes first.
+    pub machines: Vec<PlannedMachine>,
+}
+
+/// One machine in a hop.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct PlannedMachine {
+    /// The name of the TalosMachine.
+    pub name: String,
+    /// Its version before the hop.
+    pub from: Version,
+    /// Its installer, in a Talos hop.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub image: Option<String>,
+}
+
+impl Plan {
+    /// Whether every machine is known to run its targets.
+    pub fn is_up_to_date(&self) -> bool {
+        self.hops.is_empty() && self.blockers.is_empty()
+    }
+
+    /// The total number of reboots. Kubernetes upgrades need none.
+    pub fn reboots(&self) -> usize {
+        let talos = self
+            .hops
+            .iter()
+            .filter(|hop| hop.component == Component::Talos);
+        self.staged_reboots.len() + talos.map(|hop| hop.machines.len()).sum::<usize>()
+    }
+
+    fn require<T>(&mut self, result: Result<T, Blocker>) -> Option<T> {
+        match result {
+            Ok(value) => return Some(value),
+            Err(blocker) if !self.blockers.contains(&blocker) => self.blockers.push(blocker),
+            Err(_) => {}
+        }
+        None
+    }
+}
+
+/// A machine, with the versions that it has after the hops planned so far.
+struct Member<'m> {
+    machine: &'m TalosMachine,
+    talos: Version,
+    /// The lowest and the highest version among its components.
+    kubernetes: (Version, Version),
+}
+
+struct Planner<'a> {
+    cluster: &'a TalosCluster,
+    members: Vec<Member<'a>>,
+    plan: Plan,
+}
+
+/// Plans the upgrade of `cluster`, whose TalosMachines are `machines`. Talos goes first, unless its
+/// next version does not support the running Kubernetes. No version is ever lowered.
+pub fn plan<'a>(
+    cluster: &'a TalosCluster,
+    machines: impl IntoIterator<Item = &'a TalosMachine>,
+) -> Plan {
+    let mut plan = Plan::default();
+    if !cluster.manages_versions() {
+        return plan;
+    }
+    let mut machines: Vec<_> = machines
+        .into_iter()
+        .filter(|m| running::is_member(m))
+        .collect();
+    let leader = leader(cluster);
+    machines.sort_by(|a, b| natural_order(name(a), name(b)));
+    machines.sort_by_key(|m| (!m.is_control_plane(), Some(name(m)) == leader));
+    if !machines.iter().any(|m| m.is_control_plane()) {
+        plan.blockers.push(Blocker::new(
+            Reason::MachineUnknown,
+            "no running control plane is approved. To list the machines: kubectl ichor status",
+        ));
+    }
+    let members = machines.iter().filter_map(|&machine| {
+        Some(Member {
+            machine,
+            talos: plan.require(running::talos(machine))?,
+            kubernetes: plan.require(running::kubernetes(machine))?,
+        })
+    });
+    let mut planner = Planner {
+        cluster,
+        members: members.collect(),
+        plan,
+    };
+    let (talos, kubernetes) = (planner.talos_route(), planner.kubernetes_route());
+    let routes = (
+        planner.plan.require(talos),
+        planner.plan.require(kubernetes),
+    );
+    if let (Some(talos), Some(kubernetes)) = routes {
+        let ordered = planner.order(talos, kubernetes);
+        planner.plan.require(ordered);
+    }
+    let mut plan = planner.plan;
+    let Some(first) = plan.hops.first() else {
+        return plan;
+    };
+    if first.component == Component::Kubernetes {
+        let checked = check_kubernetes(machines.iter().copied(), &first.to);
+        plan.require(checked);
+    }
+    if plan.hops.iter().any(|hop| hop.backup) {
+        plan.require(check_backup(cluster));
+    }
+    // As in any reboot for configuration, workers go first.
+    machines.retain(|m| running::has_own_staged(m));
+    machines.sort_by_key(|m| m.is_control_plane());
+    plan.staged_reboots = machines.iter().map(|m| name(m).to_owned()).collect();
+    plan
+}
+
+fn leader(cluster: &TalosCluster) -> Option<&str> {
+    let etcd = cluster.status.as_ref()?.etcd.as_ref()?;
+    let leader = etcd
+        .members
+        .iter()
+        .find(|m| Some(&m.name) == etcd.leader.as_ref())?;
+    leader.machine.as_deref()
+}
+
+impl Planner<'_> {
+    /// The component's target, unless a machine is ahead of it.
+    fn target(&self, component: Component) -> Result<Option<Version>, Blocker> {
+        let Some(target) = self.cluster.target_version(component) else {
+            return Ok(None);
+        };
+        let target: Version = target.parse()?;
+        let versions = self.members.iter().rev().map(|m| match component {
+            Component::Talos => (m.machine, &m.talos),
+            Component::Kubernetes => (m.machine, &m.kubernetes.1),
+        });
+        match versions.max_by_key(|(_, version)| *version) {
+            Some((machine, newest)) if *newest > target => {
+                let other = match component {
+                    Component::Talos => ", or go back with a rollback operation",
+                    Component::Kubernetes => "",
+                };
+                Err(Blocker::new(
+                    Reason::Downgrade,
+                    format!(
+                        "{} runs {component} {newest}, which is newer than {target}, and Ichor never downgrades automatically. Set spec.{}.version to {newest}{other}",
+                        name(machine),
+                        component.key()
+                    ),
+                ))
+            }
+            _ => Ok(Some(target)),
+        }
+    }
+
+    /// The entries of `via` after `from`, then `target`.
+    fn route(
+        &self,
+        component: Component,
+        from: &Version,
+        target: &Version,
+    ) -> Result<VecDeque<Version>, Blocker> {
+        let via = self
+            .cluster
+            .via(component)
+            .iter()
+            .map(|text| text.parse::<Version>());
+        let mut stops = via.collect::<Result<BTreeSet<_>, _>>()?;
+        stops.retain(|stop| from < stop && stop < target);
+        stops.insert(target.clone());
+        let missing: Vec<String> = (from.minor().next().1..target.minor().1)
+            .map(|number| Minor(target.minor().0, number))
+            .filter(|minor| stops.iter().all(|stop| stop.minor() != *minor))
+            .map(|minor| format!("v{minor}.PATCH"))
+            .collect();
+        if missing.is_empty() {
+            return Ok(stops.into_iter().collect());
+        }
+        Err(Blocker::new(
+            Reason::MinorSkipped,
+            format!(
+                "{component} cannot skip a minor version between {from} and {target}. Add the latest patch release of each to spec.upgrades.via.{}: [{}]",
+                component.key(),
+                missing.join(", ")
+            ),
+        ))
+    }
+
+    fn talos_route(&self) -> Result<VecDeque<Version>, Blocker> {
+        let target = self.target(Component::Talos)?;
+        let outdated = self.members.iter().filter(|m| {
+            needs_install(self.cluster, m.machine, target.as_ref().unwrap_or(&m.talos))
+        });
+        let versions: BTreeSet<Version> = outdated.map(|m| m.talos.clone()).collect();
+        match (&target, versions.first()) {
+            (Some(target), Some(lowest)) => {
+                known_talos(target)?;
+                self.route(Component::Talos, lowest, target)
+            }
+            // Without a target, a new installer keeps each machine's version.
+            _ => Ok(versions.into_iter().collect()),
+        }
+    }
+
+    fn kubernetes_route(&self) -> Result<VecDeque<Version>, Blocker> {
+        let control_planes = self.members.iter().filter(|m| m.machine.is_control_plane());
+        let (Some(target), Some(lowest), Some(reached)) = (
+            self.target(Component::Kubernetes)?,
+            self.members.iter().map(|m| &m.kubernetes.0).min(),
+            control_planes.map(|m| &m.kubernetes.1).max(),
+        ) else {
+            return Ok(VecDeque::new());
+        };
+        let is_unfinished = self.is_unfinished(reached);
+        if *lowest == target && !is_unfinished {
+            return Ok(VecDeque::new());
+        }
+        if !releases()
+            .iter()
+            .any(|r| r.kubernetes.contains(target.minor()))
+        {
+            return Err(unknown(Component::Kubernetes, &target));
+        }
+        let mut route = self.route(Component::Kubernetes, reached, &target)?;
+        // Every machine completes one minor version before any starts the next.
+        if (is_unfinished || lowest.minor() < reached.minor())
+            && route
+                .front()
+                .is_some_and(|next| next.minor() > reached.minor())
+        {
+            route.push_front(reached.clone());
+        }
+        Ok(route)
+    }
+
+    /// The manifests follow the last kubelet, so the versions alone do not show that a hop is complete.
+    fn is_unfinished(&self, version: &Version) -> bool {
+        let mut history = self
+            .cluster
+            .upgrade_status()
+            .into_iter()
+            .flat_map(|s| &s.history);
+        let last = history.rfind(|record| {
+            record.component == Component::Kubernetes
+                && record
+                    .to
+                    .as_deref()
+                    .and_then(|to| to.parse::<Version>().ok())
+                    .as_ref()
+                    == Some(version)
+        });
+        last.is_some_and(|record| record.outcome != Some(UpgradeOutcome::Complete))
+    }
+
+    fn order(
+        &mut self,
+        mut talos: VecDeque<Version>,
+        mut kubernetes: VecDeque<Version>,
+    ) -> Result<(), Blocker> {
+        loop {
+            let allowed = talos.front().map_or(Ok(()), |to| self.allows_talos(to));
+            if allowed.is_ok()
+                && let Some(to) = talos.pop_front()
+            {
+                self.add_talos(to, talos.is_empty());
+            } else if let Some(to) = kubernetes.pop_front() {
+                for member in &self.members {
+                    known_talos(&member.talos)?;
+                    check_pair(member.talos.minor(), to.minor())?;
+                }
+                self.add_kubernetes(to);
+            } else {
+                return allowed;
+            }
+        }
+    }
+
+    fn allows_talos(&self, to: &Version) -> Result<(), Blocker> {
+        known_talos(to)?;
+        self.members.iter().try_for_each(|member| {
+            check_pair(to.minor(), member.kubernetes.0.minor())?;
+            check_pair(to.minor(), member.kubernetes.1.minor())
+        })
+    }
+
+    fn add_talos(&mut self, to: Version, is_last: bool) {
+        let has_target = self.cluster.target_version(Component::Talos).is_some();
+        let (mut machines, mut point_of_no_return) = (Vec::new(), None);
+        for member in &mut self.members {
+            let is_included = if has_target {
+                is_last || member.talos < to
+            } else {
+                member.talos == to
+            };
+            if !is_included || !needs_install(self.cluster, member.machine, &to) {
+                continue;
+            }
+            let image = self
+                .plan
+                .require(installer(self.cluster, member.machine, &to));
+            if let Some(image) = &image {
+                self.plan.require(check_machine(member.machine, image));
+            }
+            if member.machine.is_control_plane()
+                && let (Some(old), Some(new)) = (release(member.talos.minor()), release(to.minor()))
+                && old.etcd < new.etcd
+            {
+                point_of_no_return = Some(format!(
+                    "when the last control plane boots, etcd converts its data to {}, which Talos {} cannot read",
+                    new.etcd, old.talos
+                ));
+            }
+            machines.push(PlannedMachine {
+                name: name(member.machine).to_owned(),
+                from: std::mem::replace(&mut member.talos, to.clone()),
+                image: image.map(|installer| installer.image),
+            });
+        }
+        self.add(Component::Talos, to, machines, point_of_no_return);
+    }
+
+    fn add_kubernetes(&mut self, to: Version) {
+        let is_new_minor = self
+            .members
+            .iter()
+            .all(|m| !m.machine.is_control_plane() || m.kubernetes.1.minor() < to.minor());
+        let point_of_no_return = is_new_minor.then(|| {
+            format!("when the first API server runs {}, it may store data that older versions cannot read", to.minor())
+        });
+        let machines = self
+            .members
+            .iter_mut()
+            .filter(|m| m.kubernetes.0 < to)
+            .map(|member| PlannedMachine {
+                name: name(member.machine).to_owned(),
+                from: std::mem::replace(&mut member.kubernetes, (to.clone(), to.clone())).0,
+                image: None,
+            });
+        let machines = machines.collect();
+        self.add(Component::Kubernetes, to, machines, point_of_no_return);
+    }
+
+    fn add(
+        &mut self,
+        component: Component,
+        to: Version,
+        machines: Vec<PlannedMachine>,
+        point_of_no_return: Option<String>,
+    ) {
+        let from = machines
+            .iter()
+            .map(|m| &m.from)
+            .min()
+            .unwrap_or(&to)
+            .clone();
+        let backup = from.minor() < to.minor() && self.cluster.requires_upgrade_backup();
+        self.plan.hops.push(Hop {
+            component,
+            from,
+            to,
+            backup,
+            point_of_no_return,
+            machines,
+        });
+    }
+}
+
+fn known_talos(version: &Version) -> Result<(), Blocker> {
+    release(version.minor())
+        .map(drop)
+        .ok_or_else(|| unknown(Component::Talos, version))
+}
+
+fn unknown(component: Component, version: &Version) -> Blocker {
+    Blocker::new(
+        Reason::UnknownVersion,
+        format!(
+            "this release of Ichor has no compatibility data for {component} {}. Check the version, upgrade Ichor, or create a TalosOperation with spec.upgrade, which requires the RBAC verb override",
+            version.minor()
+        ),
+    )
+}

@@ -1,0 +1,53 @@
+//! Defines the arguments of `upgrade` and `plan upgrade`.
+
+use clap::{ArgGroup, Args};
+use ichor_upgrade::Version;
+
+use super::DryRun;
+use super::parse::{parse_cluster, parse_server_dry_run};
+
+/// A cluster and its target versions.
+#[derive(Args, Clone, Debug)]
+pub struct VersionsArgs {
+    /// Name of the TalosCluster. Defaults to the only one in the namespace
+    #[arg(id = "talos-cluster", value_name = "CLUSTER", value_parser = parse_cluster)]
+    pub cluster: Option<String>,
+    /// The Talos version, such as v1.14.1. Defaults to spec.talos.version
+    #[arg(long, value_name = "VERSION")]
+    pub talos: Option<Version>,
+    /// The Kubernetes version, such as v1.37.0. Defaults to spec.kubernetes.version
+    #[arg(long, value_name = "VERSION")]
+    pub kubernetes: Option<Version>,
+}
+
+/// Arguments of `override upgrade`.
+#[derive(Args, Clone, Debug)]
+#[command(group(ArgGroup::new("request").args(["talos", "kubernetes", "watch"]).required(true).multiple(true)))]
+pub struct UpgradeWriteArgs {
+    /// The targets.
+    #[command(flatten)]
+    pub versions: VersionsArgs,
+    /// Skip confirmation prompts. Does not imply --override
+    #[arg(short, long)]
+    pub yes: bool,
+    /// Watch until the upgrade ends or needs attention. Without a version, only watches
+    #[arg(short, long)]
+    pub watch: bool,
+    /// Set the versions even if the upgrade is blocked. It starts once the cause is fixed
+    #[arg(long)]
+    pub queue: bool,
+    /// Set to "server" to run admission and show the Git change without persisting anything
+    #[arg(long, value_name = "MODE", value_parser = parse_server_dry_run, default_value = "none")]
+    pub dry_run: DryRun,
+}
+
+/// Arguments of `upgrade`.
+#[derive(Args, Debug)]
+pub struct UpgradeArgs {
+    /// The request.
+    #[command(flatten)]
+    pub write: UpgradeWriteArgs,
+    /// Change a Git-managed cluster immediately, then open the pull request. Requires the RBAC verb override
+    #[arg(long = "override")]
+    pub override_: bool,
+}

@@ -1,0 +1,155 @@
+//! `kubectl ichor upgrade` and `plan upgrade`: preview and set the target versions of a cluster.
+
+mod watch;
+
+use ichor_api::TalosCluster;
+use ichor_api::upgrade::Component;
+
+use crate::cli::{DryRun, Output, UpgradeWriteArgs, VersionsArgs};
+use crate::commands::outcome::Shown;
+use crate::error::{Error, exit};
+use crate::io::{Env, Io};
+use crate::propose::Change;
+use crate::resources::{self, name_of};
+use crate::session::Session;
+use crate::view::upgrade::Preview;
+use crate::write::flow::Call;
+use crate::write::plan::Action;
+use crate::{interrupt, output};
+
+/// Prints the plan. The exit code tells whether the upgrade is blocked.
+pub async fn plan(
+    session: &Session,
+    args: &VersionsArgs,
+    output: Option<Output>,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
+    let preview = preview(session, &with_targets(session, args).await?).await?;
+    match output {
+        Some(form @ (Output::Json | Output::Yaml)) => output::document(io, form, &preview)?,
+        _ => io.out_lines(preview.lines(output == Some(Output::Wide))),
+    }
+    Ok(if preview.is_blocked() {
+        exit::WAIT
+    } else {
+        exit::DONE
+    })
+}
+
+/// Sets the versions directly, in a pull request or with override.
+pub async fn run(
+    session: &Session,
+    args: &UpgradeWriteArgs,
+    override_asked: bool,
+    output: Option<Output>,
+    env: &Env,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
+    output::only(output, &output::CHANGES, "upgrade")?;
+    let cluster = with_targets(session, &args.versions).await?;
+    let (name, changes) = (name_of(&cluster.metadata), changes(&args.versions));
+    if changes.is_empty() {
+        output::only(output, &[], "upgrade without a version")?;
+        return Box::pin(watch::run(session, name, &args.versions, io)).await;
+    }
+    let preview = preview(session, &cluster).await?;
+    io.note(&preview.lines(false).join("\n"));
+    if preview.is_blocked() && !args.queue {
+        io.note("\nNothing was changed. To set the versions anyway, so that the upgrade starts once it is possible, add --queue.");
+        return Ok(exit::WAIT);
+    }
+    let dry_run = args.dry_run != DryRun::None;
+    if !args.yes
+        && !dry_run
+        && io.is_interactive()
+        && !io.confirm(&format!("\nSet these versions for TalosCluster {name}?"))
+    {
+        return Err(Error::declined());
+    }
+    let action = Action::Upgrade;
+    let shown = Shown {
+        action,
+        output,
+        fingerprint_only: false,
+        silent: args.yes,
+        dry_run,
+    };
+    let mut call = Call {
+        session,
+        env,
+        action,
+        name,
+        content: None,
+        fingerprint: None,
+        versions: &changes,
+        override_asked,
+        dry_run,
+        interactive: io.is_interactive(),
+    };
+    let ended = shown
+        .perform(&mut call, io, std::pin::pin!(interrupt::pressed()))
+        .await?;
+    if ended.code != exit::DONE || dry_run {
+        return Ok(ended.code);
+    }
+    if args.watch {
+        io.lines_to_stderr = output.is_some();
+        return Box::pin(watch::run(session, name, &args.versions, io)).await;
+    }
+    if !preview.plan.is_up_to_date() {
+        io.note(&format!(
+            "To watch the upgrade:\n  {}",
+            session.suggest("kubectl ichor upgrade", name, "-w")
+        ));
+    }
+    Ok(exit::DONE)
+}
+
+fn requested(args: &VersionsArgs) -> impl Iterator<Item = (Component, String)> {
+    let versions = Component::ALL
+        .into_iter()
+        .zip([&args.talos, &args.kubernetes]);
+    versions.filter_map(|(component, version)| Some((component, version.as_ref()?.to_string())))
+}
+
+fn changes(args: &VersionsArgs) -> Vec<Change> {
+    let changes = requested(args).map(|(component, version)| Change {
+        path: match component {
+            Component::Talos => &["spec", "talos", "version"],
+            Component::Kubernetes => &["spec", "kubernetes", "version"],
+        },
+        value: version.into(),
+    });
+    changes.collect()
+}
+
+/// The cluster as it would be with the requested versions.
+async fn with_targets(session: &Session, args: &VersionsArgs) -> Result<TalosCluster, Error> {
+    let mut cluster =
+        resources::named_or_only_cluster(session, args.cluster.as_deref(), "plan upgrade").await?;
+    for (component, version) in requested(args) {
+        match component {
+            Component::Talos => cluster.spec.talos.version = Some(version),
+            Component::Kubernetes => {
+                cluster.spec.kubernetes.get_or_insert_default().version = Some(version)
+            }
+        }
+    }
+    if !cluster.manages_versions() {
+        return Err(Error::Usage(format!(
+            "TalosCluster {} has no target version. Add --talos or --kubernetes",
+            name_of(&cluster.metadata)
+        )));
+    }
+    Ok(cluster)
+}
+
+async fn preview(session: &Session, cluster: &TalosCluster) -> Result<Preview, Error> {
+    let name = name_of(&cluster.metadata);
+    let machines = resources::machines(session, Some(&session.namespace), Some(name)).await?;
+    Ok(Preview::new(
+        cluster,
+        &machines,
+        &session.given.at(&session.namespace),
+    ))
+}

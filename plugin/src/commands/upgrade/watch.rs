@@ -1,0 +1,178 @@
+//! Watches a cluster and its operations until an upgrade ends or needs attention.
+
+use futures::{TryStreamExt as _, stream};
+use ichor_api::conditions::UpgradeReason as Reason;
+use ichor_api::operation::OperationPhase;
+use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
+use ichor_rules::text::printable;
+use kube::runtime::watcher::Config;
+use kube::{Api, Resource};
+
+use crate::cli::VersionsArgs;
+use crate::error::{Error, exit};
+use crate::follow::{self, Change, Frame};
+use crate::format::Format;
+use crate::io::Io;
+use crate::resources::{self, CLUSTERS, OPERATIONS, name_of};
+use crate::session::Session;
+use crate::view::rollout;
+
+enum Update {
+    Cluster(Box<Change<TalosCluster>>),
+    Operation(Box<Change<TalosOperation>>),
+}
+
+/// Wraps a change of one watch for the merged stream.
+fn wrap<K>(change: Change<K>, variant: fn(Box<Change<K>>) -> Update) -> Change<Update> {
+    match change {
+        Change::Trouble(why) => Change::Trouble(why),
+        change => Change::Applied(variant(Box::new(change))),
+    }
+}
+
+fn store<K: Resource>(objects: &mut Option<Vec<K>>, change: Change<K>) {
+    if let (Some(objects), Change::Applied(one) | Change::Gone(one)) = (objects.as_mut(), &change) {
+        objects.retain(|other| other.meta().name != one.meta().name);
+    }
+    match change {
+        Change::All(all) => *objects = Some(all),
+        Change::Applied(one) => objects.get_or_insert_default().push(one),
+        Change::Gone(_) | Change::Trouble(_) => {}
+    }
+}
+
+pub(super) async fn run(
+    session: &Session,
+    name: &str,
+    versions: &VersionsArgs,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
+    let namespace = &session.namespace;
+    let machines = resources::machines(session, Some(namespace), Some(name)).await?;
+    let by = |field: &str| Config::default().fields(&format!("{field}={name}"));
+    let changes = stream::select(
+        follow::changes(
+            Api::namespaced(session.client(), namespace),
+            by("metadata.name"),
+            CLUSTERS,
+            Some(namespace),
+        )
+        .map_ok(|change| wrap(change, Update::Cluster)),
+        follow::changes(
+            Api::namespaced(session.client(), namespace),
+            by("spec.clusterRef.name"),
+            OPERATIONS,
+            Some(namespace),
+        )
+        .map_ok(|change| wrap(change, Update::Operation)),
+    );
+    let (mut clusters, mut operations, mut code) = (None, None, None);
+    let followed = follow::run(session, io, changes, |change, format| {
+        match change {
+            Some(Change::Applied(Update::Cluster(change))) => store(&mut clusters, *change),
+            Some(Change::Applied(Update::Operation(change))) => store(&mut operations, *change),
+            _ => {}
+        }
+        let (Some(clusters), Some(operations)) = (&clusters, &operations) else {
+            return Frame::NotYet;
+        };
+        let lines;
+        (lines, code) = match clusters.first() {
+            None => (
+                vec![format!("TalosCluster {name} was deleted.")],
+                Some(exit::ERROR),
+            ),
+            Some(cluster)
+                if super::requested(versions)
+                    .any(|(c, version)| cluster.target_version(c) != Some(&version)) =>
+            {
+                (
+                    vec![format!(
+                        "{name}: waiting for the versions to be merged and synced"
+                    )],
+                    None,
+                )
+            }
+            Some(cluster) => describe(cluster, operations, &machines, format),
+        };
+        if code.is_some() {
+            Frame::End(lines)
+        } else {
+            Frame::Show(lines)
+        }
+    })
+    .await;
+    if followed.is_err() {
+        io.note(&format!(
+            "\nStopped watching. The upgrade was not canceled. To watch again:\n  {}",
+            session.suggest("kubectl ichor upgrade", name, "-w")
+        ));
+    }
+    followed?;
+    Ok(code.unwrap_or(exit::DONE))
+}
+
+/// The lines to show, and the exit code once the watch ends.
+fn describe(
+    cluster: &TalosCluster,
+    operations: &[TalosOperation],
+    machines: &[TalosMachine],
+    format: &Format,
+) -> (Vec<String>, Option<u8>) {
+    let name = name_of(&cluster.metadata);
+    let Some(condition) = cluster.up_to_date() else {
+        return if cluster.manages_versions() {
+            (vec![format!("{name}: waiting for the agent")], None)
+        } else {
+            (
+                vec![format!("{name}: the target versions were removed")],
+                Some(exit::ERROR),
+            )
+        };
+    };
+    let current = cluster
+        .upgrade_status()
+        .and_then(|status| status.operation.as_ref());
+    let operation = operations
+        .iter()
+        .find(|o| current.is_some() && o.metadata.name.as_ref() == current);
+    // The operation is more recent than the cluster's condition.
+    if let Some(operation) = operation
+        && let Some(status) = &operation.status
+    {
+        let mut lines = vec![
+            printable(&format!(
+                "{}: {}",
+                name_of(&operation.metadata),
+                status.message
+            ))
+            .into_owned(),
+        ];
+        lines.extend(rollout::progress(operation, machines, format.clock));
+        lines.extend(rollout::in_flight(operation, format));
+        let code = match operation.phase() {
+            _ if operation.is_superseded(cluster) && status.hold.is_none() => None,
+            OperationPhase::Failed => Some(exit::ERROR),
+            OperationPhase::Paused
+                if status.hold.is_none()
+                    || status.hold.as_deref() != operation.annotation(names::RESUME) =>
+            {
+                Some(exit::WAIT)
+            }
+            _ => None,
+        };
+        return (lines, code);
+    }
+    let is_resumed = cluster
+        .upgrade_hold()
+        .is_some_and(|hold| cluster.annotation(names::RESUME_UPGRADE) == Some(&hold.token));
+    let code = match Reason::parse(&condition.reason) {
+        Some(Reason::VersionsMatch) => Some(exit::DONE),
+        _ if is_resumed || cluster.upgrade_is_due() || current.is_some() => None,
+        _ => Some(exit::WAIT),
+    };
+    (
+        vec![format!("{name}: {}", printable(&condition.message))],
+        code,
+    )
+}

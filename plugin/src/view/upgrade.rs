@@ -1,0 +1,299 @@
+//! Renders upgrade plans, and the upgrade state of a cluster.
+
+use ichor_api::conditions::{READY, UpgradeReason as Reason};
+use ichor_api::installation::InstallReason;
+use ichor_api::upgrade::Component;
+use ichor_api::{ConditionStatus, TalosCluster, TalosMachine};
+use ichor_rules::shell::Command;
+use ichor_rules::text::{count, printable};
+use ichor_upgrade::{Hop, Plan, running};
+use serde::Serialize;
+
+use crate::format::{abridged, escaped};
+use crate::resources::name_of;
+use crate::view::operation::of_an_operation;
+use crate::view::status::Group;
+use crate::view::trouble::{Activity, Subject, Trouble};
+
+/// How many machines and blockers are listed without `-o wide`.
+const SHOWN: usize = 8;
+
+/// The result of `plan upgrade`.
+#[derive(Debug, Serialize)]
+pub struct Preview {
+    cluster: String,
+    /// The planner's result.
+    #[serde(flatten)]
+    pub plan: Plan,
+    reboots: usize,
+    /// Holds and safety rules that stop the upgrade until somebody acts.
+    holds: Vec<String>,
+    /// What the upgrade may wait for.
+    notes: Vec<String>,
+}
+
+impl Preview {
+    /// Plans the upgrade. `here` holds the flags for suggested commands.
+    pub fn new(cluster: &TalosCluster, machines: &[TalosMachine], here: &str) -> Self {
+        let plan = ichor_upgrade::plan(cluster, machines);
+        let members: Vec<_> = machines.iter().filter(|m| running::is_member(m)).collect();
+        let (holds, notes) = if plan.hops.is_empty() {
+            (Vec::new(), Vec::new())
+        } else {
+            (
+                holds(cluster, &members, &plan, here),
+                notes(cluster, &members, &plan),
+            )
+        };
+        Self {
+            cluster: name_of(&cluster.metadata).to_owned(),
+            reboots: plan.reboots(),
+            plan,
+            holds,
+            notes,
+        }
+    }
+
+    /// Whether the upgrade cannot finish until somebody acts.
+    pub fn is_blocked(&self) -> bool {
+        !self.plan.blockers.is_empty() || !self.holds.is_empty()
+    }
+
+    /// The verdict, the blockers and the steps.
+    pub fn lines(&self, wide: bool) -> Vec<String> {
+        let (name, plan) = (&self.cluster, &self.plan);
+        if plan.is_up_to_date() {
+            return escaped([format!("{name} is up to date.")]);
+        }
+        let shown = if wide { usize::MAX } else { SHOWN };
+        let mut steps = Vec::new();
+        if !plan.staged_reboots.is_empty() {
+            steps.push((
+                "Reboot to apply the staged configuration".to_owned(),
+                vec![abridged(&plan.staged_reboots, shown)],
+            ));
+        }
+        steps.extend(plan.hops.iter().map(|hop| step(hop, shown)));
+        let mut lines = vec![if self.is_blocked() {
+            format!("The upgrade of {name} is blocked.")
+        } else {
+            format!(
+                "{name} can be upgraded in {}, with {}.",
+                count(steps.len(), "step"),
+                count(self.reboots, "reboot")
+            )
+        }];
+        lines.extend(
+            plan.blockers
+                .iter()
+                .take(shown)
+                .map(|b| format!("  {}: {b}", b.reason)),
+        );
+        if let more @ 1.. = plan.blockers.len().saturating_sub(shown) {
+            lines.push(format!(
+                "  and {more} more, which plan upgrade -o wide lists"
+            ));
+        }
+        lines.extend(self.holds.iter().map(|hold| format!("  {hold}")));
+        for (index, (title, details)) in steps.iter().enumerate() {
+            lines.extend([String::new(), format!("{}. {title}", index + 1)]);
+            lines.extend(details.iter().map(|line| format!("   {line}")));
+        }
+        lines.extend((!self.notes.is_empty()).then(String::new));
+        lines.extend(self.notes.iter().cloned());
+        escaped(lines)
+    }
+}
+
+fn step(hop: &Hop, shown: usize) -> (String, Vec<String>) {
+    let title = match hop.component {
+        component if hop.from != hop.to => format!("{component} {} to {}", hop.from, hop.to),
+        Component::Talos => format!("Talos {} from another installer", hop.to),
+        Component::Kubernetes => format!("Finish the upgrade to Kubernetes {}", hop.to),
+    };
+    let mut images: Vec<(Option<&str>, Vec<&str>)> = Vec::new();
+    for machine in &hop.machines {
+        match images
+            .iter_mut()
+            .find(|(image, _)| *image == machine.image.as_deref())
+        {
+            Some((_, names)) => names.push(&machine.name),
+            None => images.push((machine.image.as_deref(), vec![&machine.name])),
+        }
+    }
+    let mut details = Vec::new();
+    for (image, names) in images {
+        details.push(abridged(&names, shown));
+        details.extend(image.map(|image| format!("  {image}")));
+    }
+    if hop.backup {
+        details.push(
+            "Backup: before the first machine, and before the last control plane.".to_owned(),
+        );
+    }
+    details.extend(
+        hop.point_of_no_return
+            .iter()
+            .map(|point| format!("Point of no return: {point}.")),
+    );
+    (title, details)
+}
+
+fn holds(
+    cluster: &TalosCluster,
+    members: &[&TalosMachine],
+    plan: &Plan,
+    here: &str,
+) -> Vec<String> {
+    let resume = Command::new("kubectl ichor resume")
+        .arg(format_args!("tcl/{}", name_of(&cluster.metadata)));
+    let hold = cluster.upgrade_hold().filter(|hold| {
+        Component::ALL
+            .iter()
+            .any(|c| hold.targets.contains(&cluster.target_id(*c)))
+    });
+    let causes = [
+        cluster
+            .restore_hold()
+            .map(|_| "etcd may have been restored"),
+        hold.map(|hold| hold.message.as_str()),
+    ];
+    let mut holds: Vec<_> = causes
+        .iter()
+        .flatten()
+        .map(|cause| {
+            format!("Automatic upgrades are held, because {cause}. To continue: {resume}{here}")
+        })
+        .collect();
+    let control_planes: Vec<_> = members
+        .iter()
+        .filter(|m| m.is_control_plane())
+        .map(|m| name_of(&m.metadata))
+        .collect();
+    if let [only] = control_planes[..]
+        && !cluster.rollout().allow_downtime
+        && plan
+            .hops
+            .iter()
+            .flat_map(|hop| &hop.machines)
+            .any(|m| m.name == only)
+    {
+        holds.push(format!("{only} is the only control plane, so the Kubernetes API would be down. To allow that, set spec.rollout.allowDowntime"));
+    }
+    holds
+}
+
+fn notes(cluster: &TalosCluster, members: &[&TalosMachine], plan: &Plan) -> Vec<String> {
+    let rollout = cluster.rollout();
+    let unready = members.iter().filter(|m| {
+        m.condition(READY)
+            .is_none_or(|c| c.status != ConditionStatus::True)
+    });
+    let unready: Vec<_> = unready.map(|m| name_of(&m.metadata)).collect();
+    let waits = format!(
+        "The upgrade waits for machines that are not ready: {}.",
+        abridged(&unready, SHOWN)
+    );
+    let has_kubernetes = plan
+        .hops
+        .iter()
+        .any(|hop| hop.component == Component::Kubernetes);
+    let notes = [
+        (!unready.is_empty(), waits.as_str()),
+        (
+            rollout.paused,
+            "No machine starts while spec.rollout.paused is set.",
+        ),
+        (
+            !rollout.windows.is_empty(),
+            "Machines start only within a maintenance window.",
+        ),
+        (
+            true,
+            "Before each step, the agent checks that its images can be pulled.",
+        ),
+        (
+            has_kubernetes,
+            "It also checks for Kubernetes APIs and flags that the new version removes.",
+        ),
+        (
+            plan.reboots() > 0,
+            "This plan does not check drains or the last worker; \"plan reboot --all\" does.",
+        ),
+    ];
+    notes
+        .iter()
+        .filter(|(applies, _)| *applies)
+        .map(|(_, note)| (*note).to_owned())
+        .collect()
+}
+
+/// The running and the requested versions, if the spec requests any.
+pub fn versions(cluster: &TalosCluster) -> Option<String> {
+    let status = cluster
+        .upgrade_status()
+        .filter(|_| cluster.manages_versions())?;
+    let parts = Component::ALL
+        .into_iter()
+        .zip([&status.talos_version, &status.kubernetes_version])
+        .map(|(component, running)| {
+            let running = running.as_deref().unwrap_or("unknown");
+            match cluster.target_version(component) {
+                Some(target)
+                    if target.trim_start_matches('v') != running.trim_start_matches('v') =>
+                {
+                    format!("{component} {running} (target {target})")
+                }
+                _ => format!("{component} {running}"),
+            }
+        });
+    Some(format!(
+        "  {}",
+        printable(&parts.collect::<Vec<_>>().join(", "))
+    ))
+}
+
+/// An upgrade that is blocked, held or about to start. Operations and restore holds report themselves.
+pub fn pending<'a>(group: &Group<'a>) -> Option<Trouble<'a>> {
+    let condition = group.cluster?.up_to_date()?;
+    let operation = &group.cluster?.upgrade_status()?.operation;
+    let reason = Reason::parse(&condition.reason);
+    if matches!(reason, Some(Reason::VersionsMatch | Reason::Restored))
+        || group
+            .operations
+            .iter()
+            .any(|o| o.metadata.name == *operation)
+    {
+        return None;
+    }
+    Some(Trouble {
+        on: Activity {
+            kind: "TalosCluster",
+            name: group.name.to_owned(),
+            reason: condition.reason.clone(),
+            moving: reason.is_some_and(|reason| !reason.needs_action()),
+            since: Some(condition.last_transition_time.clone()),
+            message: condition.message.clone(),
+        },
+        subject: Subject::Cluster,
+    })
+}
+
+/// Machines that were left with an installed image, which any reboot activates.
+pub fn unbooted<'a>(group: &Group<'a>) -> impl Iterator<Item = Trouble<'a>> {
+    group.machines.iter().filter_map(|machine| {
+        let installation = machine.pending_installation().filter(|_| !machine.is_being_deleted() && of_an_operation(machine, group).is_none())?;
+        let name = name_of(&machine.metadata);
+        Some(Trouble {
+            on: Activity {
+                kind: "TalosMachine",
+                name: name.to_owned(),
+                reason: InstallReason::UpgradePending.to_string(),
+                moving: false,
+                since: None,
+                message: format!("an unfinished upgrade ran the installer, so the next boot of {name} may run {}", installation.image),
+            },
+            subject: Subject::Unbooted(machine),
+        })
+    })
+}

@@ -1,0 +1,157 @@
+//! Tests the commands that preview, request and report upgrades.
+
+use ichor_api::conditions::UpgradeReason;
+use ichor_api::names;
+use serde_json::{Value, json};
+
+use crate::diagnosis::{installed, list, put};
+use crate::support::cluster::{Cluster, condition};
+use crate::support::{ichor, ichor_asked};
+
+const DEMO: &str = "talosclusters/demo";
+const BOTH: &str = "--talos 1.14.1 --kubernetes v1.37.0";
+
+fn cluster() -> Cluster {
+    let cluster = Cluster::start();
+    for name in ["cp-1", "cp-2", "cp-3", "w-1", "w-2"] {
+        let schematic = (name == "w-2").then(|| "a".repeat(64));
+        let status = json!({"talosVersion": "v1.13.9", "kubernetesVersion": "v1.36.3", "platform": "metal", "installer": {"bootID": "1", "schematic": schematic}});
+        cluster.patch(&format!("talosmachines/{name}"), json!({"status": status}));
+    }
+    cluster
+}
+
+fn report(cluster: &Cluster, reason: UpgradeReason, upgrade: &Value) {
+    let mut condition = condition("UpToDate", "False", reason.as_str());
+    condition["observedGeneration"] = json!(2);
+    cluster.patch(
+        DEMO,
+        json!({
+            "metadata": {"generation": 2}, "spec": {"talos": {"version": "v1.14.1"}},
+            "status": {"conditions": [condition], "upgrade": upgrade},
+        }),
+    );
+}
+
+#[test]
+fn the_plan_shows_hops_images_blockers_and_the_point_of_no_return() {
+    let cluster = cluster();
+    insta::assert_snapshot!(cluster.exits(4, &format!("plan upgrade {BOTH}")).out);
+    cluster.patch(DEMO, json!({"spec": {"upgrades": {"backup": "Skip"}}}));
+    let plan = cluster.json(0, &format!("plan upgrade {BOTH}"));
+    assert_eq!(
+        json!([
+            plan["reboots"],
+            plan["hops"][0]["to"],
+            plan["hops"][1]["to"]
+        ]),
+        json!([5, "v1.14.1", "v1.37.0"])
+    );
+    cluster.keep_control_planes(1);
+    assert!(
+        cluster.json(4, &format!("plan upgrade {BOTH}"))["holds"]
+            .to_string()
+            .contains("spec.rollout.allowDowntime")
+    );
+    assert_eq!(cluster.writes(), [""; 0]);
+}
+
+#[test]
+fn an_invalid_blocked_or_declined_request_writes_nothing() {
+    let cluster = cluster();
+    for words in [
+        "upgrade",
+        "upgrade -w",
+        "plan upgrade",
+        "upgrade --talos 1.14",
+        "upgrade --kubernetes latest",
+    ] {
+        cluster.exits(2, words);
+    }
+    cluster.exits(4, &format!("upgrade {BOTH}"));
+    assert_eq!(
+        ichor_asked(&cluster.server, "upgrade --talos v1.13.10", Some("n")).code,
+        1
+    );
+    assert_eq!(cluster.writes(), [""; 0]);
+    cluster.exits(0, &format!("upgrade {BOTH} --queue"));
+    let spec = &cluster.get(DEMO)["spec"];
+    assert_eq!(
+        [&spec["talos"]["version"], &spec["kubernetes"]["version"]],
+        ["v1.14.1", "v1.37.0"]
+    );
+}
+
+#[test]
+fn why_and_the_watch_report_every_reason_that_needs_action() {
+    let cluster = cluster();
+    for reason in UpgradeReason::ALL
+        .iter()
+        .filter(|r| r.needs_action() && **r != UpgradeReason::Restored)
+    {
+        report(&cluster, *reason, &json!({"talosVersion": "v1.13.9"}));
+        let item = &cluster.json(4, "why")["items"][0];
+        assert_eq!(item["reason"], reason.as_str());
+        assert!(item["advice"]["command"].is_string(), "{item}");
+        cluster.exits(4, "upgrade -w");
+    }
+    assert!(
+        ichor(&cluster.server, "status")
+            .out
+            .contains("v1.13.9 (target v1.14.1)")
+    );
+    report(&cluster, UpgradeReason::VersionsMatch, &json!({}));
+    cluster.exits(0, "why");
+    cluster.exits(0, "upgrade -w");
+}
+
+#[test]
+fn a_canceled_upgrade_is_listed_once_and_can_be_resumed() {
+    let (cluster, at) = (cluster(), "2026-01-01T00:00:00Z");
+    report(
+        &cluster,
+        UpgradeReason::UpgradeCanceled,
+        &json!({
+            "hold": {"reason": "UpgradeCanceled", "message": "", "targets": [], "token": "t1"},
+            "history": [{"operation": "o", "uid": "1", "component": "Talos", "to": "v1.14.1", "requestedAt": at, "finishedAt": at, "outcome": "Canceled"}],
+        }),
+    );
+    cluster.patch(DEMO, json!({"status": {"canceledRollouts": [{"operation": "o", "uid": "1", "canceledAt": at, "done": ["cp-1"]}]}}));
+    let history = cluster.json(0, "history");
+    assert_eq!(
+        json!([
+            history[0]["type"],
+            history[0]["to"],
+            history[0]["done"],
+            history[1]
+        ]),
+        json!(["Upgrade", "Talos v1.14.1", ["cp-1"], null])
+    );
+    cluster.exits(0, "resume tcl/demo");
+    assert_eq!(
+        cluster.get(DEMO)["metadata"]["annotations"][names::RESUME_UPGRADE],
+        "t1"
+    );
+}
+
+#[test]
+fn doctor_warns_only_if_tuppr_has_an_upgrade_object() {
+    for objects in [vec![], vec![json!({"metadata": {"name": "cluster"}})]] {
+        let server = installed(|state| {
+            put(
+                state,
+                "/apis/tuppr.home-operations.com/v1alpha1/talosupgrades",
+                list(&objects),
+            )
+        });
+        let checks: Vec<Value> =
+            serde_json::from_str(&ichor(&server, "doctor --timeout=0 -o json").out).unwrap();
+        assert_eq!(
+            checks
+                .iter()
+                .filter(|c| c["check"] == "tuppr" && c["state"] == "Wrong")
+                .count(),
+            objects.len()
+        );
+    }
+}

@@ -1,0 +1,88 @@
+//! Admission rules for upgrade targets. An installer runs as root, so choosing one is privileged.
+
+use ichor_api::upgrade::Component;
+use ichor_api::{TalosCluster, TalosMachine};
+
+use super::machine::SELECTED;
+use super::operation::UPGRADE_GATE;
+use crate::access::override_permission;
+use crate::answer::{Admitted, Refusal};
+use crate::judge::Judge;
+use crate::record::OverrideUse;
+use crate::review::Request;
+
+/// Judges the versions and installers of a TalosCluster.
+pub(super) async fn cluster(
+    judge: &Judge,
+    request: &Request,
+    old: Option<&TalosCluster>,
+) -> Result<Admitted, Refusal> {
+    let new: TalosCluster = request.wanted()?;
+    let mut admitted = Admitted::default();
+    // Removing or moving an entry also changes which installer a machine gets.
+    if new.installers() != old.map_or(&[][..], TalosCluster::installers) && !request.exempt {
+        if !judge.may_override(request).await? {
+            let permission = override_permission(request, "talosclusters", request.name());
+            return Err(Refusal::rule(
+                UPGRADE_GATE,
+                format!(
+                    "an installer image runs as root on the machines, so changing spec.upgrades.installers outside Git requires {permission}"
+                ),
+            ));
+        }
+        admitted.crossing = Some(OverrideUse::of(UPGRADE_GATE));
+    }
+    // Only a warning: a refusal would fail the sync of the whole commit, which may contain the fix.
+    if old.is_some_and(|old| {
+        Component::ALL
+            .iter()
+            .any(|c| old.target_id(*c) != new.target_id(*c))
+    }) {
+        let machines = judge.reader.machines_of(&request.namespace, request.name());
+        if let Ok(Ok(machines)) = tokio::time::timeout(judge.limits.lookup / 2, machines).await {
+            let plan = ichor_upgrade::plan(&new, machines.iter());
+            admitted.warnings.extend(
+                plan.blockers
+                    .first()
+                    .map(|blocker| format!("the upgrade is blocked: {blocker}")),
+            );
+        }
+    }
+    Ok(admitted)
+}
+
+/// Labels that choose an installer require the permission to set that installer. This includes the
+/// labels of a new TalosMachine, which may adopt a running machine.
+pub(super) async fn labels(
+    judge: &Judge,
+    request: &Request,
+    old: Option<&TalosMachine>,
+    new: &TalosMachine,
+) -> Result<(), Refusal> {
+    let labels = old.and_then(|old| old.metadata.labels.clone());
+    if request.exempt || labels == new.metadata.labels {
+        return Ok(());
+    }
+    let mut before = new.clone();
+    before.metadata.labels = labels;
+    let name = &new.spec.cluster_ref.name;
+    let cluster = judge
+        .reader
+        .get::<TalosCluster>(&request.namespace, name)
+        .await?;
+    if cluster.is_none_or(|cluster| cluster.installer_for(&before) == cluster.installer_for(new))
+        || judge
+            .may_override_object(request, "talosclusters", name)
+            .await?
+    {
+        return Ok(());
+    }
+    Err(Refusal::rule(
+        SELECTED,
+        format!(
+            "these labels change which entry of spec.upgrades.installers applies to TalosMachine {}, so they require {}",
+            request.name(),
+            override_permission(request, "talosclusters", name)
+        ),
+    ))
+}
