@@ -95,7 +95,7 @@ pub async fn send<R: Request>(
     let sent = if ctx.stopping.is_cancelled() {
         Ok(Err(Unsent::Changed("the agent is stopping".to_owned())))
     } else {
-        fenced(ctx, run, request, before, &mut lock).await
+        Box::pin(fenced(ctx, run, request, before, &mut lock)).await
     };
     drop(lock);
     run.lock.held = Some(share);

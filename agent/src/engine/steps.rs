@@ -100,7 +100,13 @@ impl<S: ObjectState> Run<S> {
     ) -> Result<DisruptiveLock, Refused> {
         // A lost lock would block its own replacement.
         self.lock.held = None;
-        lock::acquire(ctx, &self.cluster, &self.operation, completes).await
+        Box::pin(lock::acquire(
+            ctx,
+            &self.cluster,
+            &self.operation,
+            completes,
+        ))
+        .await
     }
 
     pub fn hold(&mut self, ctx: &Context, lock: DisruptiveLock) {
@@ -114,7 +120,13 @@ impl<S: ObjectState> Run<S> {
         if self.lock.held.is_none() && pool.as_deref().is_some_and(Pool::is_held) {
             return Ok(());
         }
-        lock::release(ctx, &self.cluster, &self.operation, &mut self.lock).await
+        Box::pin(lock::release(
+            ctx,
+            &self.cluster,
+            &self.operation,
+            &mut self.lock,
+        ))
+        .await
     }
 
     /// Releases the lock. After a failure, the next release tries again or the Lease expires.

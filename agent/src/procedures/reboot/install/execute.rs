@@ -89,7 +89,15 @@ pub async fn execute(
             let status = report(ctx, observed, Running, installing, message, None);
             run.wait(ctx, status, WhileWaiting::Keep { completes: true })
                 .await?;
-            // Talos logs every request, so frequent polling would push the result out of its log.
+            // Talos logs every request, so the wait itself would push an old cursor out of the log.
+            if let (Some(cursor), Some(machine)) = (&observed.install.searched, &observed.machine) {
+                Box::pin(write(&ctx.client, machine, |status| {
+                    if let Some(record) = &mut status.installation {
+                        record.log_cursor.clone_from(cursor);
+                    }
+                }))
+                .await?;
+            }
             Ok(Outcome::After(ctx.settings.retry / 2))
         }
         InstallStep::Settle(evidence) => {

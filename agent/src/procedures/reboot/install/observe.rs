@@ -26,6 +26,8 @@ use crate::runtime::context::Context;
 pub struct Details {
     /// Set if the machine's status describes an earlier boot.
     pub booted: Option<System>,
+    /// The end of a log that shows no installer yet.
+    pub searched: Option<String>,
     /// The installation that is due.
     pub planned: Installation,
     /// The active configuration, and the same with its Kubernetes images pinned.
@@ -61,7 +63,7 @@ pub async fn observe(ctx: &Context, observed: &mut Observed) {
         match &snapshot.intent {
             Some((intent, true)) if is_install_call(intent.call) && !intent.never_sent => {
                 return Ok(InstallFact::Sent(
-                    evidence(talos, &live, intent.call).await?,
+                    evidence(talos, &live, intent.call, &mut details).await?,
                 ));
             }
             // The final check before the call must not take the call's own record for an earlier one.
@@ -205,7 +207,12 @@ async fn check_idle(talos: &TalosClient) -> Result<(), Refusal> {
     Ok(())
 }
 
-async fn evidence(talos: &TalosClient, live: &Live, call: IntentStep) -> Result<Evidence, Refusal> {
+async fn evidence(
+    talos: &TalosClient,
+    live: &Live,
+    call: IntentStep,
+    details: &mut Details,
+) -> Result<Evidence, Refusal> {
     if call == IntentStep::PinImages {
         let missing = pinned(talos, &live.configuration)
             .await
@@ -216,21 +223,18 @@ async fn evidence(talos: &TalosClient, live: &Live, call: IntentStep) -> Result<
         return Ok(Evidence::Visible);
     };
     check_idle(talos).await?;
-    Ok(
-        match talos
-            .installer_log()
-            .await
-            .map_err(unreadable)?
-            .run_since(&record.log_cursor)
-        {
-            InstallerRun::Started {
-                image,
-                exit_code: Some(code),
-            } if image == record.resolved_image => Evidence::Exited(code),
-            InstallerRun::NotStarted => Evidence::NotStarted,
-            InstallerRun::Started { .. } | InstallerRun::Unknown => Evidence::Inconclusive,
-        },
-    )
+    let log = talos.installer_log().await.map_err(unreadable)?;
+    Ok(match log.run_since(&record.log_cursor) {
+        InstallerRun::Started {
+            image,
+            exit_code: Some(code),
+        } if image == record.resolved_image => Evidence::Exited(code),
+        InstallerRun::NotStarted => {
+            details.searched = Some(log.cursor());
+            Evidence::NotStarted
+        }
+        InstallerRun::Started { .. } | InstallerRun::Unknown => Evidence::Inconclusive,
+    })
 }
 
 /// Checks the boot that followed the operation's reboot.
