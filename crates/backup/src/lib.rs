@@ -1,1 +1,17 @@
-//! Verifies, encodes and stores etcd snapshots.
+//! Verifies, encodes and stores etcd snapshots. Memory use does not grow with the database.
+//!
+//! A backup is the object `PREFIX/CLUSTER-TIME.snap.zst.age`, as talos-backup writes it, and a
+//! manifest that is written once the object has been read back.
+
+pub mod bbolt;
+pub mod bump;
+pub mod catalog;
+pub mod contents;
+pub mod encryption_at_rest;
+pub mod layers;
+pub mod pipeline;
+pub mod snapshot;
+pub mod spool;
+pub mod store;
+#[cfg(test)]
+mod testing;

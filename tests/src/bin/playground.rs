@@ -59,9 +59,12 @@ struct Up {
     #[arg(long, value_enum, default_value_t)]
     etcd: EtcdMode,
     /// The GitOps controller to simulate. Adds a Git host and two workers that Git manages: m1
-    /// (approved) and m2 (pending). Sync with `ctl git sync`.
+    /// (approved) and m2 (pending), and the patch inotify. Sync with `ctl git sync`.
     #[arg(long, value_enum, default_value_t)]
     gitops: Manager,
+    /// Start an S3 server, create an age key, and back up etcd now and every six hours.
+    #[arg(long)]
+    backups: bool,
     /// The number of agent replicas, 0 to 2.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(0..=2))]
     agents: u8,
@@ -154,8 +157,16 @@ async fn hold(up: Up) -> ExitCode {
             _ = int.recv() => {}
         }
     };
+    let start = async {
+        let backups = up.backups;
+        let mut playground = Playground::up(up.options()).await?;
+        if backups {
+            playground.enable_backups().await?;
+        }
+        Ok(playground)
+    };
     let playground = tokio::select! {
-        up = Playground::up(up.options()) => match up {
+        up = Box::pin(start) => match up {
             Ok(playground) => playground,
             Err(error) => return fail(&error),
         },
@@ -181,6 +192,12 @@ async fn hold(up: Up) -> ExitCode {
         playground.bed().kubeconfig().display(),
         playground.ready().path.display()
     );
+    if let Some(backups) = &playground.ready().backups {
+        eprintln!(
+            "playground: for the bucket's credentials, the age key and a talosconfig, run:\n\n  . {}\n",
+            backups.env_file.display()
+        );
+    }
     let watch = async {
         loop {
             tokio::time::sleep(Duration::from_secs(2)).await;

@@ -105,6 +105,8 @@ pub enum NodeAction {
     EtcdStop,
     /// Start the machine's etcd.
     EtcdStart,
+    /// Delete the machine's etcd database and reboot it.
+    EtcdLose,
     /// Freeze the machine's etcd (SIGSTOP). Connections stay open without responses.
     EtcdFreeze,
     /// Undo `etcd-freeze`.

@@ -1,5 +1,6 @@
 //! A test cluster for manual use: `playground up` runs it, and `playground ctl` controls it.
 
+mod backups;
 pub mod command;
 mod perform;
 mod server;
@@ -18,6 +19,7 @@ use crate::assets::own_program;
 use crate::bed::{Bed, BedOptions, NodeInfo};
 use crate::error::{BedError, Result};
 
+pub use backups::BackupAccess;
 use command::{Command, LIMIT, Reply};
 pub use server::Server;
 
@@ -40,6 +42,9 @@ pub struct Ready {
     /// With GitOps: Git, and how it is reached.
     #[serde(flatten)]
     pub git: Option<Git>,
+    /// With backups: what a restore needs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backups: Option<BackupAccess>,
 }
 
 /// The stand-in Git host.
@@ -62,6 +67,7 @@ pub struct Playground {
     bed: Arc<Bed>,
     ready: Ready,
     server: Server,
+    backups: Option<crate::backups::Backups>,
 }
 
 impl Playground {
@@ -77,6 +83,7 @@ impl Playground {
         let git = match bed.gitops() {
             Err(_) => None,
             Ok(gitops) => {
+                gitops.add_patch().await?;
                 let git_token_file = bed.state().join("git-token");
                 crate::agents::write_private(&git_token_file, gitops.token())?;
                 Some(Git {
@@ -97,8 +104,14 @@ impl Playground {
             spare: bed.spare().cloned(),
             pending: bed.pending().cloned(),
             git,
+            backups: None,
         };
-        Ok(Self { bed, ready, server })
+        Ok(Self {
+            bed,
+            ready,
+            server,
+            backups: None,
+        })
     }
 
     /// What there is.
@@ -122,7 +135,7 @@ impl Playground {
     }
 }
 
-/// Puts kubectl and the plugin into `<state>/bin`.
+/// Puts kubectl, the plugin and the agent into `<state>/bin`.
 async fn programs(bed: &Bed, plugin: &Path, git: Option<&Git>) -> Result<PathBuf> {
     let bin = bed.state().join("bin");
     fs::create_dir_all(&bin).map_err(|e| BedError::file(&bin, e))?;
@@ -143,6 +156,15 @@ async fn programs(bed: &Bed, plugin: &Path, git: Option<&Git>) -> Result<PathBuf
     );
     crate::bed::write_program(&bin.join("kubectl"), &kubectl)?;
     crate::bed::copy_program(plugin, &bin.join("kubectl-ichor"))?;
+    // For `ichor-agent restore`.
+    let (agent, link) = (
+        bed.state().join("agents/ichor-agent"),
+        bin.join("ichor-agent"),
+    );
+    if agent.exists() && !link.exists() {
+        std::os::unix::fs::symlink("../agents/ichor-agent", &link)
+            .map_err(|e| BedError::file(&link, e))?;
+    }
     // Writes kubectl_complete-ichor beside it.
     let status = tokio::process::Command::new(bin.join("kubectl-ichor"))
         .args(["completion", "--install"])

@@ -1,0 +1,152 @@
+//! Takes etcd backups on a schedule and for `etcdSnapshot` operations.
+//!
+//! Backups change no machine, so they take no cluster lock and continue during holds. A scheduled
+//! backup needs no write to the API server, which a full etcd database would refuse.
+
+mod attempt;
+mod failure;
+pub(super) mod operation;
+mod source;
+mod status;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ichor_api::TalosCluster;
+use ichor_api::backup::BackupTrigger;
+use jiff::Timestamp;
+use kube::ResourceExt as _;
+use kube::runtime::controller::Controller;
+
+use self::attempt::{Bucket, Request};
+use self::failure::Failure;
+use self::status::Outcome;
+use super::{changed, drive, on_error, pass, watched};
+use crate::cluster::error::PassError;
+use crate::runtime::context::{Context, ObjectState};
+use crate::runtime::settings::Settings;
+
+/// How often the bucket is listed while no backup is due.
+const REFRESH: Duration = Duration::from_hours(1);
+
+/// The consecutive failures of a schedule or an operation. Whoever uses a cluster's bucket locks
+/// the cluster's instance.
+#[derive(Default)]
+struct Retries {
+    failures: u32,
+    not_before: Duration,
+    generation: Option<i64>,
+}
+
+impl ObjectState for Retries {
+    fn new(_: &Settings) -> Self {
+        Self::default()
+    }
+}
+
+impl Retries {
+    /// Counts a failure, and returns the delay until the next attempt.
+    fn fail(&mut self, ctx: &Context) -> Duration {
+        let delay = ctx.settings.retry * (1 << self.failures.min(5));
+        self.failures += 1;
+        self.not_before = ctx.clock.now() + delay;
+        delay
+    }
+
+    fn remaining(&self, ctx: &Context) -> Option<Duration> {
+        self.not_before.checked_sub(ctx.clock.now())
+    }
+}
+
+/// Runs the schedules for one term of leadership.
+pub(super) async fn run(ctx: Context) {
+    let (store, stream) = watched::<TalosCluster>(&ctx, |cluster| changed(cluster, None));
+    let passes = Controller::for_stream(stream, store)
+        .graceful_shutdown_on(ctx.stopping.clone().cancelled_owned())
+        .run(
+            |cluster, ctx| {
+                pass(async move {
+                    let work = Box::pin(reconcile(&ctx, &cluster));
+                    ctx.stopping
+                        .run_until_cancelled(work)
+                        .await
+                        .unwrap_or(Ok(None))
+                })
+            },
+            on_error::<TalosCluster>,
+            Arc::new(ctx.clone()),
+        );
+    drive::<TalosCluster, _>(&ctx, passes).await;
+}
+
+async fn reconcile(ctx: &Context, cached: &TalosCluster) -> Result<Option<Duration>, PassError> {
+    let has_status = cached
+        .status
+        .as_ref()
+        .is_some_and(|status| status.backup.is_some());
+    if cached.spec.backup.is_none() && !has_status {
+        return Ok(None);
+    }
+    let state = ctx.state::<Retries>(&cached.uid().unwrap_or_default());
+    let mut retries = state.lock().await;
+    let Some(cluster) = reread(ctx, cached).await?.filter(|c| !c.is_torn_down()) else {
+        return Ok(None);
+    };
+    if cluster.spec.backup.is_none() {
+        return status::clear(ctx, &cluster).await.map(|()| None);
+    }
+    let generation = cluster.metadata.generation;
+    if retries.generation != generation {
+        *retries = Retries {
+            generation,
+            ..Retries::default()
+        };
+    }
+    if let Some(delay) = retries.remaining(ctx) {
+        return Ok(Some(delay));
+    }
+    let (outcome, delay) = match back_up_if_due(ctx, &cluster).await {
+        Ok(outcome) => {
+            retries.failures = 0;
+            let delay = time_until_due(&cluster, &outcome);
+            (outcome, delay)
+        }
+        Err(failure) => (Outcome::Failed(failure), retries.fail(ctx)),
+    };
+    status::record(ctx, &cluster, &outcome).await?;
+    Ok(Some(delay))
+}
+
+async fn back_up_if_due(ctx: &Context, cluster: &TalosCluster) -> Result<Outcome, Failure> {
+    let bucket = Bucket::open(ctx, cluster).await?;
+    let listed = Outcome::Listed(bucket.records());
+    if !time_until_due(cluster, &listed).is_zero() {
+        return Ok(listed);
+    }
+    // Publish the due time first, so that the alert also fires if no attempt ever ends.
+    if let Err(error) = status::record(ctx, cluster, &listed).await {
+        tracing::warn!(%error, "failed to update the backup status; taking the backup anyway");
+    }
+    let request = Request {
+        trigger: BackupTrigger::Scheduled,
+        operation: None,
+        machine: None,
+    };
+    bucket.take(&request).await
+}
+
+fn time_until_due(cluster: &TalosCluster, outcome: &Outcome) -> Duration {
+    let now = Timestamp::now();
+    let due = status::after(cluster, outcome, now).and_then(|status| status.due_at);
+    due.map_or(REFRESH, |due| {
+        Duration::try_from(now.duration_until(due.0))
+            .unwrap_or_default()
+            .min(REFRESH)
+    })
+}
+
+async fn reread(ctx: &Context, cluster: &TalosCluster) -> Result<Option<TalosCluster>, PassError> {
+    let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
+    let current = ctx.reader.get::<TalosCluster>(&namespace, &name).await?;
+    Ok(current.filter(|current| current.metadata.uid == cluster.metadata.uid))
+}

@@ -1,0 +1,232 @@
+//! One backup attempt: list, snapshot, verify, upload, read back, write the manifest and prune.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ichor_api::TalosCluster;
+use ichor_api::backup::{BackupRecord, BackupSpec, BackupTrigger, LISTED};
+use ichor_api::conditions::BackupReason;
+use ichor_backup::catalog::{self, Catalog, Manifest, Owner};
+use ichor_backup::layers::Recipients;
+use ichor_backup::pipeline::Prepared;
+use ichor_backup::snapshot::sha256;
+use ichor_backup::spool::Spool;
+use ichor_backup::store::{self, Config, Store};
+use ichor_gates::window::next_time;
+use ichor_talos::config::TalosConfig;
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::ResourceExt as _;
+use tokio::sync::Mutex;
+use tokio::time::timeout;
+
+use super::failure::Failure;
+use super::source::{self, Source};
+use super::status::Outcome;
+use crate::cluster::{events, restore};
+use crate::runtime::context::Context;
+
+const TIMEOUT: Duration = Duration::from_hours(2);
+
+/// One backup runs at a time, which bounds the agent's memory and disk use.
+static SPOOL: Mutex<()> = Mutex::const_new(());
+
+pub(super) struct Request<'a> {
+    pub trigger: BackupTrigger,
+    /// The UID of the TalosOperation.
+    pub operation: Option<String>,
+    pub machine: Option<&'a str>,
+}
+
+/// A cluster's bucket, and the backups in it.
+pub(super) struct Bucket<'a> {
+    ctx: &'a Context,
+    cluster: &'a TalosCluster,
+    spec: &'a BackupSpec,
+    talos: Arc<TalosConfig>,
+    store: Store,
+    owner: Owner,
+    catalog: Catalog,
+}
+
+impl<'a> Bucket<'a> {
+    /// Lists the bucket, so that retries cause no load on etcd while the store is down.
+    pub(super) async fn open(ctx: &'a Context, cluster: &'a TalosCluster) -> Result<Self, Failure> {
+        // Admission fails open for administrators, so the spec can be invalid.
+        let spec = cluster.spec.backup.as_ref().ok_or(Failure::NotConfigured)?;
+        if let Some(schedule) = &spec.schedule {
+            next_time(schedule, spec.time_zone.as_deref(), Timestamp::now())?;
+        }
+        Recipients::parse(&spec.recipients)?;
+        let mut config = Config::from_spec(&spec.s3)?;
+        let (namespace, secret) = (
+            cluster.namespace().unwrap_or_default(),
+            &spec.s3.credentials_secret_ref.name,
+        );
+        (config.access_key_id, config.secret_access_key) =
+            ctx.credentials.bucket(&namespace, secret).await?;
+        let store = Store::new(&config)?;
+        let talos = ctx.credentials.talos(cluster).await?;
+        let owner = Owner {
+            prefix: cluster.backup_prefix(),
+            cluster: cluster.name_any(),
+            identity: sha256(
+                talos
+                    .ca_pem
+                    .split_whitespace()
+                    .collect::<String>()
+                    .as_bytes(),
+            ),
+        };
+        let limit = if spec.keep == 0 { LISTED } else { usize::MAX };
+        let catalog = timeout(TIMEOUT, Catalog::read(&store, &owner, limit))
+            .await
+            .map_err(|_| Failure::TimedOut)??;
+        Ok(Self {
+            ctx,
+            cluster,
+            spec,
+            talos,
+            store,
+            owner,
+            catalog,
+        })
+    }
+
+    pub(super) fn records(&self) -> Vec<BackupRecord> {
+        self.catalog
+            .backups
+            .iter()
+            .take(LISTED)
+            .map(record)
+            .collect()
+    }
+
+    pub(super) async fn take(mut self, request: &Request<'_>) -> Result<Outcome, Failure> {
+        // The operation's last status write was lost, or a restore undid it.
+        let is_requested = |backup: &&Manifest| {
+            request.operation.is_some() && backup.operation == request.operation
+        };
+        if let Some(backup) = self.catalog.backups.iter().find(is_requested) {
+            return Ok(Outcome::Taken {
+                backup: record(backup),
+                all: self.records(),
+                pruned: Ok(()),
+            });
+        }
+        let backup = {
+            let _spool = SPOOL.lock().await;
+            timeout(TIMEOUT, Box::pin(self.upload(request)))
+                .await
+                .map_err(|_| Failure::TimedOut)??
+        };
+        tracing::info!(
+            cluster = self.owner.cluster,
+            key = backup.key,
+            bytes = backup.size,
+            "backup verified"
+        );
+        let pruned = Box::pin(self.prune()).await;
+        Ok(Outcome::Taken {
+            backup,
+            all: self.records(),
+            pruned,
+        })
+    }
+
+    async fn upload(&mut self, request: &Request<'_>) -> Result<BackupRecord, Failure> {
+        let taken_at = loop {
+            let now = Timestamp::from_second(Timestamp::now().as_second()).unwrap_or_default();
+            if !self.catalog.contains(&self.owner.key(now)) {
+                break now;
+            }
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        };
+        let (source, prepared) = self.snapshot(request.machine).await?;
+        let manifest = Manifest {
+            version: catalog::VERSION,
+            key: self.owner.key(taken_at),
+            size: prepared.size,
+            cluster: self.owner.cluster.clone(),
+            cluster_identity: self.owner.identity.clone(),
+            taken_at,
+            trigger: request.trigger,
+            operation: request.operation.clone(),
+            machine: source.machine,
+            talos_version: source.talos_version,
+            etcd_version: source.status.version,
+            recipients: self.spec.recipients.clone(),
+            snapshot: prepared.summary.clone(),
+        };
+        prepared
+            .upload(&self.store, &manifest.key)
+            .await
+            .map_err(Failure::Upload)?;
+        let backup = record(&manifest);
+        self.catalog
+            .add(&self.store, manifest)
+            .await
+            .map_err(|error| Failure::Upload(error.into()))?;
+        Ok(backup)
+    }
+
+    /// Tries each member until one supplies a valid snapshot.
+    async fn snapshot(&self, machine: Option<&str>) -> Result<(Source, Prepared), Failure> {
+        let limit = u64::from(self.ctx.settings.backup_spool_mib) << 20;
+        let mut last = Failure::NoSource(Vec::new());
+        for source in source::candidates(self.ctx, self.cluster, &self.talos, machine).await? {
+            let spool = Spool::new(std::env::temp_dir(), limit).map_err(Failure::Spool)?;
+            last = match source
+                .snapshot(Recipients::parse(&self.spec.recipients)?, spool)
+                .await
+            {
+                Ok(prepared) => return Ok((source, prepared)),
+                Err(failure @ Failure::Spool(_)) => return Err(failure),
+                Err(failure) => failure,
+            };
+            tracing::warn!(
+                cluster = self.owner.cluster,
+                cause = last.cause(),
+                "snapshot rejected"
+            );
+            if last.reason() == BackupReason::DatabaseDamaged {
+                events::backup_warning(
+                    self.ctx,
+                    self.cluster,
+                    last.reason().as_str(),
+                    &last.cause(),
+                )
+                .await;
+            }
+        }
+        Err(last)
+    }
+
+    /// After a restore, the older backups may hold the only copy of the lost data.
+    async fn prune(&mut self) -> Result<(), store::Error> {
+        let namespace = self.cluster.namespace().unwrap_or_default();
+        let current = super::reread(self.ctx, self.cluster).await.ok().flatten();
+        if current.is_none_or(|current| current.spec.backup != self.cluster.spec.backup) {
+            return Ok(());
+        }
+        if let Err(hold) = restore::check(self.ctx, &namespace, &self.owner.cluster).await {
+            tracing::info!(cluster = self.owner.cluster, %hold, "old backups are not pruned");
+            return Ok(());
+        }
+        self.catalog
+            .prune(&self.store, self.spec.keep.try_into().unwrap_or(0))
+            .await
+    }
+}
+
+fn record(manifest: &Manifest) -> BackupRecord {
+    BackupRecord {
+        key: manifest.key.clone(),
+        taken_at: Time(manifest.taken_at),
+        trigger: manifest.trigger,
+        size: manifest.size.try_into().unwrap_or(i64::MAX),
+        database_size: manifest.snapshot.size.try_into().unwrap_or(i64::MAX),
+        revision: manifest.snapshot.revision,
+        machine: manifest.machine.chars().take(253).collect(),
+    }
+}

@@ -1,0 +1,76 @@
+//! Why a backup attempt failed.
+
+use std::io;
+
+use ichor_api::common::{MESSAGE, one_line};
+use ichor_api::conditions::BackupReason;
+use ichor_backup::layers::RecipientError;
+use ichor_backup::{pipeline, snapshot, store};
+use ichor_gates::window::WindowError;
+use ichor_rules::reader::ReadError;
+use ichor_rules::text::printable;
+
+use crate::runtime::credentials::CredentialsError;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Failure {
+    #[error(
+        "the TalosCluster does not exist or has no spec.backup. For its fields, run: kubectl explain taloscluster.spec.backup"
+    )]
+    NotConfigured,
+    #[error("spec.backup.{0}")]
+    Schedule(#[from] WindowError),
+    #[error("spec.backup.{0}")]
+    Recipients(#[from] RecipientError),
+    #[error("spec.backup.s3.{0}")]
+    Location(#[from] store::ConfigError),
+    #[error(transparent)]
+    Credentials(#[from] CredentialsError),
+    #[error(transparent)]
+    Bucket(#[from] store::Error),
+    #[error(transparent)]
+    Machines(#[from] ReadError),
+    /// Each control plane, with the reason why it was rejected.
+    #[error("no etcd member can supply a snapshot ({})", .0.join("; "))]
+    NoSource(Vec<String>),
+    #[error("the snapshot from {0} is unusable: {1}")]
+    Snapshot(String, pipeline::Error),
+    #[error(
+        "the agent cannot write its temporary files: {0}. Check the free disk space on its node, its /tmp volume and --backup-spool-mib"
+    )]
+    Spool(io::Error),
+    #[error(transparent)]
+    Upload(pipeline::Error),
+    #[error("the attempt took more than two hours")]
+    TimedOut,
+}
+
+impl Failure {
+    pub(super) fn reason(&self) -> BackupReason {
+        use snapshot::Error::{Database, NoMetadata, Record};
+        match self {
+            Self::NotConfigured | Self::Schedule(_) | Self::Recipients(_) | Self::Location(_) => {
+                BackupReason::BackupNotConfigured
+            }
+            Self::Credentials(_) | Self::Bucket(store::Error::Config(_)) => {
+                BackupReason::BackupCredentialsInvalid
+            }
+            Self::Bucket(_) => BackupReason::BucketUnavailable,
+            Self::Snapshot(_, pipeline::Error::Snapshot(Database(_) | Record(_) | NoMetadata)) => {
+                BackupReason::DatabaseDamaged
+            }
+            Self::Machines(_) | Self::NoSource(_) | Self::Snapshot(..) => {
+                BackupReason::SnapshotFailed
+            }
+            Self::Spool(_) => BackupReason::SpoolUnavailable,
+            Self::Upload(pipeline::Error::Store(_)) => BackupReason::UploadFailed,
+            Self::Upload(_) => BackupReason::ReadBackFailed,
+            Self::TimedOut => BackupReason::BackupTimedOut,
+        }
+    }
+
+    /// The cause, as one printable line.
+    pub(super) fn cause(&self) -> String {
+        one_line(&printable(&self.to_string()), MESSAGE)
+    }
+}

@@ -1,0 +1,266 @@
+//! Lists the backups in a bucket and applies retention.
+//!
+//! The bucket is the source of truth, because a restore also rolls back the TalosCluster's status.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use futures::future::try_join_all;
+use ichor_api::backup::BackupTrigger;
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use crate::snapshot::Summary;
+use crate::store::{Error, Store};
+
+/// The version of the manifest format. Manifests of any other version are ignored.
+pub const VERSION: u32 = 1;
+const MANIFEST: &str = ".json";
+const MAX_MANIFEST: u64 = 64 << 10;
+const EXTENSIONS: [&str; 4] = [".snap.zst.age", ".snap.age", ".snap.zst", ".snap"];
+
+/// Describes a verified backup. It is stored unencrypted, under the backup's key plus `.json`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Manifest {
+    /// See [`VERSION`].
+    pub version: u32,
+    /// The key under which the backup was written.
+    pub key: String,
+    /// The size of the object.
+    pub size: u64,
+    /// The name of the TalosCluster.
+    pub cluster: String,
+    /// See [`Owner::identity`].
+    pub cluster_identity: String,
+    /// When the snapshot started.
+    pub taken_at: Timestamp,
+    /// Why the backup was taken.
+    pub trigger: BackupTrigger,
+    /// The UID of the TalosOperation that requested the backup.
+    pub operation: Option<String>,
+    /// The TalosMachine that supplied the snapshot.
+    pub machine: String,
+    /// That machine's Talos version.
+    pub talos_version: String,
+    /// That machine's etcd version.
+    pub etcd_version: String,
+    /// The public keys whose private keys can decrypt the backup.
+    pub recipients: Vec<String>,
+    /// The properties of the snapshot.
+    pub snapshot: Summary,
+}
+
+/// A snapshot in a bucket, written by Ichor or by talos-backup.
+#[derive(Clone, Debug)]
+pub struct Stored {
+    /// The full key.
+    pub key: String,
+    /// The size of the object.
+    pub size: u64,
+    /// The time in the key, or else the time of the upload.
+    pub taken_at: Timestamp,
+    /// Whether a manifest exists for it.
+    pub has_manifest: bool,
+}
+
+/// All snapshots under `prefix`, newest first.
+pub async fn snapshots(store: &Store, prefix: &str) -> Result<Vec<Stored>, Error> {
+    let objects = store.list(prefix).await?;
+    let described: HashSet<_> = objects
+        .iter()
+        .filter_map(|o| o.key.strip_suffix(MANIFEST))
+        .collect();
+    let snapshots = objects.iter().filter_map(|object| {
+        let name = EXTENSIONS
+            .iter()
+            .find_map(|extension| object.key.strip_suffix(extension))?;
+        let time = name
+            .rmatch_indices('-')
+            .find_map(|(at, _)| name[at + 1..].parse().ok());
+        Some(Stored {
+            key: object.key.clone(),
+            size: object.size,
+            taken_at: time.unwrap_or(object.modified),
+            has_manifest: described.contains(object.key.as_str()),
+        })
+    });
+    let mut snapshots: Vec<_> = snapshots.collect();
+    snapshots.sort_by_key(|snapshot| Reverse(snapshot.taken_at));
+    Ok(snapshots)
+}
+
+/// The manifest of the snapshot at `key`, if it has one that this release can read.
+pub async fn manifest(store: &Store, key: &str) -> Result<Option<Manifest>, Error> {
+    let json = store.get(&format!("{key}{MANIFEST}"), MAX_MANIFEST).await?;
+    let manifest = json.and_then(|json| serde_json::from_slice::<Manifest>(&json).ok());
+    Ok(manifest.filter(|manifest| manifest.version == VERSION))
+}
+
+/// The cluster whose backups a catalog contains.
+#[derive(Clone, Debug, Default)]
+pub struct Owner {
+    /// The directory in the bucket.
+    pub prefix: String,
+    /// The name of the TalosCluster.
+    pub cluster: String,
+    /// The SHA-256 of the Talos CA. Unlike a UID, it survives recreating the TalosCluster.
+    pub identity: String,
+}
+
+impl Owner {
+    fn stem(&self) -> String {
+        let separator = if self.prefix.is_empty() { "" } else { "/" };
+        format!("{}{separator}{}-", self.prefix, self.cluster)
+    }
+
+    /// The key of a backup that is taken at `time`.
+    pub fn key(&self, time: Timestamp) -> String {
+        format!("{}{time:.0}{}", self.stem(), EXTENSIONS[0])
+    }
+}
+
+/// The verified backups of one cluster.
+#[derive(Debug, Default)]
+pub struct Catalog {
+    /// Newest first.
+    pub backups: Vec<Manifest>,
+    /// The keys of backups of which only the manifest is left.
+    deleted: Vec<String>,
+    sizes: BTreeMap<String, u64>,
+}
+
+impl Catalog {
+    /// Reads the newest `limit` backups. Copies, and backups of other clusters, are left out.
+    pub async fn read(store: &Store, owner: &Owner, limit: usize) -> Result<Self, Error> {
+        let objects = store.list(&owner.prefix).await?;
+        let sizes: BTreeMap<_, _> = objects.into_iter().map(|o| (o.key, o.size)).collect();
+        let stem = owner.stem();
+        let keys: Vec<_> = sizes
+            .keys()
+            .rev()
+            .filter(|key| key.starts_with(&stem))
+            .filter_map(|key| key.strip_suffix(MANIFEST))
+            .collect();
+        let (mut backups, mut deleted) = (Vec::new(), Vec::new());
+        for batch in keys.chunks(8) {
+            let manifests = try_join_all(batch.iter().map(|key| manifest(store, key))).await?;
+            for (key, found) in batch.iter().zip(manifests) {
+                let is_own = |m: &Manifest| {
+                    m.cluster_identity == owner.identity
+                        && m.key == *key
+                        && m.key == owner.key(m.taken_at)
+                };
+                match (found.filter(is_own), sizes.get(*key)) {
+                    (Some(found), Some(size)) if found.size == *size => backups.push(found),
+                    (Some(found), None) => deleted.push(found.key),
+                    _ => {}
+                }
+            }
+            if backups.len() >= limit {
+                break;
+            }
+        }
+        Ok(Self {
+            backups,
+            deleted,
+            sizes,
+        })
+    }
+
+    /// Whether any object had this key when the bucket was listed.
+    pub fn contains(&self, key: &str) -> bool {
+        self.sizes.contains_key(key)
+    }
+
+    /// Records a backup that has been read back. It becomes the first, whatever the clock says.
+    pub async fn add(&mut self, store: &Store, manifest: Manifest) -> Result<(), Error> {
+        store
+            .put(&format!("{}{MANIFEST}", manifest.key), &manifest)
+            .await?;
+        self.deleted.retain(|key| *key != manifest.key);
+        self.backups.insert(0, manifest);
+        Ok(())
+    }
+
+    /// Deletes all but the first `keep` backups of each trigger. Zero keeps everything.
+    pub async fn prune(&mut self, store: &Store, keep: usize) -> Result<(), Error> {
+        for key in self.expired(keep).into_iter().rev() {
+            // The manifest goes last, so that the next run finishes an interrupted deletion.
+            store.delete(&key).await?;
+            self.backups.retain(|backup| backup.key != key);
+            store.delete(&format!("{key}{MANIFEST}")).await?;
+        }
+        Ok(())
+    }
+
+    fn expired(&self, keep: usize) -> Vec<String> {
+        if keep == 0 {
+            return Vec::new();
+        }
+        let mut counts = HashMap::new();
+        let expired = self.backups.iter().filter(|backup| {
+            *counts
+                .entry(backup.trigger)
+                .and_modify(|count| *count += 1)
+                .or_insert(1)
+                > keep
+        });
+        expired
+            .map(|backup| &backup.key)
+            .chain(&self.deleted)
+            .cloned()
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Also fixes the stored format.
+    fn backup((key, trigger): (&str, &str)) -> Manifest {
+        serde_json::from_value(serde_json::json!({
+            "version": 1, "key": key, "size": 1, "cluster": "demo", "clusterIdentity": "ca",
+            "takenAt": "2026-01-01T00:00:00Z", "trigger": trigger, "operation": null, "machine": "cp-1",
+            "talosVersion": "v1.14.1", "etcdVersion": "3.6.0", "recipients": ["age1"],
+            "snapshot": {"revision": 1, "entries": 1, "storageVersion": "3.6.0", "size": 1, "sha256": "00"},
+        }))
+        .unwrap()
+    }
+
+    #[test]
+    fn manual_backups_cannot_displace_the_others() {
+        let backups = [
+            ("m3", "Manual"),
+            ("m2", "Manual"),
+            ("m1", "Manual"),
+            ("s2", "Scheduled"),
+            ("u1", "Upgrade"),
+            ("s1", "Scheduled"),
+        ];
+        let catalog = Catalog {
+            backups: backups.map(backup).to_vec(),
+            deleted: vec!["gone".into()],
+            ..Catalog::default()
+        };
+        assert_eq!(catalog.expired(0), [""; 0]);
+        assert_eq!(catalog.expired(1), ["m2", "m1", "s1", "gone"]);
+        assert_eq!(catalog.expired(2), ["m1", "gone"]);
+    }
+
+    #[test]
+    fn keys_follow_talos_backup() {
+        let time = "2026-01-02T03:04:05.9+01:00".parse().unwrap();
+        let mut owner = Owner {
+            cluster: "demo".into(),
+            ..Owner::default()
+        };
+        assert_eq!(owner.key(time), "demo-2026-01-02T02:04:05Z.snap.zst.age");
+        owner.prefix = "a/b".into();
+        assert_eq!(
+            owner.key(time),
+            "a/b/demo-2026-01-02T02:04:05Z.snap.zst.age"
+        );
+    }
+}

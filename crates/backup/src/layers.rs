@@ -1,0 +1,260 @@
+//! Adds and removes the layers around a snapshot: zstd, then age.
+
+#![allow(
+    deprecated,
+    reason = "age-keygen and talos-backup use X25519 keys by default"
+)]
+
+use std::io::{self, BufReader, Cursor, Read, Write};
+
+use age::armor::ArmoredReader;
+use age::stream::StreamWriter;
+use age::{DecryptError, Decryptor, Encryptor, IdentityFile, pq, x25519};
+
+const BUFFER: usize = 128 << 10;
+
+/// Why a backup cannot be decoded.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The backup is encrypted, and there is no identity.
+    #[error("the backup is encrypted, but no age identity was given")]
+    NoIdentity,
+    /// No identity matches a recipient.
+    #[error("the backup is not encrypted to this age identity")]
+    WrongKey,
+    /// The identity file cannot be parsed.
+    #[error(
+        "the age identity is invalid: expected an unencrypted file from age-keygen, with a line that starts with AGE-SECRET-KEY-"
+    )]
+    InvalidIdentity,
+    /// The age header is damaged.
+    #[error("failed to decrypt the backup: {0}")]
+    Header(String),
+    /// The contents are damaged, or reading or writing failed.
+    #[error("failed to unpack the backup: {0}")]
+    Io(#[from] io::Error),
+}
+
+/// Why recipients are invalid. The messages never quote an entry, which may be a private key.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RecipientError {
+    /// The entry at this index is a private key.
+    #[error(
+        "recipients[{0}] is a private key. Replace the key if it was committed, and use the public key from: age-keygen -y KEY_FILE"
+    )]
+    Private(usize),
+    /// The entry at this index is malformed or of an unsupported type.
+    #[error(
+        "recipients[{0}] is not a native age public key. Use the output of: age-keygen -y KEY_FILE"
+    )]
+    Invalid(usize),
+    /// age refuses to combine the two types.
+    #[error("recipients must not mix post-quantum and X25519 keys")]
+    Mixed,
+    /// Nobody could decrypt the backup.
+    #[error("recipients must not be empty")]
+    Empty,
+}
+
+/// age private keys.
+#[derive(Default)]
+pub struct Identities(Vec<Box<dyn age::Identity + Send + Sync>>);
+
+impl Identities {
+    /// Parses the contents of a key file.
+    pub fn parse(text: &str) -> Result<Self, Error> {
+        let file = IdentityFile::from_buffer(text.as_bytes()).ok();
+        let keys = file.and_then(|file| file.into_identities().ok());
+        keys.filter(|keys| !keys.is_empty())
+            .map(Self)
+            .ok_or(Error::InvalidIdentity)
+    }
+}
+
+/// age public keys of one type.
+pub struct Recipients {
+    keys: Vec<Box<dyn age::Recipient + Send + Sync>>,
+    post_quantum: bool,
+}
+
+impl Recipients {
+    /// Parses `spec.backup.recipients`.
+    pub fn parse(texts: &[String]) -> Result<Self, RecipientError> {
+        let mut keys: Vec<Box<dyn age::Recipient + Send + Sync>> = Vec::new();
+        let (mut classic, mut post_quantum) = (false, false);
+        for (index, text) in texts.iter().enumerate() {
+            if let Ok(key) = text.trim().parse::<x25519::Recipient>() {
+                classic = true;
+                keys.push(Box::new(key));
+            } else if let Ok(key) = text.trim().parse::<pq::Recipient>() {
+                post_quantum = true;
+                keys.push(Box::new(key));
+            } else if text.contains("AGE-SECRET-KEY-") {
+                return Err(RecipientError::Private(index));
+            } else {
+                return Err(RecipientError::Invalid(index));
+            }
+        }
+        match (classic, post_quantum) {
+            (false, false) => Err(RecipientError::Empty),
+            (true, true) => Err(RecipientError::Mixed),
+            _ => Ok(Self { keys, post_quantum }),
+        }
+    }
+
+    /// Adds a new key, so that the backup can be read back without the user's private key.
+    pub(crate) fn add_ephemeral(&mut self) -> Identities {
+        if self.post_quantum {
+            let identity = pq::Identity::generate();
+            self.keys.push(Box::new(identity.to_public()));
+            Identities(vec![Box::new(identity)])
+        } else {
+            let identity = x25519::Identity::generate();
+            self.keys.push(Box::new(identity.to_public()));
+            Identities(vec![Box::new(identity)])
+        }
+    }
+
+    fn encrypt<W: Write>(&self, output: W) -> io::Result<StreamWriter<W>> {
+        let keys = self
+            .keys
+            .iter()
+            .map(|key| key.as_ref() as &dyn age::Recipient);
+        Encryptor::with_recipients(keys)
+            .map_err(io::Error::other)?
+            .wrap_output(output)
+    }
+}
+
+/// Compresses and encrypts `chunks`.
+pub(crate) fn pack<W: Write>(
+    chunks: impl IntoIterator<Item = impl AsRef<[u8]>>,
+    recipients: &Recipients,
+    output: W,
+) -> io::Result<W> {
+    let mut encoder =
+        zstd::Encoder::new(recipients.encrypt(output)?, zstd::DEFAULT_COMPRESSION_LEVEL)?;
+    for chunk in chunks {
+        encoder.write_all(chunk.as_ref())?;
+    }
+    encoder.finish()?.finish()
+}
+
+/// Writes the snapshot in `input` to `output`, and returns its length. Both layers are optional,
+/// and are recognized by their first bytes.
+pub fn unpack(
+    input: impl Read,
+    identities: &Identities,
+    mut output: impl Write,
+) -> Result<u64, Error> {
+    let (mut start, mut input) = peek(input)?;
+    if start.starts_with(b"-----BEGIN AGE") {
+        (start, input) = peek(ArmoredReader::new(input))?;
+    }
+    if start.starts_with(b"age-encryption") {
+        if identities.0.is_empty() {
+            return Err(Error::NoIdentity);
+        }
+        let keys = identities
+            .0
+            .iter()
+            .map(|key| key.as_ref() as &dyn age::Identity);
+        let decrypted =
+            Decryptor::new_buffered(BufReader::new(input)).and_then(|header| header.decrypt(keys));
+        (start, input) = peek(decrypted.map_err(|error| match error {
+            DecryptError::NoMatchingKeys => Error::WrongKey,
+            DecryptError::Io(error) => Error::Io(error),
+            error => Error::Header(error.to_string()),
+        })?)?;
+    }
+    if start.starts_with(&[0x28, 0xB5, 0x2F, 0xFD]) {
+        input = Box::new(zstd::Decoder::new(input)?);
+    }
+    let length = io::copy(&mut BufReader::with_capacity(BUFFER, input), &mut output)?;
+    output.flush()?;
+    Ok(length)
+}
+
+/// Returns the first bytes of `input`, and a reader that still includes them.
+fn peek<'a>(mut input: impl Read + 'a) -> io::Result<(Vec<u8>, Box<dyn Read + 'a>)> {
+    let mut start = Vec::new();
+    input.by_ref().take(16).read_to_end(&mut start)?;
+    Ok((start.clone(), Box::new(Cursor::new(start).chain(input))))
+}
+
+#[cfg(test)]
+mod tests {
+    use age::secrecy::ExposeSecret as _;
+
+    use super::*;
+    use crate::testing::sample;
+
+    fn unpacked(input: &[u8], identities: &Identities) -> Result<Vec<u8>, Error> {
+        let mut output = Vec::new();
+        unpack(input, identities, &mut output).map(|_| output)
+    }
+
+    #[test]
+    fn every_combination_of_layers_is_recognized() {
+        let (key, plain) = (x25519::Identity::generate(), sample(9000));
+        let identities =
+            Identities::parse(&format!("# comment\n{}\n", key.to_string().expose_secret()))
+                .unwrap();
+        for inner in [plain.clone(), zstd::encode_all(&plain[..], 0).unwrap()] {
+            let binary = age::encrypt(&key.to_public(), &inner).unwrap();
+            let armored = age::encrypt_and_armor(&key.to_public(), &inner).unwrap();
+            for input in [inner, binary, armored.into_bytes()] {
+                assert_eq!(unpacked(&input, &identities).unwrap(), plain);
+            }
+        }
+    }
+
+    #[test]
+    fn only_a_complete_backup_and_a_matching_key_unpack() {
+        for key in [
+            x25519::Identity::generate().to_public().to_string(),
+            pq::Identity::generate().to_public().to_string(),
+        ] {
+            let mut recipients = Recipients::parse(&[key]).unwrap();
+            let right = recipients.add_ephemeral();
+            let packed = pack([b"data"], &recipients, Vec::new()).unwrap();
+            assert_eq!(unpacked(&packed, &right).unwrap(), b"data");
+            assert!(matches!(
+                unpacked(&packed, &recipients.add_ephemeral()),
+                Err(Error::WrongKey)
+            ));
+            assert!(matches!(
+                unpacked(&packed, &Identities::default()),
+                Err(Error::NoIdentity)
+            ));
+            assert!(matches!(
+                unpacked(&packed[..packed.len() - 1], &right),
+                Err(Error::Io(_))
+            ));
+        }
+    }
+
+    #[test]
+    fn invalid_keys_are_refused() {
+        let key = x25519::Identity::generate();
+        let public = key.to_public().to_string();
+        for (second, expected) in [
+            (
+                key.to_string().expose_secret().to_owned(),
+                RecipientError::Private(1),
+            ),
+            (public[..40].to_owned(), RecipientError::Invalid(1)),
+            (
+                pq::Identity::generate().to_public().to_string(),
+                RecipientError::Mixed,
+            ),
+        ] {
+            assert_eq!(
+                Recipients::parse(&[public.clone(), second]).err(),
+                Some(expected)
+            );
+        }
+        assert_eq!(Recipients::parse(&[]).err(), Some(RecipientError::Empty));
+        assert!(Identities::parse(&public).is_err() && Identities::parse("").is_err());
+    }
+}

@@ -1,0 +1,215 @@
+//! Validates the location of a bucket and its credentials.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use ichor_api::backup::S3Bucket;
+use reqwest::redirect::Policy;
+use reqwest::{Certificate, ClientBuilder, Url};
+
+/// Why settings are invalid. Each message about the location starts with the name of the field.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ConfigError {
+    /// The endpoint is not a plain URL.
+    #[error(
+        "endpoint must be an http or https URL without credentials or a query, such as https://s3.example.com"
+    )]
+    Endpoint,
+    /// This field would change the meaning of the URL.
+    #[error(
+        "{0} must start with a letter or digit, and contain only letters, digits, '.', '-' and '_'"
+    )]
+    Name(&'static str),
+    /// The bucket cannot be prepended to the host.
+    #[error("virtualHostedStyle requires an endpoint with a DNS name")]
+    VirtualHost,
+    /// The prefix or key is not a clean path.
+    #[error("prefix must not contain control characters, or a segment that is empty, '.' or '..'")]
+    Prefix,
+    /// The CA bundle cannot be parsed.
+    #[error("ca must contain PEM certificates")]
+    Ca,
+    /// The credentials cannot be sent in a header.
+    #[error(
+        "the access key ID and the secret access key must not be empty or contain control characters"
+    )]
+    Credentials,
+}
+
+/// The location of a bucket and its credentials.
+#[derive(Clone, Default)]
+pub struct Config {
+    /// The URL of the store, without the bucket. Defaults to AWS.
+    pub endpoint: Option<String>,
+    /// Defaults to `us-east-1`.
+    pub region: Option<String>,
+    /// The name of the bucket.
+    pub bucket: String,
+    /// Whether the bucket is a subdomain instead of a path.
+    pub virtual_hosted: bool,
+    /// The PEM certificates to trust instead of the system's.
+    pub ca: Option<String>,
+    /// The access key ID.
+    pub access_key_id: String,
+    /// The secret access key.
+    pub secret_access_key: String,
+    /// The token of temporary credentials.
+    pub session_token: Option<String>,
+}
+
+impl Config {
+    /// Validates `spec.backup.s3`. The result has no credentials yet.
+    pub fn from_spec(spec: &S3Bucket) -> Result<Self, ConfigError> {
+        let config = Self {
+            endpoint: spec.endpoint.clone(),
+            region: spec.region.clone(),
+            bucket: spec.bucket.clone(),
+            virtual_hosted: spec.virtual_hosted_style,
+            ca: spec.ca.clone(),
+            ..Self::default()
+        };
+        super::path(spec.prefix.as_deref().unwrap_or_default())?;
+        config.bucket_url()?;
+        config.certificates()?;
+        Ok(config)
+    }
+
+    pub(super) fn region(&self) -> &str {
+        self.region.as_deref().unwrap_or("us-east-1")
+    }
+
+    pub(super) fn bucket_url(&self) -> Result<Url, ConfigError> {
+        let (bucket, region) = (self.bucket.as_str(), self.region());
+        let consists_of = |text: &str, others: &str| {
+            text.chars()
+                .all(|c| c.is_ascii_alphanumeric() || others.contains(c))
+        };
+        for (field, name) in [("bucket", bucket), ("region", region)] {
+            if !name.starts_with(char::is_alphanumeric) || !consists_of(name, ".-_") {
+                return Err(ConfigError::Name(field));
+            }
+        }
+        let aws = format!("https://s3.{region}.amazonaws.com");
+        let mut url = Url::parse(self.endpoint.as_ref().unwrap_or(&aws))
+            .ok()
+            .filter(|url| {
+                matches!(url.scheme(), "http" | "https") && consists_of(url.as_str(), ".-_:/[]")
+            })
+            .ok_or(ConfigError::Endpoint)?;
+        if self.virtual_hosted {
+            let host = format!("{bucket}.{}", url.domain().ok_or(ConfigError::VirtualHost)?);
+            url.set_host(Some(&host))
+                .map_err(|_| ConfigError::VirtualHost)?;
+        } else {
+            url.set_path(&format!("{}/{bucket}", url.path().trim_end_matches('/')));
+        }
+        Ok(url)
+    }
+
+    pub(super) fn check_credentials(&self) -> Result<(), ConfigError> {
+        let mut values = [&self.access_key_id, &self.secret_access_key]
+            .into_iter()
+            .chain(&self.session_token)
+            .map(|value| value.trim());
+        let is_valid = values.all(|value| !value.is_empty() && !value.contains(char::is_control));
+        is_valid.then_some(()).ok_or(ConfigError::Credentials)
+    }
+
+    fn certificates(&self) -> Result<Vec<Certificate>, ConfigError> {
+        let Some(pem) = &self.ca else {
+            return Ok(Vec::new());
+        };
+        let certificates = Certificate::from_pem_bundle(pem.as_bytes()).ok();
+        certificates
+            .filter(|all| !all.is_empty())
+            .ok_or(ConfigError::Ca)
+    }
+
+    pub(super) fn client(&self) -> Result<ClientBuilder, ConfigError> {
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        let url = self.bucket_url()?;
+        let mut client = ClientBuilder::new()
+            .user_agent(concat!("ichor/", env!("CARGO_PKG_VERSION")))
+            .redirect(Policy::none())
+            .connect_timeout(Duration::from_secs(10));
+        if self.ca.is_some() || url.scheme() == "http" {
+            client = client.tls_certs_only(self.certificates()?);
+        }
+        let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
+        let is_local = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+        Ok(if is_local { client.no_proxy() } else { client })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_url_names_exactly_the_configured_bucket() {
+        for (endpoint, bucket, virtual_hosted, expected) in [
+            (None, "b", false, Ok("https://s3.us-east-1.amazonaws.com/b")),
+            (
+                Some("https://s3.example/"),
+                "b",
+                true,
+                Ok("https://b.s3.example/"),
+            ),
+            (
+                Some("http://[::1]:3900/s3/"),
+                "b",
+                false,
+                Ok("http://[::1]:3900/s3/b"),
+            ),
+            (
+                Some("http://192.0.2.1"),
+                "b",
+                true,
+                Err(ConfigError::VirtualHost),
+            ),
+            (
+                Some("s3.example:9000"),
+                "b",
+                false,
+                Err(ConfigError::Endpoint),
+            ),
+            (
+                Some("https://a:b@s3.example"),
+                "b",
+                false,
+                Err(ConfigError::Endpoint),
+            ),
+            (
+                Some("https://s3.example/?a"),
+                "b",
+                false,
+                Err(ConfigError::Endpoint),
+            ),
+            (None, "..", false, Err(ConfigError::Name("bucket"))),
+            (None, "s3://b", false, Err(ConfigError::Name("bucket"))),
+        ] {
+            let config = Config {
+                endpoint: endpoint.map(str::to_owned),
+                bucket: bucket.into(),
+                virtual_hosted,
+                ..Config::default()
+            };
+            assert_eq!(
+                config.bucket_url().map(String::from),
+                expected.map(String::from)
+            );
+        }
+    }
+
+    #[test]
+    fn credentials_are_required_and_may_end_with_a_newline() {
+        for (id, is_valid) in [("id\n", true), ("", false), ("i\nd", false)] {
+            let config = Config {
+                access_key_id: id.into(),
+                secret_access_key: "key".into(),
+                ..Config::default()
+            };
+            assert_eq!(config.check_credentials().is_ok(), is_valid, "{id:?}");
+        }
+    }
+}

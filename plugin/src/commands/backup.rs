@@ -1,0 +1,236 @@
+//! `kubectl ichor backup`: requests and lists etcd backups through custom resources.
+
+use ichor_api::backup::{BackupRecord, LISTED};
+use ichor_api::machine::ClusterReference;
+use ichor_api::operation::{EtcdSnapshotOperation, OperationPhase};
+use ichor_api::{TalosCluster, TalosOperation, TalosOperationSpec};
+use ichor_rules::text::printable;
+use kube::api::{Api, PostParams};
+use kube::runtime::watcher;
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use crate::cli::{BackupAction, Output};
+use crate::error::{Error, Request, exit};
+use crate::follow::{self, Change, Frame};
+use crate::io::Io;
+use crate::output;
+use crate::resources::{self, OPERATIONS, name_of};
+use crate::session::Session;
+use crate::view::{advice, backup};
+use crate::write::audit::AuditRecord;
+
+/// The output of `backup create -o json`.
+#[derive(Serialize)]
+struct Report<'a> {
+    #[serde(flatten)]
+    record: AuditRecord,
+    operation: Value,
+    backup: Option<&'a BackupRecord>,
+}
+
+/// Runs a subcommand.
+pub async fn run(
+    session: &Session,
+    action: &BackupAction,
+    output: Option<Output>,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
+    match action {
+        BackupAction::Create { target, watch } => {
+            output::only(output, &output::CHANGES, "backup create")?;
+            let cluster = select(session, target.name.as_deref(), "backup create").await?;
+            create(session, name_of(&cluster.metadata), *watch, output, io).await
+        }
+        BackupAction::List(target) => {
+            output::only(
+                output,
+                &[Output::Json, Output::Yaml, Output::Wide],
+                "backup list",
+            )?;
+            let cluster = select(session, target.name.as_deref(), "backup list").await?;
+            list(session, &cluster, output, io).await
+        }
+    }
+}
+
+/// The named or only cluster, which must have `spec.backup`.
+async fn select(
+    session: &Session,
+    name: Option<&str>,
+    command: &'static str,
+) -> Result<TalosCluster, Error> {
+    let namespace = &session.namespace;
+    let mut clusters = match name {
+        Some(name) => vec![resources::cluster(session, name).await?],
+        None => resources::clusters(session, Some(namespace), None).await?,
+    };
+    if clusters.len() > 1 {
+        let names: Vec<_> = clusters
+            .iter()
+            .map(|cluster| name_of(&cluster.metadata))
+            .collect();
+        return Err(Error::Usage(format!(
+            "namespace {namespace} has several TalosClusters. Name one of them: {}",
+            names.join(", ")
+        )));
+    }
+    match clusters.pop() {
+        None => Err(Error::Failed {
+            what: format!("no TalosCluster found in namespace {namespace}"),
+            next: resources::elsewhere(session, command)
+                .await
+                .unwrap_or_default(),
+        }),
+        Some(cluster) if cluster.spec.backup.is_none() => Err(Error::Failed {
+            what: format!(
+                "backups are not configured for TalosCluster {}",
+                name_of(&cluster.metadata)
+            ),
+            next: format!(
+                "Set spec.backup. For its fields:\n  kubectl explain taloscluster.spec.backup{}",
+                session.given.flags()
+            ),
+        }),
+        Some(cluster) => Ok(cluster),
+    }
+}
+
+async fn list(
+    session: &Session,
+    cluster: &TalosCluster,
+    output: Option<Output>,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
+    let (name, status) = (
+        name_of(&cluster.metadata),
+        cluster.backup_status().cloned().unwrap_or_default(),
+    );
+    let (clock, problem) = (session.clock(), backup::problem(cluster));
+    if let Some(form @ (Output::Json | Output::Yaml)) = output {
+        let report = json!({"cluster": name, "location": status.location, "dueAt": status.due_at, "problem": problem, "backups": status.verified});
+        output::document(io, form, &report)?;
+        return Ok(exit::DONE);
+    }
+    if status.verified.is_empty() {
+        let create = session.suggest("kubectl ichor backup create", name, "-w");
+        io.note(&format!(
+            "The agent has reported no verified backup of {name}. To take one:\n  {create}"
+        ));
+    } else {
+        io.out_lines(backup::table(&status.verified, clock, output.is_some()).lines());
+        let machines = resources::machines(session, Some(&session.namespace), Some(name))
+            .await
+            .unwrap_or_default();
+        let control_planes = machines
+            .iter()
+            .filter(|m| m.is_control_plane() && m.spec.approved);
+        let addresses: Vec<_> = control_planes.map(|m| m.spec.address.as_str()).collect();
+        let newest = cluster
+            .spec
+            .backup
+            .as_ref()
+            .map(|spec| (&spec.s3, status.verified[0].key.as_str()));
+        io.note(&format!(
+            "\nTo rehearse a restore of the newest backup:\n  {}",
+            advice::restore_command(&addresses, newest)
+        ));
+    }
+    if status.verified.len() >= LISTED {
+        io.note(&format!("Only the last {LISTED} backups are shown."));
+    }
+    if let Some(problem) = problem {
+        io.note(&format!("Warning: {}", printable(&problem.message)));
+    }
+    Ok(exit::DONE)
+}
+
+/// Never reuses a running backup, whose snapshot may lack the caller's latest writes.
+async fn create(
+    session: &Session,
+    cluster: &str,
+    watch: bool,
+    output: Option<Output>,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
+    io.lines_to_stderr = output.is_some();
+    let spec = TalosOperationSpec {
+        cluster_ref: ClusterReference {
+            name: cluster.to_owned(),
+        },
+        etcd_snapshot: Some(EtcdSnapshotOperation::default()),
+        ..TalosOperationSpec::default()
+    };
+    let mut operation = TalosOperation::new("", spec);
+    operation.metadata.name = None;
+    operation.metadata.generate_name = Some(format!("backup-{cluster}-"));
+    let api: Api<TalosOperation> = Api::namespaced(session.client(), &session.namespace);
+    let request = Request::many("create", OPERATIONS, Some(&session.namespace));
+    operation = session
+        .bounded(request, api.create(&PostParams::default(), &operation))
+        .await?;
+    session.tell(io);
+    let name = name_of(&operation.metadata).to_owned();
+    let hint = session.suggest("kubectl get talosoperation", &name, "-o wide -w");
+    if !watch {
+        io.out_lines([format!(
+            "{cluster}: backup requested as TalosOperation {name}"
+        )]);
+        io.note(&format!("To watch:\n  {hint}"));
+    } else if let Err(error) = follow(session, api, &mut operation, io).await {
+        io.note(&format!(
+            "\nStopped watching. The backup was not canceled. To watch again:\n  {hint}"
+        ));
+        return Err(error);
+    }
+    let status = operation.status.clone().unwrap_or_default();
+    match output {
+        Some(form @ (Output::Json | Output::Yaml)) => {
+            let report = Report {
+                record: output::record(session, "backup", "TalosCluster", cluster).await,
+                operation: json!({"name": name, "phase": operation.phase(), "message": status.message}),
+                backup: status.backup.as_ref(),
+            };
+            output::document(io, form, &report)?;
+        }
+        Some(Output::Name) => output::name(io, &operation),
+        Some(Output::Wide) | None => {}
+    }
+    Ok(if watch && operation.phase() != OperationPhase::Complete {
+        exit::ERROR
+    } else {
+        exit::DONE
+    })
+}
+
+/// Updates `latest` until the operation ends or is deleted.
+async fn follow(
+    session: &Session,
+    api: Api<TalosOperation>,
+    latest: &mut TalosOperation,
+    io: &mut Io<'_>,
+) -> Result<(), Error> {
+    let name = name_of(&latest.metadata).to_owned();
+    let config = watcher::Config::default().fields(&format!("metadata.name={name}"));
+    let changes = follow::changes(api, config, OPERATIONS, Some(&session.namespace));
+    follow::run(session, io, changes, |change, _| {
+        let current = match change {
+            Some(Change::All(all)) => all.into_iter().next(),
+            Some(Change::Applied(found)) => Some(found),
+            Some(Change::Gone(_)) => None,
+            _ => Some(latest.clone()),
+        };
+        let Some(current) = current else {
+            return Frame::End(vec![format!("TalosOperation {name} was deleted.")]);
+        };
+        *latest = current;
+        let lines = vec![backup::progress(latest)];
+        if latest.phase().is_over() {
+            Frame::End(lines)
+        } else {
+            Frame::Show(lines)
+        }
+    })
+    .await?;
+    Ok(())
+}
