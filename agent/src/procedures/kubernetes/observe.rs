@@ -26,7 +26,7 @@ pub struct Observed {
     pub inspection: Option<Inspection>,
     /// The configuration to send.
     pub edited: Option<String>,
-    /// The other control planes that take part, if the machine is one.
+    /// The other control planes, except skipped ones.
     pub peers: Vec<TalosMachine>,
 }
 
@@ -119,7 +119,14 @@ pub(super) async fn observe(
         .note(&Timer::Ready, found == Found::Ready, ctx.clock.now());
     // A container without probes is briefly Ready each time that it starts, even if it then exits.
     let is_stable = ready_for.is_some_and(|time| time >= ctx.settings.configuration_health / 12);
-    observed.facts.found = if is_stable { Found::Stable } else { found };
+    // A new kubelet may replace the static pods, whose old status stays Ready for some seconds.
+    let may_restart = observed.orders.components == Component::ALL
+        && waited < Some(ctx.settings.configuration_health / 2);
+    observed.facts.found = if is_stable && !may_restart {
+        Found::Stable
+    } else {
+        found
+    };
     Ok(observed)
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ichor_api::kubernetes::KubernetesStep;
+use ichor_api::kubernetes::{KubernetesStep, UnappliedReason};
 use ichor_api::operation::OperationPhase;
 use ichor_talos::ApplyMode;
 use ichor_tests::shared::SharedBed;
@@ -11,7 +11,9 @@ use ichor_upgrade::kubernetes::Component;
 use kube::ResourceExt as _;
 use serde_json::json;
 
-use super::{MACHINES, NEW, OLD, configured, each_step_once, on_old_version, request};
+use super::{
+    MACHINES, NEW, OLD, configured, each_step_once, edit, on_old_version, request, system,
+};
 use crate::common::{SOON, Stage};
 use crate::in_cluster::all_purpose;
 use crate::rollout::{kubectl, until, until_complete, until_reason};
@@ -171,5 +173,91 @@ fn a_single_node_needs_consent_and_survives_the_loss_of_its_api_server() {
         assert_eq!(stage.machine_of("cp-1").config(), before.replace(OLD, "v1.36.4"));
         let events = kubectl(stage, "get events --field-selector reason=APIDowntime -o jsonpath={.items[*].message}").await;
         assert!(events.contains("talosctl"), "{events}");
+    });
+}
+
+#[test]
+#[ignore = "make proof: waits for a workload's time limit"]
+fn removed_resources_block_a_stalled_workload_pauses_and_deleted_objects_stay_deleted() {
+    on_old_version(async |stage| {
+        for name in MACHINES {
+            edit(stage.machine_of(name), OLD, "v1.34.3");
+        }
+        let apply = async |object: serde_json::Value| {
+            let path = stage.bed.state().join("object.json");
+            std::fs::write(&path, object.to_string()).unwrap();
+            system(stage, &format!("apply -f {}", path.display())).await;
+        };
+        // A CRD stands in for the alpha API, which the bed no longer has.
+        let crd = "storageversionmigrations.storagemigration.k8s.io";
+        apply(json!({
+            "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
+            "metadata": {"name": crd, "annotations": {"api-approved.kubernetes.io": "unapproved"}},
+            "spec": {
+                "group": "storagemigration.k8s.io", "scope": "Namespaced",
+                "names": {"kind": "StorageVersionMigration", "plural": "storageversionmigrations"},
+                "versions": [{"name": "v1alpha1", "served": true, "storage": true,
+                    "schema": {"openAPIV3Schema": {"type": "object"}}}],
+            },
+        }))
+        .await;
+        let migrations =
+            "/apis/storagemigration.k8s.io/v1alpha1/namespaces/default/storageversionmigrations";
+        let migration = json!({"apiVersion": "storagemigration.k8s.io/v1alpha1", "kind": "StorageVersionMigration", "metadata": {"name": "old"}});
+        stage
+            .wait("the StorageVersionMigration", async || {
+                let request = http::Request::post(migrations)
+                    .header("content-type", "application/json")
+                    .body(migration.to_string().into_bytes());
+                stage
+                    .admin
+                    .request_text(request.unwrap())
+                    .await
+                    .map_err(|e| e.to_string())
+            })
+            .await;
+        system(
+            stage,
+            "delete ds/kube-proxy deploy/coredns --ignore-not-found",
+        )
+        .await;
+        apply(json!({
+            "apiVersion": "v1", "kind": "ConfigMap",
+            "metadata": {"name": "talos-bootstrap-manifests-inventory"},
+            "data": {"kube-system_kube-proxy_apps_DaemonSet": ""},
+        }))
+        .await;
+        kubectl(stage, "cordon worker-1 worker-2").await;
+
+        request(stage, "objects", "v1.35.0").await;
+        let blocked = until_reason(stage, "objects", "RemovedFeatureInUse").await;
+        assert!(
+            blocked
+                .status
+                .unwrap()
+                .message
+                .contains("storageversionmigrations")
+        );
+        assert!(configured(stage).is_empty());
+        kubectl(stage, &format!("delete --raw {migrations}/old")).await;
+
+        until(stage, "objects", "the manifests", |o| {
+            o.kubernetes_step() == KubernetesStep::Manifests
+        })
+        .await;
+        let paused = until_reason(stage, "objects", "ManifestFailed").await;
+        assert_eq!(paused.phase(), OperationPhase::Paused);
+        kubectl(stage, "uncordon worker-1 worker-2").await;
+        kubectl(stage, "ichor resume objects").await;
+        until_complete(stage, "objects").await;
+        let ended = until(stage, "objects", "the report", |_| true).await;
+        let report = ended
+            .status
+            .unwrap()
+            .kubernetes
+            .unwrap()
+            .unapplied_manifests;
+        assert_eq!(report[0].reason, UnappliedReason::Deleted, "{report:?}");
+        assert_eq!(system(stage, "get ds -o name").await, "");
     });
 }
