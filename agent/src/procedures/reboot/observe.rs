@@ -32,8 +32,11 @@ use crate::engine::steps::Run;
 use crate::runtime::context::Context;
 use crate::runtime::time::elapsed;
 
+/// Boxed, because every move of these objects takes several KiB of stack in an unoptimized build.
+pub type Observed = Box<Inputs>;
+
 /// The facts for one decision, and the objects and connections to act on.
-pub struct Observed {
+pub struct Inputs {
     pub snapshot: Snapshot,
     pub rollout: &'static dyn Rollout,
     pub orders: Orders,
@@ -51,7 +54,7 @@ pub struct Observed {
     pub install: Box<install::Details>,
 }
 
-impl Observed {
+impl Inputs {
     pub fn is_paused_for(&self, reason: &str) -> bool {
         let mut entries = self
             .operation
@@ -171,7 +174,7 @@ pub(super) async fn observe(
             come_back: ctx.settings.return_wait,
         },
     };
-    let mut observed = Observed {
+    let mut observed = Box::new(Inputs {
         snapshot,
         rollout,
         orders,
@@ -184,7 +187,7 @@ pub(super) async fn observe(
         node: None,
         is_sole_voter: false,
         install: Box::default(),
-    };
+    });
     Box::pin(probe(ctx, run, &mut observed, &machines, now)).await?;
     Box::pin(install::observe(ctx, &mut observed)).await;
     if run.state.drain.started.is_some()

@@ -44,6 +44,9 @@ async fn managing(real: &Arc<RealTalos>, containers: usize) -> Stage {
     let options = BedOptions {
         control_planes: 0,
         workers: 0,
+        agent_args: ["--etcd-deadline=20s", "--send-within=30s"]
+            .map(str::to_owned)
+            .to_vec(),
         real: Some((real.clone(), declared)),
         ..BedOptions::default()
     };

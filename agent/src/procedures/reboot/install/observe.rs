@@ -161,15 +161,19 @@ async fn before_upgrade(
     let Some(resolved_image) = resolved else {
         return Ok(InstallFact::NeedsPull);
     };
-    let (log, status) =
-        tokio::try_join!(talos.installer_log(), talos.machine_status()).map_err(unreadable)?;
-    // Somebody used talosctl, or an etcd restore has erased the record.
-    if let InstallerRun::Started {
-        image,
-        exit_code: Some(0),
-    } = log.last_run()
-    {
-        return Err(pending(&live.machine, &image));
+    let mut log_cursor = String::new();
+    // The log is too large to read again in the final check, which has only a few seconds.
+    if observed.snapshot.intent.is_none() {
+        let log = talos.installer_log().await.map_err(unreadable)?;
+        // Somebody used talosctl, or an etcd restore has erased the record.
+        if let InstallerRun::Started {
+            image,
+            exit_code: Some(0),
+        } = log.last_run()
+        {
+            return Err(pending(&live.machine, &image));
+        }
+        log_cursor = log.cursor();
     }
     if let Some(text) = pinned(talos, &live.configuration)
         .await
@@ -183,6 +187,7 @@ async fn before_upgrade(
         details.pins = Some((live.configuration.clone(), text));
         return Ok(InstallFact::NeedsPins);
     }
+    let status = talos.machine_status().await.map_err(unreadable)?;
     details.planned = Installation {
         image: target.image,
         resolved_image,
@@ -190,7 +195,7 @@ async fn before_upgrade(
         rollback: observed.operation.spec.rollback.is_some(),
         operation_uid: observed.operation.uid().unwrap_or_default(),
         boot_id: live.system.facts.boot_id.clone(),
-        log_cursor: log.cursor(),
+        log_cursor,
         unmet_conditions: bounded(status.unmet.iter().map(|(name, _)| name.as_str())),
         ..Installation::default()
     };

@@ -5,8 +5,8 @@ use std::time::Instant;
 use ichor_api::conditions::READY;
 use ichor_api::operation::OperationPhase;
 use ichor_api::{ConditionStatus, TalosOperation};
-use ichor_talos::CallError;
 use ichor_talos::lifecycle::{InstallerRun, Namespace};
+use ichor_talos::{CallError, ClientOptions, TalosClient, TalosConfig};
 use ichor_tests::bed::objects::{CLUSTER, NAMESPACE};
 use ichor_tests::real_talos::{self, RealTalos};
 use kube::Api;
@@ -14,7 +14,7 @@ use kube::api::PostParams;
 use serde_json::{Value, json};
 
 use super::{LATE, managing};
-use crate::common::Stage;
+use crate::common::{SOON, Stage};
 use crate::support::Gate;
 
 #[test]
@@ -38,8 +38,8 @@ async fn upgrade() {
         .until_condition("cp-4", READY, ConditionStatus::True, "Healthy")
         .await;
     real.voters(3).await.unwrap();
-    let image = real.client(4).unwrap().booted_image().await.unwrap();
-    assert!(image.uki && !image.secure_boot, "{image:?}");
+    let image = connect(&real).booted_image().await.unwrap();
+    assert!(!image.secure_boot, "{image:?}");
     assert_eq!(image.factory.as_deref(), Some("factory.test"));
     say("cp-4 has booted v1.14.1 from its disk and joined");
 
@@ -58,7 +58,7 @@ async fn upgrade() {
     )
     .await;
     stage.until_stopped("install-after-call").await;
-    let talos = real.client(4).unwrap();
+    let talos = connect(&real);
     let record = stage.machine("cp-4").await.installation().cloned().unwrap();
     assert_eq!(
         talos
@@ -75,24 +75,20 @@ async fn upgrade() {
     say("the real installer has run, and the agent died before recording that");
     agents.start_again(None).await.unwrap();
     until_complete(&stage, "upgrade").await;
-    assert_eq!(
-        real.client(4).unwrap().version().await.unwrap().tag,
-        "v1.14.2"
-    );
+    assert_eq!(connect(&real).version().await.unwrap().tag, "v1.14.2");
     let machine = stage.machine("cp-4").await;
     assert_eq!(
         machine.installation().unwrap().log_cursor,
         record.log_cursor,
         "installed twice"
     );
+    // With an older systemd stub, Talos detects the UKI only after an installer has run.
+    assert!(connect(&real).booted_image().await.unwrap().uki);
     say("cp-4 has booted v1.14.2");
 
     create(&stage, "rollback", json!({"rollback": {"target": target}})).await;
     until_complete(&stage, "rollback").await;
-    assert_eq!(
-        real.client(4).unwrap().version().await.unwrap().tag,
-        "v1.14.1"
-    );
+    assert_eq!(connect(&real).version().await.unwrap().tag, "v1.14.1");
     assert_eq!(
         stage.machine("cp-4").await.identity().etcd_member_id,
         member
@@ -102,7 +98,7 @@ async fn upgrade() {
 
 /// Checks the behavior on which the recovery from a lost response depends.
 async fn check_detached_installer(real: &RealTalos, stage: &Stage, repository: &str) {
-    let talos = real.client(4).unwrap();
+    let talos = connect(real);
     let missing = talos
         .pull_image(&format!("{repository}:v1.14.99"), Namespace::System, LATE)
         .await;
@@ -134,7 +130,7 @@ async fn check_detached_installer(real: &RealTalos, stage: &Stage, repository: &
         stage.wait("the installer's process", check).await;
     };
     {
-        let (mut gate, connection) = (Gate::open().await, real.client(4).unwrap());
+        let (mut gate, connection) = (Gate::open().await, connect(real));
         let permit = gate.permit().await;
         tokio::select! {
             ended = connection.install(permit, &image, LATE) => panic!("the installer ended unobserved: {ended:?}"),
@@ -161,6 +157,16 @@ async fn check_detached_installer(real: &RealTalos, stage: &Stage, repository: &
             exit_code: Some(7)
         }
     );
+}
+
+/// The emulated machine responds slowly while it unpacks an image.
+fn connect(real: &RealTalos) -> TalosClient {
+    let config = TalosConfig::parse(&real.talosconfig().unwrap(), jiff::Timestamp::now()).unwrap();
+    let options = ClientOptions {
+        connect_timeout: SOON / 2,
+        read_deadline: SOON,
+    };
+    TalosClient::connect_with(&config, &real_talos::address(4), options).unwrap()
 }
 
 async fn create(stage: &Stage, name: &str, mut spec: Value) {
