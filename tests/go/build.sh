@@ -11,7 +11,7 @@
 #   ICHOR_KUBERNETES_RELEASES, ICHOR_ETCD_RELEASES
 #                       a mirror of the releases; empty: nothing is downloaded
 #
-# Usage: build.sh control-plane | conformance | etcdutl | promtool | prometheus
+# Usage: build.sh control-plane | conformance | types-vMINOR | etcdutl | etcd-3.7 | promtool | prometheus
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 cache=${ICHOR_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/ichor}
@@ -123,6 +123,18 @@ conformance)
   build conformance "$dir/talos-conformance" . "-s -w"
   printf '%s\n' "$dir/talos-conformance"
   ;;
+types-v*)
+  command -v go >/dev/null || die "go is not installed (1.26 or newer)"
+  # The newest Talos version uses go.mod. Each older one has its own module file.
+  module=$here/conformance/types/${what#types-}
+  [ -f "$module.mod" ] || module=$here/conformance/go
+  dir=$cache/types/$(key "$module".{mod,sum} "$here"/conformance/types/*.go)
+  mkdir -p "$dir"
+  exec 9>"$dir/.lock"; flock 9
+  export GOFLAGS="${GOFLAGS:-} -modfile=${module#"$here/conformance/"}.mod"
+  build conformance "$dir/talos-types" ./types "-s -w"
+  printf '%s\n' "$dir/talos-types"
+  ;;
 etcdutl)
   command -v go >/dev/null || die "go is not installed (1.26 or newer)"
   dir=$cache/etcdutl/$(key "$here"/etcdutl/go.{mod,sum})
@@ -130,6 +142,15 @@ etcdutl)
   exec 9>"$dir/.lock"; flock 9
   build etcdutl "$dir/etcdutl" go.etcd.io/etcd/etcdutl/v3 "-s -w"
   printf '%s\n' "$dir/etcdutl"
+  ;;
+etcd-3.7)
+  command -v go >/dev/null || die "go is not installed (1.26 or newer)"
+  dir=$cache/etcd-3.7/$(key "$here"/etcdutl-3.7/go.{mod,sum})
+  mkdir -p "$dir"
+  exec 9>"$dir/.lock"; flock 9
+  build etcdutl-3.7 "$dir/etcd" go.etcd.io/etcd/server/v3 "-s -w"
+  build etcdutl-3.7 "$dir/etcdutl" go.etcd.io/etcd/etcdutl/v3 "-s -w"
+  printf '%s\n' "$dir"
   ;;
 promtool | prometheus)
   command -v go >/dev/null || die "go is not installed (1.26 or newer)"
@@ -141,5 +162,5 @@ promtool | prometheus)
   build prometheus "$dir/$what" "github.com/prometheus/prometheus/cmd/$what" "-s -w"
   printf '%s\n' "$dir/$what"
   ;;
-*) die "usage: build.sh control-plane | conformance | etcdutl | promtool | prometheus" ;;
+*) die "usage: build.sh control-plane | conformance | types-vMINOR | etcdutl | etcd-3.7 | promtool | prometheus" ;;
 esac

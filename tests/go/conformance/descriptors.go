@@ -13,6 +13,7 @@ import (
 	_ "github.com/siderolabs/talos/pkg/machinery/api/resource/definitions/block"
 	_ "github.com/siderolabs/talos/pkg/machinery/api/resource/definitions/cluster"
 	_ "github.com/siderolabs/talos/pkg/machinery/api/resource/definitions/etcd"
+	_ "github.com/siderolabs/talos/pkg/machinery/api/resource/definitions/extensions"
 	_ "github.com/siderolabs/talos/pkg/machinery/api/resource/definitions/hardware"
 	_ "github.com/siderolabs/talos/pkg/machinery/api/resource/definitions/k8s"
 	_ "github.com/siderolabs/talos/pkg/machinery/api/resource/definitions/network"

@@ -1,6 +1,8 @@
 // Command talos-conformance holds the simulated Talos machines, and the messages that Ichor wrote
 // down by hand, against Talos' own client library.
 //
+//	talos-conformance compatibility
+//	    prints the versions that each Talos release accepts
 //	talos-conformance descriptors
 //	    prints the fields of Talos' messages and the methods of its services
 //	talos-conformance drive -talosconfig FILE -node ADDRESS
@@ -34,10 +36,17 @@ func main() {
 
 func run(args []string) error {
 	if len(args) == 0 {
-		return fmt.Errorf("usage: talos-conformance descriptors | drive -talosconfig FILE -node ADDRESS | quiet -talosconfig FILE -for DURATION | configurations | merge")
+		return fmt.Errorf("usage: talos-conformance compatibility | descriptors | drive -talosconfig FILE -node ADDRESS | quiet -talosconfig FILE -for DURATION | configurations | merge")
 	}
 
 	switch args[0] {
+	case "compatibility":
+		table, err := compatibilityTable()
+		if err != nil {
+			return err
+		}
+
+		return print(table)
 	case "descriptors":
 		return print(descriptors())
 	case "drive":
