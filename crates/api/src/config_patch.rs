@@ -70,13 +70,20 @@ pub struct TalosConfigPatchSpec {
     #[serde(default)]
     #[schemars(range(min = -1000, max = 1000))]
     pub priority: i32,
-    /// A strategic merge patch in YAML, as for `talosctl patch`. Admission rejects JSON patches (RFC 6902) and settings that Ichor does not support; see docs/supported-settings.md. Set exactly one of `patch` and `patchFrom`.
+    /// A strategic merge patch in YAML, as for `talosctl patch`. Admission rejects JSON patches (RFC 6902), unknown fields and settings that would destroy the cluster; see docs/supported-settings.md. Set exactly one of `patch` and `patchFrom`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schemars(length(min = 1, max = 262_144))]
     pub patch: String,
-    /// A patch that is stored in a Secret, for documents with credentials: `ExtensionServiceConfig`, `RegistryAuthConfig`, `RegistryTLSConfig` and `WireguardConfig`. Each document is replaced as a whole.
+    /// A patch that is stored in a Secret. Required for patches that contain credentials. Its values are encrypted in the status of machines.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub patch_from: Option<PatchSource>,
+    /// Takes ownership of values that a machine already has. Editing such a value replaces it, and dropping it from the patch removes it. Deleting or retargeting the patch leaves adopted values in place.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub adopt: bool,
+    /// The guarded paths that this patch may change, such as `cluster.network.cni`. A guarded path that is not listed is accepted only on machines that already have the value.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 64), inner(length(min = 1, max = 253)))]
+    pub allow: Vec<String>,
 }
 
 /// The source of a patch that contains credentials.

@@ -14,17 +14,17 @@ mod canary;
 mod tests;
 
 use ichor_api::TalosMachine;
-use ichor_api::machine::{BootChange, BootFailure, ConfigurationEntry, EntryState, PreviousValue};
+use ichor_api::machine::{BootChange, BootFailure, ConfigurationEntry, EntryState};
 use ichor_rules::unique::is_of_one_cluster;
-use ichor_yaml_edit::File;
 
 pub use self::canary::{Gated, Hold, Reboots, gate, hold, is_ready};
-use super::plan::stands;
-use super::settings::{Effect, SETTINGS, Setting};
-use super::{Change, Entry, Said, Wanted, changes, meant, on_record, read_record, wanted};
-
-/// Stands in for the owner of a previous value whose patch is no longer recorded.
-const DELETED_PATCH: &str = "(deleted)";
+use crate::config::Config;
+use crate::record::codec::KeyError;
+use crate::record::migrate::migrate;
+use crate::record::slot::Store;
+use crate::record::{owned_value, read_record};
+use crate::wanted::{adds_layer_of, current, withhold};
+use crate::{Change, Context, Entry, Said, Wanted, changes, is_newer, on_record, wanted};
 
 /// Whether the machine has booted with this change, and is not yet known to be healthy with it.
 pub fn is_verifying(entry: &ConfigurationEntry) -> bool {
@@ -45,30 +45,31 @@ pub fn is_reverting(machine: &TalosMachine) -> bool {
 pub fn contains(changes: &[BootChange], (entry, value): &Change) -> bool {
     changes
         .iter()
-        .any(|c| c.map == SETTINGS[entry.0].path && c.key == entry.1 && c.value == *value)
+        .any(|c| c.map == entry.map && c.key == entry.key && c.value == *value)
 }
 
 /// The boot-time changes in a record that are staged or being verified. Reverts do not count.
 pub fn in_flight(recorded: &[ConfigurationEntry]) -> Vec<BootChange> {
-    let changes = read_record(recorded)
-        .into_iter()
-        .filter_map(|(entry, own)| {
-            let previous = own.previous.as_ref()?.value.as_deref();
-            let previous = SETTINGS[entry.0].merged(own.before.as_deref(), previous);
-            (own.state != EntryState::Conflict && meant(&entry, own) != previous).then(|| {
-                BootChange {
-                    map: own.map.clone(),
-                    key: own.key.clone(),
-                    value: (!own.patch.is_empty()).then(|| own.value.clone()),
-                }
-            })
-        });
-    changes.collect()
+    let changing = recorded.iter().filter(|own| {
+        own.state != EntryState::Conflict
+            && own
+                .previous
+                .as_ref()
+                .is_some_and(|previous| previous.value.as_deref() != owned_value(own))
+    });
+    changing
+        .map(|own| BootChange {
+            map: own.map.clone(),
+            key: own.key.clone(),
+            value: owned_value(own).map(str::to_owned),
+        })
+        .collect()
 }
 
 /// The record after the machine has started `boot` with the configuration `text`, if that differs
-/// from `recorded`. Also adds `previous` to entries that an earlier release staged.
+/// from `recorded`. Also migrates the entries of earlier releases.
 pub fn observe(
+    context: &Context<'_>,
     recorded: &[ConfigurationEntry],
     text: &str,
     boot: &str,
@@ -78,35 +79,62 @@ pub fn observe(
             .as_ref()
             .is_some_and(|id| id != boot || own.previous.is_none())
     };
-    if !recorded.iter().any(is_outdated) {
+    if is_newer(recorded)
+        || !recorded
+            .iter()
+            .any(|own| own.version.is_none() || is_outdated(own))
+    {
         return None;
     }
-    let file = File::read(text)?;
-    let mut entries = recorded.to_vec();
-    for own in entries.iter_mut().filter(|own| is_outdated(own)) {
-        let entry = entry_of(&own.map, &own.key).filter(|_| own.state != EntryState::Conflict);
-        let Some(entry) = entry else {
+    let (config, store) = (Config::parse(text)?, Store::new(context, recorded));
+    let mut entries = migrate(&store, recorded, &config);
+    for own in entries
+        .iter_mut()
+        .filter(|own| own.version.is_some() && is_outdated(own))
+    {
+        if own.state == EntryState::Conflict
+            || observe_entry(&store, own, &config, boot) == Err(KeyError::Lost)
+        {
             (own.boot_id, own.previous) = (None, None);
-            continue;
-        };
-        let setting = &SETTINGS[entry.0];
-        let mut previous = own.previous.clone().unwrap_or_else(|| {
-            let replaced = own.replaces.first().or(own.before.as_ref());
-            running_value(setting, Some(own), replaced.map(String::as_str))
-        });
-        if own.boot_id.as_deref() != Some(boot) {
-            let booted = stands(&file, &entry);
-            previous.superseded =
-                booted != setting.merged(own.before.as_deref(), previous.value.as_deref());
-            // A change that was lost before the boot is staged again.
-            own.boot_id = (booted != meant(&entry, own)).then(|| boot.to_owned());
-            if own.boot_id.is_none() && own.state == EntryState::Staged {
-                own.state = EntryState::Sending;
-            }
         }
-        own.previous = Some(previous);
     }
-    Some(entries)
+    (entries != recorded).then_some(entries)
+}
+
+fn observe_entry(
+    store: &Store<'_>,
+    own: &mut ConfigurationEntry,
+    config: &Config,
+    boot: &str,
+) -> Result<(), KeyError> {
+    let entry = Entry::of(own);
+    let slot = store.slot(&entry, Some(own));
+    if slot.is_secret && store.context.seal.is_none() {
+        return Err(KeyError::Unavailable);
+    }
+    let booted = slot.read(config);
+    let original = slot.original(own, &booted)?;
+    let mut previous = if let Some(previous) = &own.previous {
+        previous.clone()
+    } else {
+        let running = slot.open(
+            own.replaces
+                .first()
+                .or(own.before.as_ref())
+                .map(String::as_str),
+        )?;
+        slot.previous(&original, &running, Some(&own.value), &own.patch)?
+    };
+    if own.boot_id.as_deref() != Some(boot) {
+        previous.superseded = booted != slot.merged(&original, previous.value.as_deref())?;
+        // A change that was lost before the boot is staged again.
+        own.boot_id = (!slot.fulfills(own, &booted)).then(|| boot.to_owned());
+        if own.boot_id.is_none() && own.state == EntryState::Staged {
+            own.state = EntryState::Sending;
+        }
+    }
+    own.previous = Some(previous);
+    Ok(())
 }
 
 /// The boot failure of `machine`, while its patches still request all the changes that failed.
@@ -114,7 +142,7 @@ pub fn observe(
 pub fn active_failure<'m>(patches: &[Said], machine: &'m TalosMachine) -> Option<&'m BootFailure> {
     let failure = machine.boot_failure()?;
     let wanted = wanted(patches, machine);
-    let is_requested = |change| requested(&wanted, change).is_some();
+    let is_requested = |change| requested(&wanted, change);
     failure.changes.iter().all(is_requested).then_some(failure)
 }
 
@@ -127,11 +155,19 @@ pub fn rejected_by<'m>(
     failures(patches, machine, all)
         .into_iter()
         .find_map(|(failed, failure)| {
-            let missing = changes(&wanted(patches, machine), on_record(machine));
-            missing
+            let (wanted, recorded) = (wanted(patches, machine), on_record(machine));
+            let adds_part = |change: &BootChange| {
+                adds_layer_of(
+                    &wanted,
+                    &read_record(recorded),
+                    &Entry::new(&change.map, &change.key),
+                    change.value.as_deref(),
+                )
+            };
+            let is_missing = changes(&wanted, recorded)
                 .iter()
-                .any(|change| contains(&failure.changes, change))
-                .then_some(failed)
+                .any(|change| contains(&failure.changes, change));
+            (is_missing || failure.changes.iter().any(adds_part)).then_some(failed)
         })
 }
 
@@ -166,8 +202,11 @@ pub(super) fn constrain(
     let recorded = read_record(on_record(machine));
     for (_, failure) in failures(patches, machine, all) {
         for change in &failure.changes {
-            if let Some(entry) = requested(&wanted, change) {
-                withhold(&mut wanted, &entry, recorded.get(&entry).copied());
+            let entry = Entry::new(&change.map, &change.key);
+            if requested(&wanted, change)
+                || adds_layer_of(&wanted, &recorded, &entry, change.value.as_deref())
+            {
+                withhold(&mut wanted, &entry, &recorded, last_working);
             }
         }
     }
@@ -181,94 +220,25 @@ pub(super) fn constrain(
             .collect();
     }
     if revert.is_some() {
-        for (entry, own) in recorded.iter().filter(|(_, own)| own.previous.is_some()) {
-            withhold(&mut wanted, entry, Some(own));
+        for (entry, _) in recorded.iter().filter(|(_, own)| own.previous.is_some()) {
+            withhold(&mut wanted, entry, &recorded, last_working);
         }
     }
     wanted
 }
 
-/// Whether changing `entry` in the configuration `file` has no effect until the next boot.
-pub(super) fn takes_effect_at_boot(
-    file: &File<'_>,
-    entry: &Entry,
-    recorded: Option<&ConfigurationEntry>,
-    removes: bool,
-) -> bool {
-    let setting = &SETTINGS[entry.0];
-    let module_name = |item: &str| {
-        ichor_yaml_edit::item(item)["name"]
-            .as_str()
-            .unwrap_or_default()
-            .to_owned()
-    };
-    let module = match setting.path {
-        "KernelModuleConfig" => entry.1.clone(),
-        "machine.kernel.modules" => module_name(&entry.1),
-        _ => return setting.effect == Effect::AtBoot,
-    };
-    // A module that was never healthy is no value to revert to.
-    if removes && recorded.is_some_and(ConfigurationEntry::is_open) {
-        return false;
-    }
-    // Talos loads a new module immediately, but never reloads or unloads one.
-    let listed = file
-        .find(None)
-        .map(|document| file.items(document, &["machine", "kernel", "modules"]));
-    file.named("KernelModuleConfig", &module).is_some()
-        || listed
-            .iter()
-            .flatten()
-            .any(|item| module_name(item) == module)
-}
-
-/// The value `running` of an entry, as something to revert to.
-pub(super) fn running_value(
-    setting: &Setting,
-    recorded: Option<&ConfigurationEntry>,
-    running: Option<&str>,
-) -> PreviousValue {
-    let owned = recorded.zip(running).and_then(|(own, running)| {
-        let patch = if own.patch.is_empty() {
-            DELETED_PATCH
-        } else {
-            &own.patch
-        };
-        if running == setting.laid(own.before.as_deref(), &own.value) {
-            Some((own.value.as_str(), patch))
-        } else {
-            (own.before.as_deref() != Some(running)).then_some((running, patch))
-        }
-    });
-    PreviousValue {
-        value: owned.map(|(value, _)| value.to_owned()),
-        patch: owned.map_or("", |(_, patch)| patch).to_owned(),
-        superseded: false,
-    }
-}
-
 /// The last working value of an entry and its patch. `None` if no patch set it.
-fn last_working(own: &ConfigurationEntry) -> Option<(&String, &String)> {
+pub(crate) fn last_working(own: &ConfigurationEntry) -> Option<(&String, &String)> {
     match &own.previous {
         Some(previous) => Some((previous.value.as_ref()?, &previous.patch)),
-        None => (!own.patch.is_empty()).then_some((&own.value, &own.patch)),
+        None => current(own),
     }
 }
 
-fn withhold(wanted: &mut Wanted, entry: &Entry, recorded: Option<&ConfigurationEntry>) {
-    match recorded.and_then(last_working) {
-        Some((value, patch)) => wanted.insert(entry.clone(), (value.clone(), patch.clone())),
-        None => wanted.remove(entry),
-    };
-}
-
-/// The entry of `change`, if `wanted` asks for exactly that change.
-fn requested(wanted: &Wanted, change: &BootChange) -> Option<Entry> {
-    entry_of(&change.map, &change.key)
-        .filter(|entry| wanted.get(entry).map(|(value, _)| value) == change.value.as_ref())
-}
-
-fn entry_of(map: &str, key: &str) -> Option<Entry> {
-    let setting = SETTINGS.iter().position(|setting| setting.path == map)?;
-    Some((setting, key.to_owned()))
+/// Whether `wanted` asks for exactly `change`.
+fn requested(wanted: &Wanted, change: &BootChange) -> bool {
+    wanted
+        .get(&Entry::new(&change.map, &change.key))
+        .map(|(value, _)| value)
+        == change.value.as_ref()
 }

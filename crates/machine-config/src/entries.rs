@@ -1,298 +1,472 @@
-//! Parses the text of a patch into entries, and rejects unsupported settings.
+//! Parses the text of a patch into entries, and writes entries as a patch.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 use ichor_api::MachineRole;
-use ichor_yaml_edit::File;
-use serde_json::{Map, Value};
+use ichor_api::config_patch::TalosConfigPatchSpec;
+use serde_json::{Value, json};
 
-use super::documents;
-use super::settings::{Effect, SETTINGS, Setting};
+use crate::decode::{Decoder, Document, Mode};
+use crate::entry::{Entry, is_within, moved_into};
+use crate::merge::{deletion, is_deletion, without_deletions};
 use crate::patch_text::limits::{ENTRIES, Limit, RENDERED};
 use crate::patch_text::{self, PatchError};
-
-/// An entry: its map's place in [`SETTINGS`], and its key.
-pub type Entry = (usize, String);
+use crate::record::codec::{self, LongStrings, Seal};
+use crate::risk::{self, Effect, Risk, Sensitivity};
+use crate::schema::{self, LEGACY};
+use crate::{checks, config, yaml};
 
 /// What a patch sets.
-pub type Entries = BTreeMap<Entry, String>;
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Entries {
+    /// In merge order. An entry has several parts if several documents set it.
+    pub(crate) parts: Vec<Part>,
+    pub(crate) long: LongStrings,
+    /// Documents in which the patch sets only moved settings. They are created only if an earlier
+    /// patch deleted them.
+    pub(crate) implied: BTreeSet<Entry>,
+}
 
-/// What a patch says that cannot be set.
-fn refused(path: &str, why: &str) -> PatchError {
-    PatchError::Unset {
-        path: patch_text::excerpt(path),
-        problem: why.to_owned(),
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct Part {
+    pub entry: Entry,
+    /// The value as it is recorded.
+    pub value: String,
+    sensitivity: Sensitivity,
+    sets_image: bool,
+}
+
+/// How one entry of a patch would be applied.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Preview {
+    /// The entry.
+    pub entry: Entry,
+    /// The highest risk of the paths that the patch names.
+    pub risk: Risk,
+    /// The names that `spec.allow` needs, unless the machine already has the value.
+    pub guards: Vec<String>,
+    /// The Talos version that the entry waits for.
+    pub needs_talos: Option<String>,
+}
+
+impl fmt::Debug for Entries {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list()
+            .entries(self.keys().map(Entry::title))
+            .finish()
     }
 }
 
-/// What `patch` sets.
-///
-/// # Errors
-/// Where it says anything else: nothing of it is done then.
+impl Entries {
+    /// Each entry, once.
+    pub fn keys(&self) -> impl Iterator<Item = &Entry> {
+        let mut seen = BTreeSet::new();
+        self.parts
+            .iter()
+            .map(|part| &part.entry)
+            .filter(move |entry| seen.insert(*entry))
+    }
+
+    /// The number of entries.
+    pub fn len(&self) -> usize {
+        self.keys().count()
+    }
+
+    /// Whether the patch sets nothing.
+    pub fn is_empty(&self) -> bool {
+        self.parts.is_empty()
+    }
+
+    /// Whether the patch sets `entry` or something below it.
+    pub fn contains_key(&self, entry: &Entry) -> bool {
+        self.parts
+            .iter()
+            .any(|part| part.entry == *entry || entry.contains(&part.entry))
+    }
+
+    /// Keeps the entries that `keep` accepts.
+    pub fn retain(&mut self, mut keep: impl FnMut(&Entry) -> bool) {
+        self.parts.retain(|part| keep(&part.entry));
+    }
+
+    /// Whether the patch's value for `entry` holds credentials.
+    pub fn sensitivity(&self, entry: &Entry) -> Sensitivity {
+        let parts = self.parts.iter().filter(|part| part.entry == *entry);
+        parts
+            .map(|part| part.sensitivity)
+            .max()
+            .unwrap_or(Sensitivity::Public)
+    }
+
+    /// The paths of the Kubernetes component images that the patch sets.
+    pub fn images(&self) -> Vec<String> {
+        let parts = self.parts.iter().filter(|part| part.sets_image);
+        parts
+            .map(|part| format!("{}.image", part.entry.map.trim_end_matches(".image")))
+            .collect()
+    }
+
+    /// The patch without Kubernetes component images. A patch from a Secret needs `seal`.
+    #[must_use]
+    pub fn without_images(&self, seal: Option<&dyn Seal>) -> Self {
+        let rest = |part: &Part| {
+            let mut value = codec::decode(&part.entry, &codec::open(&part.value, seal).ok()?);
+            value.as_object_mut()?.remove("image")?;
+            let text = (value != json!({})).then(|| codec::encode(&part.entry, &value))?;
+            let value = if codec::is_sealed(&part.value) {
+                codec::sealed(&text, seal?)
+            } else {
+                text
+            };
+            Some(Part {
+                value,
+                sets_image: false,
+                ..part.clone()
+            })
+        };
+        let parts = self.parts.iter().filter_map(|part| {
+            if part.sets_image {
+                rest(part)
+            } else {
+                Some(part.clone())
+            }
+        });
+        Self {
+            parts: parts.collect(),
+            ..self.clone()
+        }
+    }
+
+    /// The entries that cannot be applied to machines of `role`.
+    pub fn refusals_for(&self, role: MachineRole) -> Vec<(Entry, PatchError)> {
+        let refused = self.parts.iter().filter(|Part { entry, value, .. }| {
+            role == MachineRole::Worker
+                && entry.map == "machine.nodeLabels"
+                && value != codec::ABSENT
+                && !checks::kubelet_may_set(&entry.key)
+        });
+        refused
+            .map(|part| {
+                (
+                    part.entry.clone(),
+                    PatchError::at(&part.entry.title(), checks::WORKER_LABEL),
+                )
+            })
+            .collect()
+    }
+
+    /// How each entry would be applied to a machine that has none of the values.
+    pub fn preview(&self, role: MachineRole, talos_version: Option<&str>) -> Vec<Preview> {
+        let each = self
+            .keys()
+            .filter(|entry| entry.applies_to(role))
+            .map(|entry| {
+                let parts = self.parts.iter().filter(|part| part.entry == *entry);
+                let values: Vec<_> = parts
+                    .map(|part| codec::decode(entry, &part.value))
+                    .collect();
+                let named: Vec<_> = values
+                    .iter()
+                    .flat_map(|value| risk::named_paths(entry.ty(), &entry.path(), value))
+                    .collect();
+                let guards = risk::guarded_paths().filter(|guard| {
+                    named.iter().any(|(path, deletes)| {
+                        is_within(path, guard) || (*deletes && is_within(guard, path))
+                    })
+                });
+                let guards = guards.map(str::to_owned).collect();
+                let paths: Vec<_> = named.into_iter().map(|(path, _)| path).collect();
+                Preview {
+                    entry: entry.clone(),
+                    risk: risk::of_paths(&paths, talos_version),
+                    guards,
+                    needs_talos: values.iter().find_map(|value| {
+                        risk::needs_talos(entry, &without_deletions(value)?, talos_version)
+                    }),
+                }
+            });
+        each.collect()
+    }
+
+    fn exposed_secrets(&self) -> impl Iterator<Item = PatchError> {
+        let secret = self
+            .keys()
+            .filter(|entry| self.sensitivity(entry) == Sensitivity::Secret);
+        secret.map(|entry| PatchError::at(&entry.title(), "the value contains secrets. Store the patch in a Secret and reference the Secret in spec.patchFrom"))
+    }
+}
+
+/// Parses the patch in `spec.patch`. The error lists every refused path.
 pub fn entries(patch: &str) -> Result<Entries, PatchError> {
-    let (found, refused) = read(patch)?;
-    refused.into_iter().next().map_or(Ok(found), Err)
+    let (found, mut refused) = read(patch)?;
+    refused.extend(found.exposed_secrets());
+    PatchError::all(refused).map(|()| found)
 }
 
-/// What of `patch` can be set, and what cannot.
-///
-/// # Errors
-/// Where it is no patch.
+/// Parses a patch from a Secret, and encrypts its values.
+pub fn secrets(patch: &str, seal: &dyn Seal) -> Result<Entries, PatchError> {
+    let (mut found, refused) = read(patch)?;
+    PatchError::all(refused)?;
+    for part in found
+        .parts
+        .iter_mut()
+        .filter(|part| part.value != codec::ABSENT)
+    {
+        part.value = codec::sealed(&part.value, seal);
+    }
+    Ok(found)
+}
+
+/// Checks a TalosConfigPatch for admission. `manages_kubernetes` is whether its TalosCluster sets
+/// `spec.kubernetes.version`.
+pub fn admit(spec: &TalosConfigPatchSpec, manages_kubernetes: bool) -> Result<(), PatchError> {
+    let (found, mut refused) = if spec.patch_from.is_none() {
+        read(&spec.patch)?
+    } else {
+        Default::default()
+    };
+    refused.extend(found.exposed_secrets());
+    if let Some(role) = spec.target.role {
+        refused.extend(found.refusals_for(role).into_iter().map(|(_, error)| error));
+    }
+    if manages_kubernetes {
+        let problem = "spec.kubernetes.version of the TalosCluster manages this image. Remove it from the patch";
+        refused.extend(
+            found
+                .images()
+                .iter()
+                .map(|path| PatchError::at(path, problem)),
+        );
+    }
+    for name in spec
+        .allow
+        .iter()
+        .filter(|name| !risk::guarded_paths().any(|path| path == *name))
+    {
+        let problem = format!(
+            "not a guarded path{}",
+            schema::suggest(name, risk::guarded_paths())
+        );
+        refused.push(PatchError::at(&format!("spec.allow[{name}]"), &problem));
+    }
+    PatchError::all(refused)
+}
+
+/// Parses a patch into the accepted entries and the refused paths. Secrets are accepted.
 pub fn read(patch: &str) -> Result<(Entries, Vec<PatchError>), PatchError> {
-    read_as(patch, false)
-}
-
-/// The same; `is_secret`: it stands in a Secret.
-pub(super) fn read_as(
-    patch: &str,
-    is_secret: bool,
-) -> Result<(Entries, Vec<PatchError>), PatchError> {
-    let documents = patch_text::check(patch)?;
-    if documents.len() > ENTRIES {
+    if patch_text::check(patch)?.len() > ENTRIES {
         return Err(Limit::Entries.into());
     }
-    let rendered = documents
+    let nodes = yaml::parse(patch)?;
+    if nodes
         .iter()
-        .map(|(_, document)| ichor_yaml_edit::manifest(document).len());
-    if rendered.sum::<usize>() > RENDERED {
+        .map(|node| yaml::render(node).len())
+        .sum::<usize>()
+        > RENDERED
+    {
         return Err(Limit::RenderedSize.into());
     }
-    let file = File::read(patch).filter(|file| file.heads().len() == documents.len());
-    let file = file.ok_or_else(|| {
-        refused(
-            "patch",
-            "unsupported YAML syntax. Use scalar keys and remove null documents",
-        )
-    })?;
-    let mut found = Entries::new();
-    let mut errors = Vec::new();
-    for (at, (_, document)) in documents.into_iter().enumerate() {
-        let Value::Object(mut document) = document else {
-            continue;
-        };
-        let kind = document.remove("kind");
-        let known = |setting: &Setting| {
-            setting.is_document() && kind.as_ref().is_some_and(|kind| kind == setting.path)
-        };
-        let setting = SETTINGS.iter().position(known);
-        if setting.is_some_and(|at| SETTINGS[at].is_secret()) != is_secret {
-            let kind = kind.as_ref().and_then(Value::as_str);
-            errors.push(refused(
-                kind.unwrap_or("the v1alpha1 document"),
-                if is_secret {
-                    "only documents that contain secrets can come from a Secret. Move this document to spec.patch of another TalosConfigPatch"
-                } else {
-                    "this kind of Talos document contains secrets. Store the document in a Secret and reference the Secret in spec.patchFrom"
-                },
-            ));
-            continue;
+    let mut decoder = Decoder::new(Mode::Patch);
+    let mut reader = Reader {
+        found: Entries::default(),
+        refused: Vec::new(),
+    };
+    for node in &nodes {
+        let (parts, errors) = (reader.found.parts.len(), decoder.errors.len());
+        if let Some(document) = decoder.document(schema::newest(), node) {
+            reader.document(document);
         }
-        if let Some(setting) = setting {
-            let kind = SETTINGS[setting].path;
-            let is_nameless = documents::NAMELESS.contains(&kind);
-            let why = match documents::content(document) {
-                Some((name, _)) if name.is_empty() != is_nameless => {
-                    if is_nameless {
-                        "this kind of Talos document must not have a name"
-                    } else {
-                        "the field name is required"
-                    }
-                }
-                Some((_, value)) if !is_secret && documents::has_login(&value) => {
-                    "the document contains URL credentials or a disk passphrase, which the TalosMachine status would expose. Put registry credentials in a RegistryAuthConfig"
-                }
-                Some((_, value))
-                    if is_secret
-                        && !documents::is_as_written(
-                            &value,
-                            file.document(at).unwrap_or_default(),
-                        ) =>
-                {
-                    "YAML would convert an unquoted value to a different number or to a boolean. Put the value in quotes, or write true or false"
-                }
-                Some((name, value)) if documents::is_plain(&value) => {
-                    found.insert((setting, name), value.to_string());
-                    continue;
-                }
-                _ => {
-                    "$patch and null are not supported, and name must be a string. To remove a document, remove it from the patch that sets it"
-                }
-            };
-            errors.push(refused(kind, why));
-            continue;
+        // The rest of a document could mean something else, such as a firewall rule without its exception.
+        if decoder.errors.len() > errors && node.get("kind").is_some() {
+            reader.found.parts.truncate(parts);
         }
-        if kind.is_some() {
-            document.remove("apiVersion");
-        }
-        let mut reader = Reader {
-            file: &file,
-            document: at,
-            kind: kind.as_ref().and_then(Value::as_str),
-            above: Vec::new(),
-            found: &mut found,
-            refused: &mut errors,
-        };
-        reader.read(&document);
     }
-    if found.len() > ENTRIES || errors.len() > ENTRIES {
+    reader.refused.extend(decoder.errors);
+    if reader.is_full() {
         return Err(Limit::Entries.into());
     }
-    Ok((found, errors))
+    // Documents keep their order. A deleted section sorts before the entries below it.
+    reader.found.parts.sort_by_cached_key(|Part { entry, .. }| {
+        (
+            entry.is_document(),
+            (!entry.is_document()).then(|| entry.clone()),
+        )
+    });
+    Ok((reader.found, reader.refused))
 }
 
-/// A patch that sets `entries`, as far as machines of that role have them; none: they have none of them.
-pub fn patch(entries: &Entries, role: MachineRole) -> Option<String> {
-    let mut all = Value::Null;
-    let mut others = Vec::new();
-    for ((setting, key), text) in entries {
-        let setting = &SETTINGS[*setting];
-        if !setting.is_of(role) {
-            continue;
+struct Reader {
+    found: Entries,
+    refused: Vec<PatchError>,
+}
+
+impl Reader {
+    fn is_full(&self) -> bool {
+        self.found.parts.len() > ENTRIES || self.refused.len() > ENTRIES
+    }
+
+    fn document(
+        &mut self,
+        Document {
+            kind,
+            name,
+            mut content,
+        }: Document,
+    ) {
+        if kind == LEGACY {
+            return self.add(Entry::new("", ""), content);
         }
-        if setting.is_document() {
-            others.extend(documents::whole(setting.path, key, text));
-            continue;
+        let entry = Entry::new(&kind, name);
+        let mut has_moved = false;
+        for (field, setting) in moved_into(&kind) {
+            if is_deletion(&content) {
+                if let Some(problem) =
+                    moved_into(&kind).find_map(|(_, setting)| risk::refusal(&setting.map, true))
+                {
+                    return self.refused.push(PatchError::at(&kind, problem));
+                }
+                self.add(setting, deletion());
+            } else if let Some(value) = content
+                .as_object_mut()
+                .and_then(|fields| fields.remove(field))
+            {
+                has_moved = true;
+                self.add(setting, value);
+            }
         }
-        let way = setting.path.split('.');
-        let map = way.fold(&mut all, |at, part| &mut at[part]);
-        match map {
-            Value::Array(items) => items.push(ichor_yaml_edit::item(key)),
-            _ if setting.is_list() => *map = Value::Array(vec![ichor_yaml_edit::item(key)]),
-            _ => map[key] = setting.value(key, text),
+        if !has_moved || content != json!({}) || self.found.contains_key(&entry) {
+            self.add(entry, content);
+        } else {
+            self.found.implied.insert(entry);
         }
     }
-    let first = (!all.is_null()).then_some(all);
-    let all: Vec<String> = first
+
+    fn add(&mut self, entry: Entry, value: Value) {
+        let deletes = is_deletion(&value);
+        let problem = match value {
+            _ if self.is_full() => return,
+            _ if entry.map == "version" && value == LEGACY => return,
+            _ if entry.map == "version" => "must be v1alpha1",
+            _ if entry.map.is_empty() && deletes => "the v1alpha1 document cannot be deleted",
+            _ if entry.is_container()
+                && deletes
+                && self.found.keys().any(|known| *known == entry) =>
+            {
+                return;
+            }
+            value if !entry.is_container() || deletes => return self.add_part(entry, value),
+            Value::Object(fields) if fields.contains_key("") => "keys must not be empty",
+            Value::Object(fields) => {
+                return fields
+                    .into_iter()
+                    .for_each(|(key, value)| self.add(entry.child(&key), value));
+            }
+            Value::Null => return,
+            _ => "must be a mapping",
+        };
+        self.refused.push(PatchError::at(&entry.title(), problem));
+    }
+
+    fn add_part(&mut self, entry: Entry, value: Value) {
+        let mut value = checks::coerce(&entry, value);
+        let (path, deletes) = (entry.path(), is_deletion(&value));
+        let problem = risk::refusal(&path, deletes).map(str::to_owned);
+        if let Some(problem) =
+            problem.or_else(|| checks::problem(&entry, &value).filter(|_| !deletes))
+        {
+            return self.refused.push(PatchError::at(&entry.title(), &problem));
+        }
+        let named = risk::named_paths(entry.ty(), &path, &value);
+        let refused: Vec<_> = named
+            .iter()
+            .filter_map(|(path, deletes)| {
+                Some(PatchError::at(path, risk::refusal(path, *deletes)?))
+            })
+            .collect();
+        if !refused.is_empty() {
+            return self.refused.extend(refused);
+        }
+        let sensitivity = risk::sensitivity(&entry, &value);
+        let sets_image =
+            risk::image_steps(&entry).is_some_and(|steps| config::at(&value, steps).is_some());
+        self.found.long.shorten(&mut value);
+        self.found.parts.push(Part {
+            value: codec::encode(&entry, &value),
+            entry,
+            sensitivity,
+            sets_image,
+        });
+    }
+}
+
+/// A patch that sets those of `entries` that machines of `role` use, if there are any.
+pub fn patch(entries: &Entries, role: MachineRole) -> Option<String> {
+    let (mut legacy, mut others) = (BTreeMap::new(), Vec::new());
+    for (index, Part { entry, value, .. }) in entries
+        .parts
         .iter()
+        .enumerate()
+        .filter(|(_, part)| part.entry.applies_to(role))
+    {
+        let content = entries.long.expanded(codec::decode(entry, value))?;
+        if entry.is_document() {
+            others.push(
+                Document {
+                    kind: entry.map.clone(),
+                    name: entry.key.clone(),
+                    content,
+                }
+                .whole(),
+            );
+        } else {
+            // One document cannot both delete a field and set it.
+            let earlier = entries.parts[..index]
+                .iter()
+                .filter(|part| part.entry == *entry || part.entry.contains(entry));
+            config::insert(
+                legacy.entry(earlier.count()).or_default(),
+                &entry.steps(),
+                content,
+            );
+        }
+    }
+    for entry in entries
+        .implied
+        .iter()
+        .filter(|entry| !entries.contains_key(entry))
+    {
+        let mut content = Value::Null;
+        for (field, setting) in moved_into(&entry.map) {
+            if let Some(last) = legacy.values_mut().next_back()
+                && let Some(value) = config::at(last, &setting.steps()).cloned()
+            {
+                config::remove(last, &setting.steps());
+                content[field] = value;
+            }
+        }
+        others.extend(content.is_object().then(|| {
+            Document {
+                kind: entry.map.clone(),
+                name: String::new(),
+                content,
+            }
+            .whole()
+        }));
+    }
+    legacy.retain(|_, document| *document != json!({}));
+    let all: Vec<_> = legacy
+        .values()
         .chain(&others)
-        .map(ichor_yaml_edit::manifest)
+        .map(yaml::render_value)
         .collect();
     (!all.is_empty()).then(|| all.join("---\n"))
 }
 
-/// Whether a machine runs with some of `entries` only after its next boot.
+/// Whether some of `entries` may take effect only at a machine's next boot.
 pub fn wait_for_boot(entries: &Entries) -> bool {
     entries
-        .keys()
-        .any(|(setting, _)| SETTINGS[*setting].effect == Effect::AtBoot)
-}
-
-struct Reader<'r> {
-    file: &'r File<'r>,
-    document: usize,
-    kind: Option<&'r str>,
-    /// The way to what is read.
-    above: Vec<String>,
-    found: &'r mut Entries,
-    refused: &'r mut Vec<PatchError>,
-}
-
-impl Reader<'_> {
-    /// The map that is read, or the list.
-    fn setting(&self, is_list: bool) -> Option<usize> {
-        SETTINGS.iter().position(|setting| {
-            setting.is_list() == is_list
-                && setting.way(self.kind).is_some_and(|way| way == self.above)
-        })
-    }
-
-    fn path(&self, to: &[String]) -> String {
-        let parts = to.iter().map(String::as_str);
-        let parts: Vec<&str> = self.kind.into_iter().chain(parts).collect();
-        parts.join(".")
-    }
-
-    fn read(&mut self, map: &Map<String, Value>) {
-        let here = self.setting(false);
-        for (key, value) in map {
-            // The patch is over the limit, and each further error would cost memory.
-            if self.found.len() > ENTRIES || self.refused.len() > ENTRIES {
-                return;
-            }
-            self.above.push(key.clone());
-            let leads_on = SETTINGS.iter().any(|setting| {
-                let way = setting.way(self.kind).unwrap_or_default();
-                way.len() >= self.above.len() && way.iter().zip(&self.above).all(|(a, b)| a == b)
-            });
-            let set = match (here, value) {
-                (_, Value::Object(below)) if leads_on => {
-                    self.read(below);
-                    Ok(())
-                }
-                (None, Value::Array(items)) if leads_on => self.items(items),
-                (Some(setting), _) => self.entry(setting, value),
-                (None, Value::Null) => Ok(()),
-                (None, _) => Err(self.unknown()),
-            };
-            self.refused.extend(set.err());
-            self.above.pop();
-        }
-    }
-
-    fn unknown(&self) -> PatchError {
-        let words: Vec<&str> = self.above.iter().map(String::as_str).collect();
-        let is_network = matches!(words[..], ["machine", "network" | "time", ..]);
-        let known = SETTINGS.iter().filter(|setting| {
-            if self.kind.is_some() || is_network {
-                setting.is_document()
-            } else {
-                // Those below the kubelet's are told of by its own.
-                let (first, rest) = setting.path.split_once('.').unwrap_or_default();
-                words.first() == Some(&first) && rest.matches('.').count() < 2
-            }
-        });
-        let known: Vec<&str> = known.map(|setting| setting.path).collect();
-        let known = known.join(", ");
-        let why = if is_network {
-            format!("unsupported field. Use the equivalent document instead: {known}")
-        } else if known.is_empty() {
-            "unsupported setting. Set it with talosctl patch machineconfig".to_owned()
-        } else {
-            format!(
-                "unsupported setting. Supported settings: {known}. Set others with talosctl patch machineconfig"
-            )
-        };
-        refused(&self.path(&self.above), &why)
-    }
-
-    fn items(&mut self, items: &[Value]) -> Result<(), PatchError> {
-        let list = self.setting(true).ok_or_else(|| self.unknown())?;
-        for item in items {
-            let item = ichor_yaml_edit::item_text(item).unwrap_or_default();
-            if let Some(why) = SETTINGS[list].refusal(&item, "") {
-                return Err(refused(&self.path(&self.above), &why));
-            }
-            self.found.insert((list, item), String::new());
-        }
-        Ok(())
-    }
-
-    fn entry(&mut self, setting: usize, value: &Value) -> Result<(), PatchError> {
-        let Some((key, map)) = self.above.split_last() else {
-            return Ok(());
-        };
-        let path = format!("{}[{key}]", self.path(map));
-        if key == "$patch" {
-            return Err(refused(
-                &path,
-                "$patch is not supported. To remove an entry, remove it from the patch that sets it",
-            ));
-        }
-        let way: Vec<&str> = self.above.iter().map(String::as_str).collect();
-        // As it is written: a number's text is more than its value.
-        let text = self.file.text(self.document, &way);
-        let text =
-            text.filter(|_| !matches!(value, Value::Null | Value::Array(_) | Value::Object(_)));
-        let text = text.ok_or_else(|| {
-            refused(
-                &path,
-                "must be a single value, such as \"1\", not a list, mapping, null or YAML alias",
-            )
-        })?;
-        if let Some(why) = SETTINGS[setting].refusal(key, text) {
-            return Err(refused(&path, &why));
-        }
-        self.found.insert((setting, key.clone()), text.to_owned());
-        Ok(())
-    }
+        .preview(MachineRole::ControlPlane, None)
+        .iter()
+        .any(|preview| preview.risk.class.effect() == Effect::AtBoot)
 }

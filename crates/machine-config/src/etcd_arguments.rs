@@ -1,10 +1,8 @@
-//! The etcd arguments that patches may set, and the values that etcd starts with.
-//!
-//! Arguments that affect membership or storage are left out: a wrong one can split the cluster.
+//! The values that etcd accepts for its common arguments. With any other value it does not start.
 
 use std::net::SocketAddr;
 
-use super::settings::is_duration;
+use crate::compare::nanoseconds;
 
 enum Format {
     /// A decimal integer in this range, and its unit.
@@ -47,12 +45,7 @@ const ARGUMENTS: [(&str, Format); 13] = [
 
 /// Why a patch may not set the argument `name` to `value`.
 pub(super) fn refusal(name: &str, value: &str) -> Option<String> {
-    let Some((_, format)) = ARGUMENTS.iter().find(|(known, _)| *known == name) else {
-        return Some(format!(
-            "unsupported etcd argument. Supported arguments: {}. Set others with talosctl patch machineconfig",
-            ARGUMENTS.map(|(name, _)| name).join(", ")
-        ));
-    };
+    let (_, format) = ARGUMENTS.iter().find(|(known, _)| *known == name)?;
     // Go reads a leading zero as octal.
     let integer = value
         .parse()
@@ -64,7 +57,7 @@ pub(super) fn refusal(name: &str, value: &str) -> Option<String> {
             (integer.is_some_and(|n| (min..=max).contains(&n)), format!("a whole number of {unit} ({range}), without a unit suffix"))
         }
         Format::OneOf(words) => (words.contains(&value), format!("one of {}", words.join(", "))),
-        Format::Retention => (integer.is_some() || is_duration(value), "a whole number or a duration, such as 30m".to_owned()),
+        Format::Retention => (integer.is_some() || nanoseconds(value).is_some(), "a whole number or a duration, such as 30m".to_owned()),
         Format::ListenUrls => (
             value.split(',').all(is_listen_url),
             "comma-separated URLs with an IP address and a port other than 2379 and 2380, such as http://0.0.0.0:2381".to_owned(),

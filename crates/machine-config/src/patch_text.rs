@@ -39,7 +39,7 @@ pub enum PatchError {
         /// What is wrong with it.
         problem: String,
     },
-    /// It says what Ichor does not set.
+    /// One path is refused.
     #[error("{path}: {problem}")]
     Unset {
         /// Where.
@@ -47,7 +47,10 @@ pub enum PatchError {
         /// What to do instead.
         problem: String,
     },
-    /// The Secret that it stands in cannot be read.
+    /// Several paths are refused.
+    #[error("{}", list(.0))]
+    Refused(Vec<PatchError>),
+    /// The Secret that holds the patch cannot be read.
     #[error("{0}")]
     Secret(String),
     /// An earlier release stored the patch and promised not to apply it.
@@ -58,6 +61,41 @@ pub enum PatchError {
     /// The parser panicked.
     #[error("internal error while parsing the patch. Check the agent's log")]
     Internal,
+}
+
+impl PatchError {
+    pub(crate) fn at(path: &str, problem: &str) -> Self {
+        Self::Unset {
+            path: excerpt(path),
+            problem: problem.to_owned(),
+        }
+    }
+
+    /// Fails with all of `errors`, if there are any.
+    pub(crate) fn all(mut errors: Vec<Self>) -> Result<(), Self> {
+        match errors.len() {
+            0 => Ok(()),
+            1 => Err(errors.remove(0)),
+            _ => Err(Self::Refused(errors)),
+        }
+    }
+}
+
+/// Lists refused paths, and gives each reason once.
+fn list(errors: &[PatchError]) -> String {
+    let mut groups: Vec<(&str, Vec<&str>)> = Vec::new();
+    for error in errors {
+        if let PatchError::Unset { path, problem } = error {
+            match groups.iter_mut().find(|(known, _)| known == problem) {
+                Some((_, paths)) => paths.push(path),
+                None => groups.push((problem, vec![path])),
+            }
+        }
+    }
+    let each = groups
+        .iter()
+        .map(|(problem, paths)| format!("{}: {problem}", paths.join(", ")));
+    each.collect::<Vec<_>>().join("; ")
 }
 
 /// Shortens and escapes text from a patch for use in a message.
@@ -176,13 +214,6 @@ fn machine_config(line: u64, document: &Map<String, Value>) -> Result<(), PatchE
             });
         }
     }
-    if document
-        .get("machine")
-        .is_some_and(|machine| machine.get("type").is_some())
-    {
-        let problem = "a patch cannot change /machine/type, which must match the immutable spec.role of the TalosMachine".to_owned();
-        return Err(PatchError::Document { line, problem });
-    }
     Ok(())
 }
 
@@ -191,7 +222,7 @@ mod tests {
     use super::*;
 
     fn said(text: &str) -> String {
-        check(text).map_or_else(|error| error.to_string(), |_| "ok".to_owned())
+        crate::entries(text).map_or_else(|error| error.to_string(), |_| "ok".to_owned())
     }
 
     #[test]

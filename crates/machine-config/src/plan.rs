@@ -1,31 +1,136 @@
 //! Computes the next configuration for a machine, and the record to write before sending it.
 
+mod holds;
+mod ownership;
+mod step;
+mod trial;
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use ichor_api::TalosMachine;
+use ichor_api::config_record::HeldChange;
 use ichor_api::machine::{ConfigurationEntry, EntryState};
-use ichor_yaml_edit::File;
 use serde_json::Value;
 
-use super::settings::{Effect, SETTINGS};
-use super::{
-    Change, Entry, Wanted, boot, documents, is_of, is_still_wanted, meant, read_record, title,
-};
-use crate::patch_text;
+use self::holds::Held;
+use self::step::{Planner, Step};
+pub use self::trial::{is_in_between, without_staged};
+use crate::config::Config;
+use crate::record::codec::{self, ABSENT};
+use crate::record::migrate::migrate;
+use crate::record::regroup::regroup;
+use crate::record::slot::Store;
+use crate::record::{Record, is_newer, read_record};
+use crate::wanted::{current, is_still_wanted, withhold};
+use crate::{Effect, Entry, Said, Seal, Wanted, boot, compare};
 
-/// What a machine is given, and what is on record of it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The most that a record may hold, in bytes. etcd limits an object to 1.5 MiB.
+const RECORD_LIMIT: usize = 768 << 10;
+
+/// The facts about a machine and its cluster that a plan depends on.
+#[derive(Clone, Copy)]
+pub struct Context<'a> {
+    /// All patches.
+    pub patches: &'a [Said],
+    /// The machine.
+    pub machine: &'a TalosMachine,
+    /// The Talos version that the machine runs.
+    pub talos_version: Option<&'a str>,
+    /// Without the key, entries that need encryption are left as they are.
+    pub seal: Option<&'a dyn Seal>,
+    /// Whether `spec.kubernetes.version` is set, so that upgrades own the component images.
+    pub manages_kubernetes: bool,
+}
+
+impl<'a> Context<'a> {
+    /// A context with the Talos version from the machine's status, and without a key.
+    pub fn new(patches: &'a [Said], machine: &'a TalosMachine) -> Self {
+        let talos_version = machine
+            .status
+            .as_ref()
+            .and_then(|status| status.talos_version.as_deref());
+        Self {
+            patches,
+            machine,
+            talos_version,
+            seal: None,
+            manages_kubernetes: false,
+        }
+    }
+}
+
+/// Why nothing can be sent to a machine.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PlanError {
+    /// The configuration cannot be parsed.
+    #[error("the machine configuration is not valid YAML")]
+    Invalid,
+    /// The machine has a `SideroLinkConfig`.
+    #[error(
+        "patches are not applied because Omni manages the machine. Change the configuration in Omni"
+    )]
+    Omni,
+    /// The record has an unknown format.
+    #[error(
+        "patches are not applied because a newer release of Ichor wrote status.configuration. Upgrade the agent"
+    )]
+    NewerRecord,
+    /// Encrypted entries must be combined or split, but cannot be decrypted.
+    #[error(
+        "patches are not applied because status.configuration cannot be decrypted. Check the Secret ichor-records in the agent's namespace"
+    )]
+    Encrypted,
+    /// The named entry cannot be edited on its own.
+    #[error(
+        "cannot set {0} without changing other settings, usually because the machine configuration has a YAML anchor or alias at that path. Replace it with plain values: talosctl edit machineconfig"
+    )]
+    Unwritable(String),
+}
+
+/// The next configuration of a machine, and its record.
+#[derive(Clone, PartialEq, Eq)]
 pub struct Plan {
     /// The record, to be written before anything is sent.
     pub entries: Vec<ConfigurationEntry>,
-    /// The new configuration; none: the machine has it.
+    /// The configuration to send, if any. It contains the cluster's keys.
     pub text: Option<String>,
-    /// When the machine runs with that.
+    /// When the configuration takes effect.
     pub effect: Effect,
-    /// Whether the machine tries something now. It is given nothing else until that is over.
+    /// Whether a trial is running. The machine receives nothing else until it ends.
     pub trial: Trial,
-    /// Whether the machine has all that is on record as sent.
+    /// Whether the machine has everything that is recorded as sent.
     pub arrived: bool,
+    /// The changes that the machine does not receive.
+    pub held: Vec<HeldChange>,
+    /// The adopted entries that stay in place although their patch no longer reaches the machine.
+    pub released: Vec<Entry>,
+}
+
+impl fmt::Debug for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Plan")
+            .field("entries", &self.entries)
+            .field("sends", &self.text.as_ref().map(|_| self.effect))
+            .field("trial", &self.trial)
+            .field("held", &self.held)
+            .finish_non_exhaustive()
+    }
 }
 
 impl Plan {
+    fn recording(entries: Vec<ConfigurationEntry>) -> Self {
+        Self {
+            entries,
+            text: None,
+            effect: Effect::Live,
+            trial: Trial::None,
+            arrived: false,
+            held: Vec::new(),
+            released: Vec::new(),
+        }
+    }
+
     /// Keeps the unverified entries of `recorded` open. A plan marks every entry that has arrived
     /// as applied, which is only true if the machine passes its health check first.
     pub fn keep_unverified(&mut self, recorded: &[ConfigurationEntry]) {
@@ -34,6 +139,9 @@ impl Plan {
                 Some(new) if new.state == EntryState::Applied => {
                     new.state = EntryState::Sending;
                     new.replaces.clone_from(&old.replaces);
+                    if boot::is_verifying(old) {
+                        new.saved.clone_from(&old.saved);
+                    }
                     new.previous = old.previous.clone().filter(|_| boot::is_verifying(old));
                 }
                 None if old.patch.is_empty() && old.state != EntryState::Tried => {
@@ -45,413 +153,308 @@ impl Plan {
     }
 }
 
-/// Where a machine stands with what it tries.
+/// The state of a machine's trial.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trial {
-    /// It tries nothing.
+    /// No trial is running.
     None,
-    /// It runs with it for now; the plan is to keep it.
+    /// A trial is running, and the plan makes it permanent.
     Runs,
-    /// Its patches say something else by now; the plan is to end it.
+    /// The patches have changed since the trial started, and the plan ends it.
     Over,
 }
 
-/// Works out what a machine needs that runs with `active`, boots with `text` and is in the boot `boot`.
-///
-/// # Errors
-/// A sentence, where an entry cannot be written without touching something else.
+/// Plans for a machine that runs with `active`, boots with `text` and has the boot ID `boot`.
 pub fn plan(
+    context: &Context<'_>,
     recorded: &[ConfigurationEntry],
     wanted: &Wanted,
     active: &str,
     text: &str,
     boot: &str,
-) -> Result<Plan, String> {
-    let unreadable = || "the machine configuration is not valid YAML".to_owned();
-    let file = File::read(text).ok_or_else(unreadable)?;
-    if file.find(Some("SideroLinkConfig")).is_some() {
-        return Err("patches are not applied because Omni manages the machine. Change the configuration in Omni".to_owned());
+) -> Result<Plan, PlanError> {
+    let config = managed(recorded, text)?;
+    if let Some(entries) = boot::observe(context, recorded, text, boot) {
+        return Ok(Plan::recording(entries));
     }
-    if let Some(entries) = boot::observe(recorded, text, boot) {
-        return Ok(Plan {
-            entries,
-            text: None,
-            effect: Effect::Live,
-            trial: Trial::None,
-            arrived: false,
-        });
+    let store = Store::new(context, recorded);
+    if let Some(plan) = trial::conclude(&store, recorded, wanted, active, (&config, text))? {
+        return Ok(plan);
     }
-    if let Some(kept) = keep(recorded, wanted, active, text)? {
-        return Ok(kept);
-    }
-    let mut arrived = true;
-    let mut record = Vec::new();
-    let mut changes: Vec<(Effect, Change)> = Vec::new();
-    let recorded = read_record(recorded);
-    // What failed was tried together: where some of it changes, the rest may be good.
-    let is_same = recorded
+    let regrouped = regroup(&store, recorded, wanted, &config).map_err(|_| PlanError::Encrypted)?;
+    let record = read_record(&regrouped);
+    let (mut steps, held) = decide(&store, &config, &record, wanted, Some(boot));
+    join_replacements(&mut steps);
+    let first = steps
         .iter()
-        .all(|(entry, old)| old.state != EntryState::Failed || is_still_wanted(wanted, entry, old));
-    let keys: std::collections::BTreeSet<&Entry> = recorded.keys().chain(wanted.keys()).collect();
-    for entry in keys {
-        let now = stands(&file, entry);
-        let setting = &SETTINGS[entry.0];
-        if setting.is_document() && now.as_deref().is_some_and(documents::tells_login) {
-            return Err(format!(
-                "cannot patch {}: the document on the machine contains URL credentials or a disk passphrase, which the TalosMachine status would expose. Edit the document directly: talosctl edit machineconfig",
-                title(setting.path, &entry.1)
-            ));
-        }
-        let before = recorded.get(entry).copied();
-        let original = before.map_or(now.as_deref(), |old| old.before.as_deref());
-        let merged = |value: Option<&String>| setting.merged(original, value.map(String::as_str));
-        let target = merged(wanted.get(entry).map(|(value, _)| value));
-        let previous = before.and_then(|old| old.previous.clone()).or_else(|| {
-            let at_boot =
-                now != target && boot::takes_effect_at_boot(&file, entry, before, target.is_none());
-            at_boot.then(|| boot::running_value(setting, before, now.as_deref()))
-        });
-        let boot_effect = previous.as_ref().map(|previous| {
-            // Canceling a staged change needs no boot. It is applied live, because a live change
-            // may have copied the staged value to the active configuration.
-            if !previous.superseded && merged(previous.value.as_ref()) == target {
-                Effect::Live
-            } else {
-                Effect::AtBoot
+        .filter_map(|(_, step)| Some(step.change.as_ref()?.0))
+        .min();
+    let effect = first.map_or(Effect::Live, |batch| batch.effect);
+    let mut plan = Plan {
+        effect,
+        held,
+        arrived: true,
+        ..Plan::recording(Vec::with_capacity(steps.len()))
+    };
+    let mut changes = Vec::new();
+    for (entry, mut step) in steps {
+        plan.arrived &= !step.is_missing;
+        match (step.change, &mut step.record) {
+            (Some((batch, value)), Some(new)) if Some(batch) == first => {
+                if effect == Effect::Tried {
+                    new.state = EntryState::Tried;
+                }
+                changes.push((entry.clone(), value));
             }
-        });
-        let has_booted =
-            before.is_some_and(|old| boot::is_verifying(old) && meant(entry, old) == target);
-        let needs_boot = boot_effect == Some(Effect::AtBoot) && !has_booted;
-        let new = |value: &str, patch: &str, first: Option<String>, state| ConfigurationEntry {
-            map: setting.path.to_owned(),
-            key: entry.1.clone(),
-            value: value.to_owned(),
-            before: first,
-            replaces: if matches!(state, EntryState::Sending | EntryState::TakenBack) {
-                let open = before.filter(|old| old.is_on_its_way());
-                let mut all = open.map_or_else(Vec::new, |old| old.replaces.clone());
-                all.extend(now.clone().filter(|now| !all.contains(now)));
-                all
-            } else {
-                Vec::new()
-            },
-            found: None,
-            patch: patch.to_owned(),
-            state,
-            boot_id: previous.as_ref().map(|_| boot.to_owned()),
-            previous: previous.clone(),
-        };
-        // Whether what stands there is no work of somebody else.
-        let is_known = before.is_some_and(|old| {
-            let sent = old.is_open() || old.state == EntryState::TakenBack;
-            arrived &= !sent || now == meant(entry, old);
-            // It did not arrive, or another tool wrote from what the machine ran with.
-            let is_lost =
-                now == old.before || now.as_ref().is_some_and(|n| old.replaces.contains(n));
-            let value = setting.laid(old.before.as_deref(), &old.value);
-            if boot::is_verifying(old) {
-                // The machine booted with the change, so any other value was written since.
-                return now == meant(entry, old);
-            }
-            now == Some(value) || (is_lost && old.is_on_its_way())
-        });
-        match (wanted.get(entry), before) {
-            (Some((value, patch)), None) => {
-                let laid = Some(setting.laid(now.as_deref(), value));
-                let state = if now == laid {
-                    EntryState::Applied
-                } else {
-                    changes.push((boot_effect.unwrap_or(setting.effect), (entry.clone(), laid)));
-                    EntryState::Sending
-                };
-                record.push(new(value, patch, now.clone(), state));
-            }
-            (Some((value, patch)), Some(old)) => {
-                let laid = Some(setting.laid(old.before.as_deref(), value));
-                let state = if now == laid {
-                    if needs_boot {
-                        EntryState::Staged
-                    } else {
-                        EntryState::Applied
-                    }
-                } else if is_known && is_same && old.state == EntryState::Failed {
-                    EntryState::Failed
-                } else if is_known {
-                    changes.push((boot_effect.unwrap_or(setting.effect), (entry.clone(), laid)));
-                    record.push(new(value, patch, old.before.clone(), EntryState::Sending));
-                    continue;
-                } else {
-                    EntryState::Conflict
-                };
-                // A patch that was changed to what somebody else had set there gives that back.
-                let is_theirs = old.state == EntryState::Conflict && old.value != *value;
-                let theirs = now.clone().filter(|_| is_theirs && now == laid);
-                let waits = state == EntryState::Staged
-                    || (state == EntryState::Conflict && old.boot_id.is_some());
-                record.push(ConfigurationEntry {
-                    value: value.clone(),
-                    patch: patch.clone(),
-                    state,
-                    before: theirs.or_else(|| old.before.clone()),
-                    found: now.clone().filter(|_| state == EntryState::Conflict),
-                    boot_id: waits.then(|| boot.to_owned()),
-                    previous: old.previous.clone().filter(|_| waits),
-                    replaces: if waits || state == EntryState::Failed {
-                        old.replaces.clone()
-                    } else {
-                        Vec::new()
-                    },
-                    ..old.clone()
-                });
-            }
-            // No patch names it any more: what stood there comes back, where nobody else has written.
-            (None, Some(old)) if is_known && now != old.before => {
-                if is_same && old.state == EntryState::Failed && old.patch.is_empty() {
-                    record.push(old.clone());
+            // A postponed change is not recorded as sent. The exceptions are boot-time changes,
+            // which the canary rule must see, and retries, which must not stay failed.
+            (Some((batch, _)), Some(new)) if batch.effect != Effect::AtBoot => {
+                let old = record.get(entry).copied();
+                if new.patch.is_empty() || old.is_none_or(|old| old.state != EntryState::Failed) {
+                    plan.entries.extend(old.cloned());
                     continue;
                 }
-                // What it was never seen to be well with goes for good.
-                let effect = match setting.taken_back() {
-                    Effect::Tried
-                        if old.state == EntryState::Sending
-                            && old
-                                .replaces
-                                .iter()
-                                .all(|had| Some(had) == old.before.as_ref()) =>
-                    {
-                        Effect::Live
-                    }
-                    effect => effect,
-                };
-                changes.push((
-                    boot_effect.unwrap_or(effect),
-                    (entry.clone(), old.before.clone()),
-                ));
-                let back = new(&old.value, "", old.before.clone(), EntryState::TakenBack);
-                record.push(back);
             }
-            (None, Some(old)) if needs_boot && now == old.before => {
-                record.push(ConfigurationEntry {
-                    patch: String::new(),
-                    state: EntryState::TakenBack,
-                    found: None,
-                    boot_id: Some(boot.to_owned()),
-                    ..old.clone()
-                });
+            (_, Some(old)) if old.version.is_none() => {
+                plan.entries.extend(
+                    recorded
+                        .iter()
+                        .filter(|own| crate::is_of(own, entry))
+                        .cloned(),
+                );
+                continue;
             }
-            (None, _) => {}
+            _ => {}
         }
+        plan.released
+            .extend(step.is_released.then(|| entry.clone()));
+        plan.entries.extend(step.record);
     }
-    let first = changes.iter().map(|(effect, _)| *effect).min();
-    changes.retain(|(effect, _)| Some(*effect) == first);
-    let changes: Vec<Change> = changes.into_iter().map(|(_, change)| change).collect();
-    if first == Some(Effect::Tried) {
-        for own in &mut record {
-            if changes.iter().any(|(entry, _)| is_of(own, entry)) {
-                own.state = EntryState::Tried;
-            }
+    if !changes.is_empty() {
+        sort_documents(&store, &mut changes);
+        if effect != Effect::AtBoot {
+            let mut running = trial::staged(context, &regrouped, active)?;
+            running.retain(|(entry, _)| changes.iter().all(|(changed, _)| changed != entry));
+            changes.extend(running);
         }
+        plan.text = Some(write(&config, text, changes)?);
     }
-    Ok(Plan {
-        entries: record,
-        effect: first.unwrap_or(Effect::Live),
-        text: lay_all(text, &changes)?,
-        trial: Trial::None,
-        arrived,
-    })
+    Ok(plan)
 }
 
-/// What a machine is given that tries something: the same for good, where its patches still say so, or what it
-/// boots with.
-fn keep(
+/// Applies changes of every class at once, for the first configuration of a joining machine.
+pub fn merge_all(
+    context: &Context<'_>,
     recorded: &[ConfigurationEntry],
     wanted: &Wanted,
-    active: &str,
     text: &str,
-) -> Result<Option<Plan>, String> {
-    if active == text {
-        return Ok(None);
-    }
-    let mut tried: Vec<(Entry, &ConfigurationEntry)> = read_record(recorded).into_iter().collect();
-    tried.retain(|(entry, own)| SETTINGS[entry.0].effect == Effect::Tried && own.is_open());
-    if tried.is_empty() {
-        return Ok(None);
-    }
-    let (Some(runs), Some(boots)) = (File::read(active), File::read(text)) else {
-        return Ok(None);
+) -> Result<Plan, PlanError> {
+    let config = managed(recorded, text)?;
+    let store = Store::new(context, recorded);
+    let recorded = migrate(&store, recorded, &config);
+    let recorded = regroup(&store, &recorded, wanted, &config).map_err(|_| PlanError::Encrypted)?;
+    let record = read_record(&recorded);
+    let (steps, held) = decide(&store, &config, &record, wanted, None);
+    let mut plan = Plan {
+        held,
+        ..Plan::recording(Vec::new())
     };
-    tried.retain(|(entry, own)| {
-        let value = meant(entry, own);
-        stands(&runs, entry) == value && stands(&boots, entry) != value
-    });
-    if tried.is_empty() {
-        return Ok(None);
-    }
-    let change = |(entry, own): &(Entry, &ConfigurationEntry)| (entry.clone(), meant(entry, own));
-    let changes: Vec<Change> = tried.iter().map(change).collect();
-    let mut entries = recorded.to_vec();
-    for own in &mut entries {
-        if tried.iter().any(|(_, tried)| tried.is_of(own)) {
-            own.state = EntryState::Sending;
+    let mut changes = Vec::new();
+    for (entry, step) in steps {
+        changes.extend(step.change.map(|(_, value)| (entry.clone(), value)));
+        if let Some(mut new) = step.record.filter(|new| !new.patch.is_empty()) {
+            if matches!(new.state, EntryState::Sending | EntryState::Staged) {
+                (new.state, new.replaces, new.previous) = (EntryState::Applied, Vec::new(), None);
+            }
+            plan.entries.push(new);
         }
     }
-    let is_wanted = tried
-        .iter()
-        .all(|(entry, own)| is_still_wanted(wanted, entry, own));
-    let (trial, text) = if is_wanted {
-        (Trial::Runs, lay_all(text, &changes)?)
-    } else {
-        (Trial::Over, Some(text.to_owned()))
-    };
-    Ok(Some(Plan {
-        entries,
-        text,
-        effect: Effect::Live,
-        trial,
-        arrived: tried.iter().all(|(_, own)| own.state == EntryState::Tried),
-    }))
-}
-
-/// `text` with all `changes`; none: there are none.
-fn lay_all(text: &str, changes: &[Change]) -> Result<Option<String>, String> {
-    let Some(((setting, key), _)) = changes.first() else {
-        return Ok(None);
-    };
-    let laid = || {
-        let new = changes
-            .iter()
-            .try_fold(text.to_owned(), |text, change| lay(&text, change))?;
-        // A value that does not read back would be sent again and again.
-        let file = File::read(&new)?;
-        if changes
-            .iter()
-            .any(|(entry, value)| value.is_some() && stands(&file, entry) != *value)
-        {
-            return None;
-        }
-        let entries: Vec<&Entry> = changes.iter().map(|(entry, _)| entry).collect();
-        // An anchor of YAML stands for several.
-        (rest(text, &entries)? == rest(&new, &entries)?).then_some(new)
-    };
-    let new = laid().ok_or_else(|| {
-        let title = title(SETTINGS[*setting].path, key);
-        format!("cannot set {title} without changing other settings, usually because the machine configuration has a list, YAML anchor or alias at that path. Replace it with plain values: talosctl edit machineconfig")
-    })?;
-    Ok(Some(new))
-}
-
-/// Whether somebody else has staged or tries a change: a machine runs with `active` and boots with
-/// `persistent`, and more than what is on record lies between them.
-pub fn is_in_between(active: &str, persistent: &str, recorded: &[ConfigurationEntry]) -> bool {
-    let recorded = read_record(recorded);
-    let ours = recorded.iter();
-    let ours = ours.filter(|(_, own)| own.boot_id.is_some() || own.is_open());
-    let ours: Vec<&Entry> = ours.map(|(entry, _)| entry).collect();
-    let explained = || Some(rest(active, &ours)? == rest(persistent, &ours)?);
-    active != persistent && explained() != Some(true)
-}
-
-/// The documents of a configuration without `entries`, and without what says nothing.
-pub(super) fn rest(text: &str, entries: &[&Entry]) -> Option<Vec<Value>> {
-    fn prune(value: &mut Value) {
-        if let Value::Object(map) = value {
-            map.values_mut().for_each(prune);
-            map.retain(|_, value| {
-                !value.is_null()
-                    && value.as_object().is_none_or(|map| !map.is_empty())
-                    && value.as_array().is_none_or(|items| !items.is_empty())
-            });
-        }
+    if !changes.is_empty() {
+        sort_documents(&store, &mut changes);
+        plan.text = Some(write(&config, text, changes)?);
     }
-    let documents = patch_text::documents(text).ok()?;
-    let is_one = |document: &Value| {
-        let mut all = entries
-            .iter()
-            .filter(|(setting, _)| SETTINGS[*setting].is_document());
-        all.any(|(setting, name)| {
-            document["kind"] == SETTINGS[*setting].path
-                && document["name"].as_str().unwrap_or_default() == name
-        })
-    };
-    let others = documents
-        .into_iter()
-        .filter(|(_, document)| !is_one(document));
-    let each = others.map(|(_, mut document)| {
-        let kind = document["kind"].as_str().map(str::to_owned);
-        for (setting, key) in entries {
-            let setting = &SETTINGS[*setting];
-            let Some(way) = setting.way(kind.as_deref()) else {
-                continue;
-            };
-            let mut way = way.iter();
-            let map = way.try_fold(&mut document, |at, part| at.get_mut(part));
-            match map {
-                Some(Value::Object(map)) => drop(map.remove(key)),
-                Some(Value::Array(items)) => {
-                    items.retain(|item| ichor_yaml_edit::item_text(item).as_ref() != Some(key));
+    Ok(plan)
+}
+
+fn parse(text: &str) -> Result<Config, PlanError> {
+    Config::parse(text).ok_or(PlanError::Invalid)
+}
+
+/// Parses the configuration of a machine that this release may change.
+fn managed(recorded: &[ConfigurationEntry], text: &str) -> Result<Config, PlanError> {
+    if is_newer(recorded) {
+        return Err(PlanError::NewerRecord);
+    }
+    Some(parse(text)?)
+        .filter(|config| config.find("SideroLinkConfig", "").is_none())
+        .ok_or(PlanError::Omni)
+}
+
+type Steps<'e> = Vec<(&'e Entry, Step)>;
+
+/// Decides every entry. One whose change is held continues with its recorded value.
+fn decide<'e>(
+    store: &Store<'_>,
+    config: &Config,
+    recorded: &'e Record<'_>,
+    wanted: &'e Wanted,
+    boot: Option<&str>,
+) -> (Steps<'e>, Vec<HeldChange>) {
+    let mut entries: Vec<&Entry> = recorded.keys().chain(wanted.keys()).collect();
+    entries.sort();
+    entries.dedup();
+    let run = |wanted: &Wanted| {
+        let retries = recorded.iter().any(|(entry, old)| {
+            old.state == EntryState::Failed && !is_still_wanted(wanted, entry, old)
+        });
+        let adopts = store.patches.iter().any(|said| said.patch.spec.adopt);
+        let planner = Planner {
+            store,
+            config,
+            recorded,
+            wanted,
+            boot,
+            retries,
+            adopts,
+        };
+        let mut room = RECORD_LIMIT.saturating_sub(recorded.values().copied().map(size).sum());
+        let (mut steps, mut held) = (Vec::with_capacity(entries.len()), Vec::new());
+        // All three are sorted, which saves two lookups for each entry.
+        let (mut olds, mut news) = (recorded.iter().peekable(), wanted.iter().peekable());
+        for &entry in &entries {
+            let old = olds.next_if(|(key, _)| *key == entry).map(|(_, old)| *old);
+            let new = news.next_if(|(key, _)| *key == entry).map(|(_, new)| new);
+            let step = planner.step(entry, old, new).and_then(|step| {
+                let growth = step
+                    .record
+                    .as_ref()
+                    .map_or(0, size)
+                    .saturating_sub(old.map_or(0, size));
+                if new.is_some() {
+                    room = room.checked_sub(growth).ok_or(Held::TooLarge)?;
                 }
-                _ => {}
+                Ok(step)
+            });
+            steps.push((
+                entry,
+                step.unwrap_or_else(|why| {
+                    if old.is_none_or(|old| {
+                        old.is_on_its_way() || !is_still_wanted(wanted, entry, old)
+                    }) {
+                        held.push(HeldChange {
+                            map: entry.map.clone(),
+                            key: entry.key.clone(),
+                            value: new.map(|(value, _)| value.clone()),
+                            patch: new
+                                .map(|(_, patch)| patch)
+                                .or(old.map(|old| &old.patch))
+                                .cloned()
+                                .unwrap_or_default(),
+                            reason: why.reason(),
+                            message: format!("{} is not changed: {why}", entry.title()),
+                        });
+                    }
+                    Step {
+                        record: old.cloned(),
+                        ..Step::default()
+                    }
+                }),
+            ));
+        }
+        (steps, held)
+    };
+    let (steps, held) = run(wanted);
+    if held.is_empty() {
+        return (steps, held);
+    }
+    let mut rest = wanted.clone();
+    for change in &held {
+        withhold(
+            &mut rest,
+            &Entry::new(&change.map, &change.key),
+            recorded,
+            current,
+        );
+    }
+    (run(&rest).0, held)
+}
+
+fn size(own: &ConfigurationEntry) -> usize {
+    let values = own
+        .saved
+        .iter()
+        .chain(&own.replaces)
+        .chain(&own.before)
+        .chain(&own.found);
+    own.key.len() + own.value.len() + values.map(String::len).sum::<usize>()
+}
+
+/// A patch that deletes a document or section often sets the same thing in its other form, and Talos
+/// rejects a configuration with both. Such a patch's changes are therefore sent together.
+fn join_replacements(steps: &mut Steps<'_>) {
+    let mut patches = BTreeMap::<&str, (bool, Vec<_>)>::new();
+    for (entry, step) in steps {
+        if let (Some((batch, _)), Some(new)) = (&mut step.change, &step.record)
+            && new.previous.is_none()
+        {
+            let (deletes, batches) = patches.entry(&new.patch).or_default();
+            *deletes |= entry.is_merged()
+                && codec::layers(&new.value, "")
+                    .iter()
+                    .any(|layer| layer.value == ABSENT);
+            batches.push(batch);
+        }
+    }
+    for (deletes, batches) in patches.into_values() {
+        if let Some(last) = batches
+            .iter()
+            .map(|batch| **batch)
+            .max()
+            .filter(|_| deletes)
+        {
+            for batch in batches {
+                *batch = last;
             }
         }
-        prune(&mut document);
-        document
+    }
+}
+
+/// New documents are appended in the order of the patches, which matters for authorizers and aliases.
+fn sort_documents(store: &Store<'_>, changes: &mut [(Entry, Option<Value>)]) {
+    changes.sort_by_cached_key(|(entry, _)| {
+        let mut parts = store
+            .patches
+            .iter()
+            .flat_map(|said| &said.entries)
+            .flat_map(|entries| &entries.parts);
+        entry
+            .is_document()
+            .then(|| parts.position(|part| part.entry == *entry && part.value != ABSENT))
     });
-    Some(each.collect())
 }
 
-/// What stands in a configuration for an entry.
-pub(super) fn stands(file: &File<'_>, entry: &Entry) -> Option<String> {
-    if SETTINGS[entry.0].is_document() {
-        return documents::stands(file, SETTINGS[entry.0].path, &entry.1);
+/// Applies `changes` to `text`, from which `config` was parsed.
+fn write(
+    config: &Config,
+    text: &str,
+    changes: Vec<(Entry, Option<Value>)>,
+) -> Result<String, PlanError> {
+    let Some((first, _)) = changes.first() else {
+        return Ok(text.to_owned());
+    };
+    let mut new = config.clone();
+    for (entry, value) in &changes {
+        new.set(entry, value.clone());
     }
-    places(file, entry).find_map(|(document, way)| value_at(file, document, &way, entry))
-}
-
-fn value_at(
-    file: &File<'_>,
-    document: usize,
-    way: &[&str],
-    (setting, key): &Entry,
-) -> Option<String> {
-    if SETTINGS[*setting].is_list() {
-        let items = file.items(document, way);
-        return items.contains(key).then(String::new);
-    }
-    let value = file.text(document, &[way, &[key.as_str()]].concat());
-    value.map(str::to_owned)
-}
-
-/// The documents that may have an entry, each with the way to its map. Talos takes the first one's.
-fn places(file: &File<'_>, entry: &Entry) -> impl Iterator<Item = (usize, Vec<&'static str>)> {
-    let setting = &SETTINGS[entry.0];
-    let moved = setting.moved.map(|(kind, _)| Some(kind));
-    let kinds = moved.into_iter().chain([None]);
-    kinds.filter_map(move |kind| Some((file.find(kind)?, setting.way(kind)?)))
-}
-
-/// `text` with an entry set, or without it; nothing where the way to it is no map.
-fn lay(text: &str, (entry, value): &Change) -> Option<String> {
-    let file = File::read(text)?;
-    if stands(&file, entry) == *value {
-        return Some(text.to_owned());
-    }
-    let setting = &SETTINGS[entry.0];
-    let key = entry.1.as_str();
-    if setting.is_document() {
-        return documents::lay(&file, setting.path, key, value.as_deref());
-    }
-    let has =
-        |(document, way): &(usize, Vec<&str>)| value_at(&file, *document, way, entry).is_some();
-    let place = places(&file, entry).find(has);
-    let (document, way) = place.or_else(|| places(&file, entry).next())?;
-    let all = [way.as_slice(), &[key]].concat();
-    match value {
-        None if setting.is_list() && file.items(document, &way).len() == 1 => {
-            file.unset(document, &way)
+    for (entry, value) in &changes {
+        // A damaged record must not reach the machine, and a value that does not read back would be
+        // sent again and again.
+        let is_valid = value.as_ref().is_none_or(|value| entry.ty().fits(value))
+            && crate::risk::refusal(&entry.path(), entry.is_container()).is_none();
+        if !is_valid || !compare::same(entry.ty(), new.get(entry).as_ref(), value.as_ref()) {
+            return Err(PlanError::Unwritable(entry.title()));
         }
-        value if setting.is_list() => file.listed(document, &way, key, value.is_some()),
-        Some(value) => file.set(document, &all, &setting.value(key, value)),
-        None => file.unset(document, &all),
     }
+    new.write(config, text)
+        .ok_or_else(|| PlanError::Unwritable(first.title()))
 }

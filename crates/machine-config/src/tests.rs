@@ -1,8 +1,16 @@
-use serde_json::Value;
+mod adoption;
+mod examples;
+mod machine;
+mod migration;
+mod parsing;
+mod paths;
+mod secrecy;
 
-use super::plan::rest;
+use ichor_api::TalosMachine;
+use ichor_api::machine::{ConfigurationEntry, EntryState};
+
+use self::machine::{assert_equivalent, object};
 use super::*;
-use crate::patch_text;
 
 const OLD: &str = "version: v1alpha1\nmachine:\n    type: worker # by hand\n    token: secret\n    sysctls:\n        vm.swappiness: \"60\"\ncluster:\n    etcd:\n        extraArgs: {}\n";
 const NEW: &str = "version: v1alpha1\nmachine:\n    type: worker\n---\napiVersion: v1alpha1\nkind: KubeNodeConfig\nlabels:\n    zone: a\n---\napiVersion: v1alpha1\nkind: SysctlConfig\nparams:\n    vm.swappiness: \"60\"\n";
@@ -17,22 +25,33 @@ pub(super) fn patch(name: &str, priority: i32, text: &str) -> Said {
 }
 
 fn wanted(patches: &[Said]) -> Wanted {
-    let machine = serde_json::json!({
-        "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosMachine",
-        "metadata": {"name": "cp-1"},
-        "spec": {"clusterRef": {"name": "demo"}, "role": "controlplane", "address": "192.0.2.1"},
-    });
-    super::wanted(patches, &serde_json::from_value(machine).unwrap())
+    super::wanted(patches, &object())
 }
 
-/// Of a machine that tries nothing.
 fn plan(
     recorded: &[ConfigurationEntry],
     wanted: &Wanted,
     text: &str,
     boot: &str,
-) -> Result<Plan, String> {
-    super::plan(recorded, wanted, text, text, boot)
+) -> Result<Plan, PlanError> {
+    plan_in_trial(recorded, wanted, text, text, boot)
+}
+
+fn plan_in_trial(
+    recorded: &[ConfigurationEntry],
+    wanted: &Wanted,
+    active: &str,
+    text: &str,
+    boot: &str,
+) -> Result<Plan, PlanError> {
+    crate::plan(
+        &Context::new(&[], &object()),
+        recorded,
+        wanted,
+        active,
+        text,
+        boot,
+    )
 }
 
 fn states(plan: &Plan) -> Vec<EntryState> {
@@ -73,21 +92,7 @@ fn only_what_is_meant_changes_and_all_of_it_comes_back() {
 
         let back = plan(&again.entries, &wanted(&[]), &given, "boot").unwrap();
         let text = back.text.unwrap();
-        let read = |text: &str| {
-            patch_text::documents(text)
-                .unwrap()
-                .into_iter()
-                .map(|(_, mut d)| {
-                    // An empty map says as much as none.
-                    d.as_object_mut().unwrap().retain(|_, v| !v.is_null());
-                    if let Some(machine) = d.get_mut("machine").and_then(Value::as_object_mut) {
-                        machine.retain(|_, v| !v.is_null());
-                    }
-                    d
-                })
-                .collect::<Vec<_>>()
-        };
-        assert_eq!(read(&text), read(own), "{text}");
+        assert_equivalent(&text, own);
         let end = plan(&back.entries, &wanted(&[]), &text, "boot").unwrap();
         assert_eq!((end.entries, end.text), (Vec::new(), None));
     }
@@ -136,97 +141,6 @@ fn an_entry_is_found_in_either_place_and_what_stands_for_two_is_left_alone() {
     plan(&[], &wanted(&patches), shared, "boot").unwrap_err();
     let omni = format!("{OLD}---\napiVersion: v1alpha1\nkind: SideroLinkConfig\n");
     plan(&[], &wanted(&patches), &omni, "boot").unwrap_err();
-}
-
-/// Anybody could open it.
-struct Backwards;
-
-impl Seal for Backwards {
-    fn seal(&self, text: &str) -> String {
-        text.chars().rev().collect()
-    }
-
-    fn open(&self, sealed: &str) -> Option<String> {
-        Some(self.seal(sealed))
-    }
-}
-
-#[test]
-fn secrets_are_sealed_for_all_but_the_machine_and_what_stood_there_comes_back() {
-    let theirs = "apiVersion: v1alpha1\nkind: RegistryAuthConfig\nname: a.example # ours\npassword: hunter2\n";
-    let own = format!(
-        "{OLD}---\n{theirs}---\napiVersion: v1alpha1\nkind: HostnameConfig\nauto: stable\n"
-    );
-    let sealed = hidden(&own, &Backwards).unwrap();
-    assert!(!sealed.contains("hunter2"), "{sealed}");
-    assert_eq!(revealed(&sealed, &own, &Backwards).unwrap(), own);
-
-    let service = "apiVersion: v1alpha1\nkind: ExtensionServiceConfig\nname: tailscale\nenvironment: [KEY=hunter3]";
-    let patches = format!("{}\n---\n{service}\n", theirs.replace("hunter2", "hunter4"));
-    let mut said = patch("a", 0, "machine: {}");
-    said.entries = secrets(&patches, &Backwards);
-    let given = plan(&[], &wanted(&[said]), &sealed, "boot").unwrap();
-    assert!(!format!("{given:?}").contains("hunter"), "{given:?}");
-    assert!(given.entries.iter().all(|own| is_sealed(&own.value)));
-    let text = given.text.unwrap();
-    let open = revealed(&text, &own, &Backwards).unwrap();
-    assert!(open.contains("hunter3") && open.contains("hunter4") && !open.contains("hunter2"));
-    let back = plan(&given.entries, &wanted(&[]), &text, "boot").unwrap();
-    let back = revealed(&back.text.unwrap(), &own, &Backwards).unwrap();
-    assert_eq!(back, own);
-
-    // What stands behind a document stays there, and blocks keep their ends.
-    let odd = "---\napiVersion: v1alpha1\nkind: RegistryTLSConfig\nname: a\ninsecureSkipVerify: true # for now\n---\napiVersion: v1alpha1\nkind: RegistryTLSConfig\nname: b\nca: |+\n  x  \n\n\n";
-    let odd = format!("{OLD}{odd}---\napiVersion: v1alpha1\nkind: HostnameConfig\n");
-    let sealed = hidden(&odd, &Backwards).unwrap();
-    assert_eq!(revealed(&sealed, &odd, &Backwards).unwrap(), odd);
-    let mut tls = patch("a", 0, "machine: {}");
-    let pem =
-        "apiVersion: v1alpha1\nkind: RegistryTLSConfig\nname: a\nca: |\n  -----BEGIN\n  -----END\n";
-    tls.entries = secrets(pem, &Backwards);
-    let given = plan(&[], &wanted(&[tls]), &sealed, "boot").unwrap();
-    let open = revealed(&given.text.unwrap(), &odd, &Backwards).unwrap();
-    let documents = patch_text::documents(&open).unwrap();
-    assert_eq!(documents[1].1["ca"], "-----BEGIN\n-----END\n", "{open}");
-
-    for value in ["0123456", "12e4", "yes", "1_000"] {
-        let auth =
-            format!("apiVersion: v1alpha1\nkind: RegistryAuthConfig\nname: a\npassword: {value}\n");
-        secrets(&auth, &Backwards).unwrap_err();
-        secrets(&auth.replace(value, &format!("'{value}'")), &Backwards).unwrap();
-    }
-    // One that cannot be read keeps what it said, and nobody else's.
-    let mut gone = patch("z", 0, "machine: {}");
-    gone.entries = Err(PatchError::Secret("gone".to_owned()));
-    let source = serde_json::json!({"secretKeyRef": {"name": "a", "key": "b"}});
-    gone.patch.spec.patch_from = serde_json::from_value(source).unwrap();
-    let machine = serde_json::json!({
-        "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosMachine",
-        "metadata": {"name": "cp-1"},
-        "spec": {"clusterRef": {"name": "demo"}, "role": "controlplane", "address": "192.0.2.1"},
-        "status": {"configuration": [
-            {"map": "LinkConfig", "key": "eth0", "value": "{\"mtu\":1}", "patch": "a", "state": "Applied"},
-            {"map": "RegistryAuthConfig", "key": "b", "value": "{\"sealed\":\"x\"}", "patch": "z", "state": "Applied"},
-        ]},
-    });
-    let link = "{apiVersion: v1alpha1, kind: LinkConfig, name: eth0, mtu: 2}";
-    let other = || patch("a", 0, link);
-    let machine = serde_json::from_value(machine).unwrap();
-    let both = super::wanted(&[other(), gone], &machine);
-    let values: Vec<&str> = both.values().map(|(value, _)| value.as_str()).collect();
-    assert_eq!(values, ["{\"mtu\":2}", "{\"sealed\":\"x\"}"]);
-    // What another one may have had a part in is not laid together anew without that.
-    let broken = patch("b", 0, "machine: 1");
-    let both = super::wanted(&[other(), broken], &machine);
-    let all: Vec<_> = both.into_values().collect();
-    assert_eq!(all, [("{\"mtu\":1}".to_owned(), "b".to_owned())]);
-
-    let plain = patch("a", 0, service).entries.unwrap_err().to_string();
-    assert!(plain.contains("spec.patchFrom") && !plain.contains("hunter"));
-    secrets("machine: {sysctls: {a: b}}", &Backwards).unwrap_err();
-    let login = "{kind: RegistryMirrorConfig, apiVersion: v1alpha1, name: a, endpoints: [{url: 'https://me:hunter2@b'}]}";
-    let login = patch("a", 0, login).entries.unwrap_err().to_string();
-    assert!(login.contains("RegistryAuthConfig") && !login.contains("hunter"));
 }
 
 proptest::proptest! {
@@ -290,7 +204,7 @@ proptest::proptest! {
             }
         }
         let before = OLD.replace("secret", &format!("secret{}", "#".repeat(others)));
-        proptest::prop_assert_eq!(rest(&persistent, &[]), rest(&before, &[]));
+        assert_equivalent(&persistent, &before);
         proptest::prop_assert_eq!(record, Vec::new());
     }
 }
@@ -310,7 +224,7 @@ fn what_waits_for_a_boot_is_told_until_then() {
     assert_eq!(second.effect, Effect::AtBoot);
     let text = second.text.unwrap();
     let waits = plan(&second.entries, &all, &text, "one").unwrap();
-    assert_eq!(states(&waits), [EntryState::Applied, EntryState::Staged]);
+    assert_eq!(states(&waits), [EntryState::Staged, EntryState::Applied]);
     // Another tool wrote from what the machine runs with.
     let again = plan(&waits.entries, &all, &live, "one").unwrap();
     assert_eq!(again.effect, Effect::AtBoot);
@@ -319,7 +233,7 @@ fn what_waits_for_a_boot_is_told_until_then() {
     let other = text.replace("type: worker", "type: controlplane");
     assert!(is_in_between(&live, &other, &waits.entries));
     let booted = plan(&waits.entries, &all, &text, "two").unwrap();
-    assert_eq!(states(&booted), [EntryState::Applied, EntryState::Sending]);
+    assert_eq!(states(&booted), [EntryState::Sending, EntryState::Applied]);
     let booted = plan(&booted.entries, &all, &text, "two").unwrap();
     assert_eq!(states(&booted), [EntryState::Applied; 2]);
     let back = plan(&booted.entries, &wanted(&[]), &text, "two").unwrap();
@@ -350,7 +264,7 @@ fn what_can_break_a_control_plane_is_tried_and_then_kept_or_gone() {
     );
     let tried = first.text.unwrap();
     assert!(!is_in_between(&tried, OLD, &first.entries));
-    let keep = super::plan(&first.entries, &says(4), &tried, OLD, "boot").unwrap();
+    let keep = plan_in_trial(&first.entries, &says(4), &tried, OLD, "boot").unwrap();
     assert_eq!((keep.trial, keep.arrived), (Trial::Runs, true));
     assert_eq!(
         (keep.effect, keep.text.as_ref()),
@@ -362,7 +276,7 @@ fn what_can_break_a_control_plane_is_tried_and_then_kept_or_gone() {
         (vec![EntryState::Applied], None)
     );
     // Before it is given anything else the trial ends.
-    let other = super::plan(&first.entries, &says(5), &tried, OLD, "boot").unwrap();
+    let other = plan_in_trial(&first.entries, &says(5), &tried, OLD, "boot").unwrap();
     assert_eq!(
         (other.trial, other.text.as_deref()),
         (Trial::Over, Some(OLD))
@@ -396,7 +310,7 @@ fn a_document_is_laid_on_the_machines_own_and_goes_without_a_trace() {
         assert!(tried.contains(part), "{tried}");
     }
     assert!(!is_in_between(&tried, &own, &first.entries));
-    let keep = super::plan(&first.entries, &all, &tried, &own, "boot").unwrap();
+    let keep = plan_in_trial(&first.entries, &all, &tried, &own, "boot").unwrap();
     assert_eq!(
         (keep.trial, keep.text.as_ref()),
         (Trial::Runs, Some(&tried))
@@ -420,8 +334,8 @@ fn a_document_is_laid_on_the_machines_own_and_goes_without_a_trace() {
     let back = plan(&kept.entries, &none, &tried, "boot").unwrap();
     let given = back.text.clone().unwrap();
     assert_eq!(back.effect, Effect::Tried);
-    assert_eq!(rest(&given, &[]), rest(&own, &[]));
-    let keep = super::plan(&back.entries, &none, &given, &tried, "boot").unwrap();
+    assert_equivalent(&given, &own);
+    let keep = plan_in_trial(&back.entries, &none, &given, &tried, "boot").unwrap();
     assert_eq!((keep.trial, keep.text), (Trial::Runs, Some(given.clone())));
     let gone = plan(&keep.entries, &none, &given, "boot").unwrap();
     assert_eq!((gone.entries, gone.text), (Vec::new(), None));
@@ -474,16 +388,28 @@ fn what_failed_on_one_machine_reaches_no_other_and_the_rest_does() {
         let due = due(&both, &machine, &[&first, &machine]);
         let said = due
             .iter()
-            .map(|((_, key), (value, _))| format!("{key} {value}"));
+            .map(|(Entry { key, .. }, (value, _))| format!("{key} {value}"));
         said.collect()
     };
     assert_eq!(titles(&[]), ["vm.swappiness 10"]);
     // What it had of that patch before stays.
     assert_eq!(
         titles(&given(&[link(1400)])),
-        ["vm.swappiness 10", "eth0 {\"mtu\":1400}"]
+        ["eth0 {\"mtu\":1400}", "vm.swappiness 10"]
     );
-    // Another value is another matter.
+    // A machine with a further patch for the same document does not receive the failed part either.
+    let mut own = patch(
+        "own",
+        0,
+        "{apiVersion: v1alpha1, kind: LinkConfig, name: eth0, up: true}",
+    );
+    own.patch.spec.target =
+        serde_json::from_value(serde_json::json!({"machines": ["cp-2"]})).unwrap();
+    assert_eq!(
+        due(&[link(9000), own], &machine("cp-2", &[]), &[&first]),
+        Wanted::new()
+    );
+    // A different value is not withheld.
     failed[0].value = "{\"mtu\":1}".to_owned();
     let first = machine("cp-1", &failed);
     assert_eq!(due(&both, &machine("cp-2", &[]), &[&first]).len(), 2);
@@ -501,51 +427,5 @@ fn of_several_patches_the_higher_priority_counts_and_then_the_later_name() {
     assert_eq!(
         (of(&patches), of(&patches[..2])),
         ("0".to_owned(), "b".to_owned())
-    );
-}
-
-#[test]
-fn what_cannot_be_set_is_named_and_its_value_is_not() {
-    for (text, part) in [
-        ("machine: {token: hunter2}", "machine.token"),
-        ("machine: {sysctls: {a: [hunter2]}}", "machine.sysctls[a]"),
-        ("machine: {sysctls: hunter2}", "machine.sysctls"),
-        (
-            "apiVersion: v1alpha1\nkind: HostnameConfig\nhostname: hunter2\n",
-            "HostnameConfig.hostname",
-        ),
-        (
-            "[{op: add, path: /machine/sysctls/a, value: hunter2}]",
-            "RFC 6902",
-        ),
-        ("machine: {sysctls: {$patch: delete}}", "machine.sysctls"),
-        (
-            "machine: {nodeLabels: {zone: hunter2 west}}",
-            "machine.nodeLabels[zone]",
-        ),
-        ("machine: {nodeTaints: {a: hunter2}}", "machine.nodeTaints"),
-        (
-            "cluster: {apiServer: {extraArgs: {client-ca-file: hunter2}}}",
-            "cluster.apiServer.extraArgs[client-ca-file]",
-        ),
-        (
-            "machine: {kubelet: {extraConfig: {maxPods: hunter2}}}",
-            "machine.kubelet.extraConfig[maxPods]",
-        ),
-        (
-            "machine: {kubelet: {extraConfig: {authentication: {hunter2: 1}}}}",
-            "machine.kubelet.extraConfig[authentication]",
-        ),
-    ] {
-        let why = entries(text).unwrap_err().to_string();
-        assert!(why.contains(part) && !why.contains("hunter2"), "{why}");
-    }
-    let text = "machine: {sysctls: {a: 1.10, b: 010, c: no, d: 0x1f}}";
-    let values: Vec<String> = entries(text).unwrap().into_values().collect();
-    assert_eq!(values, ["1.10", "010", "no", "0x1f"]);
-    let moved = "apiVersion: v1alpha1\nkind: SysctlConfig\nparams: {a: b}\n";
-    assert_eq!(
-        entries(moved).unwrap(),
-        entries("machine: {sysctls: {a: b}}").unwrap()
     );
 }

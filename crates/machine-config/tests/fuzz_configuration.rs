@@ -8,8 +8,8 @@ use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::{MachineRole, TalosMachine};
 use ichor_machine_config::patch_text::{PatchError, documents};
 use ichor_machine_config::{
-    Seal, Wanted, boot, differences, entries, is_in_between, on_record, patch, plan, secrets,
-    undecryptable,
+    Context, Said, Seal, Wanted, boot, differences, entries, is_in_between, is_secret, on_record,
+    patch, plan, secrets, undecryptable, wanted,
 };
 use ichor_rules::text::is_unprintable;
 use proptest::prelude::*;
@@ -25,7 +25,10 @@ const PATCHES: &[&str] = &[
     "cluster:\n  etcd:\n    extraArgs: {max-wals: 5}\n  apiServer:\n    extraArgs:\n      v: '2'\n",
     "machine: {kubelet: {extraConfig: {maxPods: 250, featureGates: {A: true}}}}",
     "apiVersion: v1alpha1\nkind: LinkConfig\nname: a\nmtu: 9000\nroutes:\n- &r {gateway: 192.0.2.1}\n- {<<: *r, metric: 2}\n",
-    "machine: {}\n---\napiVersion: v1alpha1\nkind: UdevRulesConfig\nrules: [\"a b\"]\nz: \"last\"\n",
+    "machine: {}\n---\napiVersion: v1alpha1\nkind: UdevRulesConfig\nrules: [\"a b\"]\n",
+    "machine:\n  certSANs: {$patch: delete}\n  sysctls:\n    $patch: delete\n---\nmachine: {sysctls: {b: c}}\n",
+    "machine:\n  network:\n    interfaces:\n    - interface: a\n      vlans: [{vlanId: 0x10, dhcp: on}]\n",
+    "cluster:\n  apiServer:\n    auditPolicy:\n      rules:\n      - level: None\n        x: [1.5, ~, [a], {}]\n",
     "apiVersion: v1alpha1\nkind: RegistryAuthConfig\nname: a\npassword: \"b\"\n",
 ];
 
@@ -73,7 +76,20 @@ fn mutated(seeds: &'static [&'static str], edits: usize) -> impl Strategy<Value 
 }
 
 fn entry() -> impl Strategy<Value = serde_json::Value> {
-    let value = || mutated(&["1", "", "[]", r#"{"mtu":1}"#, r#"{"sealed":"x"}"#], 2);
+    let value = || {
+        mutated(
+            &[
+                "1",
+                "",
+                "[]",
+                r#"{"mtu":1}"#,
+                r#"{"sealed":"x"}"#,
+                r#"{"$patch":"delete"}"#,
+                r#"{"patches":[{"name":"p","at":["machine",""],"value":"{}"}]}"#,
+            ],
+            2,
+        )
+    };
     let maps = &[
         "machine.sysctls",
         "machine.certSANs",
@@ -82,6 +98,9 @@ fn entry() -> impl Strategy<Value = serde_json::Value> {
         "KernelModuleConfig",
         "EnvironmentConfig",
         "Unknown",
+        "machine.network",
+        "machine.token",
+        "machine",
     ];
     let states = &[
         "Sending",
@@ -94,17 +113,38 @@ fn entry() -> impl Strategy<Value = serde_json::Value> {
     ];
     let values = (
         value(),
+        prop::option::of(Just(2)),
         prop::option::of(value()),
         prop::option::of((value(), any::<bool>())),
     );
     (select(maps), mutated(&["a"], 2), select(states), select(&["", "p"]), select(&[None, Some("old"), Some("boot")]), values).prop_map(
-        |(map, key, state, patch, boot, (value, before, previous))| {
+        |(map, key, state, patch, boot, (value, version, before, previous))| {
             let previous = previous.map(|(value, superseded)| json!({"value": value, "patch": "p", "superseded": superseded}));
             json!({
-                "map": map, "key": key, "state": state, "patch": patch, "bootID": boot,
+                "map": map, "key": key, "state": state, "patch": patch, "bootID": boot, "version": version,
                 "value": value, "before": before, "replaces": [r#"{"mtu":1}"#], "previous": previous,
             })
         },
+    )
+}
+
+fn machine(record: &[serde_json::Value]) -> TalosMachine {
+    serde_json::from_value(json!({
+        "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosMachine", "metadata": {"name": "m"},
+        "spec": {"clusterRef": {"name": "demo"}, "role": "controlplane", "address": "192.0.2.1"},
+        "status": {"configuration": record},
+    }))
+    .unwrap()
+}
+
+fn wanted_by(text: &str) -> Wanted {
+    let patch = json!({
+        "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosConfigPatch", "metadata": {"name": "p"},
+        "spec": {"clusterRef": {"name": "demo"}, "target": {"role": "controlplane"}, "patch": text},
+    });
+    wanted(
+        &[Said::by(serde_json::from_value(patch).unwrap())],
+        &machine(&[]),
     )
 }
 
@@ -114,9 +154,18 @@ fn converge(
     wanted: &Wanted,
     text: &mut String,
 ) -> Option<Vec<ConfigurationEntry>> {
+    let machine = machine(&[]);
     for round in 0.. {
         assert!(round < 10, "the plans do not converge: {record:?}\n{text}");
-        let next = plan(&record, wanted, text, text, "boot").ok()?;
+        let next = plan(
+            &Context::new(&[], &machine),
+            &record,
+            wanted,
+            text,
+            text,
+            "boot",
+        )
+        .ok()?;
         if next.text.is_none() && next.entries == record {
             break;
         }
@@ -146,11 +195,8 @@ fn check_patch(text: &str) {
     if let Some(imported) = patch(&parsed, MachineRole::ControlPlane) {
         assert_eq!(entries(&imported).as_ref(), Ok(&parsed), "{imported}");
     }
-    let wanted = parsed
-        .into_iter()
-        .map(|(entry, value)| (entry, (value, "p".to_owned())));
     let mut config = MACHINE.to_owned();
-    if let Some(record) = converge(Vec::new(), &wanted.collect(), &mut config) {
+    if let Some(record) = converge(Vec::new(), &wanted_by(text), &mut config) {
         assert!(
             record.iter().all(|own| own.state != EntryState::Conflict),
             "{record:?}"
@@ -163,10 +209,10 @@ fn check_patch(text: &str) {
 #[test]
 fn a_damaged_original_value_is_refused_instead_of_being_sent() {
     for (map, value, before) in [
-        ("machine.certSANs", "", "1"),
+        ("machine.certSANs", r#"["a"]"#, "1"),
         ("LinkConfig", r#"{"mtu":1}"#, "[]"),
     ] {
-        let record = json!([{"map": map, "key": "a", "value": value, "before": before, "patch": "p", "state": "Applied"}]);
+        let record = json!([{"map": map, "key": "a", "value": value, "before": before, "patch": "p", "state": "Applied", "version": 2}]);
         let record = serde_json::from_value(record).unwrap();
         assert_eq!(
             converge(record, &Wanted::new(), &mut MACHINE.to_owned()),
@@ -186,18 +232,12 @@ proptest! {
 
     #[test]
     fn mutated_records_converge_or_are_refused(record in prop::collection::vec(entry(), 1..4), text in select(PATCHES)) {
-        let machine: TalosMachine = serde_json::from_value(json!({
-            "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosMachine", "metadata": {"name": "m"},
-            "spec": {"clusterRef": {"name": "demo"}, "role": "controlplane", "address": "192.0.2.1"},
-            "status": {"configuration": record},
-        })).unwrap();
-        let record = on_record(&machine);
-        let wanted = entries(text).unwrap_or_default().into_iter();
-        let wanted = wanted.map(|(entry, value)| (entry, (value, "p".to_owned()))).collect();
+        let machine = machine(&record);
+        let (record, wanted) = (on_record(&machine), wanted_by(text));
         let gated = boot::gate(&wanted, record, &machine, &[&machine], &boot::Reboots::default());
         converge(record.to_vec(), &gated.wanted, &mut MACHINE.to_owned());
         for lost in undecryptable(record, &wanted, &Plain) {
-            prop_assert_eq!(&lost.map, "EnvironmentConfig");
+            prop_assert!(is_secret(lost));
         }
         for difference in differences(&[], &machine, &[&machine]) {
             prop_assert!(!difference.title.contains(is_unprintable));

@@ -9,6 +9,7 @@ mod layout;
 pub mod limits;
 mod lists;
 mod render;
+mod rewrite;
 #[cfg(test)]
 mod tests;
 mod value;
@@ -19,7 +20,7 @@ use serde_json::Value;
 
 use self::layout::Node;
 pub use self::lists::{item, item_text};
-pub use self::render::manifest;
+pub use self::render::{block, inline, manifest};
 
 /// A file, and where its documents stand.
 #[derive(Debug)]

@@ -21,7 +21,7 @@ fn is_plain(text: &str) -> bool {
 }
 
 /// A value on one line, as it may stand in brackets too.
-pub(super) fn inline(value: &Value) -> String {
+pub fn inline(value: &Value) -> String {
     match value {
         Value::String(text) if is_plain(text) => text.clone(),
         other => json(other),
@@ -52,7 +52,7 @@ pub(super) fn json(value: &Value) -> String {
 
 /// The lines of a text as a block (`|`), `indent` in front of each, behind its header. `None`:
 /// it cannot be one.
-pub(super) fn block(text: &str, indent: &str, end: &str) -> Option<(&'static str, String)> {
+pub fn block(text: &str, indent: &str, end: &str) -> Option<(&'static str, String)> {
     let first = text.trim_start_matches('\n').chars().next()?;
     let printable = |c: char| c == '\n' || c == '\t' || !needs_escape(c);
     if first == ' ' || first == '\t' || !text.chars().all(printable) {

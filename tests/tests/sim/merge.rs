@@ -1,285 +1,291 @@
-//! Compares the result of applying and removing patches with Talos' own merge library.
+//! Compares the generated types, and the result of applying and deleting patches, with Talos' library.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod generator;
+
+use std::collections::BTreeMap;
 use std::process::Stdio;
 
 use ichor_api::TalosMachine;
-use ichor_machine_config::{Said, Wanted, plan, wanted};
-use ichor_yaml_edit::item;
+use ichor_api::machine::{ConfigurationEntry, EntryState};
+use ichor_machine_config::patch_text::documents;
+use ichor_machine_config::schema::{self, LEGACY};
+use ichor_machine_config::{
+    Context, MOVED, Said, Seal, guarded_paths, plan, read, secrets, wanted,
+};
+use ichor_tests::assets::build_script;
 use rand::prelude::*;
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
 
+use self::generator::{Generator, Path, leaves, text};
 use crate::conformance::{conformance, program};
 
-/// Where a map stands, the document that has it in newer configurations, and some of its keys.
-type Map = (
-    &'static [&'static str],
-    (&'static str, &'static [&'static str]),
-    [&'static str; 3],
-);
+struct Unencrypted;
 
-const MAPS: [Map; 16] = [
-    (
-        &["machine", "kubelet", "extraMounts"],
-        ("-", &[]),
-        [
-            r#"{"destination":"/a","options":["bind","rw"],"source":"/a","type":"bind"}"#,
-            r#"{"destination":"/b","source":"/b","type":"bind"}"#,
-            r#"{"destination":"/c","type":"tmpfs"}"#,
-        ],
-    ),
-    (
-        &["machine", "kernel", "modules"],
-        ("-", &[]),
-        [
-            r#"{"name":"nbd","parameters":["nbds_max=4","max_part=8"]}"#,
-            r#"{"name":"br_netfilter"}"#,
-            r#"{"name":"iscsi_tcp"}"#,
-        ],
-    ),
-    (
-        &["machine", "certSANs"],
-        ("-", &[]),
-        ["192.0.2.7", "a.example", "*.b.example"],
-    ),
-    (
-        &["cluster", "apiServer", "certSANs"],
-        ("KubeAPIServerConfig", &["certExtraSANs"]),
-        ["192.0.2.9", "a.example", "b.example"],
-    ),
-    (
-        &["machine", "sysctls"],
-        ("SysctlConfig", &["params"]),
-        ["vm.swappiness", "net.core.somaxconn", "kernel.panic"],
-    ),
-    (
-        &["machine", "sysfs"],
-        ("SysfsConfig", &["params"]),
-        ["a.b", "class.net", "devices.x"],
-    ),
-    (
-        &["machine", "nodeLabels"],
-        ("KubeNodeConfig", &["labels"]),
-        ["rack", "example.com/zone", "node.kubernetes.io/speed"],
-    ),
-    (
-        &["machine", "nodeAnnotations"],
-        ("KubeNodeConfig", &["annotations"]),
-        ["note", "example.com/by", "example.com/of"],
-    ),
-    (
-        &["machine", "kubelet", "extraArgs"],
-        ("KubeletConfig", &["extraArgs"]),
-        ["v", "feature-gates", "max-pods"],
-    ),
-    (
-        &["machine", "kubelet", "extraConfig"],
-        ("KubeletConfig", &["config"]),
-        ["maxPods", "podPidsLimit", "podsPerCore"],
-    ),
-    (
-        &["machine", "kubelet", "extraConfig", "evictionHard"],
-        ("KubeletConfig", &["config", "evictionHard"]),
-        ["memory.available", "nodefs.available", "imagefs.available"],
-    ),
-    (
-        &["machine", "kubelet", "extraConfig", "featureGates"],
-        ("KubeletConfig", &["config", "featureGates"]),
-        ["A", "B", "C"],
-    ),
-    (
-        &["cluster", "apiServer", "extraArgs"],
-        ("KubeAPIServerConfig", &["extraArgs"]),
-        ["v", "feature-gates", "event-ttl"],
-    ),
-    (
-        &["cluster", "controllerManager", "extraArgs"],
-        ("KubeControllerManagerConfig", &["extraArgs"]),
-        ["v", "bind-address", "node-monitor-period"],
-    ),
-    (
-        &["cluster", "scheduler", "extraArgs"],
-        ("KubeSchedulerConfig", &["extraArgs"]),
-        ["v", "bind-address", "kube-api-qps"],
-    ),
-    (
-        &["cluster", "etcd", "extraArgs"],
-        ("-", &[]),
-        ["heartbeat-interval", "election-timeout", "max-wals"],
-    ),
-];
-
-/// Without a value it is an item of a list.
-fn set(at: &mut Value, key: &str, value: &Value) {
-    if value.is_null() {
-        *at = json!([item(key)]);
-    } else {
-        at[key] = value.clone();
+impl Seal for Unencrypted {
+    fn seal(&self, text: &str) -> String {
+        text.to_owned()
     }
-}
 
-/// A patch that sets `entries`: those in documents of their own for which `moved` says so.
-fn text(entries: &[(Map, &str, Value)], moved: impl Fn(&Map) -> bool) -> String {
-    let mut first = json!({"machine": {}});
-    let mut others: BTreeMap<&str, Value> = BTreeMap::new();
-    for (map, key, value) in entries {
-        let (path, (kind, way), _) = map;
-        if moved(map) {
-            let new = || json!({"apiVersion": "v1alpha1", "kind": kind});
-            let document = others.entry(kind).or_insert_with(new);
-            set(
-                way.iter().fold(document, |at, part| &mut at[part]),
-                key,
-                value,
-            );
-        } else {
-            set(
-                path.iter().fold(&mut first, |at, part| &mut at[part]),
-                key,
-                value,
-            );
-        }
+    fn open(&self, sealed: &str) -> Option<String> {
+        Some(sealed.to_owned())
     }
-    let all = std::iter::once(first).chain(others.into_values());
-    let all: Vec<String> = all.map(|document| document.to_string()).collect();
-    all.join("\n---\n")
-}
-
-/// A document that sets `number` somewhere. None says `accept`: laid over `block` Talos takes that for nothing.
-fn document(random: &mut StdRng, number: usize) -> Value {
-    let all = [
-        json!({"kind": "LinkConfig", "name": "eth0", "mtu": 1500 + number, "addresses": [{"address": format!("10.{number}.0.2/24")}]}),
-        json!({"kind": "VLANConfig", "name": "eth0.9", "parent": "eth0", "vlanID": 9, "routes": [{"gateway": format!("10.{number}.0.1")}]}),
-        json!({"kind": "ResolverConfig", "nameservers": [{"address": format!("10.{number}.0.53")}], "searchDomains": {"domains": [format!("{number}.example")]}}),
-        json!({"kind": "TimeSyncConfig", "ntp": {"servers": [format!("{number}.example")]}, "bootTimeout": "1m0s"}),
-        json!({"kind": "NetworkRuleConfig", "name": "a", "portSelector": {"ports": [80 + number, "90-99"], "protocol": "tcp"}, "ingress": [{"subnet": format!("10.{number}.0.0/24")}]}),
-        json!({"kind": "NetworkDefaultActionConfig", "ingress": "block"}),
-        json!({"kind": "RegistryMirrorConfig", "name": "docker.io", "endpoints": [{"url": format!("https://{number}.example")}]}),
-        json!({"kind": "UserVolumeConfig", "name": "data", "provisioning": {"diskSelector": {"match": "!system_disk"}, "minSize": format!("{number}GB")}}),
-        json!({"kind": "RawVolumeConfig", "name": "raw", "provisioning": {"diskSelector": {"match": "!system_disk"}, "maxSize": format!("{number}GB")}}),
-        json!({"kind": "ExistingVolumeConfig", "name": "old", "discovery": {"volumeSelector": {"match": format!("volume.partition_label == '{number}'")}}}),
-        json!({"kind": "SwapVolumeConfig", "name": "swap", "provisioning": {"diskSelector": {"match": "!system_disk"}, "minSize": format!("{number}GB"), "maxSize": "9GB"}}),
-        json!({"kind": "KernelModuleConfig", "name": "nbd", "parameters": [format!("nbds_max={number}")]}),
-        json!({"kind": "UdevRulesConfig", "rules": [format!("A=\"{number}\"")]}),
-        json!({"kind": "OOMConfig", "sampleInterval": format!("{number}s")}),
-        json!({"kind": "Layer2VIPConfig", "name": "10.0.0.7", "link": format!("eth{number}")}),
-        json!({"kind": "StaticHostConfig", "name": "10.0.0.9", "hostnames": [format!("{number}.example")]}),
-    ];
-    let mut document = all.choose(random).unwrap().clone();
-    document["apiVersion"] = json!("v1alpha1");
-    document
 }
 
 fn said(name: usize, text: &str) -> Said {
-    Said::by(
-        serde_json::from_value(json!({
-            "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosConfigPatch",
-            "metadata": {"name": name.to_string()},
-            "spec": {"clusterRef": {"name": "demo"}, "target": {"machines": ["m"]}, "patch": text},
-        }))
-        .unwrap(),
-    )
+    let patch = json!({
+        "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosConfigPatch", "metadata": {"name": name.to_string()},
+        "spec": {"clusterRef": {"name": "demo"}, "target": {"machines": ["m"]}, "patch": text, "allow": guarded_paths().collect::<Vec<_>>()},
+    });
+    let mut said = Said::by(serde_json::from_value(patch).unwrap());
+    said.entries = said.entries.or_else(|_| secrets(text, &Unencrypted));
+    said
 }
 
-async fn held_against_talos(seed: u64, stacks: usize) {
-    let configurations: BTreeMap<String, Vec<String>> = conformance(&["configurations"]).await;
-    let mut random = StdRng::seed_from_u64(seed);
-    let mut all = Vec::new();
-    for _ in 0..stacks {
-        let role = ["controlplane", "worker"].choose(&mut random).unwrap();
-        let before = configurations[*role].choose(&mut random).unwrap();
-        let has = |(_, (kind, _), _): &Map| before.contains(&format!("kind: {kind}\n"));
-        let (mut theirs, mut ours) = (Vec::new(), Vec::new());
-        // Talos adds an item again that is there already.
-        let mut lists = BTreeSet::new();
-        for name in 0..random.random_range(1..4) {
-            let mut entries = Vec::new();
-            for _ in 0..random.random_range(1..5) {
-                let map = MAPS.choose(&mut random).unwrap();
-                // Beside the kubelet's own document Talos takes nothing of `machine.kubelet`.
-                let is_refused = map.0.last() == Some(&"extraMounts")
-                    && before.contains("kind: KubeletConfig\n");
-                if !is_refused && (map.0[0] == "machine" || *role == "controlplane") {
-                    let key = map.2.choose(&mut random).unwrap();
-                    let value = match map.0.last() {
-                        Some(&"extraConfig") => json!(random.random_range(1..4)),
-                        Some(&"featureGates") => json!(random.random::<bool>()),
-                        Some(&"certSANs" | &"extraMounts" | &"modules") => {
-                            if !lists.insert(map.0) {
-                                continue;
-                            }
-                            Value::Null
-                        }
-                        _ if map.0[1] == "etcd" => json!(random.random_range(5..9).to_string()),
-                        _ => json!(["1", "0x1f", "true", "a"].choose(&mut random)),
-                    };
-                    entries.push((*map, *key, value));
-                }
-            }
-            let other = format!("\n---\n{}", document(&mut random, name + 1));
-            theirs.push(text(&entries, has) + &other);
-            let is_moved = random.random();
-            let own = text(&entries, |map| is_moved && map.1.0 != "-");
-            let said = said(name, &(own + &other));
-            said.entries.as_ref().unwrap();
-            ours.push(said);
-        }
-        let machine: TalosMachine = serde_json::from_value(json!({
-            "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosMachine",
-            "metadata": {"name": "m"},
-            "spec": {"clusterRef": {"name": "demo"}, "role": role, "address": "192.0.2.1"},
-        }))
-        .unwrap();
-        let (mut now, mut record) = (before.clone(), Vec::new());
-        for (wanted, patches) in [(wanted(&ours, &machine), theirs), (Wanted::new(), vec![])] {
-            loop {
-                let next = plan(&record, &wanted, &now, &now, "boot").unwrap();
-                record = next.entries;
-                match next.text {
-                    Some(text) => now = text,
-                    None => break,
-                }
-            }
-            all.push(json!({"config": before, "patches": patches, "ours": now}));
+/// Sends plans until there is nothing to send, which also shows that applying twice changes nothing.
+fn converge(patches: &[Said], record: &mut Vec<ConfigurationEntry>, config: &mut String) {
+    let machine: TalosMachine = serde_json::from_value(json!({
+        "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosMachine", "metadata": {"name": "m"},
+        "spec": {"clusterRef": {"name": "demo"}, "role": "controlplane", "address": "192.0.2.1"},
+        "status": {"talosVersion": "v1.14.1"},
+    }))
+    .unwrap();
+    let context = Context {
+        seal: Some(&Unencrypted),
+        ..Context::new(patches, &machine)
+    };
+    let wanted = wanted(patches, &machine);
+    let texts = || {
+        patches
+            .iter()
+            .map(|said| said.patch.spec.patch.as_str())
+            .collect::<String>()
+    };
+    for _ in 0..5 {
+        let next = plan(&context, record, &wanted, config, config, "boot")
+            .unwrap_or_else(|error| panic!("{error}: {}", texts()));
+        assert!(
+            next.held.is_empty()
+                && next
+                    .entries
+                    .iter()
+                    .all(|own| own.state != EntryState::Conflict),
+            "{next:?}\n{}",
+            texts()
+        );
+        *record = next.entries;
+        match next.text {
+            Some(text) => *config = text,
+            None => return,
         }
     }
-    let mut program = program(&["merge"]).await;
-    let mut program = program
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let mut input = program.stdin.take().unwrap();
-    let sent = tokio::spawn(async move {
-        input
-            .write_all(&serde_json::to_vec(&all).unwrap())
+    panic!("the plans do not converge: {record:?}\n{}", texts());
+}
+
+/// The accepted and the refused fields among `kinds`.
+fn fields(kinds: &schema::Type) -> (Vec<Path>, Vec<Path>) {
+    leaves(kinds, &[]).into_iter().partition(|path| {
+        read(&text(&Generator::new(0, 0.0).document(path)))
+            .unwrap()
+            .1
+            .is_empty()
+    })
+}
+
+/// The forms of moved settings that `config` does not use. Ichor translates them, and Talos does not.
+fn other_forms(config: &str) -> Vec<Path> {
+    let each = MOVED.iter().map(|(path, kind, _)| {
+        if config.contains(&format!("kind: {kind}\n")) {
+            [LEGACY].into_iter().chain(path.split('.')).collect()
+        } else {
+            vec![*kind]
+        }
+    });
+    each.collect()
+}
+
+/// Two cases for Talos: a stack of patches around `focus`, and their deletion.
+fn stack(seed: u64, focus: &Path, refused: &[Path], configs: &[String]) -> [Value; 2] {
+    let mut generator = Generator::new(seed, 0.3);
+    let usable = configs.iter().filter(|config| {
+        !other_forms(config)
+            .iter()
+            .any(|path| focus.starts_with(path))
+    });
+    let base = usable.choose(&mut generator.random).unwrap();
+    generator.excluded = [refused, &other_forms(base)].concat();
+    let (mut config, mut original) = (base.clone(), base.clone());
+    let (mut texts, mut patches, mut record) = (Vec::new(), Vec::new(), Vec::new());
+    for index in 0..generator.random.random_range(2..5) {
+        let mut document = generator.document(focus);
+        let mut patch = said(index, &text(&document));
+        assert!(patch.entries.is_ok(), "{patch:?}");
+        if generator.random.random_bool(0.3) {
+            let is_target = |(_, other): &(u64, Value)| {
+                other["kind"] == document["kind"] && other["name"] == document["name"]
+            };
+            if let Some((_, current)) = documents(&config).unwrap().into_iter().find(is_target) {
+                generator.delete(
+                    schema::newest().child(focus[0]),
+                    &mut document,
+                    &current,
+                    &focus[1..],
+                );
+                // Deleting an ancestor of a refused path is refused.
+                patch = Some(said(index, &text(&document)))
+                    .filter(|said| said.entries.is_ok())
+                    .unwrap_or(patch);
+            }
+        }
+        let deletes_document = document.get("$patch").is_some();
+        texts.push(patch.patch.spec.patch.clone());
+        patches.push(patch);
+        converge(&patches, &mut record, &mut config);
+        // In half of the stacks, the first patch stands for the machine's own configuration.
+        if index == 0 && !deletes_document && generator.random.random() {
+            (patches, record, original) = (Vec::new(), Vec::new(), config.clone());
+        }
+    }
+    let applied = json!({"config": base, "patches": texts, "ours": config});
+    converge(&[], &mut record, &mut config);
+    [
+        applied,
+        json!({"config": original, "patches": [], "ours": config}),
+    ]
+}
+
+/// Compares `stacks` stacks that Talos can merge. Every accepted field is the focus of some stack.
+async fn compare_with_talos(seed: u64, stacks: usize) {
+    let generated: BTreeMap<String, Vec<String>> = conformance(&["configurations"]).await;
+    let mut configs: Vec<String> = generated.into_values().flatten().collect();
+    configs.push(configs[2].clone() + "---\napiVersion: v1alpha1\nkind: SysctlConfig\n---\napiVersion: v1alpha1\nkind: SysfsConfig\n");
+    let (accepted, refused) = fields(schema::newest());
+    let outermost = |path: &Path| {
+        (1..=path.len())
+            .map(|length| path[..length].to_vec())
+            .find(|prefix| !accepted.iter().any(|path| path.starts_with(prefix)))
+    };
+    let refused: Vec<_> = refused.iter().filter_map(outermost).collect();
+    let mut focuses = (seed << 32..).zip(accepted.iter().cycle());
+    let (mut compared, mut rejected) = (0, 0);
+    while compared < stacks {
+        let batch = focuses.by_ref().take((stacks - compared).min(1000));
+        let cases: Vec<_> = batch
+            .flat_map(|(seed, focus)| stack(seed, focus, &refused, &configs))
+            .collect();
+        let mut talos = program(&["merge"])
+            .await
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        talos
+            .stdin
+            .take()
+            .unwrap()
+            .write_all(&serde_json::to_vec(&cases).unwrap())
             .await
             .unwrap();
-    });
-    let output = program.wait_with_output().await.unwrap();
-    sent.await.unwrap();
-    let wrong: Vec<String> = serde_json::from_slice(&output.stdout).unwrap();
-    assert_eq!(wrong.len(), 2 * stacks);
-    let first = wrong.iter().find(|wrong| !wrong.is_empty());
-    let count = wrong.iter().filter(|wrong| !wrong.is_empty()).count();
-    assert!(first.is_none(), "{count} differ; one: {}", first.unwrap());
+        let errors: Vec<String> =
+            serde_json::from_slice(&talos.wait_with_output().await.unwrap().stdout).unwrap();
+        assert_eq!(errors.len(), cases.len());
+        let mut different = Vec::new();
+        for (errors, cases) in errors.chunks(2).zip(cases.chunks(2)) {
+            if errors[0].starts_with("Talos cannot merge") && errors[1].is_empty() {
+                println!("{}", errors[0]);
+                rejected += 1;
+            } else if errors.concat().is_empty() {
+                compared += 1;
+            } else {
+                different.push(format!(
+                    "{}\napplied: {}\ndeleted: {}",
+                    cases[0]["patches"], errors[0], errors[1]
+                ));
+            }
+        }
+        assert!(
+            different.is_empty(),
+            "{} stacks differ:\n{}",
+            different.len(),
+            different.join("\n\n")
+        );
+        assert!(
+            rejected < stacks / 20,
+            "Talos cannot merge {rejected} stacks"
+        );
+    }
+    println!("{compared} stacks merge as in Talos; Talos cannot merge {rejected} others");
 }
 
 #[tokio::test]
-async fn stacks_of_patches_give_what_talos_makes_of_them_and_go_without_a_trace() {
-    held_against_talos(7, 2_000).await;
+async fn the_generated_types_are_current() {
+    for (minor, _) in schema::versions() {
+        let generator = build_script(&format!("types-v1.{minor}"), |line| eprintln!("{line}"))
+            .await
+            .unwrap();
+        let output = tokio::process::Command::new(generator)
+            .output()
+            .await
+            .unwrap();
+        assert!(
+            output.status.success(),
+            "{}",
+            String::from_utf8_lossy(&output.stderr)
+        );
+        let path = format!(
+            "{}/../crates/machine-config/types/v1.{minor}.txt",
+            env!("CARGO_MANIFEST_DIR")
+        );
+        if std::env::var_os("UPDATE").is_some() {
+            std::fs::write(&path, &output.stdout).unwrap();
+        }
+        assert!(
+            std::fs::read(&path).unwrap() == output.stdout,
+            "{path} is outdated: run this test with UPDATE=1"
+        );
+    }
+}
+
+#[test]
+fn every_field_is_accepted_unless_it_is_documented_as_refused() {
+    let page = std::fs::read_to_string(concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../docs/reference/configuration.md"
+    ))
+    .unwrap();
+    let section = page
+        .split("\n## ")
+        .find(|section| section.starts_with("Refused"))
+        .unwrap();
+    for (minor, kinds) in schema::versions() {
+        let (accepted, refused) = fields(kinds);
+        let total = accepted.len() + refused.len();
+        println!(
+            "Talos 1.{minor}: {} of {total} fields are accepted ({}%)",
+            accepted.len(),
+            100 * accepted.len() / total
+        );
+        for path in refused {
+            let path = path.strip_prefix(&[LEGACY]).unwrap_or(&path);
+            assert!(
+                (1..=path.len())
+                    .any(|length| section.contains(&format!("`{}`", path[..length].join(".")))),
+                "{path:?}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn random_patches_merge_as_in_talos_and_are_undone() {
+    compare_with_talos(7, 2_000).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make proof: 50,000 stacks take minutes"]
-async fn fifty_thousand_stacks_of_patches_give_what_talos_makes_of_them() {
-    // All at once are more than fits into memory.
-    for seed in 10..20 {
-        let [one, other] =
-            [seed, 100 + seed].map(|seed| tokio::spawn(held_against_talos(seed, 2_500)));
-        let (one, other) = tokio::join!(one, other);
-        one.and(other).unwrap();
+async fn fifty_thousand_stacks_of_patches_merge_as_in_talos() {
+    for half in [10, 11].map(|seed| tokio::spawn(compare_with_talos(seed, 25_000))) {
+        half.await.unwrap();
     }
     println!("proof: 50000 stacks of patches against Talos' library: 0 differ");
 }

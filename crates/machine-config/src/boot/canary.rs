@@ -12,8 +12,10 @@ use ichor_api::{ConditionStatus, TalosMachine, TalosOperation};
 use ichor_rules::count::{counts_as_approved, recorded_as_no_voter};
 use kube::ResourceExt as _;
 
-use super::{entry_of, in_flight, is_reverting, is_superseded, last_working, withhold};
-use crate::{Wanted, on_record, read_record};
+use super::{in_flight, is_reverting, is_superseded, last_working};
+use crate::record::read_record;
+use crate::wanted::withhold;
+use crate::{Entry, Wanted, on_record};
 
 /// The reboots that have been requested and not sent yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -22,6 +24,8 @@ pub struct Reboots {
     pub queue: Vec<String>,
     /// The machines whose reboot was requested with `override`, or is due under `allowDowntime`.
     pub overridden: Vec<String>,
+    /// Whether an upgrade is due, so that nothing new is staged.
+    pub upgrade_due: bool,
 }
 
 impl Reboots {
@@ -73,6 +77,8 @@ pub enum Hold {
     Canary(String),
     /// The named machine becomes the canary, because a rolling reboot reaches it first.
     RebootsFirst(String),
+    /// An upgrade is due. The change is staged after it.
+    Upgrade,
 }
 
 /// What a machine may receive now.
@@ -109,8 +115,8 @@ pub fn gate(
             }
             continue;
         };
-        for entry in group.iter().filter_map(|c| entry_of(&c.map, &c.key)) {
-            withhold(&mut gated.wanted, &entry, planned.get(&entry).copied());
+        for entry in group.iter().map(|c| Entry::new(&c.map, &c.key)) {
+            withhold(&mut gated.wanted, &entry, &planned, last_working);
         }
         gated.pending.extend_from_slice(group);
         gated.hold = Some(hold);
@@ -129,6 +135,10 @@ pub fn hold(
     if is_reverting(machine) {
         return Some(Hold::Canary(name));
     }
+    let is_staged = is_staged(group, &in_flight(on_record(machine)));
+    if reboots.upgrade_due && !is_staged {
+        return Some(Hold::Upgrade);
+    }
     let voters = all
         .iter()
         .filter(|m| counts_as_approved(m) && !recorded_as_no_voter(m));
@@ -143,7 +153,6 @@ pub fn hold(
     if is_proven(group, machine, all) {
         return None;
     }
-    let is_staged = is_staged(group, &in_flight(on_record(machine)));
     let has_unproven = |peer: &TalosMachine, changes: &[BootChange]| {
         changes
             .chunk_by(|a, b| a.map == b.map)
@@ -215,10 +224,8 @@ fn is_proven(group: &[BootChange], machine: &TalosMachine, all: &[&TalosMachine]
     }
     let is_evidence = |own: &ConfigurationEntry| {
         // A value that Ichor found on the peer may have been written after the peer's last boot.
-        let was_found = own.before.is_some()
-            && group
-                .iter()
-                .any(|c| c.key == own.key && c.value == own.before);
+        let was_found = (own.preexisting || own.before.as_ref() == Some(&own.value))
+            && group.iter().any(|c| c.key == own.key);
         own.map != *map
             || (!was_found && (own.previous.is_some() || own.state == EntryState::Applied))
     };

@@ -44,7 +44,10 @@ impl Cluster {
         let (machine, text) = (&self.machines[index], &self.configs[index]);
         let all: Vec<_> = self.machines.iter().collect();
         let boot = self.boots[index].to_string();
-        let plan = |wanted: &Wanted| plan(on_record(machine), wanted, text, text, &boot).unwrap();
+        let context = Context::new(&self.patches, machine);
+        let plan = |wanted: &Wanted| {
+            plan(&context, on_record(machine), wanted, text, text, &boot).unwrap()
+        };
         let due = due(&self.patches, machine, &all);
         let gated = gate(&due, &plan(&due).entries, machine, &all, &self.reboots);
         let plan = plan(&gated.wanted);
@@ -262,6 +265,35 @@ fn a_change_that_an_earlier_release_staged_everywhere_stays_on_one_machine() {
         (cluster.waiting(), cluster.has("77")),
         (3, vec![true, false, false])
     );
+}
+
+#[test]
+fn nothing_new_is_staged_while_an_upgrade_is_due() {
+    let mut cluster = Cluster::new(3);
+    cluster.apply(&etcd("max-wals: 77"));
+    cluster.reboots.upgrade_due = true;
+    cluster.converge();
+    cluster.boot(0);
+    assert_eq!(cluster.has("77"), [true, false, false]);
+    cluster.reboots.upgrade_due = false;
+    cluster.converge();
+    assert_eq!(cluster.has("77"), [true; 3]);
+}
+
+#[test]
+fn an_adopted_value_proves_nothing_until_the_machine_boots_with_an_edit() {
+    let mut cluster = Cluster::new(3);
+    cluster.configs[2] += &etcd("max-wals: 77");
+    for (value, expected) in [("77", [true, false, true]), ("88", [true, false, false])] {
+        cluster.patches = vec![patch("p", 0, &etcd(&format!("max-wals: {value}")))];
+        cluster.patches[0].patch.spec.adopt = true;
+        cluster.converge();
+        assert_eq!(cluster.has(value), expected);
+    }
+    cluster.boot(0);
+    assert_eq!(cluster.has("88"), [true; 3]);
+    cluster.fail_boot(2);
+    assert_eq!(cluster.has("77"), [false, false, true]);
 }
 
 proptest::proptest! {

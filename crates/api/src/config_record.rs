@@ -1,0 +1,39 @@
+//! Parts of a TalosMachine's configuration record.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The format of the entries that this release writes to `status.configuration`.
+pub const RECORD_VERSION: i32 = 2;
+
+/// A configuration change that is not applied to this machine. Other changes continue.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct HeldChange {
+    /// The field path or document kind.
+    pub map: String,
+    /// The map key or document name, if any.
+    pub key: String,
+    /// The requested value, as in `status.configuration`. Absent if no patch sets the entry any longer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub value: Option<String>,
+    /// The TalosConfigPatch that requests the change.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub patch: String,
+    /// Why the change is held: `Guarded`, `NeedsUpgrade`, `KeyUnavailable` or `Unsupported`.
+    pub reason: HeldReason,
+    /// A human-readable explanation, with the fix.
+    pub message: String,
+}
+
+/// Why a configuration change is held.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum HeldReason {
+    /// The path is not listed in the patch's `spec.allow`.
+    Guarded,
+    /// Only a newer Talos version has the field.
+    NeedsUpgrade,
+    /// The key that encrypts recorded values is unavailable.
+    KeyUnavailable,
+    /// The change cannot be applied to this machine, or could not be undone.
+    Unsupported,
+}

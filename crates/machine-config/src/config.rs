@@ -1,0 +1,211 @@
+//! Reads and writes the entries of a machine configuration, and keeps the rest of its text.
+
+use ichor_yaml_edit::File;
+use serde_json::{Map, Value, json};
+
+use crate::compare::{is_zero, same};
+use crate::decode::{Decoder, Document, Mode};
+use crate::entry::{Entry, MOVED, is_within, moved_into};
+use crate::schema::{self, LEGACY};
+use crate::yaml;
+
+#[derive(Clone, PartialEq)]
+pub(crate) struct Config(Vec<Document>);
+
+impl Config {
+    pub fn parse(text: &str) -> Option<Self> {
+        let nodes = yaml::parse(text).ok()?;
+        let mut decoder = Decoder::new(Mode::Machine);
+        let documents = nodes
+            .iter()
+            .map(|node| decoder.document(schema::newest(), node));
+        documents.collect::<Option<_>>().map(Self)
+    }
+
+    pub fn find(&self, kind: &str, name: &str) -> Option<usize> {
+        self.0
+            .iter()
+            .position(|document| document.kind == kind && document.name == name)
+    }
+
+    /// The documents that may hold a field, each with the keys that lead to it. The first one wins.
+    fn places<'e>(
+        &self,
+        entry: &'e Entry,
+    ) -> impl DoubleEndedIterator<Item = (usize, Vec<&'e str>)> + use<'e> {
+        let steps = entry.steps();
+        let moved = MOVED.iter().find(|(path, ..)| is_within(&entry.map, path));
+        let moved = moved.and_then(|(path, kind, field)| {
+            Some((
+                self.find(kind, "")?,
+                [&[*field], &steps[path.split('.').count()..]].concat(),
+            ))
+        });
+        moved
+            .into_iter()
+            .chain(self.find(LEGACY, "").map(|index| (index, steps)))
+    }
+
+    /// The values of a field, in the order of their precedence.
+    pub fn values(&self, entry: &Entry) -> impl DoubleEndedIterator<Item = &Value> {
+        self.places(entry)
+            .filter_map(|(index, steps)| at(&self.0[index].content, &steps))
+    }
+
+    pub fn get(&self, entry: &Entry) -> Option<Value> {
+        if entry.is_document() {
+            let mut content = self.0[self.find(&entry.map, &entry.key)?].content.clone();
+            for (field, _) in moved_into(&entry.map) {
+                remove(&mut content, &[field]);
+            }
+            Some(content)
+        } else if entry.is_container() {
+            let all: Map<_, _> = self
+                .values(entry)
+                .rev()
+                .filter_map(Value::as_object)
+                .flat_map(Map::clone)
+                .collect();
+            without_empty(entry, all.into())
+        } else {
+            self.values(entry).next().cloned()
+        }
+    }
+
+    /// Sets or removes an entry. The caller must read it back, because its document may be missing.
+    pub fn set(&mut self, entry: &Entry, value: Option<Value>) {
+        if entry.is_document() {
+            return self.set_document(entry, value);
+        }
+        let mut places: Vec<_> = self.places(entry).collect();
+        places.sort_by_key(|(index, steps)| at(&self.0[*index].content, steps).is_none());
+        if value.is_none() || entry.is_container() {
+            for (index, steps) in &places {
+                remove(&mut self.0[*index].content, steps);
+            }
+        }
+        if let (Some(value), Some((index, steps))) = (value, places.first()) {
+            insert(&mut self.0[*index].content, steps, value);
+        }
+    }
+
+    fn set_document(&mut self, entry: &Entry, content: Option<Value>) {
+        // Moved settings are entries of their own. Talos rejects their old form next to the document.
+        let moved: Vec<_> = moved_into(&entry.map)
+            .filter_map(|(_, setting)| Some((self.get(&setting)?, setting)))
+            .collect();
+        for (_, setting) in &moved {
+            self.set(setting, None);
+        }
+        match (self.find(&entry.map, &entry.key), content) {
+            (Some(index), Some(content)) => self.0[index].content = content,
+            (Some(index), None) => drop(self.0.remove(index)),
+            (None, Some(content)) => self.0.push(Document {
+                kind: entry.map.clone(),
+                name: entry.key.clone(),
+                content,
+            }),
+            (None, None) => {}
+        }
+        for (value, setting) in moved {
+            self.set(&setting, Some(value));
+        }
+    }
+
+    /// Whether Talos reads both configurations alike.
+    pub fn is_equivalent(&self, other: &Self) -> bool {
+        let content = |document: &Document| match document.kind.as_str() {
+            LEGACY => without_empty(&Entry::new("", ""), document.content.clone()),
+            _ => Some(document.content.clone()),
+        };
+        self.0.len() == other.0.len()
+            && self.0.iter().all(|own| {
+                other.find(&own.kind, &own.name).is_some_and(|index| {
+                    same(
+                        schema::newest().child(&own.kind),
+                        content(own).as_ref(),
+                        content(&other.0[index]).as_ref(),
+                    )
+                })
+            })
+    }
+
+    /// Edits `text`, from which `old` was parsed, so that it holds this configuration. Returns `None`
+    /// if that would change anything else, as when an alias shares an edited value.
+    pub fn write(&self, old: &Self, text: &str) -> Option<String> {
+        [yaml::render_value, yaml::render_quoted]
+            .into_iter()
+            .find_map(|render| {
+                let mut text = text.to_owned();
+                for (index, old) in old.0.iter().enumerate().rev() {
+                    match self.find(&old.kind, &old.name).map(|index| &self.0[index]) {
+                        Some(new) if new == old => {}
+                        Some(new) => {
+                            text = File::read(&text)?.rewritten(
+                                index,
+                                &old.whole(),
+                                &new.whole(),
+                                render,
+                            )?
+                        }
+                        None => text = File::read(&text)?.without(index)?,
+                    }
+                }
+                for new in self
+                    .0
+                    .iter()
+                    .filter(|new| old.find(&new.kind, &new.name).is_none())
+                {
+                    let separator = if text.ends_with('\n') {
+                        "---\n"
+                    } else {
+                        "\n---\n"
+                    };
+                    text.extend([separator, &render(&new.whole())]);
+                }
+                let written = Self::parse(&text)?;
+                (written == *self || written.is_equivalent(self)).then_some(text)
+            })
+    }
+}
+
+/// Removes empty sections and maps, which mean the same as absent ones.
+pub(crate) fn without_empty(entry: &Entry, value: Value) -> Option<Value> {
+    match value {
+        Value::Object(map) if entry.is_container() => {
+            let fields = map.into_iter().filter_map(|(key, value)| {
+                without_empty(&entry.child(&key), value).map(|value| (key, value))
+            });
+            Some(Value::Object(fields.collect())).filter(|rest| !is_zero(entry.ty(), rest))
+        }
+        value => Some(value),
+    }
+}
+
+pub(crate) fn at<'v>(root: &'v Value, steps: &[&str]) -> Option<&'v Value> {
+    steps.iter().try_fold(root, |value, step| value.get(step))
+}
+
+/// Sets the value at `steps`, unless something other than a mapping is in the way.
+pub(crate) fn insert(root: &mut Value, steps: &[&str], value: Value) {
+    let slot = steps.iter().try_fold(root, |parent, step| {
+        (parent.is_object() || parent.is_null()).then(|| &mut parent[*step])
+    });
+    if let Some(slot) = slot {
+        *slot = value;
+    }
+}
+
+/// Removes the value at `steps`, and each mapping that this leaves empty. Returns whether it existed.
+pub(crate) fn remove(root: &mut Value, steps: &[&str]) -> bool {
+    let (Some(map), [first, rest @ ..]) = (root.as_object_mut(), steps) else {
+        return false;
+    };
+    let existed = map
+        .get_mut(*first)
+        .is_some_and(|child| rest.is_empty() || remove(child, rest));
+    if existed && (rest.is_empty() || map[*first] == json!({})) {
+        map.remove(*first);
+    }
+    existed
+}

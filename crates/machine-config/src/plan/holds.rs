@@ -1,0 +1,171 @@
+//! Decides whether a machine may receive a change at all.
+
+use ichor_api::config_record::HeldReason;
+
+use super::ownership::Ownership;
+use super::step::Planner;
+use crate::entry::{Entry, MOVED, is_within};
+use crate::record::codec::{self, ABSENT, KeyError};
+use crate::{checks, risk};
+
+/// Why a change is held. The message follows the name of the entry.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Held {
+    #[error("the machine has another value, and changing it can break the cluster. To confirm the change, add it to the patch: spec.allow: [{}]", .0.join(", "))]
+    Guarded(Vec<&'static str>),
+    #[error("it requires Talos {0}. The change is applied after the machine is upgraded")]
+    NeedsUpgrade(String),
+    #[error(
+        "its record must be encrypted, but the key is unavailable. Check the Secret ichor-records in the agent's namespace"
+    )]
+    NoKey,
+    #[error(
+        "the recorded value cannot be recovered. Restore the Secret ichor-records from a backup, or correct the patch"
+    )]
+    Lost,
+    #[error("{}", checks::WORKER_LABEL)]
+    WorkerLabel,
+    #[error(
+        "a worker's kubelet is not permitted to change the taints of a registered Node. Use kubectl taint node"
+    )]
+    WorkerTaint,
+    #[error(
+        "a patch deletes {0}, but this machine keeps the setting outside that document. Exclude the machine from spec.target"
+    )]
+    NotMoved(&'static str),
+    #[error(
+        "the value and the one that it replaces are too large for the TalosMachine status. Change it with talosctl edit machineconfig"
+    )]
+    TooLarge,
+}
+
+impl Held {
+    pub fn reason(&self) -> HeldReason {
+        match self {
+            Self::Guarded(_) => HeldReason::Guarded,
+            Self::NeedsUpgrade(_) => HeldReason::NeedsUpgrade,
+            Self::NoKey | Self::Lost => HeldReason::KeyUnavailable,
+            _ => HeldReason::Unsupported,
+        }
+    }
+}
+
+impl From<KeyError> for Held {
+    fn from(error: KeyError) -> Self {
+        match error {
+            KeyError::Unavailable => Self::NoKey,
+            KeyError::Lost => Self::Lost,
+        }
+    }
+}
+
+/// Checks the change from the actual value to the target, which differ at `paths`.
+pub(super) fn check(
+    planner: &Planner<'_>,
+    own: &Ownership<'_>,
+    paths: &[String],
+) -> Result<(), Held> {
+    let (entry, context) = (own.slot.entry, planner.store.context);
+    let needs = |value| risk::needs_talos(entry, value, context.talos_version);
+    if let Some(version) = own
+        .target
+        .get()
+        .and_then(needs)
+        .filter(|_| own.actual.get().and_then(needs).is_none())
+    {
+        return Err(Held::NeedsUpgrade(version));
+    }
+    if let Some(kind) = deleted_with_missing_document(planner, entry) {
+        return Err(Held::NotMoved(kind));
+    }
+    // Restoring a value needs no consent. Removing an adopted value is no restoration.
+    let patched = own.slot.differing(&own.original, &own.target);
+    let requested = || {
+        paths
+            .iter()
+            .filter(|path| !own.adopted_by.is_empty() || patched.contains(path))
+    };
+    if !context.machine.is_control_plane() && own.target.value.is_some() {
+        let is_set = |label: &str| {
+            !entry.key.is_empty()
+                || own
+                    .target
+                    .get()
+                    .is_some_and(|labels| labels.get(label).is_some())
+        };
+        if requested()
+            .filter_map(|path| path.strip_prefix("machine.nodeLabels."))
+            .any(|label| is_set(label) && !checks::kubelet_may_set(label))
+        {
+            return Err(Held::WorkerLabel);
+        }
+        if planner.boot.is_some()
+            && requested()
+                .any(|path| risk::covers("machine.nodeTaints KubeNodeConfig.taints", path))
+        {
+            return Err(Held::WorkerTaint);
+        }
+    }
+    let layers = planner
+        .wanted
+        .get(entry)
+        .map(|(value, patch)| codec::layers(value, patch))
+        .unwrap_or_default();
+    let allows = |name: &str, guard: &str| {
+        planner
+            .store
+            .patch(name)
+            .is_some_and(|said| said.patch.spec.allow.iter().any(|allowed| allowed == guard))
+    };
+    let is_allowed = |guard: &str| {
+        // The last patch that changes the path must consent. If none does, an adopted value is dropped.
+        let (mut value, mut author) = (own.original.clone(), None);
+        for layer in &layers {
+            let next = own
+                .slot
+                .apply(&value, [layer])
+                .unwrap_or_else(|_| value.clone());
+            if own
+                .slot
+                .differing(&value, &next)
+                .iter()
+                .any(|path| is_within(path, guard) && paths.contains(path))
+            {
+                author = Some(&layer.patch);
+            }
+            value = next;
+        }
+        author.map_or_else(
+            || own.adopted_by.iter().any(|name| allows(name, guard)),
+            |name| allows(name, guard),
+        )
+    };
+    let is_whole = own.actual.value.is_none() || own.target.value.is_none();
+    let guards = risk::guarded_paths().filter(|guard| {
+        requested().any(|path| is_within(path, guard))
+            && !(is_whole && risk::covers(risk::table::VOLUME_ENCRYPTION, guard))
+    });
+    let guards: Vec<_> = guards.filter(|guard| !is_allowed(guard)).collect();
+    if guards.is_empty() {
+        Ok(())
+    } else {
+        Err(Held::Guarded(guards))
+    }
+}
+
+/// Deleting a document deletes its moved settings, which is wrong if the machine never had it.
+fn deleted_with_missing_document(planner: &Planner<'_>, entry: &Entry) -> Option<&'static str> {
+    let (_, kind, _) = MOVED
+        .iter()
+        .find(|(path, ..)| entry.is_container() && entry.map == *path)?;
+    let document = Entry::new(*kind, "");
+    let is_deleted = codec::layers(&planner.wanted.get(&document)?.0, "")
+        .iter()
+        .any(|layer| layer.value == ABSENT);
+    let existed = planner.config.find(kind, "").is_some()
+        || planner
+            .recorded
+            .get(&document)
+            .is_some_and(|own| own.before.is_some());
+    (is_deleted && !existed && planner.wanted.contains_key(entry)).then_some(*kind)
+}

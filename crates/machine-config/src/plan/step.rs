@@ -1,0 +1,299 @@
+//! Decides the next state of one entry.
+
+use ichor_api::machine::EntryState::{Applied, Conflict, Failed, Sending, Staged, TakenBack};
+use ichor_api::machine::{ConfigurationEntry, PreviousValue};
+use serde_json::Value;
+
+use super::holds::{self, Held};
+use super::ownership::Ownership;
+use crate::config::Config;
+use crate::record::codec::{self, ABSENT, KeyError};
+use crate::record::slot::{Content, Store};
+use crate::record::{Record, applied, is_secret};
+use crate::risk::{self, Class, Effect};
+use crate::{Entry, Wanted, boot};
+
+pub(super) struct Planner<'p> {
+    pub store: &'p Store<'p>,
+    pub config: &'p Config,
+    pub recorded: &'p Record<'p>,
+    pub wanted: &'p Wanted,
+    /// The current boot ID. `None` for a machine that has not joined yet.
+    pub boot: Option<&'p str>,
+    /// Whether failed entries are tried again. They failed together, so once one of them is edited
+    /// the rest may work.
+    pub retries: bool,
+    /// Whether any patch has `spec.adopt`.
+    pub adopts: bool,
+}
+
+/// Changes of one batch are sent together. Restarts come after other live changes, because a paused
+/// rollout holds only the restarts.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Batch {
+    pub effect: Effect,
+    restarts: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Step {
+    pub record: Option<ConfigurationEntry>,
+    /// The value to write. `None` inside removes the entry.
+    pub change: Option<(Batch, Option<Value>)>,
+    /// Whether the machine lacks a value that is recorded as sent.
+    pub is_missing: bool,
+    pub is_released: bool,
+}
+
+impl Planner<'_> {
+    pub fn step(
+        &self,
+        entry: &Entry,
+        old: Option<&ConfigurationEntry>,
+        wanted: Option<&(String, String)>,
+    ) -> Result<Step, Held> {
+        if let Some(record) = old
+            .zip(wanted)
+            .and_then(|(old, wanted)| self.unchanged(entry, old, wanted))
+        {
+            return Ok(Step {
+                record: Some(record),
+                ..Step::default()
+            });
+        }
+        if old.is_some_and(|old| {
+            old.version.is_none() || (is_secret(old) && self.store.context.seal.is_none())
+        }) {
+            return Err(Held::NoKey);
+        }
+        let mut slot = self.store.slot(entry, old);
+        slot.is_secret |= wanted.is_some_and(|(value, _)| codec::is_sealed(value));
+        let is_original_lost =
+            old.is_some_and(|old| slot.open(old.before.as_deref()) == Err(KeyError::Lost));
+        if is_original_lost && wanted.is_none() {
+            return Err(Held::Lost);
+        }
+        let mut own = Ownership::resolve(slot, old, wanted, self.config)?;
+        let mut new = match wanted {
+            Some((value, patch)) => applied(entry, value, patch),
+            None => applied(entry, old.map_or("", |old| &old.value), ""),
+        };
+        let mut step = Step {
+            is_missing: old.is_some_and(|old| old.is_open() || old.state == TakenBack)
+                && !own.has_arrived,
+            is_released: own.is_released,
+            ..Step::default()
+        };
+        let mut previous = old.and_then(|old| old.previous.clone());
+        let is_revert = previous.as_ref().is_some_and(|previous| {
+            own.merged(previous.value.as_deref())
+                .is_ok_and(|running| running == own.target)
+        });
+        if let Some(previous) = previous.as_mut().filter(|_| is_revert) {
+            (previous.value, previous.patch) =
+                (wanted.map(|(value, _)| value.clone()), new.patch.clone());
+        }
+        // Canceling a staged change needs no boot. It is applied live, because a live change may
+        // have copied the staged value to the active configuration.
+        let mut at_boot = previous
+            .as_ref()
+            .is_some_and(|previous| previous.superseded || !is_revert);
+        let was = old.map(|old| old.state);
+        let mut replaced = own.replaced.clone();
+
+        new.state = if own.is_reached() {
+            let has_booted = old.is_some_and(boot::is_verifying) && own.has_arrived;
+            // If a patch was changed to the value that somebody else set, that value is restored later.
+            if was == Some(Conflict)
+                && !entry.is_merged()
+                && old.is_some_and(|old| old.value != new.value)
+            {
+                own.original = own.actual.clone();
+            }
+            new.preexisting = old.is_none_or(|old| old.preexisting || !own.is_known);
+            match (at_boot && !has_booted, wanted) {
+                (true, Some(_)) => Staged,
+                (true, None) => TakenBack,
+                (false, Some(_)) => Applied,
+                (false, None) => return Ok(step),
+            }
+        } else if !own.is_known {
+            if wanted.is_none() {
+                return Ok(step);
+            }
+            new.found = slot.close(&own.actual)?;
+            Conflict
+        } else if was == Some(Failed) && !self.retries {
+            Failed
+        } else {
+            let paths = slot.differing(&own.actual, &own.target);
+            // Returning to the last working value needs no consent.
+            if !is_revert && own.replaced.first() != Some(&own.target) {
+                holds::check(self, &own, &paths)?;
+            }
+            let risk = risk::of_paths(&paths, self.store.context.talos_version);
+            if previous.is_none() && (risk.class == Class::Reboot || self.reloads_module(&own, old))
+            {
+                let patch = old.map_or(&new.patch, |old| &old.patch);
+                previous = Some(slot.previous(
+                    &own.original,
+                    &own.now,
+                    old.map(|old| old.value.as_str()),
+                    patch,
+                )?);
+                at_boot = true;
+            }
+            let effect = match old {
+                _ if at_boot => Effect::AtBoot,
+                _ if previous.is_some() => Effect::Live,
+                Some(old) if wanted.is_none() && is_safe_to_restore(&own, old, risk.class) => {
+                    Effect::Live
+                }
+                _ => risk.class.effect(),
+            };
+            let restarts = effect == Effect::Live
+                && (risk.restarts || crate::risk(&entry.map, &entry.key, None).restarts);
+            let value = own
+                .target
+                .get()
+                .map(|value| self.store.expanded(value).ok_or(Held::Lost))
+                .transpose()?;
+            step.change = Some((Batch { effect, restarts }, value));
+            if !old.is_some_and(ConfigurationEntry::is_on_its_way) {
+                replaced.clear();
+            }
+            let is_implied =
+                own.actual.value.is_none() && own.original.value.is_none() && !entry.is_merged();
+            if !is_implied && !replaced.contains(&own.actual) {
+                replaced.push(own.actual.clone());
+            }
+            if wanted.is_some() { Sending } else { TakenBack }
+        };
+
+        let is_settled = new.state == Applied
+            || (new.state == Conflict && old.is_none_or(|old| old.boot_id.is_none()));
+        if is_settled {
+            (previous, replaced) = (None, Vec::new());
+        }
+        self.complete(&mut new, &own, previous, &replaced)?;
+        if let Some(old) = old.filter(|_| is_original_lost) {
+            // The key may still be restored.
+            (new.before, new.saved) = (old.before.clone(), old.saved.clone());
+        }
+        step.record = Some(new);
+        Ok(step)
+    }
+
+    /// The common case, decided without decoding anything: a string that the machine has as recorded.
+    fn unchanged(
+        &self,
+        entry: &Entry,
+        old: &ConfigurationEntry,
+        (value, patch): &(String, String),
+    ) -> Option<ConfigurationEntry> {
+        let adopts = self.adopts
+            && self
+                .store
+                .patch(patch)
+                .is_some_and(|said| said.patch.spec.adopt);
+        let is_unchanged = matches!(old.state, Applied | Sending)
+            && (&old.value, &old.patch) == (value, patch)
+            && old.previous.is_none()
+            && if adopts {
+                old.before.is_none()
+            } else {
+                old.adopted_by.is_empty()
+            }
+            && old.adopted_by.iter().all(|name| name == patch)
+            && codec::overrides(entry, value)
+            && self.config.values(entry).next()?.as_str() == Some(value);
+        is_unchanged.then(|| ConfigurationEntry {
+            state: Applied,
+            replaces: Vec::new(),
+            ..old.clone()
+        })
+    }
+
+    /// Records what is needed to undo the entry.
+    fn complete(
+        &self,
+        new: &mut ConfigurationEntry,
+        own: &Ownership<'_>,
+        previous: Option<PreviousValue>,
+        replaced: &[Content],
+    ) -> Result<(), KeyError> {
+        let running = previous
+            .as_ref()
+            .and_then(|previous| own.merged(previous.value.as_deref()).ok());
+        let needed: Vec<_> = running.iter().chain([&own.original]).collect();
+        new.saved = own.slot.save(&needed, &[&own.actual, &own.target])?;
+        new.before = own.slot.close(&own.original)?;
+        for content in replaced {
+            new.replaces.push(
+                own.slot
+                    .close(content)?
+                    .unwrap_or_else(|| ABSENT.to_owned()),
+            );
+        }
+        new.boot_id = previous.as_ref().and(self.boot).map(str::to_owned);
+        new.previous = previous;
+        new.adopted_by.clone_from(&own.adopted_by);
+        new.legacy_merge = own.needs_legacy_merge(&new.value);
+        Ok(())
+    }
+
+    /// Talos loads a new kernel module immediately, but never reloads or unloads one.
+    fn reloads_module(&self, own: &Ownership<'_>, old: Option<&ConfigurationEntry>) -> bool {
+        let entry = own.slot.entry;
+        if !risk::covers("machine.kernel KernelModuleConfig", &entry.map) {
+            return false;
+        }
+        // A module that was never healthy is no value to revert to.
+        if old.is_some_and(|old| {
+            old.is_open()
+                && (old.state == TakenBack
+                    || *own.replaced.first().unwrap_or(&own.original) == own.target)
+        }) {
+            return false;
+        }
+        let items = |value: Option<&Value>| {
+            value
+                .map(|value| value.get("modules").unwrap_or(value))
+                .and_then(Value::as_array)
+                .cloned()
+                .unwrap_or_default()
+        };
+        let listed = items(
+            self.config
+                .get(&Entry::new("machine.kernel.modules", ""))
+                .as_ref(),
+        );
+        let is_loaded = |name: &str| {
+            self.config.find("KernelModuleConfig", name).is_some()
+                || listed.iter().any(|item| item["name"] == name)
+        };
+        if entry.is_document() {
+            return is_loaded(&entry.key);
+        }
+        let (now, target) = (items(own.now.get()), items(own.target.get()));
+        let (kept, added): (Vec<_>, Vec<_>) =
+            target.into_iter().partition(|item| now.contains(item));
+        kept != now
+            || added
+                .iter()
+                .filter_map(|item| item["name"].as_str())
+                .any(is_loaded)
+    }
+}
+
+/// Whether the former value is restored without a trial. Services were healthy with it, but the
+/// network may have changed since, unless the machine had that value a moment ago.
+fn is_safe_to_restore(own: &Ownership<'_>, old: &ConfigurationEntry, class: Class) -> bool {
+    match old.state {
+        // The plan that recorded this state has decided so. A trial is recorded as Tried.
+        TakenBack => true,
+        _ if !own.adopted_by.is_empty() => false,
+        Sending if own.replaced.iter().all(|had| *had == own.original) => true,
+        _ => class == Class::Service,
+    }
+}

@@ -1,0 +1,143 @@
+//! Keeps recorded and wanted entries from overlapping.
+//!
+//! While a patch deletes a section such as `machine.network`, that section is one entry. This module
+//! combines the records below it, and splits them again, so that no former value is lost.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+
+use ichor_api::machine::{ConfigurationEntry, EntryState};
+use serde_json::{Map, Value, json};
+
+use super::codec::KeyError;
+use super::slot::{Content, DELETED_PATCH, Slot, Store};
+use super::{applied, is_secret};
+use crate::config::{self, Config};
+use crate::{Entry, Wanted, boot};
+
+pub(crate) fn regroup<'r>(
+    store: &Store<'_>,
+    recorded: &'r [ConfigurationEntry],
+    wanted: &Wanted,
+    config: &Config,
+) -> Result<Cow<'r, [ConfigurationEntry]>, KeyError> {
+    let mut record = Cow::Borrowed(recorded);
+    let must_split = |own: &ConfigurationEntry| {
+        own.key.is_empty() && {
+            let entry = Entry::of(own);
+            entry.is_container() && wanted.keys().any(|below| entry.contains(below))
+        }
+    };
+    while let Some(index) = record.iter().position(must_split) {
+        let whole = record.to_mut().remove(index);
+        let entry = Entry::of(&whole);
+        let values = history(store.slot(&entry, Some(&whole)), &whole, config)?;
+        let keys: BTreeSet<_> = values
+            .iter()
+            .filter_map(|content| content.get()?.as_object())
+            .flat_map(Map::keys)
+            .collect();
+        for key in keys.into_iter().filter(|key| !key.is_empty()) {
+            let values = values
+                .each_ref()
+                .map(|content| content.get()?.get(key).cloned());
+            record.to_mut().extend(derive(
+                store,
+                &entry.child(key),
+                std::slice::from_ref(&whole),
+                values,
+            )?);
+        }
+    }
+    for entry in wanted.keys().filter(|entry| entry.is_container()) {
+        let parts: Vec<_> = record
+            .to_mut()
+            .extract_if(.., |own| entry.contains(&Entry::of(own)))
+            .collect();
+        let actual = store
+            .slot(entry, None)
+            .read(config)
+            .value
+            .unwrap_or_else(|| json!({}));
+        let mut values = [actual.clone(), actual.clone(), actual];
+        for part in &parts {
+            let below = Entry::of(part);
+            let steps = &below.steps()[entry.steps().len()..];
+            for (whole, content) in
+                values
+                    .iter_mut()
+                    .zip(history(store.slot(&below, Some(part)), part, config)?)
+            {
+                config::remove(whole, steps);
+                if let Some(value) = content.value {
+                    config::insert(whole, steps, value);
+                }
+            }
+        }
+        record
+            .to_mut()
+            .extend(derive(store, entry, &parts, values.map(Some))?);
+    }
+    Ok(record)
+}
+
+/// The former, the last working and the current value of an entry.
+fn history(
+    slot: Slot<'_>,
+    own: &ConfigurationEntry,
+    config: &Config,
+) -> Result<[Content; 3], KeyError> {
+    let actual = slot.read(config);
+    let original = if own.state == EntryState::Conflict {
+        actual.clone()
+    } else {
+        slot.original(own, &actual)?
+    };
+    let running = match &own.previous {
+        Some(previous) => slot.merged(&original, previous.value.as_deref())?,
+        None => actual.clone(),
+    };
+    Ok([original, running, actual])
+}
+
+/// The record of `entry` with the given [`history`], or `None` if Ichor has not changed it.
+fn derive(
+    store: &Store<'_>,
+    entry: &Entry,
+    sources: &[ConfigurationEntry],
+    values: [Option<Value>; 3],
+) -> Result<Option<ConfigurationEntry>, KeyError> {
+    let slot = Slot {
+        is_secret: sources.iter().any(is_secret),
+        ..store.slot(entry, None)
+    };
+    let [original, running, actual] = values.map(|value| slot.content(value));
+    if original == actual && running == actual {
+        return Ok(None);
+    }
+    let patch = sources
+        .iter()
+        .map(|own| own.patch.as_str())
+        .find(|patch| !patch.is_empty())
+        .unwrap_or(DELETED_PATCH);
+    let mut new = applied(entry, &slot.exactly(&actual, patch)?, patch);
+    new.before = slot.close(&original)?;
+    new.saved = slot.save(&[&original, &running], &[&actual])?;
+    let adopters: BTreeSet<_> = sources
+        .iter()
+        .flat_map(|own| own.adopted_by.clone())
+        .collect();
+    new.adopted_by = adopters.into_iter().collect();
+    if running != actual {
+        let previous = new
+            .previous
+            .insert(slot.previous(&original, &running, None, patch)?);
+        previous.superseded = sources.iter().any(boot::is_superseded);
+        new.boot_id = sources.iter().find_map(|own| own.boot_id.clone());
+        new.state = EntryState::Staged;
+    }
+    if sources.iter().any(ConfigurationEntry::is_open) {
+        new.state = EntryState::Sending;
+    }
+    Ok(Some(new))
+}

@@ -1,0 +1,330 @@
+//! Converts between an entry's recorded texts and its values on a machine.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+
+use ichor_api::machine::{ConfigurationEntry, PreviousValue};
+use serde_json::Value;
+
+use super::codec::{self, ABSENT, KeyError, Layer, LongStrings};
+use super::{is_secret, owned_value};
+use crate::config::{self, Config};
+use crate::merge::{self, Rules};
+use crate::risk::{self, Sensitivity};
+use crate::schema::Type;
+use crate::{Context, Entry, Said, compare};
+
+/// Stands in for the owner of a value whose patch is no longer recorded.
+pub(crate) const DELETED_PATCH: &str = "(deleted)";
+
+/// The value of an entry, with long strings shortened. Equality is by meaning.
+#[derive(Clone)]
+pub(crate) struct Content {
+    ty: &'static Type,
+    pub value: Option<Value>,
+}
+
+impl PartialEq for Content {
+    fn eq(&self, other: &Self) -> bool {
+        compare::same(self.ty, self.get(), other.get())
+    }
+}
+
+impl Content {
+    pub fn get(&self) -> Option<&Value> {
+        self.value.as_ref()
+    }
+
+    /// Whether both are equal except for the order and repetition of list items.
+    pub fn has_items_of(&self, other: &Self) -> bool {
+        compare::same_items(self.ty, self.get(), other.get())
+    }
+}
+
+/// What one plan needs in order to read and write recorded values.
+pub(crate) struct Store<'a> {
+    pub context: &'a Context<'a>,
+    /// The patches that reach the machine, in merge order.
+    pub patches: Vec<&'a Said>,
+    long: RefCell<LongStrings>,
+}
+
+impl<'a> Store<'a> {
+    pub fn new(context: &'a Context<'a>, recorded: &[ConfigurationEntry]) -> Self {
+        let patches = crate::wanted::reaching(context.patches, context.machine);
+        let mut long = LongStrings::default();
+        for entries in patches.iter().flat_map(|said| &said.entries) {
+            long.0.extend(entries.long.0.clone());
+        }
+        for text in recorded
+            .iter()
+            .flat_map(|own| &own.saved)
+            .flat_map(|saved| codec::open(saved, context.seal))
+        {
+            long.add(&text);
+        }
+        Self {
+            context,
+            patches,
+            long: long.into(),
+        }
+    }
+
+    pub fn patch(&self, name: &str) -> Option<&'a Said> {
+        self.patches
+            .iter()
+            .copied()
+            .find(|said| said.name() == name)
+    }
+
+    pub fn slot<'s>(&'s self, entry: &'s Entry, recorded: Option<&ConfigurationEntry>) -> Slot<'s> {
+        Slot {
+            store: self,
+            entry,
+            ty: entry.ty(),
+            rules: if recorded.is_some_and(|own| own.legacy_merge) {
+                Rules::Legacy
+            } else {
+                Rules::Talos
+            },
+            is_secret: recorded.is_some_and(is_secret),
+        }
+    }
+
+    pub fn expanded(&self, value: &Value) -> Option<Value> {
+        self.long.borrow().expanded(value.clone())
+    }
+}
+
+/// One entry of a [`Store`].
+#[derive(Clone, Copy)]
+pub(crate) struct Slot<'s> {
+    pub store: &'s Store<'s>,
+    pub entry: &'s Entry,
+    pub ty: &'static Type,
+    pub rules: Rules,
+    /// Whether every value is encrypted, because it may include one from a Secret.
+    pub is_secret: bool,
+}
+
+impl Slot<'_> {
+    pub fn content(&self, value: Option<Value>) -> Content {
+        Content {
+            ty: self.ty,
+            value: value.and_then(|value| config::without_empty(self.entry, value)),
+        }
+    }
+
+    pub fn shortened(&self, mut value: Option<Value>) -> Content {
+        if let Some(value) = &mut value {
+            self.store.long.borrow_mut().shorten(value);
+        }
+        self.content(value)
+    }
+
+    pub fn read(&self, config: &Config) -> Content {
+        self.shortened(config.get(self.entry))
+    }
+
+    /// Reads a value that [`close`](Self::close) wrote.
+    pub fn open(&self, text: Option<&str>) -> Result<Content, KeyError> {
+        let text = text
+            .filter(|text| *text != ABSENT)
+            .map(|text| codec::open(text, self.store.context.seal));
+        Ok(self.content(
+            text.transpose()?
+                .map(|text| codec::decode(self.entry, &text)),
+        ))
+    }
+
+    /// Writes a value that was found on the machine, encrypted if it may be secret.
+    pub fn close(&self, content: &Content) -> Result<Option<String>, KeyError> {
+        let Some(value) = content.get() else {
+            return Ok(None);
+        };
+        let text = codec::encode(self.entry, value);
+        if self.is_secret
+            || !codec::hashes(Some(value)).is_empty()
+            || risk::sensitivity(self.entry, value) != Sensitivity::Public
+        {
+            return self.seal(&text).map(Some);
+        }
+        Ok(Some(text))
+    }
+
+    pub fn seal(&self, text: &str) -> Result<String, KeyError> {
+        Ok(codec::sealed(
+            text,
+            self.store.context.seal.ok_or(KeyError::Unavailable)?,
+        ))
+    }
+
+    /// Encrypted copies of the long strings of `needed` that are missing from one of `present`.
+    pub fn save(&self, needed: &[&Content], present: &[&Content]) -> Result<Vec<String>, KeyError> {
+        let mut hashes: BTreeSet<_> = needed
+            .iter()
+            .flat_map(|content| codec::hashes(content.get()))
+            .collect();
+        hashes.retain(|hash| {
+            present
+                .iter()
+                .any(|content| !codec::hashes(content.get()).contains(hash))
+        });
+        let long = self.store.long.borrow();
+        hashes
+            .into_iter()
+            .filter_map(|hash| long.0.get(hash))
+            .map(|text| self.seal(text))
+            .collect()
+    }
+
+    /// The patch value of `layer`, relative to this entry.
+    fn patch(&self, layer: &Layer) -> Result<Value, KeyError> {
+        let below = layer.entry(self.entry);
+        let value = codec::decode(&below, &codec::open(&layer.value, self.store.context.seal)?);
+        let mut patch = Value::Null;
+        config::insert(
+            &mut patch,
+            below
+                .steps()
+                .get(self.entry.steps().len()..)
+                .unwrap_or_default(),
+            value,
+        );
+        Ok(patch)
+    }
+
+    pub fn apply<'l>(
+        &self,
+        base: &Content,
+        layers: impl IntoIterator<Item = &'l Layer>,
+    ) -> Result<Content, KeyError> {
+        let mut value = base.value.clone();
+        for layer in layers {
+            // In the first format, a document from a Secret replaced the machine's.
+            let replaces = self.rules == Rules::Legacy
+                && self.entry.is_document()
+                && codec::is_sealed(&layer.value);
+            value = merge::apply(
+                self.ty,
+                value.filter(|_| !replaces),
+                &self.patch(layer)?,
+                self.rules,
+            );
+        }
+        Ok(self.content(value))
+    }
+
+    /// Removes from `base` what the readable `layers` set.
+    pub fn subtract<'l>(
+        &self,
+        base: &Content,
+        layers: impl IntoIterator<Item = &'l Layer>,
+    ) -> Content {
+        let patches = layers
+            .into_iter()
+            .filter_map(|layer| merge::without_deletions(&self.patch(layer).ok()?));
+        let mut rest = base.value.clone();
+        for patch in patches {
+            rest = rest.and_then(|rest| merge::subtract(self.ty, &rest, &patch));
+        }
+        self.content(rest)
+    }
+
+    /// The machine's value if patches set `value`, or nothing, on top of `original`.
+    pub fn merged(&self, original: &Content, value: Option<&str>) -> Result<Content, KeyError> {
+        self.apply(
+            original,
+            &value
+                .map(|value| codec::layers(value, ""))
+                .unwrap_or_default(),
+        )
+    }
+
+    /// The former value of `own`. If its key is lost, this is `actual` without the recorded value.
+    pub fn original(
+        &self,
+        own: &ConfigurationEntry,
+        actual: &Content,
+    ) -> Result<Content, KeyError> {
+        match self.open(own.before.as_deref()) {
+            Err(KeyError::Lost) => Ok(self.subtract(actual, &codec::layers(&own.value, ""))),
+            result => result,
+        }
+    }
+
+    /// Whether `actual` is what `own` asks for.
+    pub fn fulfills(&self, own: &ConfigurationEntry, actual: &Content) -> bool {
+        let expected = self
+            .original(own, actual)
+            .and_then(|original| self.merged(&original, owned_value(own)));
+        expected.is_ok_and(|expected| {
+            let is_replaced = || {
+                own.replaces
+                    .iter()
+                    .flat_map(|text| self.open(Some(text)))
+                    .any(|old| old == *actual)
+            };
+            expected == *actual || (expected.has_items_of(actual) && !is_replaced())
+        })
+    }
+
+    /// A patch value that results in `content`, whatever lies below it.
+    pub fn exactly(&self, content: &Content, patch: &str) -> Result<String, KeyError> {
+        Ok(match self.close(content)? {
+            None => ABSENT.to_owned(),
+            Some(text) if codec::overrides(self.entry, &text) => text,
+            Some(text) => codec::join(vec![Layer::new(patch, ABSENT), Layer::new(patch, &text)]).0,
+        })
+    }
+
+    /// The value `running`, as something to revert to. `known` is the recorded patch value.
+    pub fn previous(
+        &self,
+        original: &Content,
+        running: &Content,
+        known: Option<&str>,
+        patch: &str,
+    ) -> Result<PreviousValue, KeyError> {
+        let patch = if patch.is_empty() {
+            DELETED_PATCH
+        } else {
+            patch
+        };
+        let value = if self
+            .merged(original, known)
+            .is_ok_and(|merged| merged == *running)
+        {
+            known.map(str::to_owned)
+        } else {
+            (original != running)
+                .then(|| self.exactly(running, patch))
+                .transpose()?
+        };
+        let patch = if value.is_some() { patch } else { "" };
+        Ok(PreviousValue {
+            value,
+            patch: patch.to_owned(),
+            superseded: false,
+        })
+    }
+
+    /// Whether two values are equal except for line breaks at the end of strings. The first record
+    /// format added one to a block scalar at the very end of a patch.
+    pub fn same_lines(&self, a: &Content, b: &Content) -> bool {
+        let text = |content: &Content| {
+            Some(
+                self.store
+                    .expanded(content.get()?)?
+                    .to_string()
+                    .replace("\\n\"", "\""),
+            )
+        };
+        text(a).is_some_and(|a| Some(a) == text(b))
+    }
+
+    /// The paths at which two values differ.
+    pub fn differing(&self, a: &Content, b: &Content) -> Vec<String> {
+        compare::differing(self.ty, &self.entry.path(), a.get(), b.get())
+    }
+}

@@ -1,0 +1,216 @@
+//! Looks up how a change is applied, and whether it is refused, guarded or secret.
+
+#[cfg(test)]
+mod reference;
+pub(crate) mod table;
+
+use serde_json::Value;
+
+use crate::compare::differing;
+use crate::entry::{Entry, is_within};
+use crate::schema::{self, Shape, Type};
+
+/// When a machine runs with a change. Changes with an earlier effect are sent first, separately.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Effect {
+    /// Immediately.
+    Live,
+    /// Immediately, as a trial that Talos reverts unless it is confirmed.
+    Tried,
+    /// At the next boot.
+    AtBoot,
+}
+
+/// What a change can break. A change to several paths has the last of their classes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Class {
+    /// Safe to apply to a running machine.
+    Live,
+    /// Used only for installation or provisioning.
+    Install,
+    /// Creates objects in Kubernetes, which a trial cannot undo.
+    ClusterWide,
+    /// Restarts the kubelet, the container runtime or a static pod.
+    Service,
+    /// Has an unknown effect.
+    Unclassified,
+    /// Can make the machine unreachable.
+    Network,
+    /// Read only during boot.
+    Reboot,
+}
+
+impl Class {
+    /// How changes of this class are applied.
+    pub fn effect(self) -> Effect {
+        match self {
+            Self::Live | Self::Install | Self::ClusterWide => Effect::Live,
+            Self::Service | Self::Unclassified | Self::Network => Effect::Tried,
+            Self::Reboot => Effect::AtBoot,
+        }
+    }
+}
+
+/// A row of the risk table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Risk {
+    /// What the change can break.
+    pub class: Class,
+    /// Whether the change restarts a service or static pod.
+    pub restarts: bool,
+    /// What applying the change does not do, as a clause for a status message. May be empty.
+    pub note: &'static str,
+}
+
+/// Whether a value may be shown.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Sensitivity {
+    /// The value holds no credentials.
+    Public,
+    /// The value is free text that may hold credentials.
+    Possible,
+    /// The value holds credentials, and must come from a Secret.
+    Secret,
+}
+
+/// The risk of an entry. A change to some of its fields can have another class.
+pub fn risk(map: &str, key: &str, talos_version: Option<&str>) -> Risk {
+    of_paths(&[Entry::new(map, key).path()], talos_version)
+}
+
+pub(crate) fn of_paths(paths: &[String], talos_version: Option<&str>) -> Risk {
+    let each = paths.iter().map(|path| {
+        if is_before_1_14(talos_version) && covers(table::REBOOT_BEFORE_1_14, path) {
+            table::AT_BOOT
+        } else {
+            listed(path).unwrap_or(table::DEFAULT)
+        }
+    });
+    each.max().unwrap_or(table::DEFAULT)
+}
+
+fn listed(path: &str) -> Option<Risk> {
+    let rows = table::RISKS
+        .iter()
+        .flat_map(|(risk, paths)| paths.split(' ').map(move |prefix| (prefix, *risk)));
+    rows.filter(|(prefix, _)| is_within(path, prefix))
+        .max_by_key(|(prefix, _)| prefix.len())
+        .map(|(_, risk)| risk)
+}
+
+/// An unknown version counts as old, because its rules are stricter.
+pub(crate) fn is_before_1_14(talos_version: Option<&str>) -> bool {
+    schema::minor(talos_version).is_none_or(|minor| minor < 14)
+}
+
+pub(crate) fn covers(prefixes: &str, path: &str) -> bool {
+    prefixes.split(' ').any(|prefix| is_within(path, prefix))
+}
+
+/// The paths that the patch value `value` sets or deletes, each with whether it is deleted.
+pub(crate) fn named_paths(ty: &Type, path: &str, value: &Value) -> Vec<(String, bool)> {
+    let deletes = crate::merge::is_deletion(value);
+    match value {
+        Value::Object(map) if !deletes && !map.is_empty() && ty.shape == Shape::Struct => map
+            .iter()
+            .flat_map(|(key, value)| named_paths(ty.child(key), &format!("{path}.{key}"), value))
+            .collect(),
+        _ => vec![(path.to_owned(), deletes)],
+    }
+}
+
+/// Why no patch may set or delete `path`.
+pub(crate) fn refusal(path: &str, deletes: bool) -> Option<&'static str> {
+    let paths = table::REFUSED
+        .iter()
+        .find(|(_, paths)| covers(paths, path))
+        .map(|row| row.0);
+    let arguments = || {
+        let (map, name) = path.rsplit_once('.')?;
+        let mut rows = table::REFUSED_ARGUMENTS.iter();
+        rows.find(|(_, maps, names)| covers(maps, map) && covers(names, name))
+            .map(|row| row.0)
+    };
+    let ancestors = || {
+        let protected = table::REFUSED
+            .iter()
+            .map(|row| row.1)
+            .chain(table::REFUSED_ARGUMENTS.iter().map(|row| row.1));
+        (deletes && protected.flat_map(|paths| paths.split(' ')).any(|below| is_within(below, path)))
+            .then_some("cannot be deleted as a whole, because it can contain settings that no patch may change. Delete single fields instead")
+    };
+    paths.or_else(arguments).or_else(ancestors)
+}
+
+/// All names that `spec.allow` accepts.
+pub fn guarded_paths() -> impl Iterator<Item = &'static str> {
+    table::GUARDED
+        .iter()
+        .flat_map(|(_, paths)| paths.split(' '))
+}
+
+/// The keys that lead from `entry` to the image of a Kubernetes component, if it has one.
+pub(crate) fn image_steps(entry: &Entry) -> Option<&'static [&'static str]> {
+    table::IMAGES
+        .split(' ')
+        .find_map(|image| match image.strip_prefix(&entry.map)? {
+            "" => Some(&[][..]),
+            ".image" => Some(&["image"][..]),
+            _ => None,
+        })
+}
+
+/// The Talos version that `value` needs, if `talos_version` lacks one of its fields.
+pub(crate) fn needs_talos(
+    entry: &Entry,
+    value: &Value,
+    talos_version: Option<&str>,
+) -> Option<String> {
+    let knows = |kinds| entry.type_in(kinds).is_some_and(|ty| ty.knows(value));
+    if knows(schema::of(talos_version)) {
+        return None;
+    }
+    schema::versions()
+        .find(|(_, kinds)| knows(kinds))
+        .map(|(minor, _)| format!("1.{minor}"))
+}
+
+pub(crate) fn sensitivity(entry: &Entry, value: &Value) -> Sensitivity {
+    let Some(value) = crate::merge::without_deletions(value) else {
+        return Sensitivity::Public;
+    };
+    let (ty, path) = (entry.ty(), entry.path());
+    if covers(table::SECRET, &path) || has_secret(ty, &value) {
+        Sensitivity::Secret
+    } else if !ty.knows(&value)
+        || differing(ty, &path, None, Some(&value))
+            .iter()
+            .any(|path| covers(table::POSSIBLY_SECRET, path))
+    {
+        Sensitivity::Possible
+    } else {
+        Sensitivity::Public
+    }
+}
+
+fn has_secret(ty: &Type, value: &Value) -> bool {
+    match value {
+        Value::String(text) => (ty.is("secret") && !text.is_empty()) || has_login(text),
+        Value::Array(items) => items.iter().any(|item| has_secret(ty.element(), item)),
+        Value::Object(map) => map
+            .iter()
+            .any(|(key, value)| has_secret(ty.child(key), value)),
+        _ => false,
+    }
+}
+
+/// Whether `text` contains a URL with credentials. The user of `ssh://git@host` is none.
+fn has_login(text: &str) -> bool {
+    text.match_indices("://").any(|(at, _)| {
+        let authority = text[at + 3..]
+            .split(|c: char| c.is_whitespace() || "/\"?#".contains(c))
+            .next();
+        let login = authority.and_then(|authority| authority.split_once('@'));
+        login.is_some_and(|(user, _)| user.contains(':') || !text[..at].ends_with("ssh"))
+    })
+}

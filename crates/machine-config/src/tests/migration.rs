@@ -1,0 +1,145 @@
+use ichor_api::config_record::RECORD_VERSION;
+use ichor_api::machine::EntryState::{Applied, Failed, Staged};
+use serde_json::{Value, json};
+
+use super::machine::{KEY, Machine, document, from_secret, inline};
+use crate::record::codec::sealed;
+use crate::{PlanError, Said};
+
+fn entry(map: &str, key: &str, value: &str, before: Option<&str>, patch: &str) -> Value {
+    json!({"map": map, "key": key, "value": value, "before": before, "patch": patch, "state": "Applied"})
+}
+
+fn with_record(text: &str, record: &[Value]) -> Machine {
+    let mut machine = Machine::new(text);
+    machine.record = serde_json::from_value(json!(record)).unwrap();
+    machine
+}
+
+/// A machine in the first record format, its patches, and its configuration without them. That format
+/// sorted list items, let zero values win and replaced documents from Secrets.
+fn released() -> (Machine, Vec<Said>, String) {
+    let long = "x".repeat(2000);
+    let original = format!(
+        "machine: {{certSANs: [own, had], nodeLabels: {{a: b}}, sysctls: {{a: {long}}}, kubelet: {{extraConfig: {{maxPods: 110}}}}}}"
+    ) + &document("NetworkDefaultActionConfig", "ingress: block")
+        + &document("RegistryAuthConfig", "name: a, auth: old");
+    let common = format!(
+        "nodeLabels: {{a: ''}}, sysctls: {{a: z{long}}}, kubelet: {{extraConfig: {{maxPods: 250, systemReserved: {{cpu: '1'}}}}}}"
+    );
+    let (accept, auth) = (
+        document("NetworkDefaultActionConfig", "ingress: accept"),
+        document("RegistryAuthConfig", "name: a, password: new"),
+    );
+    let patches = vec![
+        inline(
+            "a",
+            &(format!(
+                "machine: {{certSANs: [z, had, b], kernel: {{modules: [{{name: z}}, {{name: b}}]}}, {common}}}{accept}"
+            ) + &document("LinkConfig", "name: a, mtu: 1")),
+        ),
+        inline(
+            "b",
+            &("machine: {certSANs: [a]}".to_owned()
+                + &document("LinkConfig", "name: a, routes: [{table: 100}]")),
+        ),
+        from_secret("c", &auth),
+    ];
+    let text = format!(
+        "machine: {{certSANs: [own, had, a, b, z], kernel: {{modules: [{{name: b}}, {{name: z}}]}}, {common}}}{accept}{auth}"
+    ) + &document("LinkConfig", "name: a, mtu: 1, routes: [{table: 100}]");
+    #[rustfmt::skip]
+    let record = [
+        entry("machine.sysctls", "a", &format!("z{long}"), Some(&long), "a"),
+        entry("machine.nodeLabels", "a", "", Some("b"), "a"),
+        entry("machine.kubelet.extraConfig", "maxPods", "250", Some("110"), "a"),
+        entry("machine.kubelet.extraConfig.systemReserved", "cpu", "1", None, "a"),
+        entry("machine.kernel.modules", r#"{"name":"b"}"#, "", None, "a"),
+        entry("machine.kernel.modules", r#"{"name":"z"}"#, "", None, "a"),
+        entry("machine.certSANs", "a", "", None, "b"),
+        entry("machine.certSANs", "b", "", None, "a"),
+        entry("machine.certSANs", "had", "", Some(""), "a"),
+        entry("machine.certSANs", "z", "", None, "a"),
+        entry("LinkConfig", "a", r#"{"mtu":1,"routes":[{"table":100}]}"#, None, "b"),
+        entry("NetworkDefaultActionConfig", "", r#"{"ingress":"accept"}"#, Some(r#"{"ingress":"block"}"#), "a"),
+        entry("RegistryAuthConfig", "a", &sealed(r#"{"password":"new"}"#, &KEY), Some(&sealed(r#"{"auth":"old"}"#, &KEY)), "c"),
+    ];
+    (with_record(&text, &record), patches, original)
+}
+
+#[test]
+fn migration_sends_nothing_and_keeps_every_former_value() {
+    for unusable in [None, Some(0), Some(1), Some(2)] {
+        let (mut machine, mut patches, original) = released();
+        if let Some(index) = unusable {
+            patches[index].entries = Err(crate::patch_text::PatchError::Empty);
+        }
+        for key in [None, Some(KEY)] {
+            machine.key = key;
+            assert_eq!(
+                machine.apply(&patches),
+                [],
+                "{unusable:?}: {}",
+                machine.text
+            );
+        }
+        assert!(
+            machine
+                .record
+                .iter()
+                .all(|own| (own.state, own.version) == (Applied, Some(RECORD_VERSION))),
+            "{}",
+            machine.status()
+        );
+        machine.assert_restores(&original);
+    }
+}
+
+#[test]
+fn patches_that_were_deleted_before_the_migration_are_reverted() {
+    let (mut machine, _, original) = released();
+    machine.assert_restores(&original);
+}
+
+#[test]
+fn failed_and_staged_entries_keep_their_state() {
+    let mut record = [
+        entry("cluster.apiServer.certSANs", "good", "", None, "p"),
+        entry("cluster.apiServer.certSANs", "bad", "", None, "p"),
+        entry("cluster.etcd.extraArgs", "max-wals", "7", None, "p"),
+    ];
+    record[1]["state"] = "Failed".into();
+    (record[2]["state"], record[2]["bootID"]) = ("Staged".into(), "0".into());
+    let text = "cluster: {apiServer: {certSANs: [good]}, etcd: {extraArgs: {max-wals: '7'}}}";
+    let mut machine = with_record(text, &record);
+    assert_eq!(
+        machine.apply(&[inline("p", &text.replace("good", "bad, good"))]),
+        []
+    );
+    assert_eq!(machine.states(), [Failed, Staged]);
+}
+
+#[test]
+fn a_newer_record_stops_all_changes() {
+    let (mut machine, ..) = released();
+    machine.record[3].version = Some(RECORD_VERSION + 1);
+    assert_eq!(machine.plan(&[]), Err(PlanError::NewerRecord));
+}
+
+#[test]
+fn a_line_break_that_the_first_format_added_is_kept() {
+    let record = [entry("machine.nodeAnnotations", "a", "x\n", None, "p")];
+    let mut machine = with_record(
+        r#"machine: {type: worker, nodeAnnotations: {a: "x\n"}}"#,
+        &record,
+    );
+    assert_eq!(
+        machine.apply(&[inline(
+            "p",
+            "machine:\n  nodeAnnotations:\n    a: |\n      x"
+        )]),
+        []
+    );
+    assert_eq!(machine.states(), [Applied]);
+    machine.assert_restores("machine: {type: worker}");
+}

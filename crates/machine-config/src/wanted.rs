@@ -1,0 +1,402 @@
+//! Combines the patches of a machine, and compares the result with its record.
+
+use std::collections::BTreeMap;
+
+use ichor_api::common::find_condition;
+use ichor_api::conditions::{PatchReason, READY};
+use ichor_api::machine::{ConfigurationEntry, EntryState};
+use ichor_api::{TalosConfigPatch, TalosMachine};
+use ichor_rules::unique::is_of_one_cluster;
+
+use crate::patch_text::PatchError;
+use crate::record::codec::{self, Layer};
+use crate::record::{Record, owned_value, read_record};
+use crate::{Entries, Entry, boot, entries, is_of, is_sealed, on_record, shown, title};
+
+/// A patch, and what it sets.
+#[derive(Debug)]
+pub struct Said {
+    /// The patch.
+    pub patch: TalosConfigPatch,
+    /// What it sets, or why it sets nothing.
+    pub entries: Result<Entries, PatchError>,
+}
+
+impl Said {
+    /// Parses `patch`. A patch in a Secret counts as unusable, so it keeps its recorded values.
+    pub fn by(patch: TalosConfigPatch) -> Self {
+        let entries = match patch.spec.patch_from {
+            _ if is_dormant(&patch) => Err(PatchError::Dormant),
+            None => entries(&patch.spec.patch),
+            Some(_) => Err(PatchError::Secret(
+                "the patch is stored in a Secret, which only the agent reads".to_owned(),
+            )),
+        };
+        Self { patch, entries }
+    }
+
+    /// Whether the patch targets `machine`.
+    pub fn reaches(&self, machine: &TalosMachine) -> bool {
+        self.patch.metadata.namespace == machine.metadata.namespace
+            && self.patch.spec.cluster_ref == machine.spec.cluster_ref
+            && self.patch.spec.target.includes(machine)
+    }
+
+    /// Whether the wanted or recorded `value` of `entry` includes what this patch sets.
+    pub fn contributes(&self, entry: &Entry, value: &str) -> bool {
+        self.entries
+            .as_ref()
+            .is_ok_and(|entries| entries.contains_key(entry))
+            && codec::layers(value, "")
+                .iter()
+                .any(|layer| self.sets(entry, layer))
+    }
+
+    pub(crate) fn sets(&self, entry: &Entry, layer: &Layer) -> bool {
+        let mut parts = self.entries.iter().flat_map(|entries| &entries.parts);
+        parts.any(|part| part.value == layer.value && part.entry == layer.entry(entry))
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        self.patch.metadata.name.as_deref().unwrap_or_default()
+    }
+}
+
+/// Whether an earlier release promised not to apply `patch`, and its spec is unchanged since.
+pub fn is_dormant(patch: &TalosConfigPatch) -> bool {
+    let status = patch.status.as_ref();
+    let ready = status.and_then(|status| find_condition(&status.conditions, READY));
+    ready.is_some_and(|ready| {
+        ready.reason == PatchReason::NotActedOn.as_str()
+            && (ready.observed_generation.is_none()
+                || ready.observed_generation == patch.metadata.generation)
+    })
+}
+
+/// The value that patches set for each entry, in its recorded form, and the last of these patches.
+pub type Wanted = BTreeMap<Entry, (String, String)>;
+
+/// The patches of `machine` in merge order: by priority, then by name.
+pub(crate) fn reaching<'p>(patches: &'p [Said], machine: &TalosMachine) -> Vec<&'p Said> {
+    let mut patches: Vec<_> = patches
+        .iter()
+        .filter(|said| said.reaches(machine))
+        .collect();
+    patches.sort_by_key(|said| (said.patch.spec.priority, said.name()));
+    patches
+}
+
+/// Combines the patches of `machine`. An unusable patch keeps its recorded values.
+pub fn wanted(patches: &[Said], machine: &TalosMachine) -> Wanted {
+    let patches = reaching(patches, machine);
+    let mut layers: Vec<(Entry, Layer)> = Vec::new();
+    for said in &patches {
+        if let Ok(entries) = &said.entries {
+            for document in &entries.implied {
+                if layers
+                    .iter()
+                    .any(|(entry, layer)| entry == document && layer.value == codec::ABSENT)
+                {
+                    layers.push((document.clone(), Layer::new(said.name(), "{}")));
+                }
+            }
+            let parts = entries
+                .parts
+                .iter()
+                .filter(|part| part.entry.applies_to(machine.spec.role));
+            layers.extend(
+                parts.map(|part| (part.entry.clone(), Layer::new(said.name(), &part.value))),
+            );
+            continue;
+        }
+        for old in on_record(machine)
+            .iter()
+            .filter(|old| !old.patch.is_empty())
+        {
+            // The first record format does not tell which patches a document was merged from.
+            let may_be_own = old.version.is_none()
+                && old.is_document()
+                && old.state == EntryState::Applied
+                && !is_sealed(&old.value)
+                && said.patch.spec.patch_from.is_none()
+                && !is_dormant(&said.patch);
+            let is_explained = || {
+                patches
+                    .iter()
+                    .any(|other| other.contributes(&Entry::of(old), &old.value))
+            };
+            for layer in codec::layers(&old.value, &old.patch) {
+                if layer.patch == said.name() || (may_be_own && !is_explained()) {
+                    layers.push((
+                        layer.entry(&Entry::of(old)),
+                        Layer::new(said.name(), &layer.value),
+                    ));
+                }
+            }
+        }
+    }
+    // A deleted section absorbs the entries below it.
+    let deleted: Vec<_> = layers
+        .iter()
+        .map(|(entry, _)| entry)
+        .filter(|entry| entry.is_container())
+        .cloned()
+        .collect();
+    let mut all: BTreeMap<Entry, Vec<Layer>> = BTreeMap::new();
+    for (mut entry, mut layer) in layers {
+        if let Some(section) = deleted
+            .iter()
+            .filter(|section| section.contains(&entry))
+            .min()
+        {
+            layer.at = Some((entry.map, entry.key));
+            entry = section.clone();
+        }
+        let overrides = layer.at.is_none() && codec::overrides(&entry, &layer.value);
+        let stack = all.entry(entry).or_insert_with(|| Vec::with_capacity(1));
+        if overrides {
+            stack.clear();
+        }
+        stack.push(layer);
+    }
+    all.into_iter()
+        .map(|(entry, stack)| (entry, codec::join(stack)))
+        .collect()
+}
+
+/// The values that `machine` should have now: its patches, without changes that have failed on one
+/// of `others`, and without any change while a boot is being verified or reverted.
+pub fn due(patches: &[Said], machine: &TalosMachine, others: &[&TalosMachine]) -> Wanted {
+    let wanted = without_failed_trials(patches, machine, others);
+    boot::constrain(wanted, patches, machine, others)
+}
+
+fn without_failed_trials(
+    patches: &[Said],
+    machine: &TalosMachine,
+    others: &[&TalosMachine],
+) -> Wanted {
+    let mut all = wanted(patches, machine);
+    let own = on_record(machine);
+    if changes(&all, own).is_empty() {
+        return all;
+    }
+    let own = read_record(own);
+    // A merged value in the first record format cannot be compared until it is migrated.
+    let is_requested = |wanted: &Wanted, entry: &Entry, theirs: &ConfigurationEntry| {
+        is_still_wanted(wanted, entry, theirs)
+            || (theirs.version.is_none() && entry.is_merged() && wanted.contains_key(entry))
+    };
+    for other in others {
+        let failed = on_record(other)
+            .iter()
+            .filter(|theirs| theirs.state == EntryState::Failed);
+        let failed: Vec<_> = failed.map(|theirs| (Entry::of(theirs), theirs)).collect();
+        if failed.is_empty()
+            || other.metadata.uid == machine.metadata.uid
+            || !is_of_one_cluster(other, machine)
+        {
+            continue;
+        }
+        // The entries failed together, so once one of them is edited the rest may work.
+        let their_wanted = wanted(patches, other);
+        if !failed
+            .iter()
+            .all(|(entry, theirs)| is_requested(&their_wanted, entry, theirs))
+        {
+            continue;
+        }
+        for (entry, theirs) in failed {
+            if is_requested(&all, &entry, theirs)
+                || adds_layer_of(&all, &own, &entry, owned_value(theirs))
+            {
+                withhold(&mut all, &entry, &own, current);
+            }
+        }
+    }
+    all
+}
+
+/// Whether `wanted` gives a machine a part of the `failed` value that it does not have yet. Whole
+/// values differ between machines if one of them also has a patch of its own for the entry.
+pub(crate) fn adds_layer_of(
+    wanted: &Wanted,
+    recorded: &Record<'_>,
+    entry: &Entry,
+    failed: Option<&str>,
+) -> bool {
+    let parts = |value: Option<&str>| -> Vec<_> {
+        let layers = value.into_iter().flat_map(|value| codec::layers(value, ""));
+        layers.map(|layer| (layer.at, layer.value)).collect()
+    };
+    let present = parts(
+        recorded
+            .get(entry)
+            .and_then(|own| boot::last_working(own))
+            .map(|(value, _)| value.as_str()),
+    );
+    let failed = parts(failed);
+    parts(wanted.get(entry).map(|(value, _)| value.as_str()))
+        .iter()
+        .any(|part| failed.contains(part) && !present.contains(part))
+}
+
+/// The recorded value of an entry and its patch. `None` while the entry is being reverted.
+pub(crate) fn current(own: &ConfigurationEntry) -> Option<(&String, &String)> {
+    (!own.patch.is_empty()).then_some((&own.value, &own.patch))
+}
+
+/// Replaces the wanted value of `entry` by the one that `pick` takes from the record.
+pub(crate) fn withhold(
+    wanted: &mut Wanted,
+    entry: &Entry,
+    recorded: &Record<'_>,
+    pick: fn(&ConfigurationEntry) -> Option<(&String, &String)>,
+) {
+    let outermost = recorded
+        .keys()
+        .chain(wanted.keys())
+        .filter(|section| section.contains(entry))
+        .min()
+        .unwrap_or(entry)
+        .clone();
+    let is_covered = |other: &Entry| *other == outermost || outermost.contains(other);
+    wanted.retain(|other, _| !is_covered(other));
+    for (other, own) in recorded.iter().filter(|(other, _)| is_covered(other)) {
+        wanted.extend(
+            pick(own).map(|(value, patch)| (other.clone(), (value.clone(), patch.clone()))),
+        );
+    }
+}
+
+/// Whether patches still ask for the recorded value, or for its removal.
+pub(crate) fn is_still_wanted(wanted: &Wanted, entry: &Entry, own: &ConfigurationEntry) -> bool {
+    wanted.get(entry).map(|(value, _)| value.as_str()) == owned_value(own)
+}
+
+/// An entry and its new value. `None` restores the former value.
+pub type Change = (Entry, Option<String>);
+
+/// Whether the status of `machine` lists `change` as held.
+pub fn is_held(machine: &TalosMachine, (entry, value): &Change) -> bool {
+    let mut held = machine
+        .status
+        .iter()
+        .flat_map(|status| &status.held_changes);
+    held.any(|held| (&held.map, &held.key, &held.value) == (&entry.map, &entry.key, value))
+}
+
+/// What is `wanted` and not on record, or on record and not wanted any more.
+pub fn changes(wanted: &Wanted, recorded: &[ConfigurationEntry]) -> Vec<Change> {
+    let recorded = read_record(recorded);
+    let is_new = |(entry, (value, patch)): &(&Entry, &(String, String))| {
+        let old = recorded.get(*entry);
+        old.is_none_or(|old| old.value != *value || old.patch != *patch)
+    };
+    let new = wanted.iter().filter(is_new);
+    let new = new.map(|(entry, (value, _))| (entry.clone(), Some(value.clone())));
+    // A staged removal has already been sent.
+    let gone = recorded.iter().filter(|(entry, old)| {
+        !wanted.contains_key(*entry) && (old.state != EntryState::TakenBack || old.is_open())
+    });
+    new.chain(gone.map(|(entry, _)| (entry.clone(), None)))
+        .collect()
+}
+
+/// An entry in which a machine differs from its patches. Values are safe to show, or encrypted.
+#[derive(Debug)]
+pub struct Difference {
+    /// The entry's name.
+    pub title: String,
+    /// The value of the patches. `None` if no patch sets the entry any longer.
+    pub wanted: Option<String>,
+    /// `Conflict`: changed outside Ichor. `Failed`: the value made the machine unhealthy.
+    /// `Staged`: the value needs a reboot. In any other state, the change is pending.
+    pub state: EntryState,
+    /// The value that was set outside Ichor.
+    pub found: Option<String>,
+    /// Whether the value stays in place, because the patch that adopted it is gone.
+    pub adopted: bool,
+}
+
+impl Difference {
+    fn new(
+        map: &str,
+        key: &str,
+        state: EntryState,
+        wanted: Option<&str>,
+        found: Option<&str>,
+    ) -> Self {
+        let show = |value: &str| {
+            if is_sealed(value) {
+                value.to_owned()
+            } else {
+                shown(map, key, value)
+            }
+        };
+        Self {
+            title: title(map, key),
+            wanted: wanted.map(show),
+            state,
+            found: found.map(show),
+            adopted: false,
+        }
+    }
+}
+
+/// The differences according to the machine's record, without changes that failed on one of `others`.
+pub fn differences(
+    patches: &[Said],
+    machine: &TalosMachine,
+    others: &[&TalosMachine],
+) -> Vec<Difference> {
+    let recorded = on_record(machine);
+    let changes = changes(&due(patches, machine, others), recorded);
+    let unsettled = recorded.iter().filter(|own| {
+        let changes = changes.iter().any(|(entry, _)| is_of(own, entry));
+        own.state == EntryState::Conflict || (own.state != EntryState::Applied && !changes)
+    });
+    let unsettled = unsettled.map(|own| {
+        let state = match own.state {
+            EntryState::TakenBack if !own.is_open() => EntryState::Staged,
+            state => state,
+        };
+        Difference::new(
+            &own.map,
+            &own.key,
+            state,
+            owned_value(own),
+            own.found.as_deref(),
+        )
+    });
+    let is_gone = |name: &String| {
+        !patches
+            .iter()
+            .any(|said| said.name() == name && said.reaches(machine))
+    };
+    let new = changes.iter().map(|change @ (entry, wanted)| {
+        let state = if boot::contains(machine.pending_boot_changes(), change) {
+            EntryState::Staged
+        } else {
+            EntryState::Sending
+        };
+        Difference {
+            adopted: recorded
+                .iter()
+                .any(|own| is_of(own, entry) && own.adopted_by.iter().any(is_gone)),
+            ..Difference::new(&entry.map, &entry.key, state, wanted.as_deref(), None)
+        }
+    });
+    let failure = boot::active_failure(patches, machine);
+    let reverted = failure.iter().flat_map(|failure| &failure.changes);
+    let reverted = reverted.map(|change| {
+        Difference::new(
+            &change.map,
+            &change.key,
+            EntryState::Failed,
+            change.value.as_deref(),
+            None,
+        )
+    });
+    unsettled.chain(new).chain(reverted).collect()
+}

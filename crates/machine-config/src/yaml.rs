@@ -1,0 +1,289 @@
+//! A YAML tree that keeps scalars as written, because Talos reads them by the type of their field.
+
+use std::collections::{HashMap, HashSet};
+
+use granit_parser::{Event, Options, Parser, ScalarStyle};
+use ichor_yaml_edit::{block, inline};
+use serde_json::Value;
+
+use crate::patch_text::PatchError;
+use crate::patch_text::limits::Limit;
+
+/// The memory that a tree may use, with its aliases expanded.
+const MAX_BYTES: usize = 32 << 20;
+const MAX_DEPTH: usize = 110;
+
+/// A YAML value with its aliases and merge keys resolved.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Node {
+    /// `null`, `~` or no value.
+    Null,
+    /// A string, number or boolean.
+    Scalar {
+        /// The content.
+        text: String,
+        /// Whether the scalar is unquoted, and may therefore be a number or a boolean.
+        plain: bool,
+    },
+    /// A sequence.
+    List(Vec<Node>),
+    /// A mapping, in its original order.
+    Map(Vec<(String, Node)>),
+}
+
+impl Node {
+    /// The value of `key` in a mapping.
+    pub fn get(&self, key: &str) -> Option<&Self> {
+        match self {
+            Self::Map(fields) => fields
+                .iter()
+                .find(|(name, _)| name == key)
+                .map(|(_, node)| node),
+            _ => None,
+        }
+    }
+
+    /// The content of a scalar.
+    pub fn text(&self) -> Option<&str> {
+        match self {
+            Self::Scalar { text, .. } => Some(text),
+            _ => None,
+        }
+    }
+
+    /// The approximate memory use, and the depth.
+    fn extent(&self) -> (usize, usize) {
+        let add = |(bytes, depth): (usize, usize), key: &str, child: &Self| {
+            let child = child.extent();
+            (bytes + key.len() + child.0, depth.max(child.1 + 1))
+        };
+        let own = (size_of::<Self>() + self.text().map_or(0, str::len), 0);
+        match self {
+            Self::List(items) => items.iter().fold(own, |sum, item| add(sum, "", item)),
+            Self::Map(fields) => fields
+                .iter()
+                .fold(own, |sum, (key, node)| add(sum, key, node)),
+            _ => own,
+        }
+    }
+}
+
+impl From<&Value> for Node {
+    fn from(value: &Value) -> Self {
+        match value {
+            Value::Null => Self::Null,
+            Value::String(text) => Self::Scalar {
+                text: text.clone(),
+                plain: false,
+            },
+            Value::Array(items) => Self::List(items.iter().map(Self::from).collect()),
+            Value::Object(map) => {
+                let mut fields: Vec<_> = map
+                    .iter()
+                    .map(|(key, value)| (key.clone(), value.into()))
+                    .collect();
+                fields.sort_by_key(|(key, _)| {
+                    !["apiVersion", "kind", "name"].contains(&key.as_str())
+                });
+                Self::Map(fields)
+            }
+            _ => Self::Scalar {
+                text: value.to_string(),
+                plain: true,
+            },
+        }
+    }
+}
+
+/// Parses the documents of `text`, and skips empty ones. Errors never quote the text.
+pub fn parse(text: &str) -> Result<Vec<Node>, PatchError> {
+    let mut options = Options::default();
+    options.set_emit_comments(false);
+    let mut anchors: HashMap<usize, Node> = HashMap::new();
+    let mut open: Vec<(usize, Vec<Node>)> = Vec::new();
+    let (mut documents, mut bytes) = (Vec::new(), text.len());
+    let invalid = |line: usize, cause: &str| PatchError::NotYaml {
+        line: line as u64,
+        cause: cause.to_owned(),
+    };
+    let source = text.trim_start_matches('\u{feff}');
+    let is_unterminated = !source.trim_end_matches(' ').ends_with(['\n', '\r']);
+    for event in Parser::new_from_str_with_options(source, options) {
+        let (event, span) = event.map_err(|error| {
+            let detailed = crate::patch_text::documents(text).err();
+            detailed.unwrap_or_else(|| invalid(error.marker().line(), "syntax error"))
+        })?;
+        let (anchor, node) = match event {
+            Event::SequenceStart(_, anchor, _) | Event::MappingStart(_, anchor, _) => {
+                open.push((anchor, Vec::new()));
+                if open.len() > MAX_DEPTH {
+                    return Err(Limit::Depth.into());
+                }
+                continue;
+            }
+            Event::SequenceEnd => {
+                let (anchor, items) = open.pop().unwrap_or_default();
+                (anchor, Node::List(items))
+            }
+            Event::MappingEnd => {
+                let (anchor, children) = open.pop().unwrap_or_default();
+                let cause = "the mapping that ends here has a duplicate key, a key that is not a string, or an invalid merge key";
+                (
+                    anchor,
+                    mapping(children).ok_or_else(|| invalid(span.start.line(), cause))?,
+                )
+            }
+            Event::Scalar(mut text, style, anchor, tag) => {
+                // Unlike this parser, Go's adds no line break to a block that ends the text without one.
+                let is_block = matches!(style, ScalarStyle::Literal | ScalarStyle::Folded);
+                if is_block
+                    && is_unterminated
+                    && text.ends_with('\n')
+                    && span.end.byte_offset() == Some(source.len())
+                {
+                    text.to_mut().pop();
+                }
+                let plain = match tag.as_ref().map(|tag| tag.suffix()) {
+                    None => style == ScalarStyle::Plain,
+                    Some("binary") => {
+                        return Err(invalid(span.start.line(), "!!binary is not supported"));
+                    }
+                    Some(tag) => ["int", "float", "bool", "null", "merge"].contains(&tag),
+                };
+                if plain && ["", "~", "null", "Null", "NULL"].contains(&&*text) {
+                    (anchor, Node::Null)
+                } else {
+                    (
+                        anchor,
+                        Node::Scalar {
+                            text: text.into_owned(),
+                            plain,
+                        },
+                    )
+                }
+            }
+            Event::Alias(anchor) => (anchor, anchors.get(&anchor).ok_or(Limit::Depth)?.clone()),
+            _ => continue,
+        };
+        bytes += size_of::<Node>();
+        if anchor != 0 {
+            let (size, depth) = node.extent();
+            if open.len() + depth > MAX_DEPTH {
+                return Err(Limit::Depth.into());
+            }
+            bytes += size;
+            anchors.insert(anchor, node.clone());
+        }
+        if bytes > MAX_BYTES {
+            return Err(Limit::ExpandedSize.into());
+        }
+        match open.last_mut() {
+            Some((_, children)) => children.push(node),
+            None if node == Node::Null => {}
+            None => documents.push(node),
+        }
+    }
+    Ok(documents)
+}
+
+/// Builds a mapping from alternating keys and values.
+fn mapping(children: Vec<Node>) -> Option<Node> {
+    let (mut fields, mut merged) = (Vec::with_capacity(children.len() / 2), Vec::new());
+    let mut children = children.into_iter();
+    while let (Some(key), Some(value)) = (children.next(), children.next()) {
+        let Node::Scalar { text, plain } = key else {
+            return None;
+        };
+        match value {
+            value if !(plain && text == "<<") => fields.push((text, value)),
+            Node::List(maps) => merged.extend(maps),
+            map => merged.push(map),
+        }
+    }
+    let mut keys: Vec<&String> = fields.iter().map(|(key, _)| key).collect();
+    keys.sort_unstable();
+    if keys.windows(2).any(|pair| pair[0] == pair[1]) {
+        return None;
+    }
+    if !merged.is_empty() {
+        let mut seen: HashSet<String> = keys.into_iter().cloned().collect();
+        for map in merged {
+            let Node::Map(inherited) = map else {
+                return None;
+            };
+            fields.extend(
+                inherited
+                    .into_iter()
+                    .filter(|(key, _)| seen.insert(key.clone())),
+            );
+        }
+    }
+    Some(Node::Map(fields))
+}
+
+/// Writes one document in block style.
+pub fn render(node: &Node) -> String {
+    let mut out = String::new();
+    write(node, 0, true, &mut out);
+    out
+}
+
+pub(crate) fn render_value(value: &Value) -> String {
+    render(&value.into())
+}
+
+/// Like [`render_value`], without block scalars, which can absorb the comments that follow them.
+pub(crate) fn render_quoted(value: &Value) -> String {
+    let mut out = String::new();
+    write(&value.into(), 0, false, &mut out);
+    out
+}
+
+/// Continues the current line with `node`, and indents further lines by `indent`.
+fn write(node: &Node, indent: usize, blocks: bool, out: &mut String) {
+    let pad = " ".repeat(indent);
+    match node {
+        Node::Null => out.push_str("null\n"),
+        Node::List(items) if items.is_empty() => out.push_str("[]\n"),
+        Node::Map(fields) if fields.is_empty() => out.push_str("{}\n"),
+        Node::Scalar { text, plain: true } if is_word(text) => out.extend([text, "\n"]),
+        Node::Scalar { text, .. } => {
+            let is_block = blocks && indent > 0 && text.contains('\n');
+            match is_block.then(|| block(text, &pad, "\n")).flatten() {
+                Some((mark, lines)) => out.extend([mark, "\n", &lines]),
+                None => out.extend([&inline(&text.as_str().into()), "\n"]),
+            }
+        }
+        Node::List(items) => {
+            for (index, item) in items.iter().enumerate() {
+                out.extend([if index == 0 { "" } else { &pad }, "- "]);
+                write(item, indent + 2, blocks, out);
+            }
+        }
+        Node::Map(fields) => {
+            for (index, (key, value)) in fields.iter().enumerate() {
+                let key = if key == "$patch" {
+                    key.clone()
+                } else {
+                    inline(&key.as_str().into())
+                };
+                out.extend([if index == 0 { "" } else { &pad }, &key, ":"]);
+                let (gap, indent) = match value {
+                    Node::Map(fields) if !fields.is_empty() => (format!("\n{pad}  "), indent + 2),
+                    Node::List(items) if !items.is_empty() => (format!("\n{pad}"), indent),
+                    _ => (" ".to_owned(), indent + 2),
+                };
+                out.push_str(&gap);
+                write(value, indent, blocks, out);
+            }
+        }
+    }
+}
+
+/// Whether `text` can be written without quotes. This covers every number and boolean.
+fn is_word(text: &str) -> bool {
+    text.contains(|c: char| c.is_ascii_alphanumeric())
+        && text
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "+-._/".contains(c))
+}

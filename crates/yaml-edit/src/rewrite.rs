@@ -1,0 +1,94 @@
+//! Applies many changes to a document in one pass.
+
+use std::ops::Range;
+
+use serde_json::{Value, json};
+
+use super::File;
+use super::layout::{Kind, Node};
+
+type Edit = (Range<usize>, String);
+
+impl File<'_> {
+    /// Rewrites the fields of a document that differ between `old` and `new`. `render` writes a
+    /// mapping in block style.
+    ///
+    /// The caller decides how scalars are typed, and must therefore verify the result.
+    pub fn rewritten(
+        &self,
+        document: usize,
+        old: &Value,
+        new: &Value,
+        render: fn(&Value) -> String,
+    ) -> Option<String> {
+        let Some(edits) = self.edits(self.documents.get(document)?, old, new, render) else {
+            return Some(self.with_text(document, &render(new)));
+        };
+        let (mut text, mut copied) = (String::new(), 0);
+        for (place, lines) in edits {
+            text.push_str(self.text.get(copied..place.start)?);
+            if place.start == self.text.len() && !text.ends_with('\n') {
+                text.push_str(self.end());
+            }
+            text.push_str(&lines);
+            copied = place.end;
+        }
+        Some(text + &self.text[copied..])
+    }
+
+    /// The edits in text order, or `None` if the node must be replaced as a whole.
+    fn edits(
+        &self,
+        node: &Node,
+        old: &Value,
+        new: &Value,
+        render: fn(&Value) -> String,
+    ) -> Option<Vec<Edit>> {
+        let Kind::Map {
+            flow: false,
+            entries,
+        } = &node.kind
+        else {
+            return None;
+        };
+        let (old, new) = (
+            old.as_object()?,
+            new.as_object().filter(|new| !new.is_empty())?,
+        );
+        let first = entries.first()?.place.start;
+        let indent = " ".repeat(first - self.line_start(first));
+        let lines = |key: &str, value: &Value| -> String {
+            let text = render(&json!({key: value}));
+            text.lines()
+                .flat_map(|line| {
+                    [
+                        if line.is_empty() { "" } else { indent.as_str() },
+                        line,
+                        self.end(),
+                    ]
+                })
+                .collect()
+        };
+        let (mut edits, mut end) = (Vec::new(), first);
+        for entry in entries {
+            end = self.line_end(entry.value.range.end.max(entry.place.end));
+            let (old, new) = (old.get(&entry.key), new.get(&entry.key));
+            if old == new {
+                continue;
+            }
+            let below = old
+                .zip(new)
+                .and_then(|(old, new)| self.edits(&entry.value, old, new, render));
+            edits.extend(below.unwrap_or_else(|| {
+                let text = new.map(|new| lines(&entry.key, new)).unwrap_or_default();
+                vec![(self.line_start(entry.place.start)..end, text)]
+            }));
+        }
+        for (key, value) in new {
+            if old.get(key) != Some(value) && node.get(key).is_none() {
+                edits.push((end..end, lines(key, value)));
+            }
+        }
+        Some(edits)
+    }
+}
