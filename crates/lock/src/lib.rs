@@ -5,8 +5,9 @@
 //! decisions are pure functions in [`protocol`], shared with the model checker.
 //!
 //! Only [`acquire_disruptive`] creates a [`DisruptiveLock`]; it checks the [`View`] before and
-//! after the Lease write. Only [`DisruptiveLock::permit`] creates a [`Permit`], which is valid for
+//! after the Lease write. [`DisruptiveLock::permit`] creates a [`Permit`], which is valid for
 //! seconds and is consumed by one irreversible call. [`LockManager`] holds the process's state.
+//! An etcd restore has no Lease, and takes its permits from a [`Journal`].
 //!
 //! Expiry never depends on the wall clock or on a timestamp in the Lease. A Lease has expired once
 //! this process has observed it unchanged for its duration on a monotonic [`clock`].
@@ -16,6 +17,7 @@ mod acquire;
 pub mod clock;
 mod durations;
 mod guard;
+mod journal;
 mod lease;
 mod manager;
 mod operation;
@@ -30,6 +32,7 @@ pub use acquire::{AcquireError, acquire_disruptive};
 pub use clock::{BootClock, Clock};
 pub use durations::{Durations, DurationsError};
 pub use guard::{DisruptiveLock, Handover, HeldLock, LockWatch, RenewError};
+pub use journal::{Journal, JournalError};
 pub use lease::{LeaseError, LeaseKey, LeaseRecord, LeaseStore, LeaseWrite, annotations};
 pub use manager::LockManager;
 pub use operation::{HANDED_OVER, Holder, Operation};

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::protocol::{self, StepNote};
-use crate::{DisruptiveLock, LeaseError, Lost, Operation, RenewError};
+use crate::{BootClock, Clock as _, DisruptiveLock, Durations, LeaseError, Lost, RenewError};
 
 /// When an intent was written, at the earliest, and under which hold of the lock.
 ///
@@ -90,13 +90,15 @@ pub enum PermitStale {
     },
 }
 
-/// The right to send one irreversible call, within seconds ([`DisruptiveLock::permit`] makes it).
+/// The right to send one irreversible call, within seconds ([`DisruptiveLock::permit`] or
+/// [`Journal::permit`](crate::Journal::permit) makes it).
 ///
 /// Whoever sends the call takes it by value; it can be used once and not outlive its lock.
 #[derive(Debug)]
 #[must_use = "a permit stands for a call that is about to be sent"]
 pub struct Permit<'l> {
-    lock: &'l mut DisruptiveLock,
+    /// `None` if `'l` borrows a journal, whose file lock cannot be lost.
+    lock: Option<&'l mut DisruptiveLock>,
     renewed_at: Duration,
     step: String,
 }
@@ -105,7 +107,7 @@ pub struct Permit<'l> {
 #[derive(Debug)]
 #[must_use = "say when the call has ended, and hear whether the lock was held until then"]
 pub struct Sending<'l> {
-    lock: &'l mut DisruptiveLock,
+    lock: Option<&'l mut DisruptiveLock>,
     step: String,
 }
 
@@ -184,28 +186,24 @@ impl DisruptiveLock {
         Ok(Permit {
             renewed_at,
             step: step.to_owned(),
-            lock: self,
+            lock: Some(self),
         })
     }
 }
 
 impl<'l> Permit<'l> {
+    pub(crate) fn journaled(step: &str, written_at: Duration) -> Self {
+        Self {
+            lock: None,
+            renewed_at: written_at,
+            step: step.to_owned(),
+        }
+    }
+
     /// The step that it is for.
     #[must_use]
     pub fn step(&self) -> &str {
         &self.step
-    }
-
-    /// The operation that it is for.
-    #[must_use]
-    pub fn operation(&self) -> &Operation {
-        self.lock.operation()
-    }
-
-    /// The fencing token of its lock.
-    #[must_use]
-    pub fn fencing(&self) -> (&str, i64) {
-        self.lock.fencing()
     }
 
     /// Whether the call may still be sent now.
@@ -213,13 +211,16 @@ impl<'l> Permit<'l> {
     /// # Errors
     /// [`PermitStale`].
     pub fn check(&self) -> Result<(), PermitStale> {
-        if let Some(lost) = self.lock.verdict() {
+        if let Some(lost) = self.lock.as_deref().and_then(DisruptiveLock::verdict) {
             return Err(PermitStale::Lost {
                 step: self.step.clone(),
                 lost,
             });
         }
-        let (now, durations) = (self.lock.now(), self.lock.durations());
+        let (now, durations) = match &self.lock {
+            Some(lock) => (lock.now(), lock.durations()),
+            None => (BootClock.now(), &Durations::default()),
+        };
         if !protocol::may_send(self.renewed_at, now, durations) {
             return Err(PermitStale::TooLate {
                 step: self.step.clone(),
@@ -253,12 +254,15 @@ impl Sending<'_> {
     /// Waits until the lock is lost, to log it while the call is still awaited: a call that was
     /// sent is never abandoned. Cancel-safe.
     pub async fn lost(&self) -> Lost {
-        self.lock.lost().await
+        match &self.lock {
+            Some(lock) => lock.lost().await,
+            None => std::future::pending().await,
+        }
     }
 
     /// The call has ended, in whatever way: was the lock held all the time?
     pub fn finish(self) -> CallGuard {
-        let lost = self.lock.verdict();
+        let lost = self.lock.as_deref().and_then(DisruptiveLock::verdict);
         CallGuard {
             lock_held: lost.is_none(),
             lost,

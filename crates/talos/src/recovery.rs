@@ -1,0 +1,172 @@
+//! The calls that rescue and restore etcd's data.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::stream::BoxStream;
+use futures::{Stream, StreamExt as _, TryStreamExt as _};
+use ichor_lock::Permit;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use tokio::time::timeout;
+use tonic::Response;
+
+use crate::client::TalosClient;
+use crate::error::{CallError, Kind, classify, late};
+use crate::proto::{common, machine};
+
+/// etcd's data directory.
+pub const ETCD_DIRECTORY: &str = "/var/lib/etcd";
+/// etcd's database. Unlike a snapshot, it has no trailing hash.
+pub const ETCD_DATABASE: &str = "/var/lib/etcd/member/snap/db";
+
+/// A machine that cluster discovery reports.
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Discovered {
+    /// Its Talos node ID.
+    pub node_id: String,
+    /// Its host name.
+    pub hostname: String,
+    /// Its IP addresses.
+    pub addresses: Vec<String>,
+    machine_type: String,
+}
+
+impl TalosClient {
+    async fn yaml_specs<T: DeserializeOwned>(
+        &self,
+        namespace: &str,
+        kind: &str,
+    ) -> Result<Vec<T>, CallError> {
+        let resources = self.list(namespace, kind).await?.into_iter();
+        resources
+            .map(|resource| serde_saphyr::from_str(&resource.spec.unwrap_or_default().yaml_spec))
+            .collect::<Result<_, _>>()
+            .map_err(|error| self.odd(kind, &error.to_string()))
+    }
+
+    /// The control planes that this machine has discovered. Empty if discovery is disabled.
+    pub async fn discovered_control_planes(&self) -> Result<Vec<Discovered>, CallError> {
+        let mut all: Vec<Discovered> = self
+            .yaml_specs("cluster", "Members.cluster.talos.dev")
+            .await?;
+        all.retain(|member| member.machine_type != "worker");
+        Ok(all)
+    }
+
+    /// The image that etcd starts from. It is known even if etcd is not running.
+    pub async fn etcd_image(&self) -> Result<Option<String>, CallError> {
+        #[derive(Deserialize)]
+        struct Spec {
+            image: String,
+        }
+        let mut specs: Vec<Spec> = self.yaml_specs("etcd", "EtcdSpecs.etcd.talos.dev").await?;
+        Ok(specs.pop().map(|spec| spec.image))
+    }
+
+    /// The names in a directory. Empty if `path` does not exist or is a file.
+    pub async fn directory(&self, path: &str) -> Result<Vec<String>, CallError> {
+        let request = machine::ListRequest {
+            root: path.to_owned(),
+        };
+        let mut machine = self.machine();
+        let list = async {
+            let entries = machine.list(request).await?.into_inner();
+            entries.try_collect::<Vec<_>>().await.map(Response::new)
+        };
+        let entries = match self.read("List", list).await {
+            // Talos reports this with the code Unknown.
+            Err(CallError::Refused { message, .. })
+                if message.ends_with("no such file or directory") =>
+            {
+                Vec::new()
+            }
+            other => other?,
+        };
+        if let Some(failed) = entries.iter().find(|entry| !entry.error.is_empty()) {
+            return Err(self.odd("List", &failed.error));
+        }
+        // The first entry is `path` itself.
+        Ok(entries
+            .into_iter()
+            .skip(1)
+            .map(|entry| entry.relative_name)
+            .collect())
+    }
+
+    /// The content of `/proc/mounts`.
+    pub async fn mount_table(&self) -> Result<String, CallError> {
+        Ok(String::from_utf8_lossy(&self.read_file("/proc/mounts").await?).into_owned())
+    }
+
+    /// Streams [`ETCD_DATABASE`]. After a disk error, Talos ends the stream as if it were complete.
+    pub async fn etcd_database(
+        &self,
+    ) -> Result<BoxStream<'static, Result<Bytes, CallError>>, CallError> {
+        let label = self.label("Read");
+        let request = machine::ReadRequest {
+            path: ETCD_DATABASE.to_owned(),
+        };
+        let chunks = self.read("Read", self.machine().read(request)).await?;
+        Ok(chunks
+            .map_ok(|chunk| Bytes::from(chunk.bytes))
+            .map_err(move |status| classify(Kind::Read, &label, &status))
+            .boxed())
+    }
+
+    /// Stores a snapshot for [`Self::bootstrap_from_snapshot`]. Talos does not check it.
+    /// The call can be repeated, and has no deadline.
+    pub async fn upload_snapshot(
+        &self,
+        chunks: impl Stream<Item = Vec<u8>> + Send + 'static,
+    ) -> Result<(), CallError> {
+        let chunks = chunks.map(|bytes| common::Data {
+            metadata: None,
+            bytes,
+        });
+        let response = self.machine().etcd_recover(chunks).await;
+        response
+            .map(drop)
+            .map_err(|status| classify(Kind::Read, &self.label("EtcdRecover"), &status))
+    }
+
+    /// Starts a new etcd cluster from the uploaded snapshot, without consulting other machines.
+    /// Talos responds before it restores, and forgets the request if it reboots.
+    pub async fn bootstrap_from_snapshot(
+        &self,
+        permit: Permit<'_>,
+        deadline: Duration,
+    ) -> Result<(), CallError> {
+        let mut machine = self.machine();
+        let message = machine::BootstrapRequest {
+            recover_etcd: true,
+            recover_skip_hash_check: false,
+        };
+        self.once(
+            permit,
+            (Kind::Works, "Bootstrap"),
+            deadline,
+            message,
+            async |request| machine.bootstrap(request).await.map(drop),
+        )
+        .await
+    }
+
+    /// Shrinks this member's database. The member serves no requests meanwhile.
+    pub async fn defragment_etcd(&self, deadline: Duration) -> Result<(), CallError> {
+        let label = self.label("EtcdDefragment");
+        let response = timeout(deadline, self.machine().etcd_defragment(())).await;
+        let response = response.map_err(|_| late(Kind::Read, &label, deadline))?;
+        response
+            .map(drop)
+            .map_err(|status| classify(Kind::Read, &label, &status))
+    }
+
+    /// Clears all etcd alarms, including those of former members.
+    pub async fn disarm_etcd_alarms(&self) -> Result<(), CallError> {
+        self.read("EtcdAlarmDisarm", self.machine().etcd_alarm_disarm(()))
+            .await
+            .map(drop)
+    }
+}
