@@ -36,15 +36,37 @@ jobs:
         run: cargo run --release --locked --package kubectl-ichor --target ${{ matrix.target }} -- version --client
         env:
           RUSTFLAGS: -Ctarget-feature=+crt-static # Windows has no C runtime of its own
-      - name: Check that the agent compiles for macOS
-        if: matrix.platform == 'darwin_arm64'
-        run: cargo check --locked --package ichor-agent
       - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:
           name: kubectl-ichor_${{ matrix.platform }}
           path: |
             target/${{ matrix.target }}/release/kubectl-ichor
             target/${{ matrix.target }}/release/kubectl-ichor.exe
+          if-no-files-found: error
+
+  # For `ichor-agent restore`, which runs on a workstation.
+  agent:
+    strategy:
+      matrix:
+        include:
+          - { platform: linux_amd64, target: x86_64-unknown-linux-musl, runner: ubuntu-24.04 }
+          - { platform: linux_arm64, target: aarch64-unknown-linux-musl, runner: ubuntu-24.04-arm }
+          - { platform: darwin_amd64, target: x86_64-apple-darwin, runner: macos-15 }
+          - { platform: darwin_arm64, target: aarch64-apple-darwin, runner: macos-15 }
+    runs-on: ${{ matrix.runner }}
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - if: runner.os == 'Linux'
+        run: sudo apt-get update && sudo apt-get install --yes musl-tools
+      - run: rustup toolchain install && rustup target add ${{ matrix.target }}
+      - run: cargo run --release --locked --package ichor-agent --target ${{ matrix.target }} -- restore --help
+      - run: tar -czf ichor-agent_${{ matrix.platform }}.tar.gz LICENSE -C target/${{ matrix.target }}/release ichor-agent
+      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
+        with:
+          name: agent-${{ matrix.platform }}
+          path: ichor-agent_${{ matrix.platform }}.tar.gz
           if-no-files-found: error
 
   image:
@@ -69,7 +91,7 @@ jobs:
           if-no-files-found: error
 
   publish:
-    needs: [test, proof, plugin, image]
+    needs: [test, proof, plugin, agent, image]
     runs-on: ubuntu-24.04
     permissions:
       contents: write # the release
@@ -83,7 +105,7 @@ jobs:
           persist-credentials: false
       - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with:
-          pattern: "{kubectl-ichor_*,image-*}"
+          pattern: "{kubectl-ichor_*,agent-*,image-*}"
           path: target/install
       - uses: sigstore/cosign-installer@6f9f17788090df1f26f669e9d70d6ae9567deba6 # v4.1.2
       - uses: anchore/sbom-action/download-syft@e22c389904149dbc22b58101806040fa8d37a610 # v0.24.0
@@ -110,6 +132,7 @@ jobs:
         run: |
           krew/package.sh target/install
           cd target/install
+          mv agent-*/*.tar.gz .
           sha256sum -- *.* >SHA256SUMS
           gh release create "$GITHUB_REF_NAME" SHA256SUMS ./*.* --verify-tag --generate-notes \
             --prerelease=${{ contains(github.ref_name, '-') }}

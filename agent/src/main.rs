@@ -1,12 +1,19 @@
 //! The entry point of `ichor-agent`: sets up logging, TLS and the runtime.
 
 use clap::Parser;
+use ichor_agent::restore::restore;
 use ichor_agent::run::{Args, Command, publish_ca, run};
 
 fn main() -> std::process::ExitCode {
     let args = Args::parse();
+    // A restore prints its progress for a person instead.
+    let level = if matches!(args.command, Command::Restore(_)) {
+        "off"
+    } else {
+        "info"
+    };
     let filter = tracing_subscriber::EnvFilter::try_from_env("ICHOR_LOG")
-        .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new("info"));
+        .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new(level));
     tracing_subscriber::fmt()
         .json()
         .with_env_filter(filter)
@@ -29,12 +36,11 @@ fn main() -> std::process::ExitCode {
             return std::process::ExitCode::FAILURE;
         }
     };
-    let ended = runtime.block_on(async {
-        match args.command {
-            Command::Run(args) => run(*args).await,
-            Command::PublishCa(args) => publish_ca(args).await,
-        }
-    });
+    let ended = match args.command {
+        Command::Run(args) => runtime.block_on(run(*args)),
+        Command::PublishCa(args) => runtime.block_on(publish_ca(args)),
+        Command::Restore(args) => return runtime.block_on(restore(*args)),
+    };
     // What does not end is left: the process ends all the same.
     runtime.shutdown_background();
     match ended {

@@ -2,7 +2,9 @@
 
 use ichor_api::cluster::{AbandonedRemoval, DeletionPolicy, NotWiped};
 use ichor_api::common::find_condition;
-use ichor_api::conditions::{BlockedReason as Reason, ClusterReason, READY, TransitioningReason};
+use ichor_api::conditions::{
+    BlockedReason as Reason, ClusterReason, READY, TransitioningReason, UpgradeReason,
+};
 use ichor_api::{ConditionStatus, MachineRole, TalosCluster, names};
 use ichor_rules::shell::Command;
 use serde_json::json;
@@ -49,6 +51,7 @@ impl Advisor<'_> {
         let role = MachineRole::ControlPlane;
         match ClusterReason::parse(reason) {
             Some(reason) => self.unhealthy_cluster(reason),
+            None if let Some(reason) = UpgradeReason::parse(reason) => self.upgrade(reason),
             None if reason == MISSING => self.add(role),
             None if TransitioningReason::parse(reason).is_none() => Advice::note(AUTOMATIC),
             None if pending(role, self.group).is_some() => self.add(role),

@@ -1,5 +1,6 @@
 //! Advice for unhealthy, unreachable and unknown etcd members.
 
+use ichor_api::backup::S3Bucket;
 use ichor_api::cluster::EtcdStatus;
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{
@@ -25,6 +26,34 @@ pub fn silent<'a>(group: &Group<'a>) -> Vec<&'a str> {
     };
     let machines = group.machines.iter().filter(is_silent);
     machines.map(|machine| name_of(&machine.metadata)).collect()
+}
+
+/// The command that previews a restore, from a backup's key or else from the surviving members.
+pub fn restore_command(addresses: &[&str], backup: Option<(&S3Bucket, &str)>) -> Command {
+    let nodes = if addresses.is_empty() {
+        "CONTROL-PLANES".to_owned()
+    } else {
+        addresses.join(",")
+    };
+    let mut command = Command::new("ichor-agent restore").flag("--nodes", nodes);
+    if let Some((s3, key)) = backup {
+        command = command.flag("--from", format_args!("s3://{}/{key}", s3.bucket));
+        let ca = s3.ca.as_ref().map(|_| "CA-FILE");
+        for (flag, value) in [
+            ("--s3-endpoint", s3.endpoint.as_deref()),
+            ("--s3-region", s3.region.as_deref()),
+            ("--s3-ca", ca),
+        ] {
+            if let Some(value) = value {
+                command = command.flag(flag, value);
+            }
+        }
+        if s3.virtual_hosted_style {
+            command = command.words("--s3-virtual-hosted");
+        }
+        command = command.words("--identity KEY-FILE");
+    }
+    command.words("--dry-run")
 }
 
 pub(super) fn has_left_etcd(machine: &TalosMachine) -> bool {
@@ -68,6 +97,35 @@ impl Advisor<'_> {
             || silent(self.group).contains(&name_of(&machine.metadata))
     }
 
+    fn control_plane_addresses(&self) -> Vec<&str> {
+        let machines = self
+            .group
+            .machines
+            .iter()
+            .filter(|m| m.is_control_plane() && m.spec.approved);
+        machines.map(|m| m.spec.address.as_str()).collect()
+    }
+
+    /// Suggests `repair` first, because it loses no data.
+    fn repair_or_restore(&self, repair: Advice) -> Advice {
+        let backup = self.group.cluster.and_then(|cluster| {
+            Some((
+                &cluster.spec.backup.as_ref()?.s3,
+                cluster.last_backup()?.key.as_str(),
+            ))
+        });
+        let text =
+            "If quorum cannot be regained, preview a restore. This also saves the surviving data:";
+        Advice {
+            steps: vec![repair],
+            ..Advice::run(
+                text,
+                restore_command(&self.control_plane_addresses(), backup),
+                "",
+            )
+        }
+    }
+
     /// `target` is the machine to remove or reboot, which needs no repair.
     pub(super) fn etcd(&self, reason: Reason, target: Option<&str>) -> Advice {
         let (group, status) = (self.group, self.etcd_status());
@@ -91,20 +149,16 @@ impl Advisor<'_> {
             .filter(|name| Some(*name) != target)
             .collect();
         if reason != Reason::EtcdUnhealthy && silent(group).is_empty() {
-            let control_planes = group.machines.iter().filter(|m| m.is_control_plane());
-            let addresses = control_planes.filter(|m| m.spec.approved);
-            let addresses: Vec<&str> = addresses.map(|m| m.spec.address.as_str()).collect();
-            let restore = match reason {
-                Reason::QuorumLost => ", or restore etcd from a snapshot",
-                _ => "",
-            };
-            return Advice::run(
-                format!(
-                    "Every control plane is reachable. Find and fix the failed etcd services{restore}:"
-                ),
-                talosctl(&addresses.join(","), "service etcd"),
+            let repair = Advice::run(
+                "Every control plane is reachable. Find and fix the failed etcd services:",
+                talosctl(&self.control_plane_addresses().join(","), "service etcd"),
                 "",
             );
+            return if reason == Reason::QuorumLost {
+                self.repair_or_restore(repair)
+            } else {
+                repair
+            };
         }
         if reason == Reason::EtcdUnhealthy
             && down.is_empty()
@@ -138,9 +192,9 @@ impl Advisor<'_> {
                     ),
                 }
             }
-            (Reason::QuorumLost, _) => Advice::note(format!(
-                "{repair}, or restore etcd from a snapshot. Removing members does not restore quorum."
-            )),
+            (Reason::QuorumLost, _) => self.repair_or_restore(Advice::note(format!(
+                "{repair}. Removing members does not restore quorum."
+            ))),
             _ => Advice::note(format!("{repair}. The agent then continues automatically.")),
         }
     }

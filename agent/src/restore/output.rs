@@ -1,0 +1,74 @@
+//! Progress and the confirmation prompt.
+
+use std::fmt::Display;
+use std::io::{self, IsTerminal as _, Write};
+use std::time::{Duration, Instant};
+
+use ichor_rules::text::printable;
+
+use super::error::{Error, Result};
+
+/// Prints a line. A closed terminal must not interrupt a restore.
+pub(super) fn line(text: impl Display) {
+    let _ = writeln!(io::stdout(), "{}", printable(&text.to_string()));
+}
+
+pub(super) fn heading(step: u8, title: &str) {
+    line(format_args!("[{step}/7] {title}"));
+}
+
+pub(super) fn detail(text: impl Display) {
+    line(format_args!("      {text}"));
+}
+
+pub(super) fn ask() -> Result<()> {
+    if !io::stdin().is_terminal() {
+        return Err(Error::NeedsConfirmation);
+    }
+    eprint!("This cannot be undone. Type \"restore\" to continue: ");
+    let mut answer = String::new();
+    let is_confirmed = io::stdin().read_line(&mut answer).is_ok() && answer.trim() == "restore";
+    is_confirmed.then_some(()).ok_or(Error::Declined)
+}
+
+/// Reports a long transfer every few seconds.
+pub(super) struct Metered<T> {
+    inner: T,
+    bytes: usize,
+    reported: Instant,
+}
+
+impl<T> Metered<T> {
+    pub(super) fn new(inner: T) -> Self {
+        Self {
+            inner,
+            bytes: 0,
+            reported: Instant::now(),
+        }
+    }
+
+    fn add(&mut self, bytes: usize) -> usize {
+        self.bytes += bytes;
+        if self.reported.elapsed() > Duration::from_secs(5) {
+            detail(format_args!("{} MiB transferred", self.bytes >> 20));
+            self.reported = Instant::now();
+        }
+        bytes
+    }
+}
+
+impl<T: io::Read> io::Read for Metered<T> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.inner.read(buffer).map(|bytes| self.add(bytes))
+    }
+}
+
+impl<T: Write> Write for Metered<T> {
+    fn write(&mut self, buffer: &[u8]) -> io::Result<usize> {
+        self.inner.write(buffer).map(|bytes| self.add(bytes))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.inner.flush()
+    }
+}

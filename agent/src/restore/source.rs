@@ -1,0 +1,146 @@
+//! Fetches snapshots from the surviving control planes, a file or a bucket.
+
+use std::fs::{self, File};
+use std::path::Path;
+
+use ichor_backup::layers::Identities;
+use ichor_backup::store::{self, Store};
+use ichor_backup::{bump, catalog};
+use ichor_talos::recovery::ETCD_DATABASE;
+use ichor_talos::{TalosClient, TalosConfig};
+use jiff::Timestamp;
+
+use super::RestoreArgs;
+use super::database::{Database, PARTIAL, download, keep};
+use super::error::{Error, Refusal, Result};
+use super::observe::connect;
+use super::output::detail;
+use super::survey::Machine;
+
+/// Takes a snapshot of a running member, which needs no quorum.
+pub(super) async fn snapshot(client: &TalosClient, state: &Path) -> Result<Database> {
+    let path = state.join(PARTIAL);
+    download(client.etcd_snapshot().await?, &path).await?;
+    Database::open(&path)
+}
+
+/// Copies a machine's database. Returns `None` if it has none, or a damaged one.
+pub(super) async fn rescue(
+    config: &TalosConfig,
+    machine: &Machine,
+    state: &Path,
+) -> Result<Option<Database>> {
+    let name = machine.name.replace('/', "_");
+    // A later run replaces a copy only if the data is unchanged. The hash differs every time.
+    let save = |database: Database| {
+        let file = format!(
+            "rescue-{name}-{}-{:x}.snap",
+            database.summary.revision,
+            database.contents.bytes()
+        );
+        let database = database.keep_as(&file)?;
+        detail(format_args!(
+            "{name}: saved revision {} as {}",
+            database.summary.revision,
+            database.path.display()
+        ));
+        Ok(Some(database))
+    };
+    if machine.observed.status.is_some()
+        && let Ok(database) = snapshot(&connect(config, &machine.address)?, state).await
+    {
+        return save(database);
+    }
+    // A member that has restarted without quorum serves no snapshot.
+    let client = connect(config, &machine.address)?;
+    let (directory, file) = ETCD_DATABASE.rsplit_once('/').unwrap_or_default();
+    if !client
+        .directory(directory)
+        .await?
+        .iter()
+        .any(|name| name == file)
+    {
+        detail(format_args!("{name}: no database"));
+        return Ok(None);
+    }
+    let path = state.join(PARTIAL);
+    // A copy is inconsistent if etcd writes to the file meanwhile.
+    for _ in 0..2 {
+        let file = download(client.etcd_database().await?, &path).await?;
+        bump::append_hash(&file).map_err(Error::file(&path))?;
+        match Database::open(&path) {
+            Err(Error::Refused(Refusal::Damaged(cause))) => detail(format_args!("{name}: {cause}")),
+            result => return save(result?),
+        }
+    }
+    let kept = keep(
+        &path,
+        &format!("damaged-{name}-{}.snap", Timestamp::now().as_second()),
+    )?;
+    detail(format_args!(
+        "{name}: saved the damaged database as {}",
+        kept.display()
+    ));
+    Ok(None)
+}
+
+/// Copies the snapshot `from` into the state directory. Also returns its exact location.
+pub(super) async fn fetch(args: &RestoreArgs, from: &str) -> Result<(Database, String)> {
+    let identities = match &args.identity {
+        Some(path) => Identities::parse(&read(path)?).map_err(Refusal::Unpack)?,
+        None => Identities::default(),
+    };
+    let partial = args.state.join(PARTIAL);
+    let Some(location) = from.strip_prefix("s3://") else {
+        let file = File::open(from).map_err(Error::file(Path::new(from)))?;
+        return Ok((
+            Database::unpack(file, &identities, &partial)?,
+            from.to_owned(),
+        ));
+    };
+    let (bucket, key) = location.split_once('/').unwrap_or((location, ""));
+    let store = open_store(args, bucket)?;
+    let mut key = key.to_owned();
+    if key.is_empty() || key.ends_with('/') {
+        let all = catalog::snapshots(&store, key.trim_end_matches('/')).await?;
+        for stored in all.iter().take(5) {
+            detail(format_args!("Found s3://{bucket}/{}", stored.key));
+        }
+        key = all
+            .into_iter()
+            .next()
+            .ok_or_else(|| Error::EmptyPrefix(from.to_owned()))?
+            .key;
+    }
+    let location = format!("s3://{bucket}/{key}");
+    detail(format_args!("Downloading {location}"));
+    let database = Database::unpack(store.reader(&key).await?, &identities, &partial)?;
+    let manifest = catalog::manifest(&store, &key).await?;
+    if manifest.is_some_and(|manifest| manifest.snapshot.sha256 != database.summary.sha256) {
+        return Err(Refusal::Modified(location).into());
+    }
+    Ok((database, location))
+}
+
+fn open_store(args: &RestoreArgs, bucket: &str) -> Result<Store> {
+    let variable = |name: &'static str| {
+        std::env::var(name)
+            .ok()
+            .filter(|value| !value.is_empty())
+            .ok_or(Error::Credentials(name))
+    };
+    Ok(Store::new(&store::Config {
+        endpoint: args.s3_endpoint.clone(),
+        region: args.s3_region.clone(),
+        bucket: bucket.to_owned(),
+        virtual_hosted: args.s3_virtual_hosted,
+        ca: args.s3_ca.as_deref().map(read).transpose()?,
+        access_key_id: variable("AWS_ACCESS_KEY_ID")?,
+        secret_access_key: variable("AWS_SECRET_ACCESS_KEY")?,
+        session_token: variable("AWS_SESSION_TOKEN").ok(),
+    })?)
+}
+
+pub(super) fn read(path: &Path) -> Result<String> {
+    fs::read_to_string(path).map_err(Error::file(path))
+}
