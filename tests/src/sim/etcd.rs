@@ -161,7 +161,8 @@ pub struct MemberStatus {
     pub leader: u64,
     /// etcd's version.
     pub version: String,
-    pub(super) storage_version: String,
+    /// Empty for the first seconds of a new cluster.
+    pub storage_version: String,
     pub(super) db_size: u64,
     pub(super) db_size_in_use: u64,
     pub(super) raft_index: u64,
@@ -228,6 +229,12 @@ pub struct EtcdClient {
 /// How long a question may take. Changes need a quorum's answer: etcd gives up after some 7 s itself.
 const READ: Duration = Duration::from_secs(2);
 const CHANGE: Duration = Duration::from_secs(12);
+
+impl Default for EtcdClient {
+    fn default() -> Self {
+        Self::new()
+    }
+}
 
 impl EtcdClient {
     pub(super) fn new() -> Self {
@@ -379,8 +386,20 @@ impl EtcdClient {
             .map(drop)
     }
 
+    pub(super) async fn defragment(&self, url: &str) -> Result<(), EtcdError> {
+        self.post(url, "/v3/maintenance/defragment", &json!({}), CHANGE)
+            .await
+            .map(drop)
+    }
+
+    /// Calls a method of the key-value API, such as `put` or `range`.
+    pub async fn kv(&self, url: &str, method: &str, request: Value) -> Result<Value, EtcdError> {
+        self.ask(url, &format!("/v3/kv/{method}"), &request, CHANGE)
+            .await
+    }
+
     /// The database with its trailing hash.
-    pub(super) async fn snapshot(&self, url: &str) -> Result<Vec<u8>, EtcdError> {
+    pub async fn snapshot(&self, url: &str) -> Result<Vec<u8>, EtcdError> {
         use base64::Engine as _;
         let odd = |e: String| EtcdError::Refused(format!("snapshot: unexpected response: {e}"));
         let body = self

@@ -63,6 +63,8 @@ pub(super) enum Start {
     Join,
     /// As a learner too, once somebody has called Bootstrap on another node.
     Await,
+    /// Alone, from the uploaded snapshot. A reboot forgets this request.
+    Recover,
 }
 
 #[derive(Debug)]
@@ -108,6 +110,8 @@ pub(super) struct EtcdService {
     pub(super) data: PathBuf,
     inner: std::sync::Mutex<Inner>,
     changed: Notify,
+    /// While set, an accepted recovery does not start.
+    pub(super) recovery_held: tokio::sync::watch::Sender<bool>,
 }
 
 impl EtcdService {
@@ -129,6 +133,7 @@ impl EtcdService {
                 runner: None,
             }),
             changed: Notify::new(),
+            recovery_held: tokio::sync::watch::Sender::new(false),
         }
     }
 
@@ -171,6 +176,13 @@ impl EtcdService {
 
     pub(super) fn wipe(&self) {
         let _ = std::fs::remove_dir_all(&self.data);
+        let _ = std::fs::remove_file(self.uploaded_snapshot());
+        lock(&self.inner).held = false;
+    }
+
+    /// Where EtcdRecover stores its upload.
+    pub(super) fn uploaded_snapshot(&self) -> PathBuf {
+        self.data.with_extension("snapshot")
     }
 
     fn set(&self, state: State, message: impl Into<String>) {
@@ -276,6 +288,12 @@ impl EtcdService {
         let until_stopped = stop.clone();
         let work = async {
             self.set(State::Preparing, "Running pre state");
+            if matches!(start, Start::Recover)
+                && let Err(error) = node.recover_etcd().await
+            {
+                self.set(State::Failed, format!("Failed to run pre stage: {error}"));
+                return;
+            }
             loop {
                 while lock(&self.inner).held {
                     self.set(State::Waiting, "stopped by the simulator");
@@ -323,7 +341,7 @@ impl EtcdService {
                 existing: false,
             }),
             Start::Await => self.join(node).await.map_err(|_| AWAITS.to_owned()),
-            Start::Join => self
+            Start::Join | Start::Recover => self
                 .join(node)
                 .await
                 .map_err(|error| format!("joining: {error}")),
