@@ -150,6 +150,34 @@ impl Credentials {
         Ok(client)
     }
 
+    /// The address and credentials of `cluster`, unless it is the agent's own.
+    pub async fn kubernetes_config(
+        &self,
+        cluster: &TalosCluster,
+    ) -> Result<Option<kube::Config>, CredentialsError> {
+        let Some(secret) = cluster
+            .spec
+            .kubernetes
+            .as_ref()
+            .and_then(|k| k.credentials_secret_ref.as_ref())
+        else {
+            return Ok(None);
+        };
+        let namespace = cluster.metadata.namespace.as_deref().unwrap_or_default();
+        let text = self
+            .read(
+                namespace,
+                &secret.name,
+                Purpose::Kubernetes,
+                &["kubeconfig", "value"],
+            )
+            .await?;
+        let secret = format!("{namespace}/{}", secret.name);
+        super::kubeconfig::parse(&text)
+            .map(Some)
+            .map_err(|why| CredentialsError::Kubeconfig { secret, why })
+    }
+
     /// The first of `keys` that the Secret with machine configurations has. It is not kept.
     pub async fn configuration(
         &self,
@@ -179,6 +207,21 @@ impl Credentials {
             .await
     }
 
+    /// The access key ID and the secret access key of a backup bucket. They are not cached.
+    pub async fn bucket(
+        &self,
+        namespace: &str,
+        secret: &str,
+    ) -> Result<(String, String), CredentialsError> {
+        let id = self
+            .read(namespace, secret, Purpose::Backup, &["accessKeyID"])
+            .await?;
+        let key = self
+            .read(namespace, secret, Purpose::Backup, &["secretAccessKey"])
+            .await?;
+        Ok((id, key))
+    }
+
     async fn read(
         &self,
         namespace: &str,
@@ -203,7 +246,7 @@ impl Credentials {
                 }
                 CredentialsError::Missing(format!(
                     "Secret {namespace}/{name} does not exist. Create it with the key {} and the label {}={}",
-                    ichor_rules::text::printable(keys[0]),
+                    ichor_rules::text::printable(if purpose == Purpose::Backup { "accessKeyID, the key secretAccessKey" } else { keys[0] }),
                     ichor_api::names::CREDENTIALS,
                     purpose.as_str()
                 ))
@@ -216,9 +259,9 @@ impl Credentials {
                 ichor_rules::text::printable(&keys.join(" or "))
             ))
         })?;
-        String::from_utf8(bytes.0.clone()).map_err(|_| {
+        ichor_rules::text::decode(&bytes.0).ok_or_else(|| {
             CredentialsError::Missing(format!(
-                "the value in Secret {namespace}/{name} is not valid UTF-8"
+                "the value in Secret {namespace}/{name} is not valid UTF-8 or UTF-16"
             ))
         })
     }

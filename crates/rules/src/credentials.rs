@@ -15,6 +15,8 @@ pub enum Purpose {
     Talos,
     /// A kubeconfig.
     Kubernetes,
+    /// The access key of a backup bucket.
+    Backup,
     /// A token for a Git host.
     Git,
     /// The configurations that new machines are given.
@@ -27,6 +29,7 @@ impl Purpose {
         match self {
             Self::Talos => "talos",
             Self::Kubernetes => "kubernetes",
+            Self::Backup => "backup",
             Self::Git => "git",
             Self::Configuration => "configuration",
         }

@@ -109,6 +109,12 @@ impl TalosConfig {
             .ok_or_else(|| malformed("`context` does not match an entry in `contexts`".to_owned()))?
             .ok_or_else(|| malformed("the current context is empty".to_owned()))?;
 
+        if context.ca.as_deref().is_none_or(|ca| ca.trim().is_empty()) {
+            let name: String = name.chars().take(63).collect();
+            return Err(malformed(format!(
+                "the current context {name:?} has no `ca`. Ichor needs a context with a client certificate, which an Omni context lacks. Select one with `talosctl config context` and update the Secret"
+            )));
+        }
         let ca_pem = pem(context.ca.as_deref(), "ca")?;
         let cert_pem = pem(context.crt.as_deref(), "crt")?;
         let key_pem =
