@@ -1,300 +1,339 @@
-//! `kubectl ichor config import`: converts talosctl and talhelper patches to TalosConfigPatches.
+//! `kubectl ichor config import`: converts the patches of other tools to TalosConfigPatches.
 
-use std::fs::File;
-use std::io::Read as _;
+mod files;
+mod json_patch;
+mod manifests;
+mod naming;
+mod omni;
+mod problem;
+mod project;
+mod talhelper;
+mod template;
+mod topf;
+mod tree;
+mod variables;
+mod verify;
+
+use std::io::Write as _;
 use std::path::Path;
 
-use ichor_api::MachineRole::{self, ControlPlane, Worker};
-use ichor_api::config_patch::PATCH_LIMIT;
-use ichor_machine_config::patch_text::limits::{self, Limit};
-use ichor_machine_config::patch_text::{PatchError, documents};
-use ichor_machine_config::{Entries, patch, read};
+use ichor_api::MachineRole;
+use ichor_machine_config::patch_text::{PatchError, limits};
+use ichor_machine_config::{Sensitivity, yaml};
 use ichor_rules::text::{count, is_unprintable, printable};
 use serde_json::{Value, json};
 
+use self::files::Text;
+use self::manifests::Imported;
+use self::problem::Problem;
+use self::project::{Content, Project, Scope};
+use self::tree::{Node, Tree as _};
 use crate::cli::{ImportArgs, Output};
 use crate::error::{Error, exit};
-use crate::io::Io;
+use crate::io::{Env, Io};
 use crate::output;
 
-/// A patch as it was found.
-struct Found {
-    name: String,
-    text: String,
-    /// Of one machine, or of all of these roles.
-    machine: Option<String>,
-    roles: Vec<MachineRole>,
-}
+/// The highest `spec.priority` that the API accepts.
+const MAX_PRIORITY: i32 = 1000;
 
-/// A TalosConfigPatch, and what it sets.
-struct Imported {
-    manifest: Value,
-    role: MachineRole,
-    entries: Entries,
-    priority: usize,
-}
-
-/// Prints them, and tells what is left out.
-pub fn run(args: &ImportArgs, format: Option<Output>, io: &mut Io<'_>) -> Result<u8, Error> {
+/// Prints the manifests. Prints none on failure, because the output may be piped to `kubectl apply`.
+pub fn run(
+    args: &ImportArgs,
+    format: Option<Output>,
+    env: &Env,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
     output::only(format, &output::DOCUMENTS, "config import")?;
-    let mut cluster = args.of.clone();
-    let mut found = Vec::new();
-    for file in &args.files {
-        let text = text_of(file)?;
-        let first = documents(&text).ok().and_then(|all| all.into_iter().next());
-        let talhelper = first
-            .map(|(_, first)| first)
-            .filter(|first| first["nodes"].is_array() && first["clusterName"].is_string());
-        if let Some(config) = talhelper {
-            let name = config["clusterName"].as_str();
-            let name = name.filter(|name| !name.contains('$'));
-            cluster = cluster.or(name.map(str::to_owned));
-            of_talhelper(file, &config, &mut found)?;
-        } else {
-            found.push(Found {
-                name: name_of(file),
-                text,
-                machine: None,
-                roles: match args.role.as_deref() {
-                    Some("controlplane") => vec![ControlPlane],
-                    Some(_) => vec![Worker],
-                    None => vec![ControlPlane, Worker],
-                },
-            });
-        }
-    }
+    let mut project = Project::new(env);
+    read_inputs(&mut project, args, io)?;
+    let cluster = args
+        .of
+        .clone()
+        .or_else(|| project.cluster.as_deref().map(naming::cluster));
     let cluster = cluster.ok_or_else(|| {
         Error::Usage("the TalosCluster name is required. Add --of CLUSTER".to_owned())
     })?;
-    let mut all: Vec<Imported> = Vec::new();
-    let mut left = Vec::new();
-    for found in &found {
-        let (mut entries, refused) = match read(&found.text) {
-            Ok(read) => read,
-            Err(PatchError::Exceeds(limit)) => return Err(exceeds(&found.name, limit)),
-            Err(why) => (Entries::new(), vec![why]),
-        };
-        left.extend(refused.iter().map(|why| match why {
-            PatchError::Unset { path, .. } if path.contains('.') => {
-                format!("  {}: {path}", found.name)
-            }
-            why => format!("  {}: {why}", found.name),
-        }));
-        // talhelper fills these in.
-        entries.retain(|(_, key), text| {
-            let is_plain = ["$", "{{", "ENC["].iter().all(|mark| !text.contains(mark));
-            if !is_plain {
-                left.push(format!(
-                    "  {}: {}: the value contains a variable, a template or encrypted text",
-                    found.name,
-                    if key.is_empty() {
-                        "unnamed document"
-                    } else {
-                        key
-                    }
-                ));
-            }
-            is_plain
-        });
-        for role in &found.roles {
-            if let Some(one) = imported(found, *role, &entries, &cluster, &all) {
-                // Written without its aliases, the patch may be longer than its source.
-                let text = one.manifest["spec"]["patch"].as_str().unwrap_or_default();
-                limits::check(text).map_err(|limit| exceeds(&found.name, limit))?;
-                all.push(one);
-            }
+    let mut machines = naming::machines(&project);
+    for (host, machine) in &args.rename {
+        if !project.hosts.contains(host) {
+            return Err(Error::Usage(format!(
+                "--rename: the input has no host {}",
+                printable(host)
+            )));
         }
+        machines.insert(host.clone(), machine.clone());
     }
-    let manifests: Vec<&Value> = all.iter().map(|one| &one.manifest).collect();
-    print(&manifests, format, io)?;
-    if all.is_empty() {
-        io.note("No TalosConfigPatch was generated: the input contains no supported settings.");
-    } else {
-        io.note(&format!(
-            "Generated {} for TalosCluster {}. Values that a machine already has will count as applied.",
-            count(all.len(), "TalosConfigPatch"), printable(&cluster)
+    machines.extend(args.machine.iter().map(|name| (name.clone(), name.clone())));
+    let patches = manifests::build(&mut project, &machines, args.priority);
+    report(&project, io);
+    if !project.omitted.is_empty() && !args.partial {
+        return Err(failure(
+            "some settings cannot be converted",
+            "Correct them, or add --partial to import the rest.",
         ));
     }
-    if !left.is_empty() {
-        io.note("These settings were not imported. Manage them with talosctl, or rewrite them as supported documents such as LinkConfig:");
-        for line in &left {
-            io.note(&printable(line));
-        }
+    if patches.is_empty() {
+        return Err(failure(
+            "the input has no settings that Ichor can manage",
+            "",
+        ));
     }
-    Ok(if all.is_empty() {
-        exit::ERROR
-    } else {
-        exit::DONE
-    })
+    if patches.iter().any(|patch| patch.priority > MAX_PRIORITY) {
+        return Err(failure(
+            &format!("the patches need priorities above {MAX_PRIORITY}"),
+            "Set a lower --priority.",
+        ));
+    }
+    if args.against.is_some() {
+        let changes = verify::changes(&project, &patches);
+        if !changes.is_empty() {
+            list("Differences from the machine configurations:", &changes, io);
+            return Err(failure(
+                "the patches do not match the machine configurations",
+                "Update the input or the configurations. To accept these changes, omit --against.",
+            ));
+        }
+        io.note(&format!(
+            "Checked {}: the patches change nothing.",
+            count(project.configurations.len(), "machine configuration")
+        ));
+    }
+    print(&patches, &cluster, args.secrets_file.as_deref(), format, io)?;
+    Ok(exit::DONE)
 }
 
-fn print(manifests: &[&Value], format: Option<Output>, io: &mut Io<'_>) -> Result<(), Error> {
-    if format == Some(Output::Json) {
-        let list = json!({"apiVersion": "v1", "kind": "List", "items": manifests});
-        return output::document(io, Output::Json, &list);
+fn failure(cause: &str, next: &str) -> Error {
+    Error::Failed {
+        what: format!("nothing was imported: {}", printable(cause)),
+        next: next.to_owned(),
     }
-    for manifest in manifests {
-        // This layout suits a file in Git, but does not escape every unprintable character.
-        let text = ichor_yaml_edit::manifest(manifest);
-        if text.contains(|c| c != '\n' && is_unprintable(c)) {
-            output::document(io, Output::Yaml, manifest)?;
-        } else {
-            output::print_serialized(io, Output::Yaml, &text);
+}
+
+fn in_file(path: &Path) -> impl Fn(Problem) -> Error {
+    move |problem| failure(&format!("{}: {problem}", path.display()), "")
+}
+
+fn read_inputs(project: &mut Project<'_>, args: &ImportArgs, io: &mut Io<'_>) -> Result<(), Error> {
+    if let Some(directory) = &args.against {
+        project.configurations =
+            verify::load(directory, project.env).map_err(in_file(directory))?;
+    }
+    for path in &args.env_file {
+        load_variables(project, path)?;
+    }
+    let result = args
+        .files
+        .iter()
+        .try_for_each(|path| read_file(project, path, args, io));
+    // A missing variable is the likely cause of any other error.
+    let unresolved: Vec<_> = project
+        .variables
+        .unresolved
+        .iter()
+        .map(String::as_str)
+        .collect();
+    if unresolved.is_empty() {
+        return result;
+    }
+    Err(failure(
+        &format!(
+            "these variables are unset or empty: {}",
+            unresolved.join(", ")
+        ),
+        "Export them, or add --env-file FILE.",
+    ))
+}
+
+fn load_variables(project: &mut Project<'_>, path: &Path) -> Result<(), Error> {
+    let text = files::read(path, project.env).map_err(in_file(path))?;
+    project.variables.load(&text).map_err(in_file(path))
+}
+
+/// Detects the format of a file by its content.
+fn read_file(
+    project: &mut Project<'_>,
+    path: &Path,
+    args: &ImportArgs,
+    io: &mut Io<'_>,
+) -> Result<(), Error> {
+    let text = if path == Path::new("-") {
+        io.read_all(files::MAX_BYTES)
+            .map_err(Problem::from)
+            .and_then(|bytes| Text::of(&bytes))
+    } else {
+        files::read(path, project.env)
+    };
+    let text = text.map_err(in_file(path))?;
+    limits::check(&text.content)
+        .map_err(|limit| in_file(path)(PatchError::Exceeds(limit).into()))?;
+    let documents = yaml::parse(&text.content)
+        .map_err(Problem::from)
+        .map_err(in_file(path))?;
+    let first = documents.first().cloned().unwrap_or(Node::Null);
+    if !(topf::is_config(&first) || talhelper::is_config(&first) || omni::is_template(&first)) {
+        if let Err(error @ PatchError::Exceeds(_)) = ichor_machine_config::read(&text.content) {
+            return Err(in_file(path)(error.into()));
+        }
+        let content = Content {
+            documents,
+            was_encrypted: text.ciphertext.is_some(),
+        };
+        add_plain(project, path, content, args);
+        return Ok(());
+    }
+    if project.cluster.is_some() || (documents.len() > 1 && !omni::is_template(&first)) {
+        return Err(in_file(path)(Problem::Expected(
+            "only one cluster in an import",
+        )));
+    }
+    if let Some(ciphertext) = &text.ciphertext {
+        let stored = Node::List(yaml::parse(ciphertext).unwrap_or_default());
+        let public = stored.scalars();
+        for value in documents
+            .iter()
+            .flat_map(Node::scalars)
+            .filter(|value| !public.contains(value))
+        {
+            project.variables.mark(value, Sensitivity::Secret);
         }
     }
+    let folder = path.parent().unwrap_or(Path::new(""));
+    let result = if omni::is_template(&first) {
+        omni::read(project, folder, documents)
+    } else if topf::is_config(&first) {
+        topf::read(project, folder, first)
+    } else {
+        for path in talhelper::ENV_FILES.map(|name| folder.join(name)) {
+            if args.env_file.is_empty() && path.exists() {
+                load_variables(project, &path)?;
+            }
+        }
+        talhelper::read(project, folder, first)
+    };
+    result.map_err(in_file(path))
+}
+
+/// Adds a patch for `talosctl`, which substitutes nothing.
+fn add_plain(project: &mut Project<'_>, path: &Path, mut content: Content, args: &ImportArgs) {
+    for document in &mut content.documents {
+        if !args.env_file.is_empty() {
+            project.variables.substitute(document);
+        } else if document
+            .scalars()
+            .iter()
+            .any(|text| text.contains("${") || text.contains("{{"))
+        {
+            project.warnings.insert(format!(
+                "{} contains ${{ or {{{{, which is kept literally, as talosctl does. To substitute variables, add --env-file.",
+                path.display()
+            ));
+        }
+    }
+    project.hosts.extend(args.machine.iter().cloned());
+    let scope = match args.role {
+        // Every setting applies to control planes, so none is dropped if the role is unknown.
+        role if !args.machine.is_empty() => Scope::Hosts(
+            role.unwrap_or(MachineRole::ControlPlane),
+            args.machine.clone(),
+        ),
+        Some(role) => Scope::Role(role),
+        None => Scope::All,
+    };
+    project.add(&files::stem(path), path.display(), scope, Ok(content));
+}
+
+fn list(heading: &str, lines: impl IntoIterator<Item = impl AsRef<str>>, io: &mut Io<'_>) {
+    for (index, line) in lines.into_iter().enumerate() {
+        if index == 0 {
+            io.note(heading);
+        }
+        io.note(&format!("  {}", printable(line.as_ref())));
+    }
+}
+
+fn report(project: &Project<'_>, io: &mut Io<'_>) {
+    let unmanaged = project.unmanaged.iter().map(|(advice, fields)| {
+        format!(
+            "{}: {advice}",
+            fields
+                .iter()
+                .map(String::as_str)
+                .collect::<Vec<_>>()
+                .join(", ")
+        )
+    });
+    list("Left out, and unchanged on the machines:", unmanaged, io);
+    list("Cannot be imported:", &project.omitted, io);
+    for warning in &project.warnings {
+        io.note(&format!("Warning: {}", printable(warning)));
+    }
+}
+
+fn print(
+    patches: &[Imported],
+    cluster: &str,
+    secrets_file: Option<&Path>,
+    format: Option<Output>,
+    io: &mut Io<'_>,
+) -> Result<(), Error> {
+    let mut objects: Vec<Value> = patches.iter().filter_map(Imported::secret).collect();
+    if !objects.is_empty() {
+        let secrets = count(objects.len(), "Secret");
+        if let Some(path) = secrets_file {
+            let name = path.display().to_string();
+            write_private(path, &to_yaml(&objects)?)
+                .map_err(|error| failure(&format!("failed to create {name}: {error}"), ""))?;
+            objects.clear();
+            io.note(&format!("Wrote {secrets} to {}. Apply that file before the patches, and do not commit it unencrypted.", printable(&name)));
+        } else {
+            io.note(&format!("Warning: the output contains {secrets} in plain text. Before you commit it, separate them with --secrets-file FILE."));
+        }
+    }
+    objects.extend(patches.iter().map(|patch| patch.manifest(cluster)));
+    if format == Some(Output::Json) {
+        output::document(
+            io,
+            Output::Json,
+            &json!({"apiVersion": "v1", "kind": "List", "items": objects}),
+        )?;
+    } else {
+        output::print_serialized(io, Output::Yaml, &to_yaml(&objects)?);
+    }
+    io.note(&format!(
+        "Generated {} for TalosCluster {}.",
+        count(patches.len(), "TalosConfigPatch"),
+        printable(cluster)
+    ));
     Ok(())
 }
 
-fn imported(
-    found: &Found,
-    role: MachineRole,
-    entries: &Entries,
-    cluster: &str,
-    before: &[Imported],
-) -> Option<Imported> {
-    let text = patch(entries, role)?;
-    let shares = |other: &&Imported| {
-        other.role == role
-            && other
-                .entries
-                .keys()
-                .any(|entry| entries.contains_key(entry))
-    };
-    // Of two that set the same the later counts, as it does for talosctl.
-    let above = before.iter().filter(shares).map(|other| other.priority + 1);
-    let priority = above.max().unwrap_or(0);
-    let mut name = found.name.clone();
-    let target = match &found.machine {
-        Some(machine) => json!({"machines": [machine]}),
-        None => json!({"role": role}),
-    };
-    if found.roles.len() > 1 {
-        name = format!("{name}-{}", role.as_str());
-    }
-    while before
-        .iter()
-        .any(|other| other.manifest["metadata"]["name"] == name.as_str())
-    {
-        name.push_str("-2");
-    }
-    let mut spec = json!({"clusterRef": {"name": cluster}, "target": target, "patch": text});
-    if priority > 0 {
-        spec["priority"] = json!(priority);
-    }
-    Some(Imported {
-        manifest: json!({
-            "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosConfigPatch",
-            "metadata": {"name": name}, "spec": spec,
-        }),
-        role,
-        entries: entries.clone(),
-        priority,
-    })
-}
-
-/// The patches of a `talconfig.yaml`, in the order in which talhelper lays them.
-fn of_talhelper(file: &Path, config: &Value, found: &mut Vec<Found>) -> Result<(), Error> {
-    let folder = file.parent().unwrap_or(Path::new("."));
-    let mut take = |from: &Value, named: &str, machine: Option<&str>, roles: &[MachineRole]| {
-        for said in from["patches"].as_array().into_iter().flatten() {
-            let said = said.as_str().unwrap_or_default();
-            let (name, text) = match said.strip_prefix('@') {
-                Some(path) => {
-                    let path = folder.join(path);
-                    (name_of(&path), text_of(&path)?)
-                }
-                None => (named.to_owned(), said.to_owned()),
-            };
-            found.push(Found {
-                name,
-                text,
-                machine: machine.map(str::to_owned),
-                roles: roles.to_vec(),
-            });
+fn to_yaml(objects: &[Value]) -> Result<String, Error> {
+    let mut documents = Vec::new();
+    for object in objects {
+        // This layout suits a file in Git, but does not escape every unprintable character.
+        let mut text = ichor_yaml_edit::manifest(object);
+        if text.contains(|c| c != '\n' && is_unprintable(c)) {
+            text = output::serialize(Output::Json, object)? + "\n";
         }
-        Ok::<_, Error>(())
-    };
-    let nodes: Vec<&Value> = config["nodes"].as_array().into_iter().flatten().collect();
-    let is_of = |node: &Value, role| (node["controlPlane"] == true) == (role == ControlPlane);
-    let name = |node: &Value| node["hostname"].as_str().unwrap_or_default().to_lowercase();
-    for (group, role) in [("controlPlane", ControlPlane), ("worker", Worker)] {
-        let own = nodes.iter().filter(|node| is_of(node, role));
-        // Those have their own patches instead of the group's.
-        let (without, with): (Vec<&Value>, Vec<&Value>) =
-            own.partition(|node| node["overridePatches"] == true && node["patches"][0].is_string());
-        if without.is_empty() {
-            take(&config[group], &group.to_lowercase(), None, &[role])?;
-            continue;
-        }
-        for node in with {
-            take(&config[group], &name(node), Some(&name(node)), &[role])?;
-        }
+        documents.push(text);
     }
-    for node in nodes {
-        let role = if is_of(node, Worker) {
-            Worker
-        } else {
-            ControlPlane
-        };
-        take(node, &name(node), Some(&name(node)), &[role])?;
-    }
-    take(config, "all", None, &[ControlPlane, Worker])
-}
-
-fn text_of(file: &Path) -> Result<String, Error> {
-    let file = if file == Path::new("-") {
-        Path::new("/dev/stdin")
+    // kubectl reads a file that starts with a brace as JSON.
+    let start = if documents.first().is_some_and(|text| text.starts_with('{')) {
+        "---\n"
     } else {
-        file
+        ""
     };
-    let name = printable(&file.to_string_lossy()).into_owned();
-    let unreadable = |error: &dyn std::error::Error| Error::Failed {
-        what: format!("failed to read {name}: {error}"),
-        next: String::new(),
-    };
-    let mut bytes = Vec::new();
-    File::open(file)
-        .and_then(|file| file.take(PATCH_LIMIT as u64 + 1).read_to_end(&mut bytes))
-        .map_err(|error| unreadable(&error))?;
-    if bytes.len() > PATCH_LIMIT {
-        return Err(exceeds(&name, Limit::Size));
-    }
-    let text = String::from_utf8(bytes).map_err(|error| unreadable(&error))?;
-    limits::check(&text).map_err(|limit| exceeds(&name, limit))?;
-    Ok(text)
+    Ok(format!("{start}{}", documents.join("---\n")))
 }
 
-fn exceeds(name: &str, limit: Limit) -> Error {
-    Error::Failed {
-        what: format!("cannot import {}: {limit}", printable(name)),
-        next: String::new(),
-    }
-}
-
-/// A file's name as that of an object.
-fn name_of(file: &Path) -> String {
-    let stem = file.file_stem().unwrap_or_default().to_string_lossy();
-    let plain = |c: char| {
-        if c.is_ascii_alphanumeric() {
-            c.to_ascii_lowercase()
-        } else {
-            '-'
-        }
-    };
-    let name: String = stem.chars().map(plain).collect();
-    match name.trim_matches('-') {
-        "" => "imported".to_owned(),
-        name => name.to_owned(),
-    }
-}
-
-#[cfg(all(test, unix))]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn endless_input_is_refused() {
-        let error = text_of(Path::new("/dev/zero")).unwrap_err().to_string();
-        assert!(error.contains(&Limit::Size.to_string()), "{error}");
-    }
+/// Never overwrites a file, which could be the cluster's own `secrets.yaml`.
+fn write_private(path: &Path, text: &str) -> std::io::Result<()> {
+    let mut options = std::fs::OpenOptions::new();
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    options
+        .write(true)
+        .create_new(true)
+        .open(path)?
+        .write_all(text.as_bytes())
 }

@@ -1,0 +1,95 @@
+//! Arguments of the commands that deal with configuration patches.
+
+use std::path::PathBuf;
+
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use clap::{Args, ValueHint};
+use ichor_api::MachineRole;
+
+use super::parse::{parse_cluster, parse_config_patch, parse_machine};
+
+/// Arguments of `config import`.
+#[derive(Args, Clone, Debug)]
+pub struct ImportArgs {
+    /// Patch files in the order in which they apply, a talconfig.yaml, a topf.yaml or an Omni cluster template. Use - for stdin
+    #[arg(value_name = "FILE", required = true, value_hint = ValueHint::FilePath)]
+    pub files: Vec<PathBuf>,
+    /// The TalosCluster to target. Defaults to the cluster name in the input
+    #[arg(long, value_name = "CLUSTER", value_parser = parse_cluster)]
+    pub of: Option<String>,
+    /// The role that plain patch files target. Defaults to both roles
+    #[arg(long, value_parser = role())]
+    pub role: Option<MachineRole>,
+    /// A TalosMachine that plain patch files target. Can be repeated
+    #[arg(long, value_name = "MACHINE", value_parser = parse_machine)]
+    pub machine: Vec<String>,
+    /// The TalosMachine of a host or Omni machine ID, if it is not named after the host. Can be repeated
+    #[arg(long, value_name = "HOST=MACHINE", value_parser = parse_rename)]
+    pub rename: Vec<(String, String)>,
+    /// A file with variables. Can be repeated. Defaults to the talenv files beside a talconfig.yaml
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    pub env_file: Vec<PathBuf>,
+    /// Fail if the patches would change a machine configuration in this directory, such as talhelper's clusterconfig
+    #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
+    pub against: Option<PathBuf>,
+    /// Write Secrets to this new file instead of printing them
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    pub secrets_file: Option<PathBuf>,
+    /// The priority of the first patch. Each later patch for the same machines gets the next one
+    #[arg(long, value_name = "NUMBER", default_value_t = -100, allow_negative_numbers = true, value_parser = clap::value_parser!(i32).range(-1000..=1000))]
+    pub priority: i32,
+    /// Print the remaining settings and succeed even if some cannot be imported
+    #[arg(long)]
+    pub partial: bool,
+}
+
+/// Arguments of `config plan`.
+#[derive(Args, Clone, Debug)]
+pub struct ConfigPlanArgs {
+    /// A file with TalosConfigPatch manifests and their Secrets, or a Talos patch. Use - for stdin. Can be repeated
+    #[arg(short, long, value_name = "FILE", required = true, value_hint = ValueHint::FilePath)]
+    pub filename: Vec<PathBuf>,
+    /// The role that a Talos patch targets. Defaults to both roles. Manifests have their own target
+    #[arg(long, value_parser = role())]
+    pub role: Option<MachineRole>,
+}
+
+/// An object name that may refer to a TalosConfigPatch.
+#[derive(Clone, Debug)]
+pub struct Named {
+    /// The name without its kind.
+    pub name: String,
+    /// Whether it was given as `tcp/NAME`.
+    pub is_patch: bool,
+}
+
+/// Extends a parser of names to accept `tcp/NAME`.
+pub(super) fn or_patch(
+    parse: fn(&str) -> Result<String, String>,
+) -> impl TypedValueParser<Value = Named> {
+    move |text: &str| match parse_config_patch(text) {
+        Ok(name) if text.contains('/') => Ok(Named {
+            name,
+            is_patch: true,
+        }),
+        _ => parse(text).map(|name| Named {
+            name,
+            is_patch: false,
+        }),
+    }
+}
+
+fn role() -> impl TypedValueParser<Value = MachineRole> {
+    PossibleValuesParser::new(["controlplane", "worker"]).map(|role| {
+        if role == "worker" {
+            MachineRole::Worker
+        } else {
+            MachineRole::ControlPlane
+        }
+    })
+}
+
+fn parse_rename(text: &str) -> Result<(String, String), String> {
+    let (host, machine) = text.split_once('=').ok_or("expected HOST=MACHINE")?;
+    Ok((host.to_owned(), parse_machine(machine)?))
+}

@@ -1,0 +1,93 @@
+//! Reads input files, and decrypts them with the user's `sops`.
+
+use std::fs::File;
+use std::io::Read as _;
+use std::path::Path;
+use std::process::Stdio;
+
+use ichor_api::config_patch::PATCH_LIMIT;
+use ichor_machine_config::patch_text::PatchError;
+use ichor_machine_config::patch_text::limits::Limit;
+use ichor_rules::shell::Command;
+use ichor_rules::text::decode;
+
+use super::problem::Problem;
+use crate::io::Env;
+
+/// The most bytes that are read. The limit of a patch applies after decoding.
+pub const MAX_BYTES: u64 = 4 * PATCH_LIMIT as u64;
+
+pub struct Text {
+    pub content: String,
+    /// The stored text, if the file is encrypted.
+    pub ciphertext: Option<String>,
+}
+
+impl Text {
+    pub fn of(bytes: &[u8]) -> Result<Self, Problem> {
+        if bytes.len() as u64 >= MAX_BYTES {
+            return Err(PatchError::Exceeds(Limit::Size).into());
+        }
+        let content = decode(bytes).ok_or(Problem::Encoding)?;
+        Ok(Self {
+            content,
+            ciphertext: None,
+        })
+    }
+}
+
+pub fn read(path: &Path, env: &Env) -> Result<Text, Problem> {
+    let mut bytes = Vec::new();
+    File::open(path)?.take(MAX_BYTES).read_to_end(&mut bytes)?;
+    let stored = Text::of(&bytes)?;
+    // An embedded manifest may be encrypted too, but its metadata is indented further.
+    let is_metadata = |line: &str| {
+        ["sops:", "sops_mac=", "\t\"sops\":"]
+            .iter()
+            .any(|key| line.starts_with(key))
+    };
+    if !stored.content.contains("ENC[") || !stored.content.lines().any(is_metadata) {
+        return Ok(stored);
+    }
+    let decrypted = std::process::Command::new("sops")
+        .arg("--decrypt")
+        .arg(std::path::absolute(path)?)
+        .envs(&env.vars)
+        .stdin(Stdio::inherit())
+        .output()
+        .map_err(Problem::NoSops)?;
+    if !decrypted.status.success() {
+        return Err(Problem::Sops(
+            Command::new("sops --decrypt")
+                .arg(path.display())
+                .to_string(),
+        ));
+    }
+    Ok(Text {
+        ciphertext: Some(stored.content),
+        ..Text::of(&decrypted.stdout)?
+    })
+}
+
+/// The name of a file without its directory and its format extensions.
+pub fn stem(path: &Path) -> String {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let parts = name
+        .split('.')
+        .filter(|part| !["yaml", "yml", "json", "tpl", "sops", "patch"].contains(part));
+    parts.collect::<Vec<_>>().join("-")
+}
+
+#[cfg(all(test, unix))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn endless_input_is_refused() {
+        let result = read(Path::new("/dev/zero"), &Env::default());
+        assert!(matches!(
+            result,
+            Err(Problem::Patch(PatchError::Exceeds(Limit::Size)))
+        ));
+    }
+}

@@ -1,0 +1,262 @@
+//! Turns the collected patches into TalosConfigPatches and Secrets.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ichor_api::{MachineRole, names};
+use ichor_machine_config::patch_text::{PatchError, limits};
+use ichor_machine_config::{Entries, Entry, Sensitivity, patch, read, yaml};
+use ichor_rules::credentials::Purpose;
+use serde_json::{Value, json};
+
+use super::naming::{describe, slug};
+use super::problem::Problem;
+use super::project::{Project, ROLES, Scope, Source};
+use super::tree::{Node, identity};
+
+/// The TalosMachine label that selects the members of an Omni machine set.
+const MACHINE_SET: &str = "machine-set";
+const FIREWALL_RULE: &str = "NetworkRuleConfig";
+const FIREWALL_DEFAULT: &str = "NetworkDefaultActionConfig";
+
+/// One TalosConfigPatch.
+pub struct Imported {
+    pub name: String,
+    pub scope: Scope,
+    target: Value,
+    pub priority: i32,
+    pub text: String,
+    pub is_secret: bool,
+}
+
+impl Imported {
+    pub fn manifest(&self, cluster: &str) -> Value {
+        let mut spec = json!({"clusterRef": {"name": cluster}, "target": self.target, "priority": self.priority, "adopt": true});
+        if self.is_secret {
+            spec["patchFrom"] = json!({"secretKeyRef": {"name": self.name, "key": "patch"}});
+        } else {
+            spec["patch"] = json!(self.text);
+        }
+        json!({
+            "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosConfigPatch",
+            "metadata": {"name": self.name}, "spec": spec,
+        })
+    }
+
+    pub fn secret(&self) -> Option<Value> {
+        self.is_secret.then(|| json!({
+            "apiVersion": "v1", "kind": "Secret",
+            "metadata": {"name": self.name, "labels": {names::CREDENTIALS: Purpose::Configuration.as_str()}},
+            "stringData": {"patch": self.text},
+        }))
+    }
+}
+
+/// `machines` maps hosts to TalosMachines. On each machine, priorities rise from `first_priority`.
+pub fn build(
+    project: &mut Project<'_>,
+    machines: &BTreeMap<String, String>,
+    first_priority: i32,
+) -> Vec<Imported> {
+    let sources = std::mem::take(&mut project.sources);
+    let accepted: Vec<_> = sources
+        .iter()
+        .map(|source| accept(project, source, machines))
+        .collect();
+    let mut all: Vec<Imported> = Vec::new();
+    for (source, mut entries) in sources.iter().zip(accepted) {
+        if project.may_lack_rules && entries.keys().any(|entry| entry.map == FIREWALL_DEFAULT) {
+            project.omit(&source.origin, Problem::Firewall);
+            entries.retain(|entry| entry.map != FIREWALL_DEFAULT);
+        }
+        let before = all.len();
+        for role in ROLES
+            .into_iter()
+            .filter(|role| source.scope.has_role(*role))
+        {
+            let scope = if source.scope == Scope::All {
+                Scope::Role(role)
+            } else {
+                source.scope.clone()
+            };
+            let Some((target, suffix)) = target(project, &scope, role, machines) else {
+                continue;
+            };
+            for (is_secret, text) in split(project, source, &entries, role) {
+                let earlier = all.iter().filter(|other| other.scope.overlaps(&scope));
+                let priority = earlier
+                    .map(|other| other.priority + 1)
+                    .max()
+                    .unwrap_or(first_priority);
+                let name = name(source, &suffix, is_secret, &all);
+                all.push(Imported {
+                    name,
+                    scope: scope.clone(),
+                    target: target.clone(),
+                    priority,
+                    text,
+                    is_secret,
+                });
+            }
+        }
+        if all.len() == before
+            && !project
+                .omitted
+                .iter()
+                .any(|line| line.starts_with(&source.origin))
+        {
+            project
+                .unmanaged
+                .entry("no effect on any machine")
+                .or_default()
+                .insert(source.origin.clone());
+        }
+    }
+    all
+}
+
+/// The entries of `source` that Ichor accepts. The others are reported.
+fn accept(
+    project: &mut Project<'_>,
+    source: &Source,
+    machines: &BTreeMap<String, String>,
+) -> Entries {
+    if let Scope::Hosts(_, hosts) = &source.scope
+        && let Some(host) = hosts.iter().find(|host| !machines.contains_key(*host))
+    {
+        project.omit_whole(&source.origin, Problem::Unnamed(host.clone()));
+        return Entries::default();
+    }
+    let documents = &source.content.documents;
+    let texts: Vec<String> = documents.iter().map(yaml::render).collect();
+    let (entries, refusals) =
+        read(&texts.join("---\n")).unwrap_or_else(|error| (Entries::default(), vec![error]));
+    for refusal in refusals {
+        project.may_lack_rules |= documents.iter().any(|document| {
+            identity(document).0 == FIREWALL_RULE || document.get("portSelector").is_some()
+        });
+        project.omit(&source.origin, refusal);
+    }
+    entries
+}
+
+/// `spec.target`, and the end of the object's name.
+fn target(
+    project: &mut Project<'_>,
+    scope: &Scope,
+    role: MachineRole,
+    machines: &BTreeMap<String, String>,
+) -> Option<(Value, String)> {
+    Some(match scope {
+        Scope::All | Scope::Role(_) => (json!({"role": role}), role.as_str().to_owned()),
+        Scope::Hosts(_, hosts) => {
+            let names: BTreeSet<&String> =
+                hosts.iter().filter_map(|host| machines.get(host)).collect();
+            let more = if names.len() > 1 { "-and-others" } else { "" };
+            (json!({"machines": names}), slug(names.first()?) + more)
+        }
+        Scope::MachineSet(set, _) => {
+            project.warnings.insert(format!("before you apply the patches, give the TalosMachines of the machine set {set} the label {MACHINE_SET}={set}."));
+            (
+                json!({"selector": {"matchLabels": {MACHINE_SET: set}}}),
+                slug(set),
+            )
+        }
+    })
+}
+
+/// The public and the secret text of a patch for one role, each with whether it is secret.
+fn split(
+    project: &mut Project<'_>,
+    source: &Source,
+    entries: &Entries,
+    role: MachineRole,
+) -> Vec<(bool, String)> {
+    let mut entries = entries.clone();
+    for (refused, error) in entries.refusals_for(role) {
+        if project.has_workers {
+            project.omit(&source.origin, error);
+        } else {
+            project.warnings.insert(format!(
+                "{}: left out for future workers: {error}.",
+                source.origin
+            ));
+        }
+        entries.retain(|entry| *entry != refused);
+    }
+    let text_of = |keep: &dyn Fn(&Entry) -> bool| {
+        let mut part = entries.clone();
+        part.retain(keep);
+        patch(&part, role)
+    };
+    let is_secret = |entry: &&Entry| {
+        let text = text_of(&|other| other == *entry).unwrap_or_default();
+        let Ok(value) = yaml::parse(&text).map(Node::List) else {
+            return true;
+        };
+        match (
+            entries.sensitivity(entry),
+            project.variables.sensitivity(&value),
+        ) {
+            (Sensitivity::Secret, _)
+            | (_, Sensitivity::Secret)
+            | (Sensitivity::Possible, Sensitivity::Possible) => true,
+            (Sensitivity::Possible, _) => mentions_credentials(&text),
+            _ => false,
+        }
+    };
+    let secret: BTreeSet<&Entry> = entries
+        .keys()
+        .filter(|entry| source.content.was_encrypted || is_secret(entry))
+        .collect();
+    // A missing Secret must not leave the firewall without its rules.
+    let has_secret_rule = secret.iter().any(|entry| entry.map == FIREWALL_RULE);
+    let mut parts = Vec::new();
+    for wanted in [false, true] {
+        let keep = |entry: &Entry| {
+            wanted == (secret.contains(entry) || (has_secret_rule && entry.map == FIREWALL_DEFAULT))
+        };
+        if let Some(text) = text_of(&keep) {
+            // Without its aliases, a patch may be longer than its source.
+            match limits::check(&text) {
+                Ok(()) => parts.push((wanted, text)),
+                Err(limit) => project.omit(&source.origin, PatchError::Exceeds(limit)),
+            }
+        }
+    }
+    parts
+}
+
+/// Whether free text, such as a file or a manifest, appears to contain credentials.
+fn mentions_credentials(text: &str) -> bool {
+    let text = text.to_lowercase();
+    [
+        "secret",
+        "passw",
+        "token",
+        "private key",
+        "_key",
+        "authkey",
+        "auth =",
+    ]
+    .iter()
+    .any(|word| text.contains(word))
+}
+
+fn name(source: &Source, suffix: &str, is_secret: bool, earlier: &[Imported]) -> String {
+    let mut base = slug(&source.name);
+    if base.is_empty() {
+        base = describe(&source.content.documents);
+    }
+    if base != suffix && !base.ends_with(&format!("-{suffix}")) {
+        base = format!("{base}-{suffix}");
+    }
+    if is_secret {
+        base.push_str("-secret");
+    }
+    let (mut name, mut number) = (base.clone(), 1);
+    while earlier.iter().any(|other| other.name == name) {
+        number += 1;
+        name = format!("{base}-{number}");
+    }
+    name
+}

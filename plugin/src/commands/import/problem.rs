@@ -1,0 +1,43 @@
+//! The reasons for which an input cannot be imported. No message quotes a value.
+
+use ichor_machine_config::patch_text::PatchError;
+
+use super::template::TemplateError;
+
+#[derive(Debug, thiserror::Error)]
+pub enum Problem {
+    #[error("failed to read the file: {0}")]
+    Io(#[from] std::io::Error),
+    #[error("the file is not UTF-8 or UTF-16 text")]
+    Encoding,
+    #[error("the file is encrypted, and sops could not be started: {0}")]
+    NoSops(std::io::Error),
+    #[error("sops could not decrypt the file. To see why: {0}")]
+    Sops(String),
+    #[error(transparent)]
+    Patch(#[from] PatchError),
+    #[error("{0}. Replace the template with its result")]
+    Template(#[from] TemplateError),
+    #[error("line {0} must have the form NAME: VALUE or NAME=VALUE")]
+    Assignment(usize),
+    #[error("expected {0}")]
+    Expected(&'static str),
+    #[error("unknown field")]
+    UnknownField,
+    #[error("{0}. Rewrite the operation as a strategic merge patch")]
+    Operation(&'static str),
+    #[error(
+        "talhelper reformats or computes this value. To take it from the generated files, add --against clusterconfig"
+    )]
+    Generated,
+    #[error("vals references are not resolved. Import the output of `vals eval`")]
+    Vals,
+    #[error("the program is not run. List its machines under `nodes`")]
+    NodesProvider,
+    #[error("the name of the TalosMachine is unknown. Add --rename {0}=MACHINE")]
+    Unnamed(String),
+    #[error(
+        "NetworkDefaultActionConfig: the firewall could block traffic that an omitted rule allows"
+    )]
+    Firewall,
+}

@@ -1,0 +1,225 @@
+//! Collects the patches of any input format in the order in which machines receive them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::path::Path;
+
+use ichor_api::MachineRole;
+use ichor_machine_config::yaml;
+
+use super::problem::Problem;
+use super::tree::{Node, Tree as _, reencode};
+use super::variables::Variables;
+use super::verify::Configuration;
+use super::{files, json_patch};
+use crate::io::Env;
+
+pub const ROLES: [MachineRole; 2] = [MachineRole::ControlPlane, MachineRole::Worker];
+
+/// The machines that receive a patch.
+#[derive(Clone, PartialEq)]
+pub enum Scope {
+    All,
+    Role(MachineRole),
+    /// Machines by the names or IDs that the input uses.
+    Hosts(MachineRole, Vec<String>),
+    /// An Omni machine set of workers, and the members that it lists.
+    MachineSet(String, Vec<String>),
+}
+
+impl Scope {
+    pub fn host(role: MachineRole, host: &str) -> Self {
+        Self::Hosts(role, vec![host.to_owned()])
+    }
+
+    pub fn has_role(&self, role: MachineRole) -> bool {
+        match self {
+            Self::All => true,
+            Self::Role(own) | Self::Hosts(own, _) => *own == role,
+            Self::MachineSet(..) => role == MachineRole::Worker,
+        }
+    }
+
+    /// Whether a machine can be in both scopes.
+    pub fn overlaps(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Hosts(_, own), Self::Hosts(_, theirs)) => {
+                own.iter().any(|host| theirs.contains(host))
+            }
+            _ => ROLES
+                .into_iter()
+                .any(|role| self.has_role(role) && other.has_role(role)),
+        }
+    }
+}
+
+/// The content of a patch.
+pub struct Content {
+    pub documents: Vec<Node>,
+    pub was_encrypted: bool,
+}
+
+impl From<Vec<Node>> for Content {
+    fn from(documents: Vec<Node>) -> Self {
+        Self {
+            documents,
+            was_encrypted: false,
+        }
+    }
+}
+
+/// A patch that was found in the input.
+pub struct Source {
+    /// The basis of the object's name. If it is empty, the name describes the content.
+    pub name: String,
+    /// The file or field, for messages.
+    pub origin: String,
+    pub scope: Scope,
+    pub content: Content,
+}
+
+pub struct Project<'a> {
+    pub env: &'a Env,
+    pub variables: Variables,
+    /// The machine configurations of `--against`.
+    pub configurations: Vec<Configuration>,
+    pub cluster: Option<String>,
+    pub sources: Vec<Source>,
+    /// The machines that the input lists.
+    pub hosts: BTreeSet<String>,
+    /// False if the input lists all machines, and none is a worker.
+    pub has_workers: bool,
+    /// What could not be imported, with the reason. This makes the import partial.
+    pub omitted: BTreeSet<String>,
+    /// Whether a firewall rule may be among the omissions.
+    pub may_lack_rules: bool,
+    /// Fields that do not belong in a patch, by the advice for them.
+    pub unmanaged: BTreeMap<&'static str, BTreeSet<String>>,
+    pub warnings: BTreeSet<String>,
+}
+
+impl<'a> Project<'a> {
+    pub fn new(env: &'a Env) -> Self {
+        Self {
+            env,
+            variables: Variables::new(env.vars.clone()),
+            configurations: Vec::new(),
+            cluster: None,
+            sources: Vec::new(),
+            hosts: BTreeSet::new(),
+            has_workers: true,
+            omitted: BTreeSet::new(),
+            may_lack_rules: false,
+            unmanaged: BTreeMap::new(),
+            warnings: BTreeSet::new(),
+        }
+    }
+
+    pub fn omit(&mut self, origin: impl Display, problem: impl Into<Problem>) {
+        self.omitted.insert(format!("{origin}: {}", problem.into()));
+    }
+
+    /// Omits something whose content is unknown.
+    pub fn omit_whole(&mut self, origin: impl Display, problem: impl Into<Problem>) {
+        self.may_lack_rules = true;
+        self.omit(origin, problem);
+    }
+
+    /// The items of a field that must be a list.
+    pub fn list<'n>(&mut self, origin: impl Display, value: &'n Node) -> &'n [Node] {
+        if !matches!(value, Node::List(_) | Node::Null) {
+            self.omit_whole(origin, Problem::Expected("a list"));
+        }
+        value.elements()
+    }
+
+    /// Reports a field of a tool's own file that does not become a patch.
+    pub fn leave(&mut self, field: &str) {
+        let advice = match field {
+            "talosVersion" | "kubernetesVersion" | "talos.version" | "kubernetes.version" => {
+                "to upgrade, set spec.talos.version and spec.kubernetes.version of the TalosCluster"
+            }
+            "schematic" | "schematicId" | "imageSchematic" | "talosImageURL" | "imageFactory"
+            | "machineSpec" | "factory" | "platform" | "secureboot" | "systemExtensions"
+            | "kernelArgs" => {
+                "to change the image, set spec.upgrades.installers of the TalosCluster"
+            }
+            "installDisk"
+            | "installDiskSelector"
+            | "install"
+            | "endpoint"
+            | "clusterEndpoint"
+            | "secretsPath"
+            | "secretsProvider" => {
+                "new machines take these from spec.talos.configSecretRef of the TalosCluster"
+            }
+            "ipAddress" | "ip" => "the address is spec.address of each TalosMachine",
+            _ => "not part of a Talos patch",
+        };
+        self.unmanaged
+            .entry(advice)
+            .or_default()
+            .insert(field.to_owned());
+    }
+
+    /// Reports the fields of `object` other than `used`.
+    pub fn leave_others(&mut self, object: &Node, used: &[&str]) {
+        for (field, _) in object.members() {
+            if !used.contains(&field.as_str()) {
+                self.leave(field);
+            }
+        }
+    }
+
+    /// Reads a patch file that has no variables or templates.
+    pub fn read(&self, path: &Path) -> Result<Content, Problem> {
+        let text = files::read(path, self.env)?;
+        Ok(Content {
+            documents: yaml::parse(&text.content)?,
+            was_encrypted: text.ciphertext.is_some(),
+        })
+    }
+
+    /// Adds the next patch, or records why it could not be read.
+    pub fn add(
+        &mut self,
+        name: &str,
+        origin: impl Display,
+        scope: Scope,
+        content: Result<Content, Problem>,
+    ) {
+        let mut content = match content {
+            Ok(content) => content,
+            Err(problem) => return self.omit_whole(origin, problem),
+        };
+        if let [Node::List(operations)] = content.documents.as_mut_slice() {
+            let mut patch = Node::Null;
+            for operation in operations {
+                reencode(operation);
+                let earlier = self
+                    .sources
+                    .iter()
+                    .filter(|source| source.scope.overlaps(&scope));
+                let earlier: Vec<_> = earlier
+                    .flat_map(|source| &source.content.documents)
+                    .collect();
+                if let Err(problem) = json_patch::convert(operation, &mut patch, &earlier) {
+                    self.omit(
+                        format!("{origin} {}", operation.at("path").string()).trim_end(),
+                        problem,
+                    );
+                }
+            }
+            content.documents = vec![patch];
+        }
+        content.documents.retain(|document| !document.is_blank());
+        if !content.documents.is_empty() {
+            self.sources.push(Source {
+                name: name.to_owned(),
+                origin: origin.to_string(),
+                scope,
+                content,
+            });
+        }
+    }
+}

@@ -1,0 +1,396 @@
+//! Reads a `talconfig.yaml` in talhelper's order: its own fields, the patches of the role, of the
+//! node and of the cluster, and finally `extraManifests`.
+
+mod fields;
+mod links;
+
+use std::path::Path;
+
+use ichor_api::MachineRole;
+use ichor_machine_config::{Sensitivity, yaml};
+
+use self::fields::Patch;
+use super::problem::Problem;
+use super::project::{Content, Project, ROLES, Scope};
+use super::tree::{Node, Tree as _, quoted, reencode};
+use super::{files, template};
+
+/// The files from which talhelper loads variables by default. Later files take precedence.
+pub const ENV_FILES: [&str; 4] = [
+    "talenv.yaml",
+    "talenv.sops.yaml",
+    "talenv.yml",
+    "talenv.sops.yml",
+];
+
+/// The minor version that talhelper assumes without `talosVersion`.
+const DEFAULT_MINOR: u32 = 13;
+
+/// Lists that a node adds to those of its role, unless it sets the given switch.
+const ADDITIVE: [(&str, &str); 3] = [
+    ("patches", "overridePatches"),
+    ("extraManifests", "overrideExtraManifests"),
+    ("certSANs", "overrideMachineCertSANs"),
+];
+
+pub fn is_config(document: &Node) -> bool {
+    document.get("clusterName").is_some() && document.get("nodes").is_some()
+}
+
+pub fn read(project: &mut Project<'_>, folder: &Path, mut config: Node) -> Result<(), Problem> {
+    project.variables.substitute(&mut config);
+    let minor = match config.at("talosVersion").string() {
+        "" => Some(DEFAULT_MINOR),
+        version => version
+            .split('.')
+            .nth(1)
+            .and_then(|minor| minor.parse().ok()),
+    };
+    let minor = minor.ok_or(Problem::Expected("a talosVersion such as v1.13.0"))?;
+    reencode(&mut config);
+    project.cluster = config.at("clusterName").text().map(str::to_owned);
+    let nodes = project.list("nodes", config.at("nodes"));
+    for node in nodes {
+        let switch = node.at("controlPlane");
+        if switch.is_set()
+            && !switch.is_true()
+            && !["false", "no", "off", "n"].contains(&switch.string().to_lowercase().as_str())
+        {
+            return Err(Problem::Expected(
+                "true or false in each node's controlPlane",
+            ));
+        }
+        if host(node).is_empty() || !project.hosts.insert(host(node).to_owned()) {
+            return Err(Problem::Expected("a different hostname for each node"));
+        }
+    }
+    project.has_workers = nodes
+        .iter()
+        .any(|node| role_of(node) == MachineRole::Worker);
+    let mut reader = Reader {
+        project,
+        folder,
+        config: &config,
+        minor,
+    };
+    reader.cluster_fields();
+    for node in nodes {
+        reader.node_fields(node);
+    }
+    for role in ROLES {
+        reader.role_fields(role);
+    }
+    reader.role_and_node_patches("patches");
+    reader.patches("", "patches", &config, &Scope::All);
+    reader.role_and_node_patches("extraManifests");
+    Ok(())
+}
+
+fn host(node: &Node) -> &str {
+    node.at("hostname").string()
+}
+
+fn role_of(node: &Node) -> MachineRole {
+    if node.at("controlPlane").is_true() {
+        MachineRole::ControlPlane
+    } else {
+        MachineRole::Worker
+    }
+}
+
+fn section(role: MachineRole) -> &'static str {
+    match role {
+        MachineRole::ControlPlane => "controlPlane",
+        MachineRole::Worker => "worker",
+    }
+}
+
+/// Whether the node's own value of `field` replaces that of its role.
+fn overrides(node: &Node, field: &str) -> bool {
+    match ADDITIVE.iter().find(|(name, _)| *name == field) {
+        Some((_, switch)) => node.at(switch).is_true() && node.at(field).is_set(),
+        None if field == "disableSearchDomain" => node.at(field).is_true(),
+        None => node.at(field).is_set(),
+    }
+}
+
+struct Reader<'a, 'e> {
+    project: &'a mut Project<'e>,
+    folder: &'a Path,
+    config: &'a Node,
+    minor: u32,
+}
+
+impl Reader<'_, '_> {
+    fn cluster_fields(&mut self) {
+        for role in ROLES {
+            let (mut patch, scope) = (Patch::new(self.minor), Scope::Role(role));
+            for (field, value) in self.config.members() {
+                if !["clusterName", "nodes", "patches", "controlPlane", "worker"]
+                    .contains(&field.as_str())
+                {
+                    let value = self.resolve(field, value, &scope);
+                    let result = patch.cluster_field(field, &value, role);
+                    self.report("", field, result);
+                }
+            }
+            self.project
+                .add("cluster", "the cluster's fields", scope, Ok(patch.into()));
+        }
+    }
+
+    fn node_fields(&mut self, node: &Node) {
+        let (mut patch, scope) = (
+            Patch::new(self.minor),
+            Scope::host(role_of(node), host(node)),
+        );
+        if node.at("ignoreHostname").is_true() {
+            self.project.warnings.insert(format!(
+                "{} sets ignoreHostname. If its TalosMachine has another name, add --rename.",
+                host(node)
+            ));
+        } else {
+            patch.hostname(node.at("hostname"));
+        }
+        let origin = format!("nodes[{}]", host(node));
+        for (field, value) in node.members() {
+            let is_switch = ADDITIVE.iter().any(|(_, switch)| switch == field);
+            if !is_switch
+                && ![
+                    "hostname",
+                    "ignoreHostname",
+                    "controlPlane",
+                    "patches",
+                    "extraManifests",
+                ]
+                .contains(&field.as_str())
+            {
+                let result = patch.node_field(field, &self.resolve(field, value, &scope));
+                self.report(&format!("{origin}."), field, result);
+            }
+        }
+        self.project.add("node", origin, scope, Ok(patch.into()));
+    }
+
+    fn role_fields(&mut self, role: MachineRole) {
+        let (section, config) = (section(role), self.config);
+        if !matches!(config.at(section), Node::Map(_) | Node::Null) {
+            self.project.omit_whole(section, Problem::Expected("a map"));
+        }
+        for (field, value) in config.at(section).members() {
+            if !["patches", "extraManifests"].contains(&field.as_str()) {
+                let (mut patch, scope) = (Patch::new(self.minor), self.inheritors(role, field));
+                let result = patch.node_field(field, &self.resolve(field, value, &scope));
+                self.report(&format!("{section}."), field, result);
+                self.project
+                    .add(field, format!("{section}.{field}"), scope, Ok(patch.into()));
+            }
+        }
+    }
+
+    fn report(&mut self, prefix: &str, field: &str, result: Result<(), Problem>) {
+        match result {
+            Ok(()) => {}
+            // talhelper ignores unknown fields too.
+            Err(Problem::UnknownField) => self.project.leave(field),
+            Err(problem) => self.project.omit_whole(format!("{prefix}{field}"), problem),
+        }
+    }
+
+    /// The machines that use their role's value of `field`.
+    fn inheritors(&self, role: MachineRole, field: &str) -> Scope {
+        let nodes = self
+            .config
+            .at("nodes")
+            .elements()
+            .iter()
+            .filter(|node| role_of(node) == role);
+        let (overriding, others): (Vec<_>, Vec<_>) = nodes.partition(|node| overrides(node, field));
+        if overriding.is_empty() {
+            Scope::Role(role)
+        } else {
+            Scope::Hosts(
+                role,
+                others
+                    .into_iter()
+                    .map(|node| host(node).to_owned())
+                    .collect(),
+            )
+        }
+    }
+
+    /// Resolves the file references and templates in a field, and omits the items where that fails.
+    fn resolve(&mut self, field: &str, value: &Node, scope: &Scope) -> Node {
+        let mut value = value.clone();
+        match (field, &mut value) {
+            ("nodeLabels" | "nodeAnnotations", Node::Map(pairs)) => {
+                pairs.retain_mut(|(key, value)| {
+                    if value.string().contains("{{") {
+                        match self.generated(scope, |main| main.at("machine").at(field).get(key)) {
+                            Ok(generated) => *value = generated,
+                            Err(problem) => {
+                                self.project.omit(format!("{field}[{key}]"), problem);
+                                return false;
+                            }
+                        }
+                    }
+                    true
+                })
+            }
+            ("machineFiles" | "inlineManifests", Node::List(items)) => items.retain_mut(|item| {
+                let layout @ [_, key, _] = if field == "machineFiles" {
+                    ["machine.files", "path", "content"]
+                } else {
+                    ["cluster.inlineManifests", "name", "contents"]
+                };
+                let result = self.include(item, layout, scope);
+                result
+                    .map_err(|problem| {
+                        self.project
+                            .omit(format!("{field}[{}]", item.at(key).string()), problem)
+                    })
+                    .is_ok()
+            }),
+            _ => {}
+        }
+        value
+    }
+
+    /// Replaces `@FILE` in an item of the Talos list `list`.
+    fn include(
+        &mut self,
+        item: &mut Node,
+        [list, key, content]: [&str; 3],
+        scope: &Scope,
+    ) -> Result<(), Problem> {
+        let is_verbatim = item.at("skipEnvsubst").is_true();
+        if let Node::Map(fields) = item {
+            fields.retain(|(name, _)| name != "skipEnvsubst");
+        }
+        let Some(path) = item.at(content).string().strip_prefix('@') else {
+            return Ok(());
+        };
+        let file = files::read(&self.folder.join(path.trim()), self.project.env)?;
+        let is_secret = file.ciphertext.is_some() || (!is_verbatim && file.content.contains('$'));
+        let value = if is_verbatim {
+            quoted(file.content)
+        } else {
+            let scope = if list.starts_with("cluster") {
+                &Scope::All
+            } else {
+                scope
+            };
+            self.generated(scope, |main| {
+                main.at(list)
+                    .elements()
+                    .iter()
+                    .find(|other| other.at(key).text() == item.at(key).text())?
+                    .get(content)
+            })?
+        };
+        if is_secret {
+            self.project
+                .variables
+                .mark_whole(value.string(), Sensitivity::Secret);
+        }
+        *item.slot(content) = value;
+        Ok(())
+    }
+
+    /// Looks up a value in the generated configuration of a machine in `scope`.
+    fn generated(
+        &self,
+        scope: &Scope,
+        find: impl Fn(&Node) -> Option<&Node>,
+    ) -> Result<Node, Problem> {
+        let configurations = self.project.configurations.iter().filter(|configuration| {
+            configuration
+                .host(&self.project.hosts)
+                .is_some_and(|host| scope.overlaps(&Scope::host(configuration.role, host)))
+        });
+        configurations
+            .flat_map(|configuration| &configuration.documents)
+            .find_map(find)
+            .cloned()
+            .ok_or(Problem::Generated)
+    }
+
+    fn role_and_node_patches(&mut self, field: &str) {
+        let config = self.config;
+        for role in ROLES {
+            let scope = self.inheritors(role, field);
+            self.patches(
+                &format!("{}.", section(role)),
+                field,
+                config.at(section(role)),
+                &scope,
+            );
+        }
+        for node in config.at("nodes").elements() {
+            self.patches(
+                &format!("nodes[{}].", host(node)),
+                field,
+                node,
+                &Scope::host(role_of(node), host(node)),
+            );
+        }
+    }
+
+    fn patches(&mut self, prefix: &str, field: &str, owner: &Node, scope: &Scope) {
+        let is_patch = field == "patches";
+        let items = self
+            .project
+            .list(format!("{prefix}{field}"), owner.at(field));
+        for (index, item) in items.iter().enumerate() {
+            let text = item.string();
+            if let Some(path) = text.strip_prefix('@').or((!is_patch).then_some(text)) {
+                let path = Path::new(path.trim());
+                let content = self.file(path, is_patch);
+                self.project
+                    .add(&files::stem(path), path.display(), scope.clone(), content);
+            } else if !text.is_empty()
+                && !text.contains([' ', '\n'])
+                && !text.starts_with(['[', '{'])
+            {
+                // Talos reads such a word as a file name, so talhelper substitutes nothing.
+                let content = self.project.read(&self.folder.join(text));
+                self.project
+                    .add(&files::stem(Path::new(text)), text, scope.clone(), content);
+            } else {
+                let content = match item {
+                    Node::List(_) | Node::Map(_) => Err(Problem::Expected("a string")),
+                    _ => self.parse(text).map(Content::from),
+                };
+                self.project.add(
+                    "",
+                    format!("{prefix}{field}[{index}]"),
+                    scope.clone(),
+                    content,
+                );
+            }
+        }
+    }
+
+    fn file(&mut self, path: &Path, has_variables: bool) -> Result<Content, Problem> {
+        let file = files::read(&self.folder.join(path), self.project.env)?;
+        let mut documents = self.parse(&file.content)?;
+        if has_variables {
+            for document in &mut documents {
+                self.project.variables.substitute(document);
+            }
+        }
+        Ok(Content {
+            documents,
+            was_encrypted: file.ciphertext.is_some(),
+        })
+    }
+
+    /// talhelper's template data is the Go value of the whole configuration, which is not available.
+    fn parse(&mut self, text: &str) -> Result<Vec<Node>, Problem> {
+        Ok(yaml::parse(&template::render(
+            text,
+            &Node::Null,
+            &mut self.project.variables,
+        )?)?)
+    }
+}

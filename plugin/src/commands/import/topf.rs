@@ -1,0 +1,198 @@
+//! Reads a `topf.yaml` and its directories `all`, `control-plane`, `worker` and `node/HOST`.
+
+use std::path::{Path, PathBuf};
+
+use ichor_api::MachineRole;
+use ichor_machine_config::yaml;
+
+use super::problem::Problem;
+use super::project::{Content, Project, ROLES, Scope};
+use super::tree::{Node, Tree as _, identity, map, quoted, reencode};
+use super::{files, template};
+
+pub fn is_config(document: &Node) -> bool {
+    document.get("clusterName").is_some() && document.get("clusterEndpoint").is_some()
+}
+
+fn role_name(role: MachineRole) -> &'static str {
+    match role {
+        MachineRole::ControlPlane => "control-plane",
+        MachineRole::Worker => "worker",
+    }
+}
+
+pub fn read(project: &mut Project<'_>, folder: &Path, mut config: Node) -> Result<(), Problem> {
+    reencode(&mut config);
+    project.cluster = config.at("clusterName").text().map(str::to_owned);
+    project.leave_others(
+        &config,
+        &[
+            "clusterName",
+            "nodes",
+            "data",
+            "patchesDir",
+            "configDir",
+            "nodesProvider",
+        ],
+    );
+    if !config.at("nodesProvider").is_blank() {
+        project.omit_whole("nodesProvider", Problem::NodesProvider);
+    }
+    let mut nodes = Vec::new();
+    for node in project.list("nodes", config.at("nodes")) {
+        project.leave_others(node, &["host", "role", "data"]);
+        let role = ROLES
+            .into_iter()
+            .find(|role| role_name(*role) == node.at("role").string());
+        let role = role.ok_or(Problem::Expected(
+            "the role control-plane or worker for each node",
+        ))?;
+        let host = node.at("host").string();
+        if host.is_empty() || !project.hosts.insert(host.to_owned()) {
+            return Err(Problem::Expected("a different host for each node"));
+        }
+        nodes.push((role, Scope::host(role, host), node));
+    }
+    project.has_workers = nodes.iter().any(|(role, ..)| *role == MachineRole::Worker);
+    let folder = folder.join(
+        config
+            .get("patchesDir")
+            .unwrap_or(config.at("configDir"))
+            .string(),
+    );
+    let mut directories = vec![(folder.join("all"), Scope::All)];
+    directories.extend(ROLES.map(|role| (folder.join(role_name(role)), Scope::Role(role))));
+    directories.extend(nodes.iter().map(|(_, scope, node)| {
+        (
+            folder.join("node").join(node.at("host").string()),
+            scope.clone(),
+        )
+    }));
+    for (directory, scope) in directories {
+        for path in patch_files(&directory)? {
+            if path.extension().is_none_or(|extension| extension != "tpl") {
+                let content = project.read(&path);
+                add(project, &path, &scope, content);
+                continue;
+            }
+            for role in ROLES.into_iter().filter(|role| scope.has_role(*role)) {
+                let hosts = nodes
+                    .iter()
+                    .filter(|(own, host, _)| *own == role && host.overlaps(&scope));
+                // A template that needs nothing of a node but its role also suits future machines.
+                if !matches!(scope, Scope::Hosts(..))
+                    && let Ok(shared) = render(project, &path, &data(&config, role, None))
+                {
+                    add(project, &path, &Scope::Role(role), Ok(shared));
+                    continue;
+                }
+                for (_, host, node) in hosts {
+                    let content = render(project, &path, &data(&config, role, Some(node)));
+                    add(project, &path, host, content);
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The patch files below `directory`, depth first and in name order.
+fn patch_files(directory: &Path) -> std::io::Result<Vec<PathBuf>> {
+    if !directory.try_exists()? {
+        return Ok(Vec::new());
+    }
+    let mut entries = directory.read_dir()?.collect::<Result<Vec<_>, _>>()?;
+    entries.sort_by_key(std::fs::DirEntry::file_name);
+    let mut files = Vec::new();
+    for entry in entries {
+        let (path, name) = (entry.path(), entry.file_name());
+        if path.metadata()?.is_dir() {
+            files.extend(patch_files(&path)?);
+        } else if [".yaml", ".yml"]
+            .iter()
+            .any(|part| name.to_string_lossy().contains(part))
+        {
+            files.push(path);
+        }
+    }
+    Ok(files)
+}
+
+fn data(config: &Node, role: MachineRole, node: Option<&Node>) -> Node {
+    let mut data = map([
+        ("ClusterName", config.at("clusterName")),
+        ("ClusterEndpoint", config.at("clusterEndpoint")),
+        ("KubernetesVersion", config.at("kubernetesVersion")),
+        ("TalosVersion", config.at("talosVersion")),
+        ("Node.Role", &quoted(role_name(role))),
+    ]);
+    data.slot("Data").clone_from(config.at("data"));
+    if let Some(node) = node {
+        for (name, field) in [
+            ("Host", "host"),
+            ("IP", "ip"),
+            ("Data", "data"),
+            ("TalosVersion", "talosVersion"),
+        ] {
+            data.slot("Node").slot(name).clone_from(node.at(field));
+        }
+        let schematic = node.get("schematicId").unwrap_or(config.at("schematicId"));
+        // `@FILE` stands for an ID that topf computes.
+        if !schematic.string().starts_with('@') {
+            data.put("SchematicID", schematic);
+        }
+    }
+    data
+}
+
+fn render(project: &mut Project<'_>, path: &Path, data: &Node) -> Result<Content, Problem> {
+    let text = files::read(path, project.env)?;
+    let rendered = template::render(&text.content, data, &mut project.variables)?;
+    Ok(Content {
+        documents: yaml::parse(&rendered)?,
+        was_encrypted: text.ciphertext.is_some(),
+    })
+}
+
+/// topf applies each document as a patch of its own, so a file may repeat a document.
+fn add(project: &mut Project<'_>, path: &Path, scope: &Scope, content: Result<Content, Problem>) {
+    let Content {
+        documents,
+        was_encrypted,
+    } = match content {
+        Ok(content) => content,
+        Err(problem) => return project.omit_whole(path.display(), problem),
+    };
+    let mut patches: Vec<Vec<Node>> = Vec::new();
+    for mut document in documents {
+        if document
+            .scalars()
+            .into_iter()
+            .any(template::has_vals_reference)
+        {
+            return project.omit_whole(path.display(), Problem::Vals);
+        }
+        reencode(&mut document);
+        match patches.last_mut() {
+            Some(patch)
+                if patch
+                    .iter()
+                    .all(|other| identity(other) != identity(&document)) =>
+            {
+                patch.push(document)
+            }
+            _ => patches.push(vec![document]),
+        }
+    }
+    for documents in patches {
+        project.add(
+            &files::stem(path),
+            path.display(),
+            scope.clone(),
+            Ok(Content {
+                documents,
+                was_encrypted,
+            }),
+        );
+    }
+}

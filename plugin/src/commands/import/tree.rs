@@ -1,0 +1,170 @@
+//! Reads and builds YAML trees whose scalars keep their spelling.
+
+pub use ichor_machine_config::yaml::Node;
+
+static NULL: Node = Node::Null;
+
+/// Accessors that treat a missing value as empty, as Go's decoders do.
+pub trait Tree {
+    /// The value at a path whose keys are separated by dots.
+    fn at(&self, path: &str) -> &Node;
+    fn string(&self) -> &str;
+    fn elements(&self) -> &[Node];
+    fn members(&self) -> &[(String, Node)];
+    fn is_set(&self) -> bool;
+    fn is_true(&self) -> bool;
+    /// Whether the value is null or an empty string, list or map.
+    fn is_blank(&self) -> bool;
+    /// The value of `key`, which is created if necessary.
+    fn slot(&mut self, key: &str) -> &mut Node;
+    /// Sets a value, unless it is blank.
+    fn put(&mut self, path: &str, value: &Node);
+    /// Every scalar value.
+    fn scalars(&self) -> Vec<&str>;
+}
+
+impl Tree for Node {
+    fn at(&self, path: &str) -> &Node {
+        path.split('.')
+            .try_fold(self, |node, key| node.get(key))
+            .unwrap_or(&NULL)
+    }
+
+    fn string(&self) -> &str {
+        self.text().unwrap_or_default()
+    }
+
+    fn elements(&self) -> &[Node] {
+        if let Node::List(items) = self {
+            items
+        } else {
+            &[]
+        }
+    }
+
+    fn members(&self) -> &[(String, Node)] {
+        if let Node::Map(fields) = self {
+            fields
+        } else {
+            &[]
+        }
+    }
+
+    fn is_set(&self) -> bool {
+        *self != Node::Null
+    }
+
+    fn is_true(&self) -> bool {
+        ["true", "yes", "on", "y"].contains(&self.string().to_lowercase().as_str())
+    }
+
+    fn is_blank(&self) -> bool {
+        self.string().is_empty() && self.elements().is_empty() && self.members().is_empty()
+    }
+
+    fn slot(&mut self, key: &str) -> &mut Node {
+        match self {
+            Node::Map(fields) => {
+                let index = fields
+                    .iter()
+                    .position(|(name, _)| name == key)
+                    .unwrap_or(fields.len());
+                if index == fields.len() {
+                    fields.push((key.to_owned(), Node::Null));
+                }
+                &mut fields[index].1
+            }
+            other => {
+                *other = Node::Map(Vec::new());
+                other.slot(key)
+            }
+        }
+    }
+
+    fn put(&mut self, path: &str, value: &Node) {
+        if !value.is_blank() {
+            path.split('.').fold(self, Tree::slot).clone_from(value);
+        }
+    }
+
+    fn scalars(&self) -> Vec<&str> {
+        let children = self
+            .elements()
+            .iter()
+            .chain(self.members().iter().map(|(_, value)| value));
+        children
+            .flat_map(Tree::scalars)
+            .chain(self.text())
+            .collect()
+    }
+}
+
+/// A string.
+pub fn quoted(text: impl Into<String>) -> Node {
+    Node::Scalar {
+        text: text.into(),
+        plain: false,
+    }
+}
+
+/// A number or a boolean.
+pub fn plain(value: impl ToString) -> Node {
+    Node::Scalar {
+        text: value.to_string(),
+        plain: true,
+    }
+}
+
+/// A map without its blank values.
+pub fn map<'a>(fields: impl IntoIterator<Item = (&'a str, &'a Node)>) -> Node {
+    let mut map = Node::Map(Vec::new());
+    for (path, value) in fields {
+        map.put(path, value);
+    }
+    map
+}
+
+/// A Talos configuration document.
+pub fn document<'a>(kind: &str, fields: impl IntoIterator<Item = (&'a str, &'a Node)>) -> Node {
+    let mut document = map([("apiVersion", &quoted("v1alpha1")), ("kind", &quoted(kind))]);
+    for (path, value) in fields {
+        document.put(path, value);
+    }
+    document
+}
+
+/// The kind and name of a Talos document. Both are empty for the main document.
+pub fn identity(document: &Node) -> (&str, &str) {
+    (document.at("kind").string(), document.at("name").string())
+}
+
+/// Respells numbers and booleans like a Go program that decodes and encodes untyped YAML. Such a
+/// tool has given the machine `1.1` for a label that was written as `1.10`.
+pub fn reencode(node: &mut Node) {
+    match node {
+        Node::List(items) => items.iter_mut().for_each(reencode),
+        Node::Map(fields) => {
+            for (_, value) in fields.iter_mut().filter(|(key, _)| key != "permissions") {
+                reencode(value);
+            }
+        }
+        Node::Scalar { text, plain: true } => {
+            let integer =
+                [("0x", 16), ("0o", 8), ("0", 8)]
+                    .into_iter()
+                    .find_map(|(prefix, radix)| {
+                        u64::from_str_radix(text.strip_prefix(prefix)?, radix).ok()
+                    });
+            if let Some(integer) = integer {
+                *text = integer.to_string();
+            } else if ["True", "TRUE", "False", "FALSE"].contains(&text.as_str()) {
+                text.make_ascii_lowercase();
+            } else if text.contains('.')
+                && let Ok(number) = text.parse::<f64>()
+            {
+                *text = number.to_string();
+            }
+        }
+        _ => {}
+    }
+}

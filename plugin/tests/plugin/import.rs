@@ -1,0 +1,471 @@
+//! Tests `config import` with each input format.
+
+use ichor_machine_config::patch_text::documents;
+use serde_json::{Value, json};
+
+use crate::support::{Ran, ichor_env};
+
+const PATCHES: &str = "../tests/patches";
+const TALHELPER: &str = "tests/plugin/import/talhelper";
+const TALCONFIG: &str = "clusterName: demo\nnodes: [{hostname: w-1}]\n";
+
+/// Input files. `DIR` in a command stands for their directory.
+struct Files(tempfile::TempDir);
+
+impl Files {
+    fn new(files: &[(&str, &str)]) -> Self {
+        let folder = Self(tempfile::tempdir().unwrap());
+        for (name, text) in files {
+            folder.write(name, text);
+        }
+        folder
+    }
+
+    fn write(&self, name: &str, content: impl AsRef<[u8]>) {
+        let path = self.0.path().join(name);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, content).unwrap();
+    }
+
+    fn import(&self, words: &str) -> Ran {
+        let folder = self.0.path().to_str().unwrap();
+        import(&[("PATH", folder)], &words.replace("DIR", folder))
+    }
+}
+
+fn import(vars: &[(&str, &str)], words: &str) -> Ran {
+    ichor_env(vars, &format!("config import {words}"), None)
+}
+
+#[track_caller]
+fn objects(ran: &Ran) -> Vec<Value> {
+    assert_eq!(ran.code, 0, "{ran:?}");
+    serde_saphyr::from_multiple(&ran.out).unwrap()
+}
+
+/// The name, priority and target of each patch.
+fn outline(ran: &Ran) -> String {
+    let lines = objects(ran)
+        .into_iter()
+        .filter(|object| object["spec"]["adopt"] == true)
+        .map(|patch| {
+            format!(
+                "{} {} {}",
+                patch["metadata"]["name"], patch["spec"]["priority"], patch["spec"]["target"]
+            )
+        });
+    lines.collect::<Vec<_>>().join("\n").replace('"', "")
+}
+
+/// The values at `pointer` in the documents of all inline patches.
+#[track_caller]
+fn values(ran: &Ran, pointer: &str) -> Vec<Value> {
+    let objects = objects(ran);
+    let texts = objects
+        .iter()
+        .filter_map(|object| object["spec"]["patch"].as_str());
+    texts
+        .flat_map(|text| documents(text).unwrap())
+        .filter_map(|(_, document)| document.pointer(pointer).cloned())
+        .collect()
+}
+
+#[track_caller]
+fn assert_fails(ran: &Ran, names: &[&str]) {
+    assert!(
+        ran.code == 1 && ran.out.is_empty() && names.iter().all(|name| ran.err.contains(name)),
+        "{ran:?}"
+    );
+}
+
+#[test]
+fn plain_patches_keep_their_values_and_order() {
+    for (file, pointer, expected) in [
+        (
+            "12-rfc6902",
+            "/machine/sysctls/vm.max_map_count",
+            json!("524288"),
+        ),
+        ("19-on-is-a-word", "/adLACPActive", json!("on")),
+        (
+            "20-list-order",
+            "/machine/kernel/modules",
+            json!([{"name": "vfio_pci"}, {"name": "amdgpu"}]),
+        ),
+        (
+            "21-dollar-is-no-template",
+            "/rules/0",
+            json!(r#"SUBSYSTEM=="tty", ATTRS{idVendor}=="1234", SYMLINK+="radio-$kernel""#),
+        ),
+    ] {
+        let ran = import(
+            &[("kernel", "wrong")],
+            &format!("{PATCHES}/{file}.yaml --of demo --role worker"),
+        );
+        assert_eq!(values(&ran, pointer), [expected], "{ran:?}");
+        assert_eq!(import(&[], &format!("{PATCHES}/{file}.yaml")).code, 2);
+    }
+}
+
+#[test]
+fn talhelper_fields_are_converted_or_named() {
+    let ran = import(&[], &format!("{PATCHES}/24-talconfig-node-fields.yaml"));
+    assert_eq!(values(&ran, "/machine/nodeLabels/rack"), ["north"]);
+    assert_eq!(values(&ran, "/machine/kernel/modules/0/name"), ["nbd"]);
+    assert_eq!(
+        values(&ran, "/cluster/apiServer/certSANs/0"),
+        ["api.example.test"]
+    );
+    assert!(ran.err.contains("installDisk"), "{ran:?}");
+    insta::assert_snapshot!(ran.err + &ran.out);
+}
+
+#[test]
+fn an_unresolved_variable_fails_even_a_partial_import() {
+    for (file, name, value, pointer) in [
+        (
+            "25-talconfig-half-a-firewall",
+            "ADMIN_NET",
+            "192.0.2.0/24",
+            "/ingress/0/subnet",
+        ),
+        (
+            "26-talconfig-variable-in-list",
+            "DATA_DIR",
+            "/var/mnt/data",
+            "/machine/kubelet/extraMounts/0/source",
+        ),
+    ] {
+        let words = format!("{PATCHES}/{file}.yaml --partial");
+        assert_fails(&import(&[], &words), &[name]);
+        assert_fails(&import(&[(name, "")], &words), &[name]);
+        assert_eq!(
+            values(&import(&[(name, value)], &words), pointer),
+            [value; 2]
+        );
+    }
+}
+
+#[test]
+fn an_import_changes_nothing_in_the_configurations_that_talhelper_generates() {
+    let against =
+        |version: &str| format!("{TALHELPER}/talconfig.yaml --against {TALHELPER}/{version}");
+    for version in ["v1.11", "v1.13"] {
+        let ran = import(
+            &[("TALOS_VERSION", &format!("{version}.0"))],
+            &against(version),
+        );
+        assert_eq!(
+            values(&ran, "/machine/sysctls/vm.swappiness"),
+            ["1", "2", "3", "3"]
+        );
+        if version == "v1.13" {
+            insta::assert_snapshot!(format!(
+                "{}\n{}",
+                outline(&ran),
+                json!(values(&ran, "/kind"))
+            ));
+        }
+    }
+    // The Talos prerelease that talhelper was built with loses this field. Talos 1.14.1 sets it.
+    let ran = import(&[("TALOS_VERSION", "v1.14.0")], &against("v1.14"));
+    assert_fails(
+        &ran,
+        &[":\n  cp-1: KubeAPIServerConfig.certExtraSANs\nerror"],
+    );
+    let vars = [("TALOS_VERSION", "v1.13.0"), ("ADMIN_NET", "10.0.0.0/8")];
+    assert_fails(
+        &import(&vars, &against("v1.13")),
+        &["w-1.example.test: NetworkRuleConfig admin"],
+    );
+    assert_fails(
+        &import(&vars, &against("v1.11")),
+        &["cp-1: LinkConfig ethSel0"],
+    );
+    assert_fails(
+        &import(&vars, &format!("{TALHELPER}/talconfig.yaml")),
+        &[
+            "inlineManifests[namespace]",
+            "nodeAnnotations[disk]",
+            "--against",
+        ],
+    );
+}
+
+#[test]
+fn a_partial_import_is_explicit_and_never_has_half_a_firewall() {
+    let files = Files::new(&[
+        (
+            "a.yaml",
+            "machine: {token: hidden-value, type: worker, sysctls: {a: b}}",
+        ),
+        (
+            "block.yaml",
+            "{apiVersion: v1alpha1, kind: NetworkDefaultActionConfig, ingress: block}",
+        ),
+        (
+            "rule.yaml",
+            "{apiVersion: v1alpha1, kind: NetworkRuleConfig, name: a, ingres: []}",
+        ),
+    ]);
+    let words = "DIR/a.yaml DIR/block.yaml DIR/rule.yaml --of demo --machine w-1";
+    assert_fails(
+        &files.import(words),
+        &["machine.token", "machine.type", "ingres"],
+    );
+    let ran = files.import(&format!("{words} --partial"));
+    assert_eq!(
+        values(&ran, ""),
+        [json!({"machine": {"sysctls": {"a": "b"}}})]
+    );
+    assert!(
+        ran.err.contains("block.yaml") && !ran.err.contains("hidden-value"),
+        "{ran:?}"
+    );
+}
+
+#[test]
+fn json_patches_are_converted_unless_they_depend_on_the_machine() {
+    let files = Files::new(&[
+        (
+            "ops.yaml",
+            "
+- {op: add, path: /machine/nodeLabels, value: {}}
+- {op: add, path: /machine/nodeLabels/example.test~1rack, value: a}
+- {op: add, path: /machine/certSANs/-, value: b}
+- {op: add, path: /machine/certSANs/-, value: a}
+- {op: remove, path: /cluster/apiServer/admissionControl}",
+        ),
+        (
+            "other.yaml",
+            "
+- {op: replace, path: /machine/certSANs, value: [c]}
+- {op: remove, path: /machine/files/0}
+- {op: move, from: /machine/sysctls, path: /machine/sysfs}",
+        ),
+    ]);
+    assert_eq!(
+        values(
+            &files.import("DIR/ops.yaml --of demo --role controlplane"),
+            ""
+        ),
+        [json!({
+            "machine": {"nodeLabels": {"example.test/rack": "a"}, "certSANs": ["b", "a"]},
+            "cluster": {"apiServer": {"admissionControl": {"$patch": "delete"}}},
+        })]
+    );
+    assert_fails(
+        &files.import("DIR/ops.yaml DIR/other.yaml --of demo"),
+        &["/machine/certSANs", "/machine/files/0", "/machine/sysfs"],
+    );
+}
+
+#[test]
+fn utf16_and_crlf_give_the_same_result() {
+    let config = format!("{TALCONFIG}patches: ['@p.yaml']\n");
+    let texts = [
+        ("talconfig.yaml", config.as_str()),
+        ("talenv.yaml", "SITE: Zürich\n"),
+        (
+            "p.yaml",
+            "machine:\n  nodeAnnotations:\n    site: ${SITE}\n",
+        ),
+    ];
+    let files = Files::new(&texts);
+    let expected = files.import("DIR/talconfig.yaml");
+    assert_eq!(
+        values(&expected, "/machine/nodeAnnotations/site"),
+        ["Zürich"; 2]
+    );
+    for encode in [u16::to_le_bytes, u16::to_be_bytes] {
+        for (name, text) in texts {
+            let text = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+            files.write(
+                name,
+                text.encode_utf16().flat_map(encode).collect::<Vec<_>>(),
+            );
+        }
+        assert_eq!(files.import("DIR/talconfig.yaml").out, expected.out);
+    }
+    files.write("p.yaml", b"\xff\xfem");
+    assert_fails(&files.import("DIR/talconfig.yaml"), &["p.yaml"]);
+}
+
+#[cfg(unix)]
+#[test]
+fn credentials_and_decrypted_values_appear_only_in_secrets() {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    let files = Files::new(&[
+        (
+            "talconfig.yaml",
+            &format!("{TALCONFIG}worker: {{patches: ['@p.yaml']}}"),
+        ),
+        (
+            "talenv.sops.yaml",
+            "SITE: ENC[AES256_GCM,data:eA==]\nsops:\n  version: 3\n",
+        ),
+        (
+            "p.yaml",
+            "
+machine:
+  sysctls: {a: b}
+  nodeAnnotations: {site: 'at ${SITE}', encoded: '{{ env `SITE` | b64enc }}'}
+  env: {API_TOKEN: hidden-2}
+  registries: {config: {example.test: {auth: {username: me, password: hidden-3}}}}",
+        ),
+    ]);
+    assert_fails(
+        &files.import("DIR/talconfig.yaml --partial"),
+        &["talenv.sops.yaml"],
+    );
+    let sops = std::path::absolute("tests/plugin/import/sops.sh").unwrap();
+    std::os::unix::fs::symlink(sops, files.0.path().join("sops")).unwrap();
+    assert_eq!(
+        objects(&files.import("DIR/talconfig.yaml"))[0]["kind"],
+        "Secret"
+    );
+
+    let words = "DIR/talconfig.yaml --secrets-file DIR/out.yaml";
+    let (ran, path) = (files.import(words), files.0.path().join("out.yaml"));
+    assert_eq!(values(&ran, "/machine"), [json!({"sysctls": {"a": "b"}})]);
+    let text = std::fs::read_to_string(&path).unwrap();
+    for value in ["hidden-1", "aGlkZGVuLTE=", "hidden-2", "hidden-3"] {
+        assert!(
+            text.contains(value) && !format!("{ran:?}").contains(value),
+            "{value}: {ran:?}"
+        );
+    }
+    assert_eq!(path.metadata().unwrap().permissions().mode() & 0o077, 0);
+    assert_fails(&files.import(words), &["out.yaml"]);
+}
+
+#[test]
+fn topf_directories_are_read_in_order_and_templates_are_rendered() {
+    let files = Files::new(&[
+        (
+            "topf.yaml",
+            "
+clusterName: demo
+clusterEndpoint: https://192.0.2.10:6443
+patchesDir: patches
+data: {level: 1}
+nodes:
+- {host: cp-1, role: control-plane, data: {rack: a}}
+- {host: w-1, role: worker, data: {rack: b}}",
+        ),
+        (
+            "patches/all/10-level.yaml.tpl",
+            "{{ if eq .Node.Role `worker` }}machine: {sysctls: {a: '{{ .Data.level }}'}}{{ end }}",
+        ),
+        (
+            "patches/all/20/rack.yaml.tpl",
+            "machine:\n  nodeLabels:\n    rack: {{ .Node.Data.rack }}",
+        ),
+        ("patches/all/README.md", "Not a patch."),
+        (
+            "patches/worker/twice.yml",
+            "machine: {sysctls: {a: '2'}}\n---\nmachine: {sysctls: {a: '3'}}",
+        ),
+        (
+            "patches/node/w-1/00-own.yaml",
+            "machine: {sysctls: {a: '4'}}",
+        ),
+    ]);
+    let ran = files.import("DIR/topf.yaml --rename cp-1=first");
+    assert_eq!(values(&ran, "/machine/sysctls/a"), ["1", "2", "3", "4"]);
+    assert_eq!(values(&ran, "/machine/nodeLabels/rack"), ["a", "b"]);
+    insta::assert_snapshot!(outline(&ran));
+    files.write("patches/all/bad.yaml.tpl", "{{ .Data.missing }}");
+    files.write(
+        "patches/all/vault.yaml",
+        "machine: {env: {A: 'ref+vault://a'}}",
+    );
+    assert_fails(
+        &files.import("DIR/topf.yaml"),
+        &[".Data.missing", "vault.yaml"],
+    );
+}
+
+#[test]
+fn omni_patches_keep_their_order_and_machine_sets() {
+    let id = "00000000-0000-0000-0000-000000000001";
+    let template = "
+kind: Machine
+name: UUID
+install: {disk: /dev/vda}
+patches: [{name: Own Value, inline: 'machine: {sysctls: {a: d}}'}]
+---
+kind: Cluster
+name: demo
+features: {diskEncryption: true}
+patches:
+- file: second.yaml
+- {idOverride: 100-first, inline: {machine: {sysctls: {a: a}}}}
+---
+kind: Workers
+---
+kind: Workers
+name: gpu
+machines: [UUID]
+patches: [{name: drivers, inline: [{machine: {sysctls: {a: c}}}]}]";
+    let files = Files::new(&[
+        ("t.yaml", &template.replace("UUID", id)),
+        ("second.yaml", "machine: {sysctls: {a: b}}"),
+    ]);
+    assert_fails(
+        &files.import("DIR/t.yaml"),
+        &[
+            &format!("--rename {id}"),
+            "install",
+            "features.diskEncryption",
+        ],
+    );
+    let ran = files.import(&format!("DIR/t.yaml --rename {id}=w-1"));
+    assert_eq!(
+        values(&ran, "/machine/sysctls/a"),
+        ["a", "a", "b", "b", "c", "d"]
+    );
+    insta::assert_snapshot!(outline(&ran));
+}
+
+#[test]
+fn a_label_that_workers_cannot_have_fails_only_if_there_are_workers() {
+    let config = format!(
+        "{TALCONFIG}patches: ['machine: {{nodeLabels: {{node-role.kubernetes.io/worker: a}}}}']"
+    );
+    let files = Files::new(&[
+        ("with.yaml", &config),
+        (
+            "without.yaml",
+            &config.replace("w-1", "cp-1, controlPlane: true"),
+        ),
+    ]);
+    assert_fails(&files.import("DIR/with.yaml"), &["node-role"]);
+    let ran = files.import("DIR/without.yaml");
+    assert!(
+        values(&ran, "/machine/nodeLabels").len() == 1 && ran.err.contains("node-role"),
+        "{ran:?}"
+    );
+}
+
+#[test]
+fn malformed_talconfigs_are_refused() {
+    for (text, field) in [
+        ("nodes: [{hostname: a, controlPlane: ture}]", "controlPlane"),
+        ("nodes: [{hostname: a}, {hostname: a}]", "hostname"),
+        (
+            "nodes: [{hostname: a, nameservers: 192.0.2.53}]",
+            "nameservers",
+        ),
+        ("nodes: [{hostname: a}], patches: '@a.yaml'", "patches"),
+        (
+            "nodes: [{hostname: a}], patches: [{machine: {}}]",
+            "patches[0]",
+        ),
+        ("nodes: [], talosVersion: latest", "talosVersion"),
+    ] {
+        let text = format!("{{clusterName: demo, {text}}}");
+        assert_fails(&ichor_env(&[], "config import -", Some(&text)), &[field]);
+    }
+}

@@ -1,0 +1,3 @@
+machine:
+  nodeAnnotations:
+    literal: $NOT_A_VARIABLE
