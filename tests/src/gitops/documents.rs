@@ -44,6 +44,28 @@ pub(super) fn machines(nodes: &[NodeInfo]) -> String {
     text
 }
 
+/// The playground's TalosConfigPatch.
+pub(super) fn patch() -> String {
+    format!(
+        r#"# Log collectors watch many files.
+apiVersion: ichor.maesh.dev/v1alpha1
+kind: TalosConfigPatch
+metadata:
+  name: inotify
+  namespace: {NAMESPACE}
+spec:
+  clusterRef:
+    name: {CLUSTER}
+  target:
+    role: worker
+  patch: |
+    machine:
+      sysctls:
+        fs.inotify.max_user_watches: "1048576"
+"#
+    )
+}
+
 /// What a repository with them begins with.
 pub(super) fn files(machines: &str) -> [(&str, &str); 2] {
     [(FILE, machines), ("README.md", README)]

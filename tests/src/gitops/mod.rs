@@ -255,6 +255,14 @@ impl GitOps {
         self.sync().await
     }
 
+    /// Commits a TalosConfigPatch for the workers, and deploys it.
+    pub async fn add_patch(&self) -> Result<Vec<String>> {
+        let (path, text) = (format!("{FOLDER}/patches.yaml"), documents::patch());
+        self.host
+            .repository(|repository| repository.write(BRANCH, &path, Some(text.as_bytes())));
+        self.sync().await
+    }
+
     /// Puts the repository back to what it was at the beginning: no branch, no request.
     pub fn reset(&self) {
         let files = documents::files(&self.machines);

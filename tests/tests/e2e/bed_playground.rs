@@ -457,6 +457,11 @@ fn a_playground_with_gitops_goes_as_the_pages_say() {
     assert_eq!(ready["pending"]["name"], "m2");
     let token = std::fs::read_to_string(ready["gitTokenFile"].as_str().unwrap()).unwrap();
     assert!(!ready.to_string().contains(&token));
+    let source = playground.kubectl(&["ichor", "where", "tcp/inotify"]);
+    assert!(
+        String::from_utf8_lossy(&source.stdout).contains("clusters/demo/patches.yaml"),
+        "{source:?}"
+    );
 
     playground.follows("docs/quickstart.md", "Use the playground", &[]);
     let alice = "kubectl auth can-i";
