@@ -1,6 +1,10 @@
 //! `kubectl ichor config diff` and `config apply`: report and overwrite configuration drift.
 
-use ichor_api::{TalosConfigPatch, TalosMachine, names};
+pub(crate) mod patch;
+pub(crate) mod plan;
+mod proposed;
+
+use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, names};
 use ichor_machine_config::{Said, differences};
 use ichor_rules::shell::Command;
 use kube::api::{Api, ListParams, Patch, PatchParams};
@@ -14,8 +18,62 @@ use crate::output;
 use crate::resources::{self, MACHINES, PATCHES, name_of};
 use crate::session::Session;
 use crate::view::advice::Advice;
-use crate::view::config::{Machine, Report, Setting};
+use crate::view::config::{Machine, Report, Setting, Unchecked};
 use crate::view::status;
+
+/// The parsed patches of the session's namespace.
+pub(super) async fn patches(session: &Session) -> Result<Vec<Said>, Error> {
+    let namespace = &session.namespace;
+    let api: Api<TalosConfigPatch> = Api::namespaced(session.client(), namespace);
+    let request = Request::many("list", PATCHES, Some(namespace));
+    let list = session
+        .bounded(request, api.list(&ListParams::default()))
+        .await?;
+    // The rest works without permission to list clusters.
+    let clusters = resources::clusters(session, Some(namespace), None)
+        .await
+        .unwrap_or_default();
+    let parsed = list.items.into_iter().map(Said::by).map(|mut said| {
+        let name = &said.patch.spec.cluster_ref.name;
+        if clusters
+            .iter()
+            .any(|cluster| name_of(&cluster.metadata) == name && manages_kubernetes(cluster))
+        {
+            said.entries = said.entries.map(|entries| entries.without_images(None));
+        }
+        said
+    });
+    Ok(parsed.collect())
+}
+
+/// Whether upgrades own the Kubernetes images, so that the agent ignores them in patches.
+fn manages_kubernetes(cluster: &TalosCluster) -> bool {
+    cluster
+        .spec
+        .kubernetes
+        .as_ref()
+        .is_some_and(|kubernetes| kubernetes.version.is_some())
+}
+
+/// Warns if the agent has stopped reporting on the cluster of one of `machines`.
+async fn warn_if_stale(session: &Session, machines: &[TalosMachine], io: &mut Io<'_>) -> bool {
+    let clusters = resources::clusters(session, Some(&session.namespace), None)
+        .await
+        .unwrap_or_default();
+    let mut is_stale = false;
+    for group in status::group(&clusters, machines, None) {
+        if let Some(lasting) = group.agents_silence(session.clock())
+            && !group.machines.is_empty()
+        {
+            is_stale = true;
+            io.note(&format!(
+                "Warning: the agent has not reported on TalosCluster {}{lasting}, so this report may be stale.",
+                group.name
+            ));
+        }
+    }
+    is_stale
+}
 
 /// Exits with 4 if a machine differs from its patches.
 pub async fn diff(
@@ -31,45 +89,27 @@ pub async fn diff(
         None => None,
     };
     let all = resources::machines(session, Some(namespace), None).await?;
-    let api: Api<TalosConfigPatch> = Api::namespaced(session.client(), namespace);
-    let request = Request::many("list", PATCHES, Some(namespace));
-    let patches = session
-        .bounded(request, api.list(&ListParams::default()))
-        .await;
+    let patches = patches(session).await;
     session.tell(io);
-    let patches: Vec<Said> = patches?.items.into_iter().map(Said::by).collect();
+    let patches = patches?;
     let mut report = Report::default();
     let (mut theirs, mut waits) = (None, false);
     let others: Vec<&TalosMachine> = all.iter().collect();
     let asked = one.as_ref().map_or(all.as_slice(), std::slice::from_ref);
     // Nobody gives anything to one that is not approved.
     for machine in asked.iter().filter(|machine| machine.has_finalizer()) {
+        report.unchecked.extend(Unchecked::of(machine));
         let all = differences(&patches, machine, &others);
         if all.is_empty() {
             continue;
         }
         let name = name_of(&machine.metadata);
-        let pending = machine.pending_boot_changes();
-        let differences = all.into_iter().map(|d| Setting::new(d, pending)).collect();
+        let differences = all.into_iter().map(|d| Setting::new(d, machine)).collect();
         report.machines.push(Machine { name, differences });
         waits |= machine.waits_for_boot();
         theirs = theirs.or_else(|| machine.conflict().map(|_| name));
     }
-    // The comparison works without permission to list clusters.
-    let clusters = resources::clusters(session, Some(namespace), None)
-        .await
-        .unwrap_or_default();
-    for group in status::group(&clusters, asked, None) {
-        if let Some(lasting) = group.agents_silence(session.clock())
-            && !group.machines.is_empty()
-        {
-            report.stale = true;
-            io.note(&format!(
-                "Warning: the agent has not reported on TalosCluster {}{lasting}, so this comparison may be stale.",
-                group.name
-            ));
-        }
-    }
+    report.stale = warn_if_stale(session, asked, io).await;
     let code = if report.machines.is_empty() {
         exit::DONE
     } else {
@@ -80,6 +120,9 @@ pub async fn diff(
         return Ok(code);
     }
     io.out_lines(report.lines());
+    for note in report.age(session.clock()) {
+        io.note(&note);
+    }
     let here = session.given.at(namespace);
     if waits {
         let text = "To reboot the machines that require it:";

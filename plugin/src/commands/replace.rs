@@ -1,6 +1,7 @@
 //! `kubectl ichor replace`: joins one machine and removes another in the order that etcd requires,
 //! or wipes a machine and joins it again. An interrupted command continues when it is repeated.
 
+mod patches;
 pub(super) mod plan;
 mod preflight;
 
@@ -51,8 +52,11 @@ pub async fn run(
         }
         (Err(error), _) => return Err(error),
     };
+    let new_name = args.with.as_deref().unwrap_or(&name);
+    if code == exit::DONE && is_well(&resources::machine(session, new_name).await?) {
+        Box::pin(patches::wait(session, new_name, None, io)).await?;
+    }
     if code == exit::DONE && output.is_some() {
-        let new_name = args.with.as_deref().unwrap_or(&name);
         let new = resources::machine(session, new_name).await?;
         let state = if is_well(&new) {
             "is Ready"
@@ -121,6 +125,7 @@ async fn exchange(
         match joined {
             Some(Ok(exit::DONE)) => {
                 require_joined(session, name, with).await?;
+                Box::pin(patches::wait(session, with, Some(name), io)).await?;
                 return Box::pin(remove::run(session, &removal_args, false, None, env, io)).await;
             }
             Some(stopped) => {

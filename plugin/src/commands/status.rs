@@ -10,7 +10,8 @@ use kube::Resource;
 use kube::api::Api;
 use kube::runtime::watcher;
 
-use crate::cli::{Output, StatusArgs};
+use crate::cli::{Named, Output, StatusArgs};
+use crate::commands::config::patch;
 use crate::commands::removal;
 use crate::error::{Error, exit};
 use crate::follow::{self, Change, Frame};
@@ -28,10 +29,24 @@ pub async fn run(
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     let namespace = (!args.all_namespaces).then(|| session.namespace.clone());
-    if let Some(name) = &args.name
+    if let Some(Named {
+        name,
+        is_patch: true,
+    }) = &args.name
+    {
+        let found = patch::get(session, name).await?;
+        return Box::pin(patch::status(session, &found, args.watch, output, io)).await;
+    }
+    if let Some(Named { name, .. }) = &args.name
         && !is_cluster(session, name, namespace.as_deref()).await?
     {
-        return removal::show(session, name, args.watch, output, io).await;
+        let shown = removal::show(session, name, args.watch, output, io).await;
+        if matches!(shown, Err(Error::NotFound { .. }))
+            && let Ok(found) = patch::get(session, name).await
+        {
+            return Box::pin(patch::status(session, &found, args.watch, output, io)).await;
+        }
+        return shown;
     }
     if args.watch {
         output::only(
@@ -41,7 +56,7 @@ pub async fn run(
         )?;
         return Box::pin(watch(session, args, namespace.as_deref(), output, io)).await;
     }
-    let only = args.name.as_deref();
+    let only = args.name.as_ref().map(|named| named.name.as_str());
     // All lists at once: one round trip in all.
     let (clusters, machines, operations) = tokio::join!(
         resources::clusters(session, namespace.as_deref(), only),
@@ -175,7 +190,7 @@ async fn watch(
     output: Option<Output>,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    let only = args.name.as_deref();
+    let only = args.name.as_ref().map(|named| named.name.as_str());
     let clusters: Api<TalosCluster> = api(session, namespace);
     let machines: Api<TalosMachine> = api(session, namespace);
     let (of_cluster, of_machines) = match only {

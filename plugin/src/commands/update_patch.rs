@@ -98,6 +98,7 @@ impl Update<'_> {
         };
         let mut call = Call {
             fingerprint: None,
+            versions: &[],
             session: self.session,
             env: self.env,
             action: ACTION,

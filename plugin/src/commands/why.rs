@@ -5,7 +5,8 @@ use ichor_api::machine::DrainPodStatus;
 use ichor_api::{TalosConfigPatch, TalosMachine};
 use kube::api::{Api, ListParams};
 
-use crate::cli::Output;
+use crate::cli::{Named, Output};
+use crate::commands::config::patch;
 use crate::commands::removal;
 use crate::error::{Error, Request, exit};
 use crate::format::Format;
@@ -22,12 +23,26 @@ use crate::view::{operation, why};
 /// Exits with 4 if anything needs attention.
 pub async fn run(
     session: &Session,
-    name: Option<&str>,
+    subject: Option<&Named>,
     all_namespaces: bool,
     output: Option<Output>,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     output::only(output, &output::DOCUMENTS, "why")?;
+    if let Some(Named {
+        name,
+        is_patch: true,
+    }) = subject
+    {
+        return Box::pin(patch::why(
+            session,
+            &patch::get(session, name).await?,
+            output,
+            io,
+        ))
+        .await;
+    }
+    let name = subject.map(|subject| subject.name.as_str());
     // One that is gone may have left something behind.
     let mut gone = None;
     let machine = match name {
@@ -89,7 +104,10 @@ pub async fn run(
         });
     }
     if let Some(missing) = gone.filter(|_| paragraphs.is_empty() && named.is_none()) {
-        return Err(missing);
+        return match patch::get(session, name.unwrap_or_default()).await {
+            Ok(found) => Box::pin(patch::why(session, &found, output, io)).await,
+            Err(_) => Err(missing),
+        };
     }
     match (output, name) {
         (Some(form), _) => output::document(io, form, &report)?,

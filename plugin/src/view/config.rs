@@ -1,10 +1,18 @@
 //! Renders `config diff`: the settings in which machines differ from their patches.
 
-use ichor_api::machine::{BootChange, EntryState};
+pub(crate) mod patch;
+pub(crate) mod plan;
+
+use ichor_api::TalosMachine;
+use ichor_api::conditions::{MachineReadyReason, READY};
+use ichor_api::machine::EntryState;
 use ichor_machine_config::{Difference, is_sealed};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::Serialize;
 
+use crate::age::Clock;
 use crate::format::escaped;
+use crate::resources::name_of;
 
 /// The document that `-o json` and `-o yaml` print.
 #[derive(Debug, Default, Serialize)]
@@ -13,6 +21,26 @@ pub struct Report<'a> {
     pub stale: bool,
     /// The machines that differ from their patches.
     pub machines: Vec<Machine<'a>>,
+    /// The machines whose configuration the agent cannot read.
+    pub unchecked: Vec<Unchecked<'a>>,
+}
+
+/// A machine whose record may be older than the interval between checks.
+#[derive(Debug, Serialize)]
+pub struct Unchecked<'a> {
+    name: &'a str,
+    since: &'a Time,
+}
+
+impl<'a> Unchecked<'a> {
+    /// Returns `None` if the agent can reach the machine.
+    pub fn of(machine: &'a TalosMachine) -> Option<Self> {
+        let ready = machine.condition(READY)?;
+        (ready.reason == MachineReadyReason::NodeUnreachable.as_str()).then(|| Self {
+            name: name_of(&machine.metadata),
+            since: &ready.last_transition_time,
+        })
+    }
 }
 
 /// The differences on one machine.
@@ -32,6 +60,10 @@ pub struct Setting {
     wanted: Option<String>,
     found: Option<String>,
     redacted: bool,
+    adopted: bool,
+    /// Why the agent does not apply the change.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    held: Option<String>,
     #[serde(skip)]
     awaits_staging: bool,
 }
@@ -48,19 +80,26 @@ enum State {
 const REDACTED: &str = "<redacted>";
 
 impl Setting {
-    /// `pending` holds the machine's boot-time changes that are not staged yet.
-    pub fn new(difference: Difference, pending: &[BootChange]) -> Self {
+    /// Describes one difference on `machine`.
+    pub fn new(difference: Difference, machine: &TalosMachine) -> Self {
         let Difference {
             title,
             wanted,
             found,
             state,
+            adopted,
             ..
         } = difference;
         let awaits_staging = state == EntryState::Staged
-            && pending
+            && machine
+                .pending_boot_changes()
                 .iter()
                 .any(|c| ichor_machine_config::title(&c.map, &c.key) == title);
+        let mut held = machine
+            .status
+            .iter()
+            .flat_map(|status| &status.held_changes);
+        let held = held.find(|held| ichor_machine_config::title(&held.map, &held.key) == title);
         let redact = |value: String| {
             if is_sealed(&value) {
                 REDACTED.to_owned()
@@ -70,6 +109,8 @@ impl Setting {
         };
         Self {
             key: title,
+            adopted,
+            held: held.map(|held| held.message.clone()),
             state: match state {
                 EntryState::Conflict => State::Conflict,
                 EntryState::Failed => State::Failed,
@@ -77,7 +118,10 @@ impl Setting {
                 _ if wanted.is_none() => State::Removing,
                 _ => State::Pending,
             },
-            redacted: wanted.iter().chain(&found).any(|value| is_sealed(value)),
+            redacted: wanted
+                .iter()
+                .chain(&found)
+                .any(|value| is_sealed(value) || value.contains(REDACTED)),
             wanted: wanted.map(redact),
             found: found.map(redact),
             awaits_staging,
@@ -86,7 +130,7 @@ impl Setting {
 
     fn line(&self) -> String {
         let show = |value: &str| {
-            if value.starts_with('{') || value == REDACTED {
+            if value.starts_with(['{', '[', '<']) {
                 value.to_owned()
             } else {
                 format!("{value:?}")
@@ -102,14 +146,31 @@ impl Setting {
             (State::Failed, _) => "failed: the machine was unhealthy with this value",
             (State::Staged, _) => "staged; reboot required",
             _ if self.awaits_staging => "not staged yet; reboot required",
+            (State::Removing, _) if self.adopted => "adopted; the value stays on the machine",
             (State::Removing, _) => "not reverted yet",
             (State::Pending, _) => "not applied yet",
         };
+        let state = self.held.as_deref().unwrap_or(state);
         format!("  {}: {wanted} ({state})", self.key)
     }
 }
 
 impl Report<'_> {
+    /// How old the observations are.
+    pub fn age(&self, clock: Clock) -> Vec<String> {
+        let mut notes = Vec::new();
+        if !self.machines.is_empty() && !self.stale {
+            notes.push(
+                "The machines' values are from the agent's last check, up to ten minutes ago."
+                    .to_owned(),
+            );
+        }
+        notes.extend(self.unchecked.iter().map(|machine| format!(
+            "Warning: {} is unreachable, so its values may date from when it was last Ready, {}.", machine.name, clock.ago(machine.since)
+        )));
+        notes
+    }
+
     /// The report as text.
     pub fn lines(&self) -> Vec<String> {
         let mut lines = Vec::new();

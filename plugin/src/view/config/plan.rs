@@ -1,0 +1,155 @@
+//! Renders `config plan`: the machines that each patch reaches, and how each path is applied.
+
+use ichor_machine_config::{Class, Entry, Risk};
+use ichor_rules::text::count;
+use serde::Serialize;
+
+use crate::format::{abridged, escaped};
+use crate::table::Table;
+
+#[derive(Default, Serialize)]
+pub struct Report {
+    pub patches: Vec<Patch>,
+}
+
+#[derive(Default, Serialize)]
+pub struct Patch {
+    pub name: String,
+    pub refusals: Vec<String>,
+    pub warnings: Vec<String>,
+    pub groups: Vec<Group>,
+}
+
+/// Machines with the same changes.
+#[derive(Serialize)]
+pub struct Group {
+    machines: Vec<String>,
+    changes: Vec<Change>,
+}
+
+#[derive(PartialEq, Serialize)]
+pub struct Change {
+    path: String,
+    pub action: Action,
+    effect: Effect,
+    pub notes: Vec<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+pub enum Action {
+    Set,
+    Unchanged,
+    Overridden,
+    /// The previous value is restored.
+    Revert,
+    /// An adopted value is removed.
+    Remove,
+    /// An adopted value stays, and is no longer managed.
+    Release,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+enum Effect {
+    Live,
+    Trial,
+    Reboot,
+    Install,
+    ClusterWide,
+}
+
+impl Change {
+    pub fn new(entry: &Entry, action: Action, risk: &Risk) -> Self {
+        let effect = match risk.class {
+            Class::Live => Effect::Live,
+            Class::Service | Class::Network | Class::Unclassified => Effect::Trial,
+            Class::Reboot => Effect::Reboot,
+            Class::Install => Effect::Install,
+            Class::ClusterWide => Effect::ClusterWide,
+        };
+        let note =
+            (!risk.note.is_empty() && action != Action::Release).then(|| risk.note.to_owned());
+        Self {
+            path: entry.title(),
+            action,
+            effect,
+            notes: note.into_iter().collect(),
+        }
+    }
+}
+
+impl Patch {
+    pub fn add(&mut self, machine: &str, changes: Vec<Change>) {
+        match self
+            .groups
+            .iter_mut()
+            .find(|group| group.changes == changes)
+        {
+            Some(group) => group.machines.push(machine.to_owned()),
+            None => self.groups.push(Group {
+                machines: vec![machine.to_owned()],
+                changes,
+            }),
+        }
+    }
+
+    fn lines(&self) -> Vec<String> {
+        let name = &self.name;
+        let mut lines: Vec<_> = self
+            .refusals
+            .iter()
+            .map(|refusal| format!("{name} is refused: {refusal}"))
+            .collect();
+        if lines.is_empty() && self.groups.is_empty() {
+            lines.push(format!("{name} targets no approved machines."));
+        }
+        for group in &self.groups {
+            let machines: Vec<_> = group.machines.iter().map(String::as_str).collect();
+            lines.push(format!(
+                "{name} on {}: {}",
+                count(machines.len(), "machine"),
+                abridged(&machines, 20)
+            ));
+            let mut table = Table::new(["PATH", "ACTION", "EFFECT", "NOTE"]);
+            for change in &group.changes {
+                let effect = match change.action {
+                    Action::Unchanged | Action::Overridden | Action::Release => "-".to_owned(),
+                    _ => format!("{:?}", change.effect),
+                };
+                table.row([
+                    change.path.clone(),
+                    format!("{:?}", change.action),
+                    effect,
+                    change.notes.join("; "),
+                ]);
+            }
+            if !table.is_empty() {
+                lines.extend(table.lines().iter().map(|line| format!("  {line}")));
+            } else if self.warnings.is_empty() {
+                lines.push("  No setting applies to these machines.".to_owned());
+            }
+        }
+        lines.extend(
+            self.warnings
+                .iter()
+                .map(|warning| format!("  Warning: {warning}.")),
+        );
+        lines
+    }
+}
+
+impl Report {
+    pub fn lines(&self) -> Vec<String> {
+        let mut paragraphs: Vec<_> = self.patches.iter().map(Patch::lines).collect();
+        let mut changes = self
+            .patches
+            .iter()
+            .flat_map(|patch| &patch.groups)
+            .flat_map(|group| &group.changes);
+        if changes.any(|change| change.action == Action::Set) {
+            paragraphs.push(vec![
+                "Set has no effect on a machine that already has the value.".to_owned(),
+            ]);
+        }
+        escaped(paragraphs.join(&String::new()))
+    }
+}

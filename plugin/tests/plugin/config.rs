@@ -1,0 +1,244 @@
+//! Tests `config plan`, and how `config diff`, `status`, `why` and `replace` treat patches.
+
+use ichor_machine_config::{Context, Said, merge_all, wanted};
+use serde_json::{Value, json};
+
+use crate::support::cluster::{Cluster, condition};
+use crate::support::{Ran, ichor_asked};
+
+const P1: &str = "talosconfigpatches/p1";
+
+fn manifest(name: &str, mut spec: Value) -> Value {
+    spec["clusterRef"] = json!({"name": "demo"});
+    json!({"apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosConfigPatch", "metadata": {"name": name}, "spec": spec})
+}
+
+#[track_caller]
+fn plan(cluster: &Cluster, code: u8, input: impl ToString, flags: &str) -> Ran {
+    let ran = ichor_asked(
+        &cluster.server,
+        &format!("config plan -f - {flags}"),
+        Some(&input.to_string()),
+    );
+    assert_eq!(ran.code, code, "{ran:?}");
+    assert!(
+        cluster
+            .server
+            .asked()
+            .iter()
+            .all(|asked| asked.method == "GET" && !asked.uri.contains("secrets"))
+    );
+    ran
+}
+
+/// The machines of the first group, and `field` of each of their changes.
+fn planned(cluster: &Cluster, input: impl ToString, field: &str) -> Value {
+    let report: Value = serde_json::from_str(&plan(cluster, 0, input, "-o json").out).unwrap();
+    let group = &report["patches"][0]["groups"][0];
+    let changes = group["changes"].as_array().unwrap();
+    json!([
+        group["machines"],
+        changes
+            .iter()
+            .map(|change| &change[field])
+            .collect::<Vec<_>>()
+    ])
+}
+
+/// Gives `w-1` the record that the agent writes for `p1`.
+fn record(cluster: &Cluster) {
+    let patches = [Said::by(serde_json::from_value(cluster.get(P1)).unwrap())];
+    let machine = serde_json::from_value(cluster.get("talosmachines/w-1")).unwrap();
+    let text =
+        "version: v1alpha1\nmachine:\n  type: worker\n  sysctls:\n    vm.swappiness: \"10\"\n";
+    let plan = merge_all(
+        &Context::new(&patches, &machine),
+        &[],
+        &wanted(&patches, &machine),
+        text,
+    )
+    .unwrap();
+    cluster.patch(
+        "talosmachines/w-1",
+        json!({"status": {"configuration": plan.entries}}),
+    );
+}
+
+#[test]
+fn the_plan_classifies_each_path_and_writes_nothing() {
+    let cluster = Cluster::start();
+    for (text, effect) in [
+        ("machine: {sysctls: {a: b}}", "Live"),
+        ("machine: {time: {servers: [a]}}", "Trial"),
+        (
+            "cluster: {etcd: {extraArgs: {election-timeout: 5000}}}",
+            "Reboot",
+        ),
+        ("machine: {install: {disk: /dev/vda}}", "Install"),
+        ("cluster: {proxy: {disabled: true}}", "ClusterWide"),
+    ] {
+        assert_eq!(
+            planned(&cluster, text, "effect"),
+            json!([["cp-1", "cp-2", "cp-3"], [effect]]),
+            "{text}"
+        );
+    }
+    let text = "machine: {network: {hostname: a}, sysctls: {vm.swappiness: 1, a: b}}";
+    let patch = manifest(
+        "low",
+        json!({"target": {"machines": ["w-1", "w-9"]}, "patch": text}),
+    );
+    insta::assert_snapshot!(plan(&cluster, 0, patch, "").out);
+    let refused = plan(&cluster, 3, "machine: {token: hidden, sysctl: {a: b}}", "").out;
+    assert!(
+        refused.contains("machine.token")
+            && refused.contains("sysctls")
+            && !refused.contains("hidden"),
+        "{refused}"
+    );
+    plan(
+        &cluster,
+        1,
+        manifest("a", json!({"target": {}, "patch": text})),
+        "",
+    );
+}
+
+#[test]
+fn the_plan_of_an_edit_shows_what_happens_to_dropped_values() {
+    for (adopt, change, action) in [
+        (false, json!({}), "Unchanged"),
+        (false, json!({"patch": "machine: {}"}), "Revert"),
+        (true, json!({"patch": "machine: {}"}), "Remove"),
+        (true, json!({"target": {"machines": ["w-2"]}}), "Release"),
+    ] {
+        let cluster = Cluster::start();
+        cluster.patch(P1, json!({"spec": {"adopt": adopt}}));
+        record(&cluster);
+        let mut edited = cluster.get(P1);
+        edited["spec"]
+            .as_object_mut()
+            .unwrap()
+            .extend(change.as_object().unwrap().clone());
+        assert_eq!(
+            planned(&cluster, edited, "action"),
+            json!([["w-1"], [action]])
+        );
+    }
+}
+
+#[test]
+fn plans_and_diffs_show_no_secret() {
+    let cluster = Cluster::start();
+    let text = "machine: {files: [{path: /var/a, op: create, content: classified}]}";
+    let patch = manifest(
+        "a",
+        json!({"target": {"role": "worker"}, "patchFrom": {"secretKeyRef": {"name": "s", "key": "k"}}}),
+    );
+    assert_eq!(
+        planned(&cluster, &patch, "path"),
+        json!([["w-1", "w-2"], []])
+    );
+    let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s"}, "stringData": {"k": text}});
+    cluster.patch(P1, json!({"spec": {"patch": text}}));
+    for flags in ["", "-o json"] {
+        for ran in [
+            plan(&cluster, 0, format!("{secret}\n---\n{patch}"), flags),
+            cluster.exits(4, &format!("config diff {flags}")),
+        ] {
+            assert!(
+                ran.out.contains("machine.files") && !format!("{ran:?}").contains("classified"),
+                "{ran:?}"
+            );
+        }
+    }
+    assert_eq!(
+        cluster.json(4, "config diff")["machines"][0]["differences"][0]["redacted"],
+        true
+    );
+    assert!(
+        !plan(&cluster, 1, "a: [classified", "")
+            .err
+            .contains("classified")
+    );
+}
+
+#[test]
+fn the_diff_dates_the_values_of_an_unreachable_machine() {
+    let cluster = Cluster::start();
+    cluster.power_off_cp_3();
+    assert_eq!(
+        cluster.json(0, "config diff cp-3")["unchecked"],
+        json!([{"name": "cp-3", "since": "2026-01-01T00:00:00Z"}])
+    );
+    assert!(cluster.exits(0, "config diff cp-3").err.contains("cp-3"));
+}
+
+#[test]
+fn status_and_why_accept_a_patch() {
+    let cluster = Cluster::start();
+    let mut ready = condition("Ready", "False", "RebootPending");
+    ready["observedGeneration"] = json!(1);
+    ready["message"] = json!("staged on 1/2");
+    let machines = json!([{"name": "w-1", "state": "Staged", "reason": "RebootPending", "message": "a\u{1b}b"}, {"name": "w-2", "state": "Applied"}]);
+    cluster.patch(P1, json!({"metadata": {"generation": 1}, "status": {"conditions": [ready], "machines": machines}}));
+    for name in ["p1", "tcp/p1"] {
+        assert_eq!(
+            cluster.json(0, &format!("status {name}"))["machines"],
+            machines
+        );
+        assert_eq!(
+            cluster.json(4, &format!("why {name}"))["items"][0]["reason"],
+            "RebootPending"
+        );
+    }
+    insta::assert_snapshot!(cluster.exits(0, "status p1").out);
+    cluster.exits(1, "status tcp/w-1");
+    cluster.patch(P1, json!({"metadata": {"generation": 2}}));
+    assert_eq!(cluster.json(0, "why p1")["items"][0]["reason"], "Pending");
+}
+
+#[test]
+fn replace_keeps_the_old_machine_until_the_new_one_has_its_patches() {
+    let cluster = Cluster::start();
+    cluster.exits(0, "approve w-new --yes");
+    let report = |kind, status, reason| {
+        let conditions = [
+            condition("Ready", "True", "Healthy"),
+            condition(kind, status, reason),
+        ];
+        cluster.patch(
+            "talosmachines/w-new",
+            json!({"status": {"conditions": conditions}}),
+        );
+    };
+    let is_removed = || {
+        cluster
+            .writes()
+            .iter()
+            .any(|write| write == "DELETE talosmachines/w-1")
+    };
+    let reads = || {
+        cluster
+            .server
+            .asked()
+            .iter()
+            .filter(|asked| asked.uri.contains("talosconfigpatches"))
+            .count()
+    };
+    let words = "replace w-1 --with w-new --yes";
+    report("ConfigApplied", "False", "Refused");
+    cluster.exits(4, words);
+    report("Schedulable", "True", "AcceptsPods");
+    let before = reads();
+    std::thread::scope(|scope| {
+        let replacing = scope.spawn(|| cluster.exits(0, words));
+        while reads() < before + 2 && !replacing.is_finished() {
+            std::thread::sleep(std::time::Duration::from_millis(20));
+        }
+        let was_removed = is_removed();
+        report("ConfigApplied", "True", "Applied");
+        assert!(!was_removed);
+    });
+    assert!(is_removed());
+}
