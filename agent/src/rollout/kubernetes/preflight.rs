@@ -9,6 +9,7 @@ use ichor_api::kubernetes::KubernetesReason::{
 };
 use ichor_api::operation::OperationPhase::Pending;
 use ichor_rules::DirectReader;
+use ichor_rules::shell::Command;
 use ichor_rules::text::{count, printable};
 use ichor_upgrade::kubernetes::{Component, image_version, removed};
 use ichor_upgrade::{Version, check_kubernetes};
@@ -144,8 +145,9 @@ impl Upgrade<'_> {
             .map_err(Block::check)?;
         for resource in removed::resources(from, &self.version) {
             if admin.has_objects(resource).await.map_err(Block::check)? {
+                let list = Command::new("kubectl get --raw").arg(format!("/apis/{resource}"));
                 let message = format!(
-                    "Kubernetes {} cannot read the cluster's {resource}. Delete them. To list them: kubectl get --raw /apis/{resource}",
+                    "Kubernetes {} cannot read the cluster's {resource}. Delete them. To list them: {list}",
                     self.version
                 );
                 return Err(Block::new(RemovedFeatureInUse.as_str(), message));
