@@ -5,13 +5,15 @@
     reason = "age-keygen and talos-backup use X25519 keys by default"
 )]
 
-use std::io::{self, BufReader, Cursor, Read, Write};
+use std::io::{self, BufReader, BufWriter, Cursor, Read, Write};
 
 use age::armor::ArmoredReader;
 use age::stream::StreamWriter;
 use age::{DecryptError, Decryptor, Encryptor, IdentityFile, pq, x25519};
 
 const BUFFER: usize = 128 << 10;
+/// Takes about half the CPU time of the default level, for about 10% larger backups.
+const LEVEL: i32 = 1;
 
 /// Why a backup cannot be decoded.
 #[derive(Debug, thiserror::Error)]
@@ -132,12 +134,13 @@ pub(crate) fn pack<W: Write>(
     recipients: &Recipients,
     output: W,
 ) -> io::Result<W> {
-    let mut encoder =
-        zstd::Encoder::new(recipients.encrypt(output)?, zstd::DEFAULT_COMPRESSION_LEVEL)?;
+    // age obscures the cause of an error while it writes the header, so that goes to a buffer.
+    let output = BufWriter::with_capacity(BUFFER, output);
+    let mut encoder = zstd::Encoder::new(recipients.encrypt(output)?, LEVEL)?;
     for chunk in chunks {
         encoder.write_all(chunk.as_ref())?;
     }
-    encoder.finish()?.finish()
+    Ok(encoder.finish()?.finish()?.into_inner()?)
 }
 
 /// Writes the snapshot in `input` to `output`, and returns its length. Both layers are optional,

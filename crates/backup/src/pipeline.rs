@@ -1,7 +1,7 @@
 //! Turns a snapshot stream into a verified object: spool, verify, upload and read back.
 
 use std::fs::File;
-use std::io::{self, Write as _};
+use std::io::{self, Write};
 use std::iter::from_fn;
 
 use bytes::Bytes;
@@ -122,15 +122,36 @@ impl Prepared {
     async fn round_trip(self, store: &Store, key: &str) -> Result<(), Error> {
         store.upload(key, self.object, self.size).await?;
         let stored = store.reader(key).await?;
-        blocking(move || {
+        let (to_hash, mut unhashed) = mpsc::channel(QUEUE);
+        let unpack = blocking(move || layers::unpack(stored, &self.key, ChannelWriter(to_hash)));
+        let compare = blocking(move || {
             let mut hasher = Hasher::default();
-            layers::unpack(stored, &self.key, &mut hasher)?;
+            while let Some(bytes) = unhashed.blocking_recv() {
+                hasher.write_all(&bytes)?;
+            }
             let is_same = hasher
                 .finish()
                 .is_ok_and(|hash| hash == self.summary.sha256);
             is_same.then_some(()).ok_or(Error::Mismatch)
-        })
-        .await
+        });
+        let (unpacked, compared) = tokio::join!(unpack, compare);
+        unpacked?;
+        compared
+    }
+}
+
+struct ChannelWriter(mpsc::Sender<Vec<u8>>);
+
+impl Write for ChannelWriter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0
+            .blocking_send(bytes.to_vec())
+            .map_err(io::Error::other)?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 

@@ -1,6 +1,7 @@
 //! Compares a verified backup with a snapshot that is piped through `zstd` and `age` and uploaded.
 //!
 //! Real etcd writes the database. A simulated machine serves it to both sides in Talos' chunk size.
+//! The `zstd` program uses its default level, 3. The agent uses level 1.
 
 use std::error::Error;
 use std::fs::{self, File};
