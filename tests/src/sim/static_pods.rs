@@ -78,7 +78,7 @@ impl Node {
         let all = state.pods.iter().zip(COMPONENTS);
         all.filter_map(|(pod, (program, ..))| {
             let is_held = program == API_SERVER && state.api_server_held;
-            (is_held || !pod.is_ready(now)).then_some(program)
+            (is_held || !pod.is_ready(now) || self.awaits_image(program)).then_some(program)
         })
         .collect()
     }
@@ -104,7 +104,19 @@ pub(super) fn extra_args(config: &str, path: &str, kind: &str) -> Vec<(String, S
         document.pointer(path)?["extraArgs"].as_object()
     });
     maps.flatten()
-        .map(|(name, value)| (name.clone(), value.as_str().unwrap_or_default().to_owned()))
+        .flat_map(|(name, value)| {
+            let values = value
+                .as_array()
+                .map_or(std::slice::from_ref(value), Vec::as_slice);
+            values.iter().map(|value| {
+                (
+                    name.clone(),
+                    value
+                        .as_str()
+                        .map_or_else(|| value.to_string(), str::to_owned),
+                )
+            })
+        })
         .collect()
 }
 
