@@ -14,6 +14,7 @@ use crate::common;
 use crate::common::{Stage, denied, on_stage};
 
 mod fit;
+mod patches;
 
 static BED: SharedBed = SharedBed::new(common::options);
 
@@ -102,7 +103,7 @@ fn a_booting_control_plane_joins_with_one_approval_and_inherits_talos_api_access
         assert_eq!(stage.etcd_voters().await.len(), 4, "{ran:?}");
         let joined = spare.config();
         assert!(
-            joined.contains("kubernetesTalosAPIAccess") && joined.contains("os:admin"),
+            joined.contains("KubeTalosAPIAccessConfig") && joined.contains("os:admin"),
             "{joined}"
         );
 

@@ -1,25 +1,15 @@
 //! Checks a join configuration against one machine, and sets its host name and component images.
 
 use std::collections::BTreeSet;
-use std::fmt;
 
 use ichor_api::MachineRole;
 use ichor_rules::text::printable;
 use ichor_talos::model::Disk;
+use ichor_upgrade::Minor;
 use ichor_yaml_edit::File;
 use serde_json::Value;
 
-/// Where each component's image stands: in Talos' first document, or (from 1.14) in one of its own.
-const IMAGES: [(&[&str], &str); 5] = [
-    (&["machine", "kubelet", "image"], "KubeletConfig"),
-    (&["cluster", "apiServer", "image"], "KubeAPIServerConfig"),
-    (
-        &["cluster", "controllerManager", "image"],
-        "KubeControllerManagerConfig",
-    ),
-    (&["cluster", "scheduler", "image"], "KubeSchedulerConfig"),
-    (&["cluster", "proxy", "image"], "KubeProxyConfig"),
-];
+use super::versions::{installer, with_images};
 
 /// Fields that have the same value on every machine of a cluster.
 const CLUSTER_IDENTITY: [&[&str]; 3] = [
@@ -31,23 +21,6 @@ const DISK_SELECTORS: [&str; 9] = [
     "busPath", "modalias", "model", "name", "serial", "size", "type", "uuid", "wwid",
 ];
 const HOST_NAME: [&str; 3] = ["machine", "network", "hostname"];
-
-/// A minor version of Talos, such as v1.14.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Minor(u32, u32);
-
-impl Minor {
-    pub fn parse(tag: &str) -> Option<Self> {
-        let mut numbers = tag.strip_prefix('v')?.split('.').map(str::parse::<u32>);
-        Some(Self(numbers.next()?.ok()?, numbers.next()?.ok()?))
-    }
-}
-
-impl fmt::Display for Minor {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "v{}.{}", self.0, self.1)
-    }
-}
 
 /// The machine and cluster that a configuration must fit.
 pub struct Fit<'a> {
@@ -62,6 +35,13 @@ pub struct Fit<'a> {
     pub versions: BTreeSet<Minor>,
     /// The configuration of a running machine of the cluster.
     pub like: Option<&'a str>,
+}
+
+impl Fit<'_> {
+    /// Talos ignores the install settings once it is installed, and a wipe keeps the installation.
+    pub fn installs(&self) -> bool {
+        !self.disks.iter().any(|disk| disk.system)
+    }
 }
 
 /// Why a configuration does not fit. Never quotes a certificate, key or token.
@@ -79,14 +59,14 @@ pub enum Misfit {
     Cluster(String),
     #[error("the install disk is {wanted}, but the machine has only {found}")]
     Disk { wanted: String, found: String },
-    #[error("the installer image is for Talos {installer}, but the cluster runs {running}")]
+    #[error("the installer image is for Talos v{installer}, but the cluster runs v{running}")]
     Installer { installer: Minor, running: Minor },
     #[error("the host name {0} belongs to another machine, and spec.nodeName does not replace it")]
     HostName(String),
 }
 
 /// Adapts the configuration `text` to one machine.
-pub fn fitted(text: &str, fit: &Fit<'_>) -> Result<String, Misfit> {
+pub fn adapt(text: &str, fit: &Fit<'_>) -> Result<String, Misfit> {
     let file = File::read(text).ok_or(Misfit::Unreadable)?;
     let first = file.find(None).ok_or(Misfit::Unreadable)?;
     if file.text(first, &["machine", "type"]) != Some(fit.role.as_str()) {
@@ -96,25 +76,21 @@ pub fn fitted(text: &str, fit: &Fit<'_>) -> Result<String, Misfit> {
     if let Some(like) = &like {
         check_cluster(&file, like)?;
     }
-    // Talos ignores the install settings once it is installed, and a wipe keeps the installation.
-    if !fit.disks.iter().any(|disk| disk.system) {
+    let text = match fit.like {
+        Some(peer) => with_images(text, peer, fit.role)?,
+        None => text.to_owned(),
+    };
+    match fit.host_name {
+        Some(name) => named(&text, name).ok_or_else(|| Misfit::Uneditable(HOST_NAME.join("."))),
+        None => Ok(text),
+    }
+}
+
+/// Checks the settings that patches can change.
+pub fn check(text: &str, fit: &Fit<'_>) -> Result<(), Misfit> {
+    let file = File::read(text).ok_or(Misfit::Unreadable)?;
+    if fit.installs() {
         check_installation(&file, fit)?;
-    }
-    let mut text = text.to_owned();
-    for component in &IMAGES {
-        let Some((_, _, wanted)) = like.as_ref().and_then(|like| image(like, component)) else {
-            continue;
-        };
-        let file = File::read(&text).ok_or(Misfit::Unreadable)?;
-        if let Some((document, path, own)) = image(&file, component)
-            && own != wanted
-        {
-            let edited = file.set(document, path, &Value::String(wanted.to_owned()));
-            text = edited.ok_or_else(|| Misfit::Uneditable(path.join(".")))?;
-        }
-    }
-    if let Some(name) = fit.host_name {
-        return named(&text, name).ok_or_else(|| Misfit::Uneditable(HOST_NAME.join(".")));
     }
     let name = field(&file, None, &HOST_NAME)
         .or_else(|| field(&file, Some("HostnameConfig"), &["hostname"]));
@@ -122,9 +98,9 @@ pub fn fitted(text: &str, fit: &Fit<'_>) -> Result<String, Misfit> {
     let mut names = name
         .into_iter()
         .chain(name.and_then(|n| n.split('.').next()));
-    match names.find(|name| fit.taken_names.contains(*name)) {
+    match names.find(|name| fit.taken_names.contains(*name) && fit.host_name != Some(*name)) {
         Some(name) => Err(Misfit::HostName(printable(name).into_owned())),
-        None => Ok(text),
+        None => Ok(()),
     }
 }
 
@@ -156,37 +132,13 @@ fn check_installation(file: &File<'_>, fit: &Fit<'_>) -> Result<(), Misfit> {
             found: printable(&found.join(", ")).into_owned(),
         });
     }
-    match (installer_version(file), fit.versions.last()) {
+    let version = installer(file).and_then(|image| image.version);
+    match (version.map(|version| version.minor()), fit.versions.last()) {
         (Some(installer), Some(&running)) if !fit.versions.contains(&installer) => {
             Err(Misfit::Installer { installer, running })
         }
         _ => Ok(()),
     }
-}
-
-fn installer_version(file: &File<'_>) -> Option<Minor> {
-    let image = field(file, None, &["machine", "install", "image"]).or_else(|| {
-        field(
-            file,
-            Some("UnattendedInstallConfig"),
-            &["installer", "image"],
-        )
-    })?;
-    let (_, tag) = image.split('@').next()?.rsplit_once(':')?;
-    Minor::parse(tag)
-}
-
-type Image<'f> = (usize, &'static [&'static str], &'f str);
-
-fn image<'f>(
-    file: &'f File<'_>,
-    (path, kind): &(&'static [&'static str], &'static str),
-) -> Option<Image<'f>> {
-    let at = |kind, path| {
-        let document = file.find(kind)?;
-        Some((document, path, file.text(document, path)?))
-    };
-    at(None, *path).or_else(|| at(Some(*kind), &["image"]))
 }
 
 /// The device that Talos is installed to, where it is named as the machine names it.
@@ -246,6 +198,11 @@ mod tests {
             disks,
             like,
         }
+    }
+
+    fn fitted(text: &str, fit: &Fit<'_>) -> Result<String, Misfit> {
+        let text = adapt(text, fit)?;
+        check(&text, fit).map(|()| text)
     }
 
     fn disk(path: &str) -> [Disk; 1] {

@@ -2,5 +2,7 @@
 
 pub mod api_access;
 mod fit;
+mod patches;
 pub mod prepare;
 pub mod rejoin;
+mod versions;

@@ -1,15 +1,19 @@
 //! Reads a machine's join configuration from the Secret, and the facts that it must fit.
 
 use ichor_api::conditions::READY;
+use ichor_api::machine::ConfigurationEntry;
+use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosMachine};
+use ichor_machine_config::PlanError;
 use ichor_rules::text::printable;
 use ichor_talos::config::TalosConfig;
 use ichor_talos::maintenance::ProbeError;
 use ichor_talos::{CallError, TalosClient};
+use ichor_upgrade::Version;
 use kube::ResourceExt as _;
 
-use crate::cluster::join_config::api_access;
-use crate::cluster::join_config::fit::{Fit, Minor, Misfit, fitted};
+use crate::cluster::join_config::fit::{Fit, Misfit, adapt, check};
+use crate::cluster::join_config::{api_access, patches, versions};
 use crate::cluster::probe::node_name;
 use crate::cluster::status::is_true;
 use crate::runtime::context::Context;
@@ -20,7 +24,7 @@ use crate::runtime::credentials::CredentialsError;
 pub(crate) enum Error {
     #[error(transparent)]
     Secret(#[from] CredentialsError),
-    #[error("the join configuration does not fit the machine: {cause}. Fix the configuration in Secret {}", printable(.secret))]
+    #[error("the join configuration does not fit the machine: {cause}. Fix the configuration in Secret {}, or the patch that sets this value", printable(.secret))]
     Misfit { secret: String, cause: Misfit },
     #[error("cannot read the machine's disks: {0}")]
     Disks(CallError),
@@ -30,6 +34,20 @@ pub(crate) enum Error {
     Peer(String, CallError),
     #[error(transparent)]
     ApiAccess(#[from] api_access::Error),
+    #[error("waiting for the agent to load the TalosConfigPatches")]
+    PatchesUnknown,
+    #[error("cannot add the machine's patches to the join configuration: {0}")]
+    Patches(#[from] PlanError),
+}
+
+/// A machine's first configuration.
+#[derive(Clone)]
+pub(crate) struct Prepared {
+    pub text: String,
+    /// The record of the patched values in `text`.
+    pub entries: Vec<ConfigurationEntry>,
+    /// Whether any patch applies to the machine, even if only after the join.
+    pub has_patches: bool,
 }
 
 /// The join configuration for `machine`, which `client` is connected to.
@@ -40,7 +58,7 @@ pub(crate) async fn configuration(
     cluster: &TalosCluster,
     credentials: &TalosConfig,
     client: &TalosClient,
-) -> Result<String, Error> {
+) -> Result<Prepared, Error> {
     let name = machine.name_any();
     let keys = [
         format!("{name}.yaml"),
@@ -55,23 +73,63 @@ pub(crate) async fn configuration(
     let like = peer_configuration(ctx, machine, machines, credentials).await?;
     let others = healthy(machines)
         .filter(|other| other.metadata.uid != machine.metadata.uid && !other.is_being_deleted());
-    let versions = healthy(machines).filter_map(|m| m.status.as_ref()?.talos_version.as_deref());
     let fit = Fit {
         role: machine.spec.role,
         host_name: machine.spec.node_name.as_deref(),
         taken_names: others.filter_map(|other| node_name(other, None)).collect(),
         disks: &disks,
-        versions: versions.filter_map(Minor::parse).collect(),
+        versions: healthy(machines)
+            .filter_map(talos_version)
+            .map(|version| version.minor())
+            .collect(),
         like: like.as_deref(),
     };
-    fitted(&text, &fit).map_err(|cause| {
+    let misfit = |cause| {
         let secret = cluster.spec.talos.config_secret_ref.as_ref();
         let secret = secret.map_or("", |secret| secret.name.as_str());
         Error::Misfit {
             secret: format!("{}/{secret}", cluster.namespace().unwrap_or_default()),
             cause,
         }
-    })
+    };
+    let text = adapt(&text, &fit).map_err(misfit)?;
+    let mut prepared = patches::add(ctx, cluster, machine, machines, text).await?;
+    let repository = cluster.installer_for(machine);
+    // During an upgrade, the requested version may be several hops away.
+    let running = healthy(machines)
+        .filter(|m| m.is_control_plane())
+        .filter_map(talos_version)
+        .min();
+    if let Some(version) = running.filter(|_| fit.installs())
+        && (repository.is_some() || cluster.target_version(Component::Talos).is_some())
+    {
+        let text =
+            versions::with_installer(&prepared.text, repository, &version).map_err(misfit)?;
+        if text != prepared.text {
+            // A patched installer would count as a conflict. It is set after the join instead.
+            prepared.entries.retain(|own| {
+                ![
+                    "machine.install",
+                    "machine.install.image",
+                    "UnattendedInstallConfig",
+                ]
+                .contains(&own.map.as_str())
+            });
+            prepared.text = text;
+        }
+    }
+    check(&prepared.text, &fit).map_err(misfit)?;
+    Ok(prepared)
+}
+
+fn talos_version(machine: &TalosMachine) -> Option<Version> {
+    machine
+        .status
+        .as_ref()?
+        .talos_version
+        .as_ref()?
+        .parse()
+        .ok()
 }
 
 /// The configuration of another healthy machine, with the same role if possible. The first worker

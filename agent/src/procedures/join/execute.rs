@@ -100,7 +100,14 @@ impl Procedure for Join<'_> {
                     why,
                     "finished waiting for the result of the request that joins the machine"
                 );
-                run.settle(ctx, machine, |_| {}).await?;
+                let is_unconfigured = run.intents.never_sent.is_some()
+                    || matches!(observed.snapshot.found, Found::Waits { .. });
+                run.settle(ctx, machine, |status| {
+                    if is_unconfigured {
+                        super::clear_record(status);
+                    }
+                })
+                .await?;
                 failpoint::hit("join-after-settled");
                 Outcome::Again
             }

@@ -16,7 +16,9 @@ mod tests;
 use std::time::Duration;
 
 use ichor_api::TalosMachine;
-use ichor_api::conditions::{JOINING, JoiningReason};
+use ichor_api::common::find_condition;
+use ichor_api::conditions::{CONFIG_APPLIED, IntentStep, JOINING, JoiningReason};
+use ichor_api::machine::TalosMachineStatus;
 
 use self::assess::was_configured;
 use self::execute::Join;
@@ -82,4 +84,26 @@ pub async fn abort(
     })
     .await?;
     Ok(None)
+}
+
+/// Whether the record in `status` describes the configuration of a join in progress.
+pub fn has_sent_configuration(status: &TalosMachineStatus) -> bool {
+    use JoiningReason::{CatchingUp, Sending, Starting, TakesLong};
+    let reason =
+        find_condition(&status.conditions, JOINING).and_then(|c| JoiningReason::parse(&c.reason));
+    status
+        .intent
+        .as_ref()
+        .is_some_and(|intent| intent.call() == IntentStep::Join)
+        || matches!(reason, Some(Sending | Starting | CatchingUp | TakesLong))
+}
+
+/// Forgets the patched values of a machine that has lost, or never received, its configuration.
+pub fn clear_record(status: &mut TalosMachineStatus) {
+    status.configuration.clear();
+    status.pending_boot_changes.clear();
+    status.held_changes.clear();
+    status.boot_failure = None;
+    status.overwritten_configuration = None;
+    status.conditions.retain(|c| c.type_ != CONFIG_APPLIED);
 }

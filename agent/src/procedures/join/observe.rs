@@ -30,7 +30,7 @@ pub(super) struct Observed {
     pub machine: TalosMachine,
     pub hardware_uuid: Option<String>,
     /// The connection to the machine in maintenance mode, and its configuration.
-    pub ready: Option<(TalosClient, String)>,
+    pub ready: Option<(TalosClient, prepare::Prepared)>,
 }
 
 /// `known` is the join configuration, if it has already been prepared.
@@ -38,7 +38,7 @@ pub(super) async fn observe(
     ctx: &Context,
     key: &Key,
     run: &mut Run<State>,
-    known: Option<&str>,
+    known: Option<&prepare::Prepared>,
 ) -> Result<Observed, PassError> {
     let machines = related(ctx, &key.namespace, &key.cluster, &key.name).await?;
     let cluster = key.read_cluster(ctx).await?;
@@ -118,7 +118,7 @@ pub(super) async fn observe(
             .or_else(|| etcd_refusal(&machine, others));
         let text = match known {
             _ if refused.is_some() => None,
-            Some(text) => Some(Ok(text.to_owned())),
+            Some(known) => Some(Ok(known.clone())),
             None => {
                 // The host name must differ from that of every other machine.
                 let machines = ctx.reader.machines_of(&key.namespace, &key.cluster).await?;
@@ -127,9 +127,10 @@ pub(super) async fn observe(
                         .await;
                 // etcd is observed only for a control plane.
                 Some(match (text, others.and_then(Observation::members)) {
-                    (Ok(text), Some(members)) => {
-                        api_access::inherit(ctx, config, members, &machines, &text)
+                    (Ok(prepared), Some(members)) => {
+                        api_access::inherit(ctx, config, members, &machines, &prepared.text)
                             .await
+                            .map(|text| prepare::Prepared { text, ..prepared })
                             .map_err(prepare::Error::from)
                     }
                     (text, _) => text,

@@ -2,27 +2,30 @@
 
 use std::time::Duration;
 
-use ichor_api::TalosMachine;
-use ichor_api::conditions::IntentStep;
+use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason, IntentStep};
 use ichor_api::machine::{Intent, TalosMachineStatus};
+use ichor_api::{ConditionStatus, TalosMachine};
 use ichor_lock::Permit;
 use ichor_talos::{CallError, TalosClient};
 
+use super::clear_record;
 use super::decide::{Step, next};
 use super::observe::{Observed, observe};
 use super::state::State;
+use crate::cluster::join_config::prepare::Prepared;
 use crate::cluster::key::Key;
+use crate::cluster::status::Conditions;
 use crate::engine::send::{Rechecked, Request, Unsent};
 use crate::engine::steps::Run;
 use crate::runtime::context::Context;
-use crate::runtime::errors::without_configuration;
+use crate::runtime::seal::redact;
 
 pub(super) struct FirstConfiguration;
 
 impl Request for FirstConfiguration {
     type State = State;
     type Observed = Observed;
-    type Ready = (TalosClient, String);
+    type Ready = (TalosClient, Prepared);
     type Response = ();
 
     fn step(&self, _: &Observed) -> IntentStep {
@@ -33,8 +36,27 @@ impl Request for FirstConfiguration {
         Some(&observed.machine)
     }
 
-    fn begin(&self, before: &Observed, intent: &mut Intent, _: &mut TalosMachineStatus) {
+    /// Records the values that patches replace before they are sent.
+    fn begin(&self, before: &Observed, intent: &mut Intent, status: &mut TalosMachineStatus) {
         intent.hardware_uuid.clone_from(&before.hardware_uuid);
+        clear_record(status);
+        if let Some((_, prepared)) = before
+            .ready
+            .as_ref()
+            .filter(|(_, prepared)| prepared.has_patches)
+        {
+            status.configuration.clone_from(&prepared.entries);
+            Conditions(&mut status.conditions, before.machine.metadata.generation).set(
+                CONFIG_APPLIED,
+                ConditionStatus::False,
+                ConfigurationReason::Waiting.as_str(),
+                "the patches are verified when the machine has joined",
+            );
+        }
+    }
+
+    fn withdraw(_: &Observed, _: &Unsent, status: &mut TalosMachineStatus) {
+        clear_record(status);
     }
 
     async fn recheck(
@@ -43,8 +65,8 @@ impl Request for FirstConfiguration {
         run: &mut Run<State>,
         before: &Observed,
     ) -> Rechecked<Observed, Self::Ready> {
-        let text = before.ready.as_ref().map(|(_, text)| text.as_str());
-        let mut now = Box::pin(observe(ctx, &Key::of(&before.machine), run, text)).await?;
+        let known = before.ready.as_ref().map(|(_, prepared)| prepared);
+        let mut now = Box::pin(observe(ctx, &Key::of(&before.machine), run, known)).await?;
         now.snapshot.intent = None;
         now.snapshot.lock_held = true;
         let decision = next(&now.snapshot);
@@ -59,11 +81,13 @@ impl Request for FirstConfiguration {
     }
 
     async fn call(
-        (client, configuration): Self::Ready,
+        (client, prepared): Self::Ready,
         permit: Permit<'_>,
         timeout: Duration,
     ) -> Result<(), CallError> {
-        let result = client.configure(permit, configuration, timeout).await;
-        result.map(drop).map_err(without_configuration)
+        let result = client.configure(permit, prepared.text, timeout).await;
+        result
+            .map(drop)
+            .map_err(|error| redact(error, &prepared.entries))
     }
 }

@@ -1,0 +1,121 @@
+//! Sets the Kubernetes images and the Talos installer of a join configuration to the cluster's.
+
+use ichor_api::MachineRole;
+use ichor_machine_config::patch_text::documents;
+use ichor_upgrade::kubernetes::Component;
+use ichor_upgrade::{Installer, Version};
+use ichor_yaml_edit::File;
+use serde_json::Value;
+
+use super::fit::Misfit;
+
+/// `text` with the component images of the configuration `peer`.
+pub(super) fn with_images(text: &str, peer: &str, role: MachineRole) -> Result<String, Misfit> {
+    let parse = |text| -> Vec<Value> {
+        documents(text)
+            .into_iter()
+            .flatten()
+            .map(|(_, value)| value)
+            .collect()
+    };
+    let (own, peer) = (parse(text), parse(peer));
+    let mut text = text.to_owned();
+    for component in Component::ALL {
+        if (role == MachineRole::ControlPlane || component == Component::Kubelet)
+            && let Some(image) = component.image(&peer)
+            && component.image(&own) != Some(image)
+            && let Some((document, path)) = component.locate(&own)
+        {
+            text = set(&text, document, &[path, &["image"]].concat(), image)?;
+        }
+    }
+    Ok(text)
+}
+
+/// The document and path at which a configuration names its installer.
+fn installer_path(file: &File<'_>) -> Option<(usize, &'static [&'static str])> {
+    match file.find(Some("UnattendedInstallConfig")) {
+        Some(document) => Some((document, &["installer", "image"])),
+        None => Some((file.find(None)?, &["machine", "install", "image"])),
+    }
+}
+
+pub(super) fn installer(file: &File<'_>) -> Option<Installer> {
+    let (document, path) = installer_path(file)?;
+    file.text(document, path)
+        .filter(|image| !image.is_empty())
+        .map(Installer::parse)
+}
+
+/// `text` with an installer of `version`, from `repository` or else from its own. Without either,
+/// Talos installs the version that it booted.
+pub(super) fn with_installer(
+    text: &str,
+    repository: Option<&str>,
+    version: &Version,
+) -> Result<String, Misfit> {
+    let file = File::read(text).ok_or(Misfit::Unreadable)?;
+    let (document, path) = installer_path(&file).ok_or(Misfit::Unreadable)?;
+    let own = installer(&file);
+    let repository = repository.or(own.as_ref().map(|own| own.repository.as_str()));
+    // A matching image keeps its digest.
+    let is_current = own.as_ref().is_some_and(|own| {
+        Some(own.repository.as_str()) == repository && own.version.as_ref() == Some(version)
+    });
+    match repository {
+        Some(repository) if !is_current => {
+            set(text, document, path, &format!("{repository}:{version}"))
+        }
+        _ => Ok(text.to_owned()),
+    }
+}
+
+fn set(text: &str, document: usize, path: &[&str], image: &str) -> Result<String, Misfit> {
+    let file = File::read(text).ok_or(Misfit::Unreadable)?;
+    file.set(document, path, &image.into())
+        .ok_or_else(|| Misfit::Uneditable(path.join(".")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_installer_gets_the_version_and_keeps_its_repository() {
+        for layout in [
+            "machine:\n  install:\n    image: ",
+            "kind: UnattendedInstallConfig\ninstaller:\n  image: ",
+        ] {
+            for (own, repository, expected) in [
+                (
+                    "host:5000/a:v1.11.0@sha256:ab",
+                    None,
+                    Some("host:5000/a:v1.14.1"),
+                ),
+                ("a:v1.14.1@sha256:ab", None, Some("a:v1.14.1@sha256:ab")),
+                ("a:v1.14.1", Some("b"), Some("b:v1.14.1")),
+                ("", Some("b"), Some("b:v1.14.1")),
+                ("", None, None),
+            ] {
+                let text = with_installer(
+                    &format!("{layout}'{own}'\n"),
+                    repository,
+                    &"v1.14.1".parse().unwrap(),
+                )
+                .unwrap();
+                let image = installer(&File::read(&text).unwrap()).map(|found| found.image);
+                assert_eq!(image.as_deref(), expected);
+            }
+        }
+    }
+
+    #[test]
+    fn an_omitted_image_does_not_fall_back_to_the_default_of_talos() {
+        let peer = "machine: {kubelet: {image: kubelet}}\ncluster: {apiServer: {image: server}}\n";
+        let text = with_images("machine:\n  type: worker\n", peer, MachineRole::Worker).unwrap();
+        assert!(
+            text.contains("image: kubelet") && !text.contains("server"),
+            "{text}"
+        );
+    }
+}

@@ -1,0 +1,148 @@
+//! A new machine receives its established patches in its first configuration.
+
+use ichor_api::ConditionStatus;
+use ichor_api::conditions::CONFIG_APPLIED;
+use ichor_talos::ApplyMode;
+use ichor_tests::secrets::MARK;
+use ichor_tests::sim::{Role, configuration};
+use serde_json::json;
+
+use super::{BED, fingerprint, until_healthy};
+use crate::common::patches::{
+    apply, delete, from_secret, patch, patch_for, until, until_unpatched,
+};
+use crate::common::{SOON, Stage, on_stage};
+
+fn received(stage: &Stage, name: &str) -> usize {
+    stage
+        .calls_of("ApplyConfiguration")
+        .iter()
+        .filter(|call| call.node == name)
+        .count()
+}
+
+async fn settle_quickly(stage: &Stage) {
+    stage
+        .patch_cluster(json!({"spec": {"configuration": {"settle": "1s"}}}))
+        .await;
+}
+
+#[test]
+fn a_replaced_worker_starts_with_its_patches_and_can_lose_them_again() {
+    on_stage(&BED, async |stage| {
+        settle_quickly(stage).await;
+        let trim = "{apiVersion: v1alpha1, kind: FilesystemTrimConfig, interval: 24h}";
+        let login = format!(
+            "{{apiVersion: v1alpha1, kind: RegistryAuthConfig, name: a.example, password: {MARK}}}"
+        );
+        apply(stage, &patch("trim", "worker", trim)).await;
+        apply(stage, &from_secret(stage, "login", &login).await).await;
+        apply(
+            stage,
+            &patch_for("own", "worker-2", "machine: {sysctls: {vm.swappiness: 10}}"),
+        )
+        .await;
+        let names = ["trim", "login", "own"];
+        for name in names {
+            until(stage, name, "Applied").await;
+        }
+        stage.until_unlocked().await;
+        let earlier = received(stage, "worker-2");
+        stage.delete("worker-2").await;
+        stage.gone("worker-2").await;
+        let mut object = stage.object("worker-2", true);
+        object["spec"]["join"] = json!("Any");
+        stage.create(object).await;
+        stage
+            .until_condition("worker-2", CONFIG_APPLIED, ConditionStatus::True, "Applied")
+            .await;
+        assert_eq!(received(stage, "worker-2"), earlier + 1);
+        let node = stage.machine_of("worker-2");
+        let has = || ["24h", MARK, "swappiness", "168h"].map(|part| node.config().contains(part));
+        assert_eq!(has(), [true, true, true, false]);
+
+        for name in names {
+            delete(stage, name).await;
+        }
+        until_unpatched(stage).await;
+        assert_eq!(has(), [false, false, false, true]);
+    });
+}
+
+#[test]
+#[ignore = "make proof: reboots a control plane and crashes the agent"]
+fn after_a_crash_a_control_plane_has_only_proven_values_and_the_clusters_installer() {
+    on_stage(&BED, async |stage| {
+        settle_quickly(stage).await;
+        let (first, new) = (&stage.voters[0], &stage.spare);
+        let reboot = async |machines: &[&str]| {
+            for name in machines {
+                stage
+                    .until_condition(
+                        name,
+                        CONFIG_APPLIED,
+                        ConditionStatus::False,
+                        "RebootPending",
+                    )
+                    .await;
+            }
+            let ran = stage
+                .kubectl(&[&["ichor", "reboot", "-w"], machines].concat())
+                .await;
+            assert_eq!(ran.code, 0, "{ran:?}");
+        };
+        let mut etcd = patch_for(
+            "etcd",
+            first,
+            "cluster: {etcd: {extraArgs: {snapshot-count: 20000}}}",
+        );
+        etcd.spec.target.machines = Some(vec![first.clone(), new.clone()]);
+        apply(stage, &etcd).await;
+        let unproven = "cluster: {etcd: {extraArgs: {heartbeat-interval: 5000}}}";
+        apply(stage, &patch_for("unproven", new, unproven)).await;
+        reboot(&[first]).await;
+        let installers =
+            json!([{"target": {"machines": [new]}, "repository": "registry.example/installer"}]);
+        stage.patch_cluster(json!({"spec": {"upgrades": {"installers": installers}, "rollout": {"paused": true}}})).await;
+
+        let (node, agents) = (stage.machine_of(new), stage.bed.agents().unwrap());
+        node.disk_replaced();
+        fingerprint(stage).await;
+        agents.failpoint("join-after-call", None).await.unwrap();
+        agents.wait_ready(1, SOON).await.unwrap();
+        stage
+            .patch(new, json!({"spec": {"approved": true, "join": "Any"}}))
+            .await;
+        stage.until_stopped("join-after-call").await;
+        let has = [
+            "snapshot-count",
+            "registry.example/installer:v1.14.1",
+            "heartbeat",
+        ]
+        .map(|part| node.config().contains(part));
+        assert_eq!(has, [true, true, false], "{}", node.config());
+        stage
+            .patch_cluster(json!({"spec": {"upgrades": null, "rollout": null}}))
+            .await;
+        agents.start_again(None).await.unwrap();
+        until_healthy(stage).await;
+        until(stage, "etcd", "Applied").await;
+        // The remaining value cannot be staged among four control planes, so the removal must not wait for it.
+        let ran = stage
+            .kubectl(&["ichor", "replace", first, "--with", new, "--yes"])
+            .await;
+        assert_eq!(ran.code, 4, "{ran:?}");
+        assert_eq!(stage.calls_of("Reset").len(), 1, "{ran:?}");
+        until(stage, "unproven", "RebootPending").await;
+        delete(stage, "unproven").await;
+        stage
+            .until_condition(new, CONFIG_APPLIED, ConditionStatus::True, "Applied")
+            .await;
+
+        delete(stage, "etcd").await;
+        reboot(&[new]).await;
+        until_unpatched(stage).await;
+        assert!(!node.config().contains("snapshot-count"));
+        node.reconfigure(configuration(Role::ControlPlane), ApplyMode::Now);
+    });
+}
