@@ -69,6 +69,8 @@ pub(crate) fn before_reboot(
         ));
     }
     let mut reboots = Reboots::of([operation], false);
+    reboots.upgrade_due = operation.upgrade_request().is_some()
+        || subject.cluster.is_some_and(TalosCluster::upgrade_is_due);
     let has_downtime = allows_downtime(subject) && machine.is_control_plane();
     reboots
         .overridden
@@ -165,7 +167,7 @@ fn awaited<'m>(
             };
             Some((canary, message))
         }
-        Some(Hold::SoleControlPlane | Hold::NoRedundancy | Hold::RebootsFirst(_)) => None,
+        Some(Hold::SoleControlPlane | Hold::NoRedundancy | Hold::Upgrade | Hold::RebootsFirst(_)) => None,
     })
 }
 
@@ -237,6 +239,7 @@ pub async fn reboot_pending(
     let policy = cluster.spec.configuration.as_ref().map(|c| c.reboots);
     let is_allowed = !cancel::is_held(ctx, cluster, machines).await?
         && policy == Some(Policy::Automatic)
+        && !cluster.upgrade_is_due()
         && cluster.restore_hold().is_none()
         && !machines.iter().any(boot::is_reverting);
     let Some(patches) = ctx.patches().filter(|_| is_allowed) else {

@@ -6,17 +6,17 @@ use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason, JOINING, READY}
 use ichor_api::machine::ConfigurationEntry;
 use ichor_api::{ConditionStatus, TalosMachine};
 use ichor_machine_config::boot::{self, Reboots};
-use ichor_machine_config::{Said, due, on_record};
+use ichor_machine_config::{PlanError, Said, due, is_newer, on_record};
 use ichor_rules::unique::is_of_one_cluster;
 
 use super::admission::WAITS_FOR_LOCK;
 use super::order::CanaryFirst;
 use crate::cluster::error::PassError;
 use crate::cluster::key::{Key, lock_of};
+use crate::cluster::overwrite::overwritten;
 use crate::cluster::status::is_true;
 use crate::procedures::configure::{
-    self, Order as _, is_in_progress, is_resumed, lacks, outstanding, overwritten, report,
-    waits_for,
+    self, Order as _, is_in_progress, is_resumed, lacks, outstanding, report, waits_for,
 };
 use crate::runtime::context::Context;
 
@@ -27,6 +27,8 @@ enum Due {
     Now,
     /// The machine is queued, and the message names what it waits for.
     Later(String),
+    /// A newer release wrote the record.
+    NewerRecord,
 }
 
 /// Configures the machine if its turn has come. Returns when to continue, if at all.
@@ -38,6 +40,15 @@ pub async fn run(
     match is_due(ctx, machine) {
         Due::Now => return configure::run(ctx, key, machine, &CanaryFirst).await,
         Due::Later(why) => report(ctx, machine, ConfigurationReason::Waiting, &why).await?,
+        Due::NewerRecord => {
+            report(
+                ctx,
+                machine,
+                ConfigurationReason::Refused,
+                &PlanError::NewerRecord.to_string(),
+            )
+            .await?
+        }
         Due::No => {}
     }
     configure::release_if_held(ctx, key).await;
@@ -49,6 +60,10 @@ fn is_due(ctx: &Context, machine: &TalosMachine) -> Due {
         return Due::No;
     };
     let recorded = on_record(machine);
+    // An open request is still settled, so that the lock can be released.
+    if is_newer(recorded) && machine.intent().is_none() {
+        return Due::NewerRecord;
+    }
     // A boot has to be noticed even while its reboot holds the lock.
     if is_in_progress(machine)
         || recorded.iter().any(|own| own.boot_id.is_some())

@@ -1,12 +1,12 @@
 //! Orders machines so that a change that breaks the first one does not reach a second.
 
-use ichor_api::conditions::ConfigurationReason as Reason;
+use ichor_api::conditions::{ConfigurationReason as Reason, JOINING};
 use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::{TalosCluster, TalosMachine};
-use ichor_machine_config::{Change, Said, is_of, on_record as entries};
+use ichor_machine_config::{Change, Said, is_newer, is_of, on_record as entries};
 
 use crate::cluster::error::PassError;
-use crate::procedures::configure::{Order, reported_reason};
+use crate::procedures::configure::{Order, reported_reason, reports_held_change};
 use crate::runtime::context::Context;
 
 /// How many workers receive a change at the same time once another machine runs with it.
@@ -31,7 +31,9 @@ impl Order for CanaryFirst {
         // Two control planes never change at the same time, even with different entries.
         let begins = machine.is_control_plane() && !own.iter().any(ConfigurationEntry::is_open);
         let others = others.iter().copied().filter(|other| {
-            !other.is_being_deleted() && other.metadata.uid != machine.metadata.uid
+            !other.is_being_deleted()
+                && other.condition(JOINING).is_none()
+                && other.metadata.uid != machine.metadata.uid
         });
         let is_open = |other: &TalosMachine| {
             entries(other).iter().any(|theirs| {
@@ -62,7 +64,11 @@ impl Order for CanaryFirst {
                     .iter()
                     .any(|own| own.state == EntryState::Failed)
             };
-            reported_reason(other) == Some(Reason::Refused) && !has_tried() && shares()
+            reported_reason(other) == Some(Reason::Refused)
+                && !has_tried()
+                && !reports_held_change(other)
+                && !is_newer(entries(other))
+                && shares()
         };
         let open: Vec<&TalosMachine> = others.clone().filter(|other| is_open(other)).collect();
         let ill = open

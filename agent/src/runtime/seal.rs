@@ -3,7 +3,9 @@
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use ichor_machine_config::Seal;
+use ichor_api::machine::ConfigurationEntry;
+use ichor_machine_config::{Seal, is_sealed, is_secret, title};
+use ichor_talos::CallError;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kube::Client;
@@ -11,6 +13,9 @@ use kube::api::{Api, PostParams};
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::hmac;
 use ring::rand::{SecureRandom as _, SystemRandom};
+
+use super::context::Context;
+use super::errors::without_configuration;
 
 /// Name of the Secret, and the key in it.
 const SECRET: &str = "ichor-records";
@@ -92,9 +97,47 @@ pub async fn load(client: &Client, namespace: &str) -> Result<Key, KeyError> {
     key.ok_or_else(|| problem("contains no usable key"))
 }
 
+/// The key for planning. Without it, plans hold the changes that need it and report why.
+pub async fn if_available(ctx: &Context) -> Option<&Key> {
+    let key = ctx.encryption_key().await;
+    key.inspect_err(|error| tracing::debug!(%error, "planning without the encryption key"))
+        .ok()
+}
+
+/// Removes secrets from Talos' response to a configuration with the record `entries`.
+pub fn redact(error: CallError, entries: &[ConfigurationEntry]) -> CallError {
+    let secret = entries
+        .iter()
+        .find(|own| own.is_open() && (is_secret(own) || is_sealed(&own.value)));
+    match (error, secret) {
+        // Validation errors quote the rejected value.
+        (CallError::Refused { code, .. }, Some(own)) => CallError::Refused {
+            code,
+            message: format!(
+                "Talos rejected the configuration, and its message is hidden because {} may contain secrets. To see it, run talosctl patch machineconfig --dry-run with the patch",
+                title(&own.map, &own.key)
+            ),
+        },
+        (error, _) => without_configuration(error),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_rejection_is_hidden_only_if_it_may_quote_a_secret() {
+        for (value, is_shown) in [("1", true), (r#"{"sealed":"AAAA"}"#, false)] {
+            let entry = serde_json::json!({"map": "machine.sysctls", "key": "a", "value": value, "patch": "p", "state": "Sending"});
+            let error = CallError::Refused {
+                code: 3.into(),
+                message: "invalid value hunter2".to_owned(),
+            };
+            let error = redact(error, &[serde_json::from_value(entry).unwrap()]);
+            assert_eq!(error.to_string().contains("hunter2"), is_shown, "{error}");
+        }
+    }
 
     #[test]
     fn only_its_own_key_opens_it_and_the_same_text_looks_the_same() {

@@ -272,7 +272,8 @@ fn records_of_b68d1e0_restore_a_plain_and_an_encrypted_value() {
         };
         let node = stage.machine_of("worker-1");
         let original = node.config();
-        let own = original.replacen(
+        // The fixture's machine had no such list.
+        let own = original.replace("    certSANs: []\n", "").replacen(
             "machine:\n",
             "machine:\n    sysctls:\n        vm.swappiness: \"60\"\n",
             1,
@@ -305,6 +306,12 @@ fn records_of_b68d1e0_restore_a_plain_and_an_encrypted_value() {
             ("TalosMachine", "worker-1"),
         ];
         load(stage, "b68d1e0", "configuration", &objects).await;
+        // That release replaced a document from a Secret as a whole.
+        let released = own
+            .replace(&service("own"), &service("patched"))
+            .replace("\"60\"", "\"10\"\n        fs.file-max: \"500000\"")
+            .replace("machine:\n", "machine:\n    certSANs: [node.example]\n");
+        node.reconfigure(released, ApplyMode::Now);
         // The fixture's ciphertext is now the only copy of the machine's own value.
         assert!(!node.config().contains(&format!("{MARK}-own")));
         let calls = stage.changing_calls();
@@ -314,7 +321,25 @@ fn records_of_b68d1e0_restore_a_plain_and_an_encrypted_value() {
         stage
             .until_condition("worker-1", CONFIG_APPLIED, ConditionStatus::True, "Applied")
             .await;
-        assert_eq!(stage.changing_calls(), calls);
+        let is_migrated = |m: &TalosMachine| {
+            let entries = ichor_machine_config::on_record(m);
+            let is_done = entries.len() == 4
+                && entries
+                    .iter()
+                    .all(|own| own.version.is_some() && !own.is_open());
+            is_done.then_some(()).ok_or(format!("{entries:?}"))
+        };
+        stage
+            .until_machine("worker-1", "have a migrated record", is_migrated)
+            .await;
+        stage
+            .stays("nothing is sent", async || {
+                let now = stage.changing_calls();
+                (now == calls).then_some(()).ok_or(format!("{now:?}"))
+            })
+            .await;
+        patches::until(stage, "vpn", "Applied").await;
+        patches::until(stage, "tuning", "Applied").await;
         kubectl(stage, &["delete", "tcp", "tuning", "vpn"]).await;
         until_unpatched(stage, "worker-1").await;
         let parsed = |text: &str| serde_saphyr::from_multiple::<Value>(text).unwrap();

@@ -21,6 +21,9 @@ use crate::common;
 use crate::common::patches::{apply, delete, from_secret, patch, patches, until, until_unpatched};
 use crate::common::{Stage, denied, on_stage};
 
+mod ownership;
+mod risks;
+
 static BED: SharedBed = SharedBed::new(|| {
     let mut options = common::options();
     let args = ["--configuration-settle=1s", "--configuration-trial=10s"];
@@ -562,7 +565,7 @@ fn what_stands_in_a_secret_reaches_the_machines_and_nobody_else() {
             before[0],
             document(
                 "ExtensionServiceConfig",
-                &format!("name: x\nsealed: {sealed}")
+                &format!("name: x\nenvironment: ['{{\"sealed\":\"{sealed}\"}}']")
             )
         );
         worker.reconfigure(copied.clone(), ApplyMode::Now);
@@ -586,10 +589,13 @@ const SYSCTL: &str = "machine: {sysctls: {vm.swappiness: \"10\"}}";
 #[ignore = "make proof: waits for a machine to count as unhealthy"]
 fn an_unrelated_patch_does_not_mark_a_failed_change_as_applied() {
     on_stage(&BED, async |stage| {
-        let volume = "name: data\nprovisioning: {diskSelector: {match: 'disk.dev_path == \"/dev/sdb\"'}, minSize: 9GB}";
         create(
             stage,
-            &patch("data", "worker", &document("UserVolumeConfig", volume)),
+            &patch(
+                "data",
+                "worker",
+                &risks::file("27-failed-volume-stays-failed"),
+            ),
         )
         .await;
         let having = |text: &str| {
@@ -617,7 +623,9 @@ fn an_unrelated_patch_does_not_mark_a_failed_change_as_applied() {
         stage
             .stays("the volume is unverified", async || {
                 let entries = stage.machine(first).await.status.unwrap().configuration;
-                let is_open = entries.iter().any(|own| own.key == "data" && own.is_open());
+                let is_open = entries
+                    .iter()
+                    .any(|own| own.key == "scratch" && own.is_open());
                 (is_open && having("UserVolume") == [first])
                     .then_some(())
                     .ok_or(format!("{entries:?}"))

@@ -102,7 +102,10 @@ fn oversized() -> Vec<(&'static str, String, Limit)> {
         ),
         (
             "long-paths",
-            format!("{{apiVersion: v, kind: {}, {keys}}}", long.repeat(50)),
+            format!(
+                "{{apiVersion: v1alpha1, kind: LinkConfig, name: {}, {keys}}}",
+                long.repeat(50)
+            ),
             Limit::Entries,
         ),
     ]
@@ -174,13 +177,7 @@ fn the_agent_survives_oversized_patches_within_its_memory_limit() {
             let stored = until(stage, name, "Unusable").await;
             assert!(stored.contains(&limit.to_string()), "{name}: {stored}");
             let secret = until(stage, &format!("secret-{name}"), "Unusable").await;
-            // These kinds cannot come from a Secret, so their entries are never counted.
-            let expected = if ["many-entries", "long-paths"].contains(name) {
-                "spec.patch".to_owned()
-            } else {
-                limit.to_string()
-            };
-            assert!(secret.contains(&expected), "{name}: {secret}");
+            assert!(secret.contains(&limit.to_string()), "{name}: {secret}");
         }
 
         let largest = format!("{UDEV}[{}]", "x,".repeat(49_000));
@@ -216,6 +213,12 @@ fn import_rejects_oversized_files_and_prints_valid_ones_as_json() {
                 .await
         };
         for (name, text, limit) in oversized() {
+            // Import renders the patch before it checks it.
+            let limit = if name == "indented" {
+                Limit::Size
+            } else {
+                limit
+            };
             let ran = import(&text).await;
             assert!(
                 ran.code == 1 && ran.stdout.is_empty() && ran.stderr.contains(&limit.to_string()),

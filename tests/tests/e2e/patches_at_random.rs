@@ -81,13 +81,13 @@ const ON_WORKERS: [(End, &str, &str); 17] = [
     ),
     (
         Denied,
-        "machine.install",
-        "machine: {install: {disk: /dev/#}}",
+        "machine.instal",
+        "machine: {instal: {disk: /dev/#}}",
     ),
     (
         Denied,
-        "VolumeConfig",
-        "{kind: VolumeConfig, name: EPHEMERAL, provisioning: {maxSize: #}}",
+        "SideroLinkConfig",
+        "{kind: SideroLinkConfig, apiUrl: host-#.example}",
     ),
     (
         Denied,
@@ -345,7 +345,13 @@ fn at_random(seed: u64, each: usize, rounds: usize) -> usize {
         let all: Vec<&String> = workers.iter().chain(&stage.voters).collect();
         // But for what somebody else has written, of an earlier run too.
         let config = |name: &&String| {
-            let mut all = documents(&stage.machine_of(name).config()).unwrap();
+            // Removing the last item also removes a collection that Talos generated empty.
+            let text = stage
+                .machine_of(name)
+                .config()
+                .replace("\nconfig: {}", "")
+                .replace("\n    certSANs: []", "");
+            let mut all = documents(&text).unwrap();
             all.retain(|(_, document)| !document.to_string().contains("theirs-"));
             all
         };

@@ -1,6 +1,9 @@
 //! Validates the content and the target of a TalosConfigPatch.
 
-use ichor_api::{TalosConfigPatch, TalosMachine};
+use ichor_api::upgrade::Component;
+use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine};
+use ichor_machine_config::admit;
+use ichor_machine_config::patch_text::PatchError;
 use ichor_rules::deletion::list;
 
 use crate::answer::{Admitted, Refusal};
@@ -17,25 +20,26 @@ pub async fn judge(judge: &Judge, request: &Request) -> Result<Admitted, Refusal
     let old: Option<TalosConfigPatch> = match request.operation {
         Operation::Create => None,
         Operation::Update => Some(request.stored()?),
-        Operation::Delete | Operation::Other => return Ok(Admitted::default()),
+        // A patch that cannot be decoded can still be deleted.
+        Operation::Delete => return Ok(warn_of_adopted(request.stored().ok().as_ref())),
+        Operation::Other => return Ok(Admitted::default()),
     };
     let new: TalosConfigPatch = request.wanted()?;
     // What stands there already is not judged again: labels and finalizers stay writable.
     let changes = |differs: fn(&TalosConfigPatch, &TalosConfigPatch) -> bool| {
         old.as_ref().is_none_or(|old| differs(old, &new))
     };
-    if new.spec.patch_from.is_none() && changes(|old, new| old.spec.patch != new.spec.patch) {
-        ichor_machine_config::entries(&new.spec.patch).map_err(|error| {
-            Refusal::rule(
-                PATCH,
-                format!(
-                    "spec.patch of TalosConfigPatch {} is invalid: {error}",
-                    request.name()
-                ),
-            )
-        })?;
+    if changes(|old, new| {
+        old.spec.patch != new.spec.patch
+            || old.spec.allow != new.spec.allow
+            || old.spec.target.role != new.spec.target.role
+    }) {
+        content(judge, request, &new).await?;
     }
-    let mut admitted = Admitted::default();
+    let retargeted = old
+        .as_ref()
+        .filter(|old| old.spec.target != new.spec.target);
+    let mut admitted = warn_of_adopted(retargeted);
     if changes(|old, new| {
         old.spec.target != new.spec.target || old.spec.cluster_ref != new.spec.cluster_ref
     }) {
@@ -44,6 +48,53 @@ pub async fn judge(judge: &Judge, request: &Request) -> Result<Admitted, Refusal
             .extend(target(judge, request, &new).await?);
     }
     Ok(admitted)
+}
+
+async fn content(
+    judge: &Judge,
+    request: &Request,
+    patch: &TalosConfigPatch,
+) -> Result<(), Refusal> {
+    let refuse = |error: PatchError| {
+        Refusal::rule(
+            PATCH,
+            format!(
+                "spec.patch of TalosConfigPatch {} is invalid: {error}",
+                request.name()
+            ),
+        )
+    };
+    let Err(strict) = admit(&patch.spec, true) else {
+        return Ok(());
+    };
+    // Only a patch with component images depends on the TalosCluster.
+    let lenient = admit(&patch.spec, false);
+    if lenient.as_ref() == Err(&strict) {
+        return Err(refuse(strict));
+    }
+    match judge
+        .reader
+        .get::<TalosCluster>(&request.namespace, &patch.spec.cluster_ref.name)
+        .await
+    {
+        Ok(Some(cluster)) if cluster.target_version(Component::Kubernetes).is_some() => {
+            Err(refuse(strict))
+        }
+        Err(error) if lenient.is_ok() => Err(error.into()),
+        _ => lenient.map_err(refuse),
+    }
+}
+
+/// Admits a write after which `released` may apply to fewer machines.
+fn warn_of_adopted(released: Option<&TalosConfigPatch>) -> Admitted {
+    let warning = "spec.adopt is set, so machines that no longer have this patch keep the values that it adopted";
+    let mut admitted = Admitted::default();
+    admitted.warnings.extend(
+        released
+            .filter(|patch| patch.spec.adopt)
+            .map(|_| warning.to_owned()),
+    );
+    admitted
 }
 
 /// Machines that are named must not be another cluster's; that they are not there yet is

@@ -41,7 +41,7 @@ async fn a_patch_that_cannot_be_read_is_refused_with_line_or_pointer() {
             "[{\"op\": \"remove\", \"path\": \"/machine/a\"}, {\"op\": \"add\", \"path\": \"/machine/b\"}]",
             "6902",
         ),
-        ("machine:\n  type: controlplane\n", "/machine/type"),
+        ("machine:\n  type: controlplane\n", "machine.type"),
     ] {
         let bad = saying(patch);
         for response in [
@@ -124,6 +124,61 @@ async fn a_patch_is_for_machines_of_its_own_cluster() {
     api.fault("talosmachines", Fault::Status(500));
     let response = create(&api, PATCH, EVE, &strays).await;
     assert_refused("cannot tell", &response, 503, &["talosmachines in default"]);
+}
+
+#[tokio::test]
+async fn component_images_are_refused_only_while_the_cluster_sets_the_version() {
+    let api = FakeApi::demo();
+    let pinned = saying("machine: {kubelet: {image: 'example.com/kubelet:v1.36.0'}}");
+    assert_allowed("no version", &create(&api, PATCH, EVE, &pinned).await);
+    api.change_cluster(|cluster| cluster["spec"]["kubernetes"] = json!({"version": "v1.36.3"}));
+    let response = create(&api, PATCH, OTTO, &pinned).await;
+    assert_refused(
+        "version",
+        &response,
+        403,
+        &["machine.kubelet.image", "[rule: patch]"],
+    );
+    api.fault("talosclusters", Fault::Status(500));
+    assert_refused(
+        "unknown",
+        &create(&api, PATCH, EVE, &pinned).await,
+        503,
+        &[],
+    );
+}
+
+#[tokio::test]
+async fn retargeting_checks_the_patch_for_its_new_role() {
+    let api = FakeApi::demo();
+    let mut old = saying("machine: {nodeLabels: {node-role.kubernetes.io/storage: ''}}");
+    old["spec"]["target"] = json!({"role": "controlplane"});
+    assert_allowed("control planes", &create(&api, PATCH, EVE, &old).await);
+    let mut new = old.clone();
+    new["spec"]["target"] = json!({"role": "worker"});
+    assert_refused(
+        "workers",
+        &update(&api, PATCH, &old, &new).await,
+        403,
+        &["[rule: patch]"],
+    );
+}
+
+#[tokio::test]
+async fn deleting_or_retargeting_warns_that_adopted_values_stay() {
+    let api = FakeApi::demo();
+    let mut old = config_patch("p1");
+    old["spec"]["adopt"] = json!(true);
+    let retargeted = meant_for(&json!({"machines": ["cp-1"]}));
+    assert_warns(
+        &update(&api, PATCH, &old, &retargeted).await,
+        &["spec.adopt"],
+    );
+    assert_warns(
+        &api.ask(&review("DELETE", PATCH, EVE, Some(&old), None))
+            .await,
+        &["spec.adopt"],
+    );
 }
 
 fn node(action: &str, machine: &str, more: &Value) -> Value {

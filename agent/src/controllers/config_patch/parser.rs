@@ -3,24 +3,50 @@
 
 use std::collections::HashMap;
 
-use ichor_api::TalosConfigPatch;
+use ichor_api::upgrade::Component;
+use ichor_api::{TalosCluster, TalosConfigPatch};
 use ichor_machine_config::patch_text::PatchError;
 use ichor_machine_config::{Entries, Said, entries, is_dormant, secrets};
 use sha2::{Digest as _, Sha256};
 
 use crate::runtime::context::Context;
 
-/// The results of the last run, by the digest of the text and by whether it came from a Secret.
+/// The results of the last run.
 #[derive(Default)]
-pub(crate) struct Parser(HashMap<(Vec<u8>, bool), Result<Entries, PatchError>>);
+pub(crate) struct Parser {
+    /// By the digest of the text, and by whether it came from a Secret.
+    parsed: HashMap<(Vec<u8>, bool), Result<Entries, PatchError>>,
+    /// The ignored paths of each patch that sets component images, by its UID.
+    images: HashMap<Option<String>, Vec<String>>,
+}
 
 impl Parser {
+    pub fn has_images(&self) -> bool {
+        !self.images.is_empty()
+    }
+
+    pub fn ignored_images(&self, patch: &TalosConfigPatch) -> &[String] {
+        self.images
+            .get(&patch.metadata.uid)
+            .map_or(&[], Vec::as_slice)
+    }
+
     /// Parses one patch at a time, which bounds the memory in use.
     pub async fn parse(&mut self, ctx: &Context, patches: Vec<TalosConfigPatch>) -> Vec<Said> {
         let known = std::mem::take(self);
         let mut all = Vec::new();
         for patch in patches {
-            let entries = self.parse_one(ctx, &patch, &known).await;
+            let mut entries = self.parse_one(ctx, &patch, &known).await;
+            if let Ok(entries) = &mut entries
+                && !entries.images().is_empty()
+            {
+                let was_ignored = !known.ignored_images(&patch).is_empty();
+                let ignored = self.images.entry(patch.metadata.uid.clone()).or_default();
+                if manages_kubernetes(ctx, &patch).await.unwrap_or(was_ignored) {
+                    *ignored = entries.images();
+                    *entries = entries.without_images(ctx.key.get().map(|key| key as _));
+                }
+            }
             all.push(Said { patch, entries });
         }
         all
@@ -37,7 +63,7 @@ impl Parser {
         }
         let (text, is_secret) = (text(ctx, patch).await?, patch.spec.patch_from.is_some());
         let id = (Sha256::digest(&text).to_vec(), is_secret);
-        let parsed = if let Some(parsed) = known.0.get(&id) {
+        let parsed = if let Some(parsed) = known.parsed.get(&id) {
             parsed.clone()
         } else {
             let ctx = ctx.clone();
@@ -47,9 +73,20 @@ impl Parser {
             });
             task.await.unwrap_or(Err(PatchError::Internal))
         };
-        self.0.insert(id, parsed.clone());
+        self.parsed.insert(id, parsed.clone());
         parsed
     }
+}
+
+/// Whether the patch's cluster sets `spec.kubernetes.version`, if the cluster can be read.
+async fn manages_kubernetes(ctx: &Context, patch: &TalosConfigPatch) -> Option<bool> {
+    let namespace = patch.metadata.namespace.as_deref()?;
+    let cluster: TalosCluster = ctx
+        .reader
+        .get(namespace, &patch.spec.cluster_ref.name)
+        .await
+        .ok()??;
+    Some(cluster.target_version(Component::Kubernetes).is_some())
 }
 
 /// The text of `patch`. For a patch in a Secret, also loads the encryption key.

@@ -11,7 +11,7 @@ use ichor_talos::TalosClient;
 use jiff::Timestamp;
 
 use super::contract::Order;
-use super::decide::Snapshot;
+use super::decide::{Snapshot, begins_restart};
 use super::health::{Unhealthy, restarts_one};
 use super::planning::{PlanError, Planned};
 use super::record::{Record, Warning};
@@ -32,8 +32,6 @@ pub(super) struct Observed {
     pub talos: Option<(TalosClient, String)>,
     /// Whether the plan reverts a failing trial.
     pub reverts: bool,
-    /// Whether the plan has the machine's secrets sealed.
-    pub is_sealed: bool,
     /// Why the machine does not receive some of its patches' values.
     pub withheld: Withheld,
     /// The record as it should be stored, and the Event that announces it.
@@ -68,7 +66,6 @@ pub(super) struct Readings<'a> {
     pub health: Result<(), Unhealthy>,
     pub boot_id: Option<&'a str>,
     pub talos: Option<TalosClient>,
-    pub is_sealed: bool,
     pub is_restored: bool,
 }
 
@@ -85,14 +82,8 @@ pub(super) fn assess(
     let is_reverting = boot::is_reverting(&machine);
     let is_verifying = recorded.iter().any(boot::is_verifying);
     let is_contended = planned.as_ref().is_ok_and(|planned| planned.is_contended);
-    let (mut plan, persistent, base, hold, mut warning) = match planned {
-        Ok(p) => (
-            Ok(p.plan),
-            Some(p.persistent),
-            Some(p.base),
-            p.hold,
-            p.warning,
-        ),
+    let (mut plan, persistent, revert, hold, mut warning) = match planned {
+        Ok(p) => (Ok(p.plan), Some(p.persistent), p.revert, p.hold, p.warning),
         Err(why) => (Err(why), None, None, None, None),
     };
 
@@ -124,7 +115,7 @@ pub(super) fn assess(
         if reverts {
             // The entries stay `Tried` until the machine is healthy again, as when Talos reverts them.
             plan.entries.clone_from(&recorded);
-            (plan.trial, plan.text) = (Trial::Over, base);
+            (plan.trial, plan.text) = (Trial::Over, revert);
         }
         match intent {
             Some(sent) if sent.call() == IntentStep::RevertTrial => {
@@ -145,7 +136,8 @@ pub(super) fn assess(
         };
         replaces_unverified = recorded.iter().any(|own| own.is_open() && is_replaced(own));
         // These plans are carried out without a health check, because they may be the repair.
-        if is_reverting || (plan.text.is_some() && plan.effect == Effect::Live) {
+        let is_gated = health.is_ok() && begins_restart(plan, &recorded);
+        if is_reverting || (plan.text.is_some() && plan.effect == Effect::Live && !is_gated) {
             plan.keep_unverified(&recorded);
         }
     }
@@ -236,7 +228,6 @@ pub(super) fn assess(
         machine,
         talos: read.talos.zip(persistent),
         reverts,
-        is_sealed: read.is_sealed,
         settles_in: Some(read.settles_in).filter(|left| !left.is_zero()),
     };
     (observed, is_starting)

@@ -50,13 +50,19 @@ pub(super) struct Snapshot {
 impl Snapshot {
     /// Whether the plan disrupts a healthy machine. Repairs and changes in progress are never gated.
     pub fn begins_restart(&self) -> bool {
-        let restarts =
-            |plan: &Plan| plan.effect != Effect::AtBoot && plan.entries.iter().any(is_disruptive);
         self.health.is_ok()
             && !self.is_reverting
-            && self.plan.as_ref().is_ok_and(restarts)
-            && !self.recorded.iter().any(is_disruptive)
+            && self
+                .plan
+                .as_ref()
+                .is_ok_and(|plan| begins_restart(plan, &self.recorded))
     }
+}
+
+pub(super) fn begins_restart(plan: &Plan, recorded: &[ConfigurationEntry]) -> bool {
+    plan.effect != Effect::AtBoot
+        && plan.entries.iter().any(is_disruptive)
+        && !recorded.iter().any(is_disruptive)
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -195,13 +201,13 @@ pub(super) fn next(s: &Snapshot) -> Step {
         }
         return Step::Record(entries);
     }
-    // What is sent at once may be what makes it well; with anything later this would count as good.
+    // A plan that marks an earlier change as applied must wait for its health check.
     let has_arrived = |own: &ConfigurationEntry| {
         own.is_open() && in_plan(own, |new| new.state == EntryState::Applied)
     };
     let is_judged = match plan.text {
         None => given,
-        Some(_) => plan.effect != Effect::Live && s.recorded.iter().any(has_arrived),
+        Some(_) => s.recorded.iter().any(has_arrived),
     };
     if is_judged && !s.is_reverting {
         match &s.health {
@@ -267,18 +273,8 @@ mod tests {
     use super::*;
 
     fn entry(state: EntryState) -> ConfigurationEntry {
-        ConfigurationEntry {
-            map: "machine.sysctls".to_owned(),
-            key: "a".to_owned(),
-            value: "1".to_owned(),
-            before: None,
-            replaces: Vec::new(),
-            found: None,
-            patch: "p".to_owned(),
-            state,
-            previous: None,
-            boot_id: None,
-        }
+        let entry = serde_json::json!({"map": "machine.sysctls", "key": "a", "value": "1", "patch": "p", "state": state});
+        serde_json::from_value(entry).unwrap()
     }
 
     /// A machine that lacks an entry.
@@ -294,6 +290,8 @@ mod tests {
                 effect: Effect::Live,
                 trial: Trial::None,
                 arrived: true,
+                held: Vec::new(),
+                released: Vec::new(),
             }),
             settled: true,
             intent: None,
@@ -318,6 +316,8 @@ mod tests {
                 effect: Effect::Live,
                 trial: Trial::None,
                 arrived: true,
+                held: Vec::new(),
+                released: Vec::new(),
             }),
             ..lacks()
         }

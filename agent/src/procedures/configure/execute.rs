@@ -3,13 +3,13 @@
 use ichor_api::TalosMachine;
 use ichor_api::conditions::{BlockedReason, ConfigurationReason as Reason, IntentStep};
 use ichor_api::machine::{EntryState, Intent};
-use ichor_machine_config::Effect;
+use ichor_machine_config::{Effect, Entry, on_record};
+use ichor_rules::deletion::list;
 
 use super::assess::Observed;
 use super::contract::Order;
 use super::decide::{Step, next};
 use super::observe::observe;
-use super::overwrite::Overwritten;
 use super::record::{Record, is_in_progress};
 use super::report::{OUTDATED_CRD, report, set_applied, verdict};
 use super::send::Reconfigure;
@@ -17,6 +17,7 @@ use super::state::{State, Timer};
 use crate::cluster::error::PassError;
 use crate::cluster::events;
 use crate::cluster::key::Key;
+use crate::cluster::overwrite::Overwritten;
 use crate::cluster::status::write;
 use crate::engine::Outcome;
 use crate::engine::procedure::{Pass, Procedure};
@@ -86,11 +87,12 @@ impl Procedure for Configure<'_> {
             Step::Record(entries) => {
                 run.state.was_late |= observed.is_in_trial();
                 let (reason, message) = verdict(&entries, machine, &observed.withheld);
-                write(&ctx.client, machine, |status| {
+                let written = write(&ctx.client, machine, |status| {
                     status.configuration = entries;
                     set_applied(status, machine.metadata.generation, reason, &message);
                 })
                 .await?;
+                announce_released(ctx, &observed, &written).await;
                 failpoint::hit("configure-after-record");
                 Ok(Outcome::Again)
             }
@@ -205,6 +207,7 @@ async fn apply(
                 );
                 failpoint::hit("configure-after-record");
             }
+            announce_released(ctx, observed, &now.machine).await;
             let plan = observed.snapshot.plan.as_ref();
             let is_trial = plan.is_ok_and(|plan| plan.effect == Effect::Tried);
             if let (true, Err(cause)) = (observed.reverts, &observed.snapshot.health) {
@@ -220,7 +223,11 @@ async fn apply(
             }
             Ok(Outcome::Again)
         }
-        Ok(_) | Err(Unsent::Changed(_)) => Ok(Outcome::Again),
+        Ok((now, None)) => {
+            announce_released(ctx, observed, &now.machine).await;
+            Ok(Outcome::Again)
+        }
+        Err(Unsent::Changed(_)) => Ok(Outcome::Again),
         Err(Unsent::Refused(reason, why)) => {
             let plan = observed.snapshot.plan.as_ref().ok();
             if let Some(text) = plan.and_then(|plan| plan.text.clone())
@@ -239,6 +246,21 @@ async fn apply(
             );
             Ok(Outcome::After(ctx.settings.retry))
         }
+    }
+}
+
+/// Reports the adopted values that the plan leaves in place, once its record has been `written`.
+async fn announce_released(ctx: &Context, observed: &Observed, written: &TalosMachine) {
+    if let Ok(plan) = &observed.snapshot.plan
+        && !plan.released.is_empty()
+        && plan.entries == on_record(written)
+    {
+        let titles: Vec<_> = plan.released.iter().map(Entry::title).collect();
+        let note = format!(
+            "the machine keeps these adopted values, which Ichor no longer manages: {}",
+            list(&titles)
+        );
+        events::configuration_warning(ctx, written, "AdoptedValuesKept", &note).await;
     }
 }
 

@@ -2,7 +2,8 @@
 
 use ichor_api::TalosMachine;
 use ichor_api::machine::{ConfigurationEntry, EntryState};
-use ichor_machine_config::{Plan, Trial, boot, on_record};
+use ichor_machine_config::patch_text::documents;
+use ichor_machine_config::{Class, Plan, Trial, boot, on_record, risk};
 use ichor_rules::etcd::{Member, why_unhealthy};
 use ichor_rules::text::printable;
 use ichor_talos::TalosClient;
@@ -10,9 +11,20 @@ use ichor_talos::proto::specs::VolumePhase;
 use serde_json::Value;
 
 use self::Unhealthy::Dependency;
+use super::planning::Planned;
 use super::state::State;
 use crate::cluster::etcd::Observation;
 use crate::cluster::facts::{Answer, NodeFact};
+
+/// Name prefixes of the Talos controllers that turn settings into Kubernetes components.
+const RENDERERS: [&str; 6] = [
+    "k8s.ControlPlane",
+    "k8s.KubeletConfig",
+    "k8s.KubeletSpec",
+    "k8s.NodeIP",
+    "k8s.RenderConfigs",
+    "k8s.StaticPodConfig",
+];
 
 /// A failed health check.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -84,14 +96,18 @@ pub(super) fn check_machine(
     }
 }
 
-/// Checks the name servers, time servers and volumes that the unverified entries configure.
+/// Checks the components, name servers, time servers and volumes that the unverified entries configure.
 pub(super) async fn check_entries(
     talos: &TalosClient,
-    plan: &Plan,
+    planned: &Planned,
     recorded: &[ConfigurationEntry],
     state: &mut State,
 ) -> Result<(), Unhealthy> {
-    check_network(talos, plan, state).await?;
+    let plan = &planned.plan;
+    if plan.trial == Trial::Runs {
+        check_components(talos, plan).await?;
+    }
+    check_network(talos, planned, state).await?;
     let has_arrived = |own: &&ConfigurationEntry| {
         plan.arrived
             || plan
@@ -103,21 +119,59 @@ pub(super) async fn check_entries(
     check_volumes(talos, &arrived).await
 }
 
+/// Checks that Talos can use the settings on trial. If it cannot, the kubelet and the static pods
+/// keep running with their previous settings, and do not start after the next boot.
+async fn check_components(talos: &TalosClient, plan: &Plan) -> Result<(), Unhealthy> {
+    if !plan.entries.iter().any(restarts_one)
+        && !changes(plan, ["machine.kubelet.nodeIP", "KubeNodeConfig"])
+    {
+        return Ok(());
+    }
+    let (stale, failing) = tokio::try_join!(talos.stale_node_ip(), talos.failing_controllers())
+        .map_err(|error| {
+            Unhealthy::Unknown(format!(
+                "failed to check that Talos uses the new settings: {error}"
+            ))
+        })?;
+    if let Some(address) = stale {
+        return Err(Unhealthy::Machine(format!(
+            "nodeIP.validSubnets matches no address of the machine, so the kubelet would not start after a reboot. It currently uses {address}"
+        )));
+    }
+    match failing
+        .iter()
+        .find(|name| RENDERERS.iter().any(|prefix| name.starts_with(prefix)))
+    {
+        // The logged error may quote a secret.
+        Some(name) => Err(Unhealthy::Machine(format!(
+            "Talos cannot use the new settings, because its controller {name} fails. For the error: talosctl logs controller-runtime"
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Whether the plan changes a setting, given as its v1alpha1 path and its document.
+fn changes(plan: &Plan, names: [&str; 2]) -> bool {
+    plan.entries
+        .iter()
+        .any(|own| own.is_open() && names.contains(&own.map.as_str()))
+}
+
 /// Checks DNS and NTP during a network trial. A machine runs without them, but cannot boot again.
 async fn check_network(
     talos: &TalosClient,
-    plan: &Plan,
+    planned: &Planned,
     state: &mut State,
 ) -> Result<(), Unhealthy> {
-    let of = |kind| {
-        let mut all = plan.entries.iter();
-        all.find(|own| own.is_open() && own.map == kind)
+    let plan = &planned.plan;
+    let is_network = |own: &ConfigurationEntry| {
+        own.is_open()
+            && matches!(
+                risk(&own.map, &own.key, None).class,
+                Class::Network | Class::Unclassified
+            )
     };
-    let network = plan
-        .entries
-        .iter()
-        .any(|own| own.is_open() && own.is_document());
-    if !network {
+    if !plan.entries.iter().any(is_network) {
         return Ok(());
     }
     let answers = talos
@@ -129,32 +183,46 @@ async fn check_network(
         state.finds_names = found;
         return Ok(());
     }
-    if !found && (state.finds_names || of("ResolverConfig").is_some()) {
+    if !found
+        && (state.finds_names || changes(plan, ["machine.network.nameservers", "ResolverConfig"]))
+    {
         return Err(Dependency(
             "none of the machine's name servers responds".to_owned(),
         ));
     }
-    // Taken back, it has what stood there before.
-    let says = |own: &ConfigurationEntry| match own.patch.as_str() {
-        "" => own.before.clone(),
-        _ => Some(own.value.clone()),
-    };
-    let time = of("TimeSyncConfig").and_then(says);
-    let time = time.and_then(|says| serde_json::from_str(&says).ok());
-    let servers = time
-        .as_ref()
-        .and_then(|time: &Value| time["ntp"]["servers"].as_array());
-    let servers = servers.into_iter().flatten().filter_map(Value::as_str);
-    let servers: Vec<&str> = servers.collect();
-    let asked = servers.iter().map(|server| talos.tells_time(server));
-    let told = futures::future::join_all(asked).await;
-    if !servers.is_empty() && !told.iter().any(Result::is_ok) {
-        return Err(Dependency(format!(
-            "no time server responds ({})",
-            servers.join(", ")
-        )));
+    if !changes(plan, ["machine.time", "TimeSyncConfig"]) {
+        return Ok(());
+    }
+    let servers = time_servers(&planned.active);
+    let responses =
+        futures::future::join_all(servers.iter().map(|server| talos.tells_time(server))).await;
+    if !servers.is_empty() && !responses.iter().any(Result::is_ok) {
+        return Err(Dependency(
+            "none of the machine's time servers responds".to_owned(),
+        ));
     }
     Ok(())
+}
+
+/// The NTP servers that `configuration` enables.
+fn time_servers(configuration: &str) -> Vec<String> {
+    let documents = documents(configuration).unwrap_or_default();
+    let lists = documents.iter().filter_map(|(_, document)| {
+        let time = if document["kind"] == "TimeSyncConfig" {
+            &document["ntp"]
+        } else {
+            &document["machine"]["time"]
+        };
+        time["servers"]
+            .as_array()
+            .filter(|_| document["enabled"] != false && time["disabled"] != true)
+    });
+    let servers = lists.flatten().filter_map(Value::as_str);
+    // A path names a PTP clock, which cannot be queried.
+    servers
+        .filter(|server| !server.starts_with('/'))
+        .map(str::to_owned)
+        .collect()
 }
 
 /// Checks that the newly configured volumes are ready.
@@ -194,14 +262,19 @@ async fn check_volumes(talos: &TalosClient, given: &[ConfigurationEntry]) -> Res
     Ok(())
 }
 
-/// Whether applying the entry restarts a service or static pod.
+/// Whether applying the entry may restart the kubelet, etcd or a static pod.
 pub(super) fn restarts_one(own: &ConfigurationEntry) -> bool {
-    let is_of = |part| own.map.starts_with(part);
-    own.is_open() && (is_of("cluster.") || is_of("machine.kubelet."))
+    own.is_open()
+        && match risk(&own.map, &own.key, None).class {
+            Class::Service | Class::Unclassified | Class::Reboot => true,
+            Class::Network => risk(&own.map, &own.key, None).restarts,
+            Class::Live | Class::Install | Class::ClusterWide => false,
+        }
 }
 
 /// Whether the entry is on trial or is restarting a service. A staged entry is neither.
 pub fn is_disruptive(own: &ConfigurationEntry) -> bool {
-    let restarts = restarts_one(own) || (own.is_open() && own.map == "ExtensionServiceConfig");
+    let restarts =
+        own.is_open() && (boot::is_verifying(own) || risk(&own.map, &own.key, None).restarts);
     own.state == EntryState::Tried || (own.boot_id.is_none() && restarts)
 }

@@ -6,7 +6,6 @@ mod decide;
 mod execute;
 mod health;
 mod observe;
-mod overwrite;
 mod planning;
 mod record;
 mod report;
@@ -21,9 +20,11 @@ use ichor_api::TalosMachine;
 pub use self::contract::Order;
 use self::execute::{Configure, keeps_lock};
 pub use self::health::is_disruptive;
-pub use self::overwrite::overwritten;
 pub use self::record::{is_in_progress, is_resumed, lacks, outstanding};
-pub use self::report::{command, refusal, report, reported_reason, reverted, titles, waits_for};
+pub use self::report::{
+    command, held_changes, held_reason, refusal, report, reported_reason, reports_held_change,
+    reverted, titles, waits_for,
+};
 use self::state::State;
 use crate::cluster::error::PassError;
 use crate::cluster::key::Key;

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use ichor_api::upgrade::Component;
 use ichor_api::{TalosConfigPatch, TalosMachine};
 use ichor_machine_config::boot::{self, Reboots};
-use ichor_machine_config::{Said, Wanted, is_sealed, is_secret, on_record};
+use ichor_machine_config::{Said, on_record};
 use ichor_rules::reader::ReadError;
 use ichor_rules::taken_back::with_taken_back;
 use kube::core::PartialObjectMeta;
@@ -12,7 +13,6 @@ use kube::core::PartialObjectMeta;
 use super::assess::{Observed, Readings, assess, settle_time, unchanged_for};
 use super::contract::Order;
 use super::health::{Unhealthy, check_entries, check_machine};
-use super::overwrite::overwritten;
 use super::planning::{PlanError, Planner, without_waived_conflicts};
 use super::record::{Record, outstanding};
 use super::state::State;
@@ -64,7 +64,7 @@ pub(super) async fn observe(
     let settled =
         settles_in.is_zero() || is_reverting || (changes.is_empty() && machine.waits_for_boot());
     // A change is recorded as pending before it is staged, so no other machine needs this list.
-    let reboots = if machine.waits_for_boot() {
+    let mut reboots = if machine.waits_for_boot() {
         Reboots::of(
             &operations(ctx, &key.namespace, &key.cluster).await?,
             cluster.rollout().allow_downtime,
@@ -72,6 +72,7 @@ pub(super) async fn observe(
     } else {
         Reboots::default()
     };
+    reboots.upgrade_due = cluster.upgrade_is_due();
 
     let config = ctx.credentials.talos(&cluster).await;
     let ((target, talos), observation) =
@@ -89,16 +90,21 @@ pub(super) async fn observe(
         &target,
     )
     .await;
+    let seal = seal::if_available(ctx).await;
+    let manages_kubernetes = cluster.target_version(Component::Kubernetes).is_some();
     let planner = Planner {
-        machine: &machine,
+        context: ichor_machine_config::Context {
+            seal: seal.map(|key| key as _),
+            manages_kubernetes,
+            ..ichor_machine_config::Context::new(&patches, &machine)
+        },
         all: &others,
         recorded: &recorded,
         wanted: &wanted,
         reboots: &reboots,
-        key: encryption_key(ctx, &machine, &wanted).await,
+        key: seal,
         settled,
     };
-    let is_sealed = planner.key.is_some();
     let mut record = Record::of(&machine);
     let (planned, health, boot_id) = match (&target, &talos) {
         (TargetFact::Answers(answer), Some(talos))
@@ -108,9 +114,9 @@ pub(super) async fn observe(
             let plan = planned.as_ref().ok().map(|planned| &planned.plan);
             let health = match (
                 check_machine(&machine, answer, &node, observation.as_ref(), plan),
-                plan,
+                &planned,
             ) {
-                (Ok(()), Some(plan)) => check_entries(talos, plan, &recorded, state).await,
+                (Ok(()), Ok(planned)) => check_entries(talos, planned, &recorded, state).await,
                 (health, _) => health,
             };
             (planned, health, Some(answer.boot_id.as_str()))
@@ -145,13 +151,12 @@ pub(super) async fn observe(
         health,
         boot_id,
         talos,
-        is_sealed,
         is_restored: cluster.restore_hold().is_some(),
     };
     let now = ctx.clock.now();
     let (mut observed, is_starting) = assess(readings, state, &ctx.settings, now);
     let (machine, snapshot) = (&observed.machine, &mut observed.snapshot);
-    if is_starting && !are_current(ctx, machine, &patches).await? {
+    if is_starting && !are_current(ctx, machine, &patches, manages_kubernetes).await? {
         snapshot.blocked = Some(STALE_PATCHES.to_owned());
     }
     if is_starting && snapshot.begins_restart() {
@@ -165,32 +170,21 @@ pub(super) async fn observe(
     Ok(observed)
 }
 
-/// The key, if it is needed and available. Once loaded it is always used, so that plans compare equal.
-async fn encryption_key<'c>(
-    ctx: &'c Context,
-    machine: &TalosMachine,
-    wanted: &Wanted,
-) -> Option<&'c seal::Key> {
-    let is_needed = wanted.values().any(|(value, _)| is_sealed(value))
-        || on_record(machine).iter().any(is_secret)
-        || overwritten(machine).is_some();
-    if is_needed && let Err(error) = ctx.encryption_key().await {
-        tracing::warn!(
-            machine = machine.metadata.name,
-            %error,
-            "not applying configuration documents that contain secrets, because the encryption key is unavailable"
-        );
-    }
-    ctx.key.get()
-}
-
 /// Whether the cached patches of `machine` match the API server. A watch can stall for minutes, and
 /// omits patches that cannot be decoded.
 async fn are_current(
     ctx: &Context,
     machine: &TalosMachine,
     watched: &[Said],
+    manages_kubernetes: bool,
 ) -> Result<bool, PassError> {
+    // The cache drops component images once it has seen `spec.kubernetes.version`.
+    let sets_image = |said: &Said| {
+        said.reaches(machine) && said.entries.as_ref().is_ok_and(|e| !e.images().is_empty())
+    };
+    if manages_kubernetes && watched.iter().any(sets_image) {
+        return Ok(false);
+    }
     let namespace = machine.metadata.namespace.as_deref().unwrap_or_default();
     let of = format!("spec.clusterRef.name={}", machine.spec.cluster_ref.name);
     let there: Vec<PartialObjectMeta<TalosConfigPatch>> =

@@ -4,15 +4,15 @@ use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::{TalosMachine, names};
 use ichor_machine_config::boot::{self, Hold, Reboots};
 use ichor_machine_config::{
-    Effect, Plan, Trial, Wanted, hidden, is_in_between, is_of, is_sealed, is_secret, on_record,
-    plan, title, undecryptable,
+    Context, Effect, Entry, Plan, Trial, Wanted, is_in_between, is_of, on_record, plan, title,
+    undecryptable, without_staged,
 };
 use ichor_rules::deletion::list;
 use ichor_talos::{CallError, TalosClient};
 
-use super::overwrite::Overwritten;
 use super::record::{Record, Warning};
 use super::state::State;
+use crate::cluster::overwrite::Overwritten;
 use crate::runtime::seal::Key;
 
 /// Why no plan could be made.
@@ -20,22 +20,20 @@ use crate::runtime::seal::Key;
 pub(super) enum PlanError {
     #[error("failed to read the machine configuration: {0}")]
     Read(#[from] CallError),
-    #[error("the machine configuration is not valid YAML")]
-    Invalid,
-    #[error("{0}")]
-    Unsupported(String),
+    #[error(transparent)]
+    Unsupported(#[from] ichor_machine_config::PlanError),
     #[error("{0}")]
     Unreachable(String),
 }
 
 /// The inputs of a plan.
 pub(super) struct Planner<'a> {
-    pub machine: &'a TalosMachine,
+    pub context: Context<'a>,
     pub all: &'a [&'a TalosMachine],
     pub recorded: &'a [ConfigurationEntry],
     pub wanted: &'a Wanted,
     pub reboots: &'a Reboots,
-    /// Without the key, documents that contain secrets are left as they are.
+    /// Without the key, entries that contain secrets are left as they are.
     pub key: Option<&'a Key>,
     pub settled: bool,
 }
@@ -45,8 +43,9 @@ pub(super) struct Planned {
     pub plan: Plan,
     /// The persistent configuration as Talos returned it.
     pub persistent: String,
-    /// The configuration that the plan edits.
-    pub base: String,
+    pub active: String,
+    /// The configuration that ends the running trial.
+    pub revert: Option<String>,
     /// Another client has staged a change or is running a trial.
     pub is_contended: bool,
     pub hold: Option<Hold>,
@@ -67,35 +66,34 @@ impl Planner<'_> {
         let is_written = persistent.is_some();
         let persistent = persistent.unwrap_or_else(|| active.clone());
         let theirs = self.overwritten(&persistent, state, record);
-        let hide = |text: &str| match self.key {
-            Some(key) => hidden(text, key).ok_or(PlanError::Invalid),
-            None => Ok(text.to_owned()),
-        };
-        let base = hide(theirs.as_ref().unwrap_or(&persistent))?;
+        let base = theirs.as_ref().unwrap_or(&persistent).clone();
         let active = if active == persistent {
             base.clone()
         } else {
-            hide(&active)?
+            active
         };
         let is_contended = (!is_written && talos.has_changed().await.unwrap_or(true))
             || is_in_between(&active, &base, self.recorded);
 
-        let (recorded, skipped) = self.split(self.recorded);
-        let mut wanted = self.wanted.clone();
-        wanted.retain(|_, (value, _)| self.key.is_some() || !is_sealed(value));
-        let plan_for = |wanted: &Wanted| {
-            plan(&recorded, wanted, &active, &base, boot_id).map_err(PlanError::Unsupported)
-        };
-        let mut plan = plan_for(&wanted)?;
+        let (context, wanted) = (&self.context, self.wanted);
+        let plan_for =
+            |wanted: &Wanted| plan(context, self.recorded, wanted, &active, &base, boot_id);
+        let mut plan = plan_for(wanted)?;
         let (mut hold, mut warning) = (None, None);
-        if let Some(observed) = boot::observe(&self.split(&record.entries).0, &base, boot_id) {
-            record.entries = [observed, skipped.clone()].concat();
+        if let Some(observed) = boot::observe(context, &record.entries, &base, boot_id) {
+            record.entries = observed;
         } else if plan.trial == Trial::None {
-            let mut gated =
-                boot::gate(&wanted, &plan.entries, self.machine, self.all, self.reboots);
+            let mut gated = boot::gate(
+                wanted,
+                &plan.entries,
+                self.context.machine,
+                self.all,
+                self.reboots,
+            );
             if gated.hold.is_some() {
                 plan = plan_for(&gated.wanted)?;
             }
+            record.held.clone_from(&plan.held);
             if self.settled {
                 warning = self.forget_undecryptable(&gated.wanted, record);
             } else {
@@ -105,7 +103,8 @@ impl Planner<'_> {
             }
             (record.pending, hold) = (gated.pending, gated.hold);
         }
-        plan.entries.extend(skipped);
+        let revert = (plan.trial == Trial::Runs)
+            .then(|| without_staged(context, self.recorded, &active, &base));
 
         if plan.effect == Effect::Tried && (theirs.is_some() || !is_written) {
             // First write the configuration to which a failed trial returns.
@@ -116,28 +115,19 @@ impl Planner<'_> {
             };
             (plan.text, plan.arrived) = (Some(base.clone()), false);
             plan.entries = self.recorded.to_vec();
+            plan.released.clear();
         } else if theirs.is_some() {
             plan.text.get_or_insert_with(|| base.clone());
         }
         Ok(Planned {
             plan,
             persistent,
-            base,
+            revert: revert.transpose()?,
+            active,
             is_contended,
             hold,
             warning,
         })
-    }
-
-    /// Splits `entries` into those that can be planned and those that need the missing key.
-    fn split(
-        &self,
-        entries: &[ConfigurationEntry],
-    ) -> (Vec<ConfigurationEntry>, Vec<ConfigurationEntry>) {
-        entries
-            .iter()
-            .cloned()
-            .partition(|own| self.key.is_some() || !is_secret(own))
     }
 
     /// Another client's configuration that still has to be restored.
@@ -149,7 +139,8 @@ impl Planner<'_> {
     ) -> Option<String> {
         let stored = || Overwritten::decrypt(record.overwritten.as_ref()?, self.key?);
         let known = state.overwritten.take().or_else(stored);
-        state.overwritten = known.filter(|known| known.text(self.machine, persistent).is_some());
+        state.overwritten =
+            known.filter(|known| known.text(self.context.machine, persistent).is_some());
         if let Some(key) = self.key {
             record.overwritten = state
                 .overwritten
@@ -160,7 +151,7 @@ impl Planner<'_> {
             state
                 .overwritten
                 .as_ref()?
-                .text(self.machine, persistent)?
+                .text(self.context.machine, persistent)?
                 .to_owned(),
         )
     }
@@ -199,7 +190,7 @@ pub(super) fn without_waived_conflicts(
         // The edited document contains our values, so it must not become the original value.
         if is_wanted
             && own.state == EntryState::Conflict
-            && own.is_document()
+            && Entry::of(own).is_merged()
             && own.found.is_some()
         {
             own.state = EntryState::Sending;

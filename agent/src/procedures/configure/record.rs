@@ -2,11 +2,12 @@
 //! continues from the same point.
 
 use ichor_api::conditions::IntentStep;
+use ichor_api::config_record::HeldChange;
 use ichor_api::machine::{
     BootChange, BootFailure, ConfigurationEntry, EntryState, TalosMachineStatus,
 };
 use ichor_api::{TalosMachine, names};
-use ichor_machine_config::{Change, Said, Wanted, boot, changes, due, is_of, on_record};
+use ichor_machine_config::{Change, Said, Wanted, boot, changes, due, is_held, is_of, on_record};
 use ichor_rules::text::printable;
 
 use super::report::titles;
@@ -16,6 +17,7 @@ use super::report::titles;
 pub(super) struct Record {
     pub entries: Vec<ConfigurationEntry>,
     pub pending: Vec<BootChange>,
+    pub held: Vec<HeldChange>,
     pub failure: Option<BootFailure>,
     pub overwritten: Option<String>,
 }
@@ -32,6 +34,7 @@ impl Record {
         Self {
             entries: status.configuration,
             pending: status.pending_boot_changes,
+            held: status.held_changes,
             failure: status.boot_failure,
             overwritten: status.overwritten_configuration,
         }
@@ -40,6 +43,7 @@ impl Record {
     pub fn store(&self, status: &mut TalosMachineStatus) {
         status.configuration.clone_from(&self.entries);
         status.pending_boot_changes.clone_from(&self.pending);
+        status.held_changes.clone_from(&self.held);
         status.boot_failure.clone_from(&self.failure);
         status
             .overwritten_configuration
@@ -90,14 +94,16 @@ pub fn is_resumed(machine: &TalosMachine) -> bool {
         .is_some_and(|failure| machine.annotation(names::RESUME) == Some(&failure.boot_id))
 }
 
-/// The changes that `machine` has neither received nor recorded as waiting for a reboot.
+/// The changes that `machine` has neither received nor recorded as held or as waiting for a reboot.
 pub fn outstanding(
     wanted: &Wanted,
     recorded: &[ConfigurationEntry],
     machine: &TalosMachine,
 ) -> Vec<Change> {
     let mut changes = changes(wanted, recorded);
-    changes.retain(|change| !boot::contains(machine.pending_boot_changes(), change));
+    changes.retain(|change| {
+        !boot::contains(machine.pending_boot_changes(), change) && !is_held(machine, change)
+    });
     changes
 }
 

@@ -1,11 +1,12 @@
 //! Builds the reason and message of a TalosMachine's `ConfigApplied` condition.
 
-use ichor_api::common::{find_condition, set_condition};
+use ichor_api::common::{MESSAGE, find_condition, one_line, set_condition};
 use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason as Reason};
+use ichor_api::config_record::{HeldChange, HeldReason};
 use ichor_api::machine::{BootChange, ConfigurationEntry, EntryState, TalosMachineStatus};
 use ichor_api::{ConditionStatus, TalosMachine};
 use ichor_machine_config::boot::{self, Hold};
-use ichor_machine_config::title;
+use ichor_machine_config::{Entry, title};
 use ichor_rules::deletion::list;
 use ichor_rules::shell::Command;
 use jiff::Timestamp;
@@ -106,6 +107,7 @@ pub(super) fn verdict(
             Hold::Canary(first) | Hold::RebootsFirst(first) => {
                 format!("after {first} has rebooted and is healthy")
             }
+            Hold::Upgrade => "after the pending upgrade".to_owned(),
             Hold::NoRedundancy => "once the cluster has three control planes, because etcd would not survive a failed boot. Add a control plane".to_owned(),
             Hold::SoleControlPlane => format!(
                 "only during an authorized reboot, because this is the only control plane: {}",
@@ -129,12 +131,39 @@ pub(super) fn verdict(
             ),
         );
     }
+    // After the reboots, because automatic reboots select machines by their reason.
+    if let Some(change) = held_changes(machine).first() {
+        return (held_reason(change), change.message.clone());
+    }
     let except = if withheld.by_trial {
         ", except for changes that failed on another machine"
     } else {
         ""
     };
     (Reason::Applied, format!("all patches are applied{except}"))
+}
+
+/// The changes that `machine` cannot receive. They do not delay its other changes.
+pub fn held_changes(machine: &TalosMachine) -> &[HeldChange] {
+    machine
+        .status
+        .as_ref()
+        .map_or(&[], |status| &status.held_changes)
+}
+
+pub fn held_reason(change: &HeldChange) -> Reason {
+    match change.reason {
+        HeldReason::NeedsUpgrade => Reason::NeedsUpgrade,
+        _ => Reason::Refused,
+    }
+}
+
+/// Whether the `ConfigApplied` condition describes a held change, not the machine as a whole.
+pub fn reports_held_change(machine: &TalosMachine) -> bool {
+    let reported = machine.condition(CONFIG_APPLIED).map(|c| &c.message);
+    held_changes(machine)
+        .iter()
+        .any(|change| reported == Some(&one_line(&change.message, MESSAGE)))
 }
 
 /// Why `machine` does not have `entry`, if that needs an administrator.
@@ -144,12 +173,12 @@ pub fn refusal(entry: &ConfigurationEntry, machine: &TalosMachine) -> Option<(Re
         EntryState::Failed if patch.is_empty() => Some((
             Reason::Refused,
             format!(
-                "the removal of {title} was reverted because the machine did not stay healthy. Add the document to a patch again, or remove it with talosctl edit machineconfig"
+                "the removal of {title} was reverted because the machine did not stay healthy. Add the setting to a patch again, or remove it with talosctl edit machineconfig"
             ),
         )),
         EntryState::Failed => {
-            let others = if entry.is_document() {
-                " or any other patch that sets this configuration document"
+            let others = if Entry::of(entry).is_merged() {
+                " or any other patch that contributes to this setting"
             } else {
                 ""
             };

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use ichor_api::TalosMachine;
 use ichor_api::conditions::{BlockedReason, IntentStep};
-use ichor_api::machine::{Intent, TalosMachineStatus};
+use ichor_api::machine::{ConfigurationEntry, Intent, TalosMachineStatus};
 use ichor_lock::Permit;
-use ichor_machine_config::{Effect, revealed};
+use ichor_machine_config::{Effect, on_record};
 use ichor_talos::{ApplyMode, CallError, TalosClient};
 
 use super::assess::Observed;
@@ -18,15 +18,21 @@ use crate::cluster::key::Key;
 use crate::engine::send::{Rechecked, Request, Unsent};
 use crate::engine::steps::Run;
 use crate::runtime::context::Context;
-use crate::runtime::errors::without_configuration;
+use crate::runtime::seal::redact;
 
 pub(super) struct Reconfigure;
 
 impl Request for Reconfigure {
     type State = State;
     type Observed = Observed;
-    /// The connection, the current and the new configuration, and the mode.
-    type Ready = (TalosClient, String, String, ApplyMode);
+    /// The connection, the current and the new configuration, the mode and the record.
+    type Ready = (
+        TalosClient,
+        String,
+        String,
+        ApplyMode,
+        Vec<ConfigurationEntry>,
+    );
     /// The configuration that was sent and a concurrent one that it overwrote, if any.
     type Response = Option<(String, String)>;
 
@@ -65,8 +71,11 @@ impl Request for Reconfigure {
         // The intent that was just observed has not been sent yet.
         run.state.untried = false;
         let plan = before.snapshot.plan.as_ref();
-        let records = plan.is_ok_and(|plan| !plan.entries.is_empty());
-        let has_record = !(records && now.snapshot.recorded.is_empty());
+        // An outdated CRD drops the record, or its version.
+        let has_version =
+            |entries: &[ConfigurationEntry]| entries.iter().any(|own| own.version.is_some());
+        let has_record = has_version(on_record(&now.machine))
+            || !plan.is_ok_and(|plan| has_version(&plan.entries));
         now.snapshot.intent = None;
         now.snapshot.is_outdated = false;
         now.snapshot.lock_held = true;
@@ -78,18 +87,8 @@ impl Request for Reconfigure {
             plan.and_then(|plan| Some((plan.text.clone()?, plan.effect)))
         };
         let talos = now.talos.take();
-        // The machine receives its secrets decrypted.
-        let open = |(new, effect): (String, Effect)| {
-            let (_, base) = talos.as_ref()?;
-            // Decrypt only what this pass encrypted: a machine could return any ciphertext.
-            let text = match ctx.key.get().filter(|_| now.is_sealed) {
-                Some(key) => revealed(&new, base, key)?,
-                None => new,
-            };
-            Some((text, effect))
-        };
         let is_same = text(before).is_some() && text(before) == text(&now);
-        let new = text(&now).and_then(open);
+        let new = text(&now);
         let ready = match (talos, new, decision) {
             _ if !has_record => Err(Unsent::Refused(
                 BlockedReason::OutcomeUnknown,
@@ -101,14 +100,7 @@ impl Request for Reconfigure {
                     Effect::Tried => ApplyMode::Try(ctx.settings.configuration_trial),
                     Effect::AtBoot => ApplyMode::Staged,
                 };
-                Ok((client, base, new, mode))
-            }
-            (Some(_), None, Step::Send) if is_same => {
-                let why = "the configuration was not applied: secret settings saved in the TalosMachine's status cannot be decrypted. Restore the Secret ichor-records from a backup";
-                Err(Unsent::Refused(
-                    BlockedReason::OutcomeUnknown,
-                    why.to_owned(),
-                ))
+                Ok((client, base, new, mode, on_record(&now.machine).to_vec()))
             }
             (.., decision) => {
                 let why = format!(
@@ -121,12 +113,12 @@ impl Request for Reconfigure {
     }
 
     async fn call(
-        (client, base, new, mode): Self::Ready,
+        (client, base, new, mode, entries): Self::Ready,
         permit: Permit<'_>,
         timeout: Duration,
     ) -> Result<Self::Response, CallError> {
         let result = client.reconfigure(permit, &base, &new, mode, timeout).await;
-        let overwritten = result.map_err(without_configuration)?;
+        let overwritten = result.map_err(|error| redact(error, &entries))?;
         Ok(overwritten.map(|theirs| (new, theirs)))
     }
 }

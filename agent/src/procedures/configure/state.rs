@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::overwrite::Overwritten;
+use crate::cluster::overwrite::Overwritten;
 use crate::runtime::context::ObjectState;
 use crate::runtime::settings::Settings;
 use crate::runtime::timers::Timers;

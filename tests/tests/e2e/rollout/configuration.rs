@@ -8,10 +8,11 @@ use ichor_api::machine::EntryState;
 use ichor_machine_config::on_record;
 use ichor_tests::shared::SharedBed;
 use kube::ResourceExt as _;
+use kube::api::{Patch, PatchParams};
 use serde_json::json;
 
 use super::{reboot, rebooted, until_complete};
-use crate::common::{self, on_stage, patches};
+use crate::common::{self, Stage, on_stage, patches};
 
 const WORKERS: [&str; 4] = ["worker-1", "worker-2", "worker-3", "worker-4"];
 
@@ -19,14 +20,30 @@ static BED: SharedBed = SharedBed::slow(|| {
     let mut options = common::options();
     options.workers = 4;
     options
+        .agent_args
+        .push("--configuration-trial=30s".to_owned());
+    options
 });
+
+async fn set_zones(stage: &Stage, zones: [Option<&str>; 4]) {
+    for (name, zone) in WORKERS.into_iter().zip(zones) {
+        let label =
+            Patch::Merge(json!({"metadata": {"labels": {"topology.kubernetes.io/zone": zone}}}));
+        stage
+            .nodes()
+            .patch(name, &PatchParams::default(), &label)
+            .await
+            .unwrap();
+    }
+}
 
 #[test]
 #[ignore = "make proof: needs its own cluster"]
-fn a_pause_holds_only_trials_which_then_keep_the_worker_limit() {
+fn a_pause_holds_only_trials_which_then_keep_the_worker_limit_and_zones() {
     on_stage(&BED, async |stage| {
         let spec = json!({"configuration": {"settle": "1s"}, "workers": {"maxUnavailable": 2}, "rollout": {"paused": true}});
         stage.patch_cluster(json!({"spec": spec})).await;
+        set_zones(stage, ["a", "b", "a", "a"].map(Some)).await;
         let text = "machine: {sysctls: {vm.swappiness: \"10\"}, kubelet: {extraMounts: [{destination: /var/mnt/data, type: bind, source: /var/mnt/data, options: [bind, rshared, rw]}]}}";
         patches::apply(stage, &patches::patch("mixed", "worker", text)).await;
         for name in WORKERS {
@@ -69,9 +86,14 @@ fn a_pause_holds_only_trials_which_then_keep_the_worker_limit() {
                 restarting.remove(&machine.name_any());
             }
             assert!(restarting.len() <= 2, "{restarting:?}");
+            assert!(
+                restarting.len() == 1 || !restarting.contains("worker-2"),
+                "two zones: {restarting:?}"
+            );
         }
         patches::delete(stage, "mixed").await;
         patches::until_unpatched(stage).await;
+        set_zones(stage, [None; 4]).await;
     });
 }
 

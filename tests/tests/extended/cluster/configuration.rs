@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use ichor_api::TalosMachine;
 use ichor_api::conditions::CONFIG_APPLIED;
 use ichor_api::machine::EntryState;
+use ichor_machine_config::on_record;
 use ichor_tests::cluster::{Cluster, MINUTE};
 use serde_json::json;
 
@@ -46,6 +47,96 @@ fn one_node_reverts_a_misspelled_flag() {
         )
         .await;
     });
+}
+
+/// The lab's changes to the configuration that Talos generates.
+const LAB_PATCH: &str = "\
+machine: {certSANs: [ADDRESS]}
+---
+{apiVersion: v1alpha1, kind: KubeFlannelCNIConfig, $patch: delete}
+---
+{apiVersion: v1alpha1, kind: KubeCoreDNSConfig, enabled: false}
+---
+{apiVersion: v1alpha1, kind: KubeProxyConfig, mode: iptables}
+---
+{apiVersion: v1alpha1, kind: TimeSyncConfig, enabled: false}
+---
+{apiVersion: v1alpha1, kind: HostnameConfig, hostname: cp-1}
+---
+apiVersion: v1alpha1
+kind: KubeletConfig
+config:
+  cgroupsPerQOS: false
+  enforceNodeAllocatable: [none]
+  evictionHard: {nodefs.available: 500Mi}
+  imageGCHighThresholdPercent: 100
+";
+
+#[test]
+#[ignore = "make cluster-test"]
+fn imported_patches_an_audit_policy_and_a_wrong_node_ip() {
+    scenario(1, async |cluster| {
+        prepare(cluster).await;
+        imports_without_a_change(cluster).await;
+        keeps_an_audit_policy(cluster).await;
+
+        let started = Instant::now();
+        let history = record(cluster, 1, "validSubnets", async {
+            let wrong = "{apiVersion: v1alpha1, kind: KubeNodeConfig, nodeIP: {validSubnets: [192.0.2.0/24]}}";
+            create_patch(cluster, "node-ip", wrong).await;
+            let refused = |machines: &[TalosMachine]| machines.iter().any(is_refused);
+            until_machines(cluster, "the subnet to be refused", 8 * MINUTE, refused).await;
+        })
+        .await;
+        assert_eq!(history, [[Flag::Absent, Flag::OnTrial, Flag::Absent]]);
+        report("a wrong nodeIP subnet reverted", started);
+    });
+}
+
+async fn imports_without_a_change(cluster: &Cluster) {
+    let (client, started) = (cluster.nodes.client(1).unwrap(), Instant::now());
+    let before = client.configurations().await.unwrap();
+    let patch = LAB_PATCH.replace("ADDRESS", &ichor_tests::real_talos::address(1));
+    std::fs::write(cluster.terminal.home().join("lab.yaml"), patch).unwrap();
+    run(cluster, "kubectl ichor config import lab.yaml --of main >imported.yaml && cat imported.yaml && kubectl apply -f imported.yaml").await;
+    until_machines(
+        cluster,
+        "the values to be adopted",
+        3 * MINUTE,
+        |machines| {
+            let entries = on_record(&machines[0]);
+            assert!(machines[0].intent().is_none(), "{entries:?}");
+            reason(&machines[0], CONFIG_APPLIED) == Some("Applied")
+                && entries.iter().any(|own| !own.adopted_by.is_empty())
+        },
+    )
+    .await;
+    // `assert_eq` would print the cluster's keys.
+    assert!(client.configurations().await.unwrap() == before);
+    // Every call requires the cluster lock, which has never been taken.
+    let leases = run(cluster, "kubectl get leases -o name").await;
+    assert!(!leases.contains("ichor-main"), "{leases}");
+    report("the cluster's own patches imported without a call", started);
+}
+
+async fn keeps_an_audit_policy(cluster: &Cluster) {
+    let started = Instant::now();
+    let policy = "{apiVersion: v1alpha1, kind: KubeAuditPolicyConfig, configuration: {apiVersion: audit.k8s.io/v1, kind: Policy, rules: [{level: Request, nonResourceURLs: [/version]}]}}";
+    let history = record(cluster, 1, "nonResourceURLs", async {
+        create_patch(cluster, "audit", policy).await;
+        until_machines(cluster, "the policy to be kept", 8 * MINUTE, |machines| {
+            assert!(!is_refused(&machines[0]), "a valid policy was refused");
+            on_record(&machines[0])
+                .iter()
+                .any(|own| own.patch == "audit" && own.state == EntryState::Applied)
+        })
+        .await;
+    })
+    .await;
+    assert_eq!(history, [[Flag::Absent, Flag::OnTrial, Flag::Persisted]]);
+    // The default policy audits nothing at this level.
+    run(cluster, r#"kubectl get --raw /version; kubectl get --raw /metrics | grep 'apiserver_audit_level_total{level="Request"}'"#).await;
+    report("an audit policy applied", started);
 }
 
 async fn prepare(cluster: &Cluster) {

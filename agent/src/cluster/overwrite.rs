@@ -17,7 +17,7 @@ const STORED_LIMIT: usize = 512 * 1024;
 
 /// Another client's configuration, which the agent has overwritten.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Overwritten {
+pub struct Overwritten {
     /// The digest of the machine's UID and the configuration that the agent wrote.
     by: String,
     text: String,

@@ -1,0 +1,368 @@
+//! Summarizes the machines' records in the status of a TalosConfigPatch.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ichor_api::common::set_condition;
+use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason, PatchReason, READY};
+use ichor_api::config_patch::{PatchState, PatchedMachine, TalosConfigPatchStatus};
+use ichor_api::machine::{ConfigurationEntry, EntryState};
+use ichor_api::{TalosConfigPatch, TalosMachine};
+use ichor_machine_config::patch_text::PatchError;
+use ichor_machine_config::{Entry, Said, Wanted, boot, is_of, on_record, risk};
+use ichor_rules::deletion::list;
+use ichor_rules::shell::Command;
+use ichor_rules::text;
+use ichor_rules::unique::is_of_one_cluster;
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+
+use crate::cluster::status::write;
+use crate::procedures::configure::{
+    held_changes, held_reason, refusal, reports_held_change, reverted,
+};
+use crate::runtime::context::Context;
+use crate::runtime::errors;
+
+/// The most machines that a status lists. Those without the patch come first.
+const LISTED: usize = 200;
+
+/// Writes the status, and returns the stored patch. Unless `is_periodic`, it skips a write that only
+/// changes what machines wait for.
+pub(super) async fn update(
+    ctx: &Context,
+    patch: &TalosConfigPatch,
+    said: &Said,
+    machines: &[(Arc<TalosMachine>, Wanted)],
+    ignored_images: &[String],
+    failed: &[&TalosMachine],
+    is_periodic: bool,
+) -> Option<TalosConfigPatch> {
+    let mut told: Vec<PatchedMachine> = machines
+        .iter()
+        .filter(|(machine, wanted)| {
+            said.reaches(machine) && contributions(said, wanted).next().is_some()
+        })
+        .map(|(machine, wanted)| progress(said, machine, wanted, failed))
+        .collect();
+    told.sort_by_key(|machine| (machine.state == PatchState::Applied, machine.name.clone()));
+    let count = |state| {
+        let count = told.iter().filter(|m| m.state == state).count();
+        i32::try_from(count).unwrap_or(i32::MAX)
+    };
+    let applied = count(PatchState::Applied);
+    let staged = count(PatchState::Staged);
+    let refused = count(PatchState::Refused);
+    let meant = i32::try_from(told.len()).unwrap_or(i32::MAX);
+    let first = |state| {
+        let machine = told.iter().find(|machine| machine.state == state);
+        machine.map_or_else(String::new, |m| {
+            // That message already names the machine that failed.
+            if m.reason == ConfigurationReason::Reverted.as_str() {
+                m.message.clone()
+            } else {
+                format!("{}: {}", m.name, m.message)
+            }
+        })
+    };
+    let is_conflict = |m: &PatchedMachine| m.reason == ConfigurationReason::Conflict.as_str();
+    let namespace = patch.metadata.namespace.as_deref().unwrap_or_default();
+    let needs_reboot = |m: &&PatchedMachine| {
+        m.state == PatchState::Staged || m.reason == ConfigurationReason::RebootPending.as_str()
+    };
+    let rebooting = i32::try_from(told.iter().filter(needs_reboot).count()).unwrap_or(i32::MAX);
+    let total = text::count(meant, "machine");
+    let (reason, message) = match &said.entries {
+        Err(why @ PatchError::Dormant) => {
+            let edit = Command::new("kubectl edit")
+                .object(
+                    "talosconfigpatch",
+                    patch.metadata.name.as_deref().unwrap_or_default(),
+                )
+                .namespace(namespace);
+            (
+                PatchReason::NotActedOn,
+                format!(
+                    "{why}. To activate the patch, change its spec, for example by adding a comment to spec.patch: {edit}"
+                ),
+            )
+        }
+        Err(why) => {
+            let message = format!(
+                "{why}. Until the patch is fixed, machines keep the values that it set earlier"
+            );
+            (PatchReason::Unusable, message)
+        }
+        Ok(_) if meant == 0 => {
+            let message = format!(
+                "the patch affects no machine: spec.target matches no approved machine of TalosCluster {} that uses these settings (cluster.* applies only to control planes), or other patches override all its entries",
+                patch.spec.cluster_ref.name
+            );
+            (PatchReason::Pending, message)
+        }
+        Ok(_) if refused > 0 && told.iter().any(is_conflict) => {
+            let machine = told.iter().find(|machine| is_conflict(machine));
+            let told = machine.map(|m| format!("{}: {}", m.name, m.message));
+            (PatchReason::Conflict, told.unwrap_or_default())
+        }
+        Ok(_) if refused > 0 => (PatchReason::Refused, first(PatchState::Refused)),
+        Ok(_) if rebooting > 0 && applied + rebooting == meant => {
+            let message = format!(
+                "reboot required on {rebooting} of {total} (staged on {staged}). To reboot: {}",
+                Command::new("kubectl ichor reboot --pending").namespace(namespace)
+            );
+            (PatchReason::RebootPending, message)
+        }
+        Ok(_) if applied < meant => {
+            let open = first(PatchState::Pending);
+            let message = format!("applied to {applied} of {total}. {open}");
+            (PatchReason::Pending, message)
+        }
+        Ok(_) => {
+            let parts = [vec![format!("applied to {total}")], caveats(said, machines)];
+            (PatchReason::Applied, parts.concat().join(". "))
+        }
+    };
+    let message = if ignored_images.is_empty() {
+        message
+    } else {
+        format!(
+            "ignoring {} because the TalosCluster sets spec.kubernetes.version; {message}",
+            list(ignored_images)
+        )
+    };
+    told.truncate(LISTED);
+    let generation = patch.metadata.generation;
+    let written = write(&ctx.client, patch, |status: &mut TalosConfigPatchStatus| {
+        let before = status.clone();
+        // Since when it is so.
+        for machine in &mut told {
+            let before = status.machines.iter().find(|m| m.name == machine.name);
+            let before = before.filter(|before| before.state == machine.state);
+            machine.since = before.and_then(|before| before.since.clone());
+            machine.since.get_or_insert_with(|| Time(Timestamp::now()));
+        }
+        let so = (reason == PatchReason::Applied).into();
+        let (all, now) = (&mut status.conditions, Timestamp::now());
+        set_condition(all, READY, so, reason.as_str(), &message, generation, now);
+        status.applied = Some(applied);
+        status.staged = Some(staged);
+        status.refused = Some(refused);
+        status.machines = told;
+        if !is_periodic && without_waits(&before) == without_waits(status) {
+            *status = before;
+        }
+    });
+    let written = written.await;
+    if let Err(error) = &written
+        && !errors::is_conflict(error)
+        && !errors::is_not_found(error)
+    {
+        tracing::warn!(patch = patch.metadata.name, %error, "failed to update the TalosConfigPatch status");
+    }
+    written.ok()
+}
+
+/// What a machine waits for changes every moment, and is in the status of all its patches.
+fn without_waits(status: &TalosConfigPatchStatus) -> TalosConfigPatchStatus {
+    let mut status = status.clone();
+    let waits = |machine: &&mut PatchedMachine| machine.state == PatchState::Pending;
+    for machine in status.machines.iter_mut().filter(waits) {
+        machine.reason.clear();
+        machine.message.clear();
+    }
+    let pending = PatchReason::Pending.as_str();
+    for condition in &mut status.conditions {
+        if condition.reason == pending {
+            condition.message.clear();
+        }
+    }
+    status
+}
+
+/// The wanted entries of a machine that the patch sets, and that no other patch overrides.
+fn contributions<'w>(
+    said: &Said,
+    wanted: &'w Wanted,
+) -> impl Iterator<Item = (&'w Entry, &'w (String, String))> {
+    let own = said
+        .entries
+        .iter()
+        .flat_map(ichor_machine_config::Entries::keys);
+    own.filter_map(|entry| wanted.get_key_value(entry))
+        .filter(|(entry, (value, _))| said.contributes(entry, value))
+}
+
+/// What an administrator could wrongly conclude from "applied".
+fn caveats(said: &Said, machines: &[(Arc<TalosMachine>, Wanted)]) -> Vec<String> {
+    let reached = machines.iter().filter(|(machine, _)| said.reaches(machine));
+    let mut notes: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for entry in said
+        .entries
+        .iter()
+        .flat_map(ichor_machine_config::Entries::keys)
+    {
+        let risk = risk(&entry.map, &entry.key, None);
+        if !risk.note.is_empty()
+            && reached
+                .clone()
+                .any(|(_, wanted)| wanted.contains_key(entry))
+        {
+            notes.entry(risk.note).or_default().push(entry.title());
+        }
+    }
+    let name = said.patch.metadata.name.as_ref();
+    let mut recorded = reached.flat_map(|(machine, _)| on_record(machine));
+    let has_adopted = said.patch.spec.adopt
+        && recorded.any(|own| own.adopted_by.iter().any(|by| Some(by) == name));
+    let adopted = has_adopted.then(|| {
+        "Adopted values stay on the machines if this patch is deleted or retargeted".to_owned()
+    });
+    adopted
+        .into_iter()
+        .chain(
+            notes
+                .iter()
+                .map(|(note, titles)| format!("{}: {note}", list(titles))),
+        )
+        .collect()
+}
+
+/// The state of the patch on `machine`.
+fn progress(
+    said: &Said,
+    machine: &TalosMachine,
+    wanted: &Wanted,
+    failed: &[&TalosMachine],
+) -> PatchedMachine {
+    let name = machine.metadata.name.clone().unwrap_or_default();
+    let recorded = on_record(machine);
+    let own: Vec<_> = contributions(said, wanted).collect();
+    let own = own.iter().copied();
+    let held = held_changes(machine)
+        .iter()
+        .find(|change| match &change.value {
+            Some(held) => own.clone().any(|(entry, (value, _))| {
+                entry.map == change.map && entry.key == change.key && value == held
+            }),
+            None => said.patch.metadata.name.as_ref() == Some(&change.patch),
+        });
+    if let Some(change) = held {
+        let reason = held_reason(change);
+        return PatchedMachine {
+            name,
+            state: if reason == ConfigurationReason::Refused {
+                PatchState::Refused
+            } else {
+                PatchState::Pending
+            },
+            reason: reason.as_str().to_owned(),
+            message: change.message.clone(),
+            since: None,
+        };
+    }
+    let is_recorded = |entry, value: &String| {
+        recorded
+            .iter()
+            .any(|r| is_of(r, entry) && r.value == *value && !r.patch.is_empty())
+    };
+    let missing = own
+        .clone()
+        .filter(|(entry, (value, _))| !is_recorded(*entry, value));
+    let missing: Vec<_> = missing
+        .map(|(entry, (value, _))| (entry.clone(), Some(value.clone())))
+        .collect();
+    let rejects = |other: &&TalosMachine| {
+        is_of_one_cluster(other, machine)
+            && other.boot_failure().is_some_and(|failure| {
+                missing
+                    .iter()
+                    .any(|change| boot::contains(&failure.changes, change))
+            })
+    };
+    if let Some(message) = failed.iter().copied().find(rejects).and_then(reverted) {
+        return PatchedMachine {
+            name,
+            state: PatchState::Refused,
+            reason: ConfigurationReason::Reverted.as_str().to_owned(),
+            message,
+            since: None,
+        };
+    }
+    let own = own.map(|(entry, (value, _))| {
+        let mut recorded = recorded.iter();
+        recorded.find(|r| is_of(r, entry) && r.value == *value && !r.patch.is_empty())
+    });
+    let own: Vec<Option<&ConfigurationEntry>> = own.collect();
+    if let Some((reason, message)) = own.iter().flatten().find_map(|own| refusal(own, machine)) {
+        return PatchedMachine {
+            name,
+            state: PatchState::Refused,
+            reason: reason.as_str().to_owned(),
+            message,
+            since: None,
+        };
+    }
+    let states: Vec<EntryState> = own
+        .iter()
+        .map(|own| own.map_or(EntryState::Sending, |own| own.state))
+        .collect();
+    let condition = machine.condition(CONFIG_APPLIED);
+    // It may tell of another patch's entry, or of what the machine tried before.
+    let others: Vec<String> = recorded
+        .iter()
+        .filter_map(|own| refusal(own, machine))
+        .map(|(_, message)| message)
+        .collect();
+    let condition = condition.filter(|told| {
+        !others.contains(&told.message)
+            && !reports_held_change(machine)
+            && told.reason != ConfigurationReason::Reverted.as_str()
+    });
+    let reboot_pending = ConfigurationReason::RebootPending.as_str();
+    let awaits_reboot = !missing.is_empty()
+        && missing
+            .iter()
+            .all(|change| boot::contains(machine.pending_boot_changes(), change));
+    if awaits_reboot && condition.is_none() && machine.condition(CONFIG_APPLIED).is_some() {
+        let message = "reboot required; the change is not staged on this machine yet".to_owned();
+        return PatchedMachine {
+            name,
+            state: PatchState::Pending,
+            reason: reboot_pending.to_owned(),
+            message,
+            since: None,
+        };
+    }
+    let refused = ConfigurationReason::Refused.as_str();
+    let is = |any: [EntryState; 2]| any.iter().any(|state| states.contains(state));
+    let state = if is([EntryState::Sending, EntryState::Tried]) {
+        if condition.is_some_and(|c| c.reason == refused) {
+            PatchState::Refused
+        } else {
+            PatchState::Pending
+        }
+    } else if states.contains(&EntryState::Staged) {
+        PatchState::Staged
+    } else {
+        PatchState::Applied
+    };
+    let applied = ConfigurationReason::Applied.as_str();
+    let condition = condition.filter(|c| state != PatchState::Applied && c.reason != applied);
+    // The reboot may be pending for another patch.
+    let condition = condition
+        .filter(|c| c.reason != reboot_pending || awaits_reboot || state == PatchState::Staged);
+    PatchedMachine {
+        name,
+        state,
+        reason: condition.map(|c| c.reason.clone()).unwrap_or_default(),
+        message: match condition {
+            Some(condition) => condition.message.clone(),
+            None if state == PatchState::Pending => {
+                "queued; the patch is applied unless it fails on another machine first".to_owned()
+            }
+            None => String::new(),
+        },
+        since: None,
+    }
+}
