@@ -146,7 +146,7 @@ impl Config {
                                 &old.whole(),
                                 &new.whole(),
                                 render,
-                            )?
+                            )?;
                         }
                         None => text = File::read(&text)?.without(index)?,
                     }

@@ -114,7 +114,7 @@ fn merge(ty: &Type, base: Value, patch: Value, rules: Rules) -> Value {
                 match position(ty, &items, &item) {
                     Some(index) if ty.is("replaceItems") => items[index] = item,
                     Some(index) => {
-                        items[index] = merge(ty.element(), items[index].take(), item, rules)
+                        items[index] = merge(ty.element(), items[index].take(), item, rules);
                     }
                     None if present.contains(&identity(ty.element(), &item)) => {}
                     None => items.push(item),

@@ -125,7 +125,10 @@ pub fn wanted(patches: &[Said], machine: &TalosMachine) -> Wanted {
                     .iter()
                     .any(|other| other.contributes(&Entry::of(old), &old.value))
             };
-            for layer in codec::layers(&old.value, &old.patch) {
+            // That format also had an entry for each list item, with the item as its key.
+            let item = (Entry::of(old).key != old.key)
+                .then(|| serde_json::json!([ichor_yaml_edit::item(&old.key)]).to_string());
+            for layer in codec::layers(item.as_ref().unwrap_or(&old.value), &old.patch) {
                 if layer.patch == said.name() || (may_be_own && !is_explained()) {
                     layers.push((
                         layer.entry(&Entry::of(old)),

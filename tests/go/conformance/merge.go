@@ -77,11 +77,14 @@ func merge(in io.Reader) ([]string, error) {
 	return wrong, nil
 }
 
-var emptySection = regexp.MustCompile(`(?m)^    (features|kernel|kubelet|network|apiServer|controllerManager|etcd|scheduler): \{\}\n`)
+var emptySection = regexp.MustCompile(`(?m)^    (features|kernel|kubelet|network|apiServer|controllerManager|scheduler): \{\}\n`)
+
+// Talos writes an empty etcd section with a null authority.
+var emptyEtcd = regexp.MustCompile(`\n    etcd:\n        ca: null(\n {0,4}\S|\n$)`)
 
 // withoutEmptySections removes the sections that Ichor drops together with their last field.
 func withoutEmptySections(text string) string {
-	return emptySection.ReplaceAllString(text, "")
+	return emptySection.ReplaceAllString(emptyEtcd.ReplaceAllString(text, "$1"), "")
 }
 
 func (stack stack) check() error {

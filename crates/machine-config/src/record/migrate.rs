@@ -112,13 +112,7 @@ fn list(
         each.collect()
     };
     let original = slot.subtract(actual, &layers(|own| own.before.is_none()));
-    let mut owned = layers(|own| !own.patch.is_empty());
-    owned.sort_by_key(|layer| {
-        slot.store
-            .patches
-            .iter()
-            .position(|said| said.name() == layer.patch)
-    });
+    let owned = layers(|own| !own.patch.is_empty());
     let has_arrived = slot.apply(&original, &owned)?.has_items_of(actual);
     let (value, patch) = codec::join(if owned.is_empty() {
         layers(|_| true)

@@ -26,7 +26,7 @@ fn neither_a_secret_nor_its_hash_is_recorded() {
         assert!(
             !text.contains("hunter") && !text.contains("sha256"),
             "{text}"
-        )
+        );
     };
     for patch in [
         from_secret("p", &settings("hunter2")),

@@ -146,7 +146,7 @@ impl Generator {
                         match keys.split(',').choose(&mut self.random).unwrap() {
                             key @ "vlanId" => item[key] = number.into(),
                             key @ "deviceSelector" => {
-                                item[key] = json!({"driver": format!("d{number}")})
+                                item[key] = json!({"driver": format!("d{number}")});
                             }
                             key => item[key] = format!("k{number}").into(),
                         }
