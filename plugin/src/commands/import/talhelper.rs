@@ -235,7 +235,7 @@ impl Reader<'_, '_> {
                         }
                     }
                     true
-                })
+                });
             }
             ("machineFiles" | "inlineManifests", Node::List(items)) => items.retain_mut(|item| {
                 let layout @ [_, key, _] = if field == "machineFiles" {
@@ -247,7 +247,7 @@ impl Reader<'_, '_> {
                 result
                     .map_err(|problem| {
                         self.project
-                            .omit(format!("{field}[{}]", item.at(key).string()), problem)
+                            .omit(format!("{field}[{}]", item.at(key).string()), problem);
                     })
                     .is_ok()
             }),

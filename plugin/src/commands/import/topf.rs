@@ -179,7 +179,7 @@ fn add(project: &mut Project<'_>, path: &Path, scope: &Scope, content: Result<Co
                     .iter()
                     .all(|other| identity(other) != identity(&document)) =>
             {
-                patch.push(document)
+                patch.push(document);
             }
             _ => patches.push(vec![document]),
         }

@@ -82,7 +82,7 @@ impl Variables {
                         'n' => '\n',
                         'r' => '\r',
                         other => other,
-                    })
+                    });
                 }
                 '$' => {
                     let start = rest.strip_prefix('{').unwrap_or(rest);

@@ -85,7 +85,7 @@ impl Patch {
             "additionalMachineCertSans" => self.main.put("machine.certSANs", value),
             "additionalApiServerCertSans" | "inlineManifests" | "cniConfig" if is_worker => {}
             "additionalApiServerCertSans" if self.has_kubernetes_documents => {
-                self.put("KubeAPIServerConfig", "certExtraSANs", value)
+                self.put("KubeAPIServerConfig", "certExtraSANs", value);
             }
             "additionalApiServerCertSans" => self.main.put("cluster.apiServer.certSANs", value),
             "allowSchedulingOnControlPlanes" | "allowSchedulingOnMasters" => {
@@ -130,7 +130,7 @@ impl Patch {
     pub fn node_field(&mut self, field: &str, value: &Node) -> Result<(), Problem> {
         match field {
             "nodeLabels" | "nodeAnnotations" | "nodeTaints" | "certSANs" => {
-                self.main.put(&format!("machine.{field}"), value)
+                self.main.put(&format!("machine.{field}"), value);
             }
             "machineDisks" => self.main.put("machine.disks", value),
             "machineFiles" => self.main.put("machine.files", value),
@@ -152,10 +152,10 @@ impl Patch {
                 );
             }
             "disableSearchDomain" | "nameservers" => {
-                self.main.put(&format!("machine.network.{field}"), value)
+                self.main.put(&format!("machine.network.{field}"), value);
             }
             "networkInterfaces" if self.has_network_documents => {
-                self.documents.extend(links::documents(list(value)?)?)
+                self.documents.extend(links::documents(list(value)?)?);
             }
             "networkInterfaces" => self.main.put("machine.network.interfaces", value),
             "ingressFirewall" => {

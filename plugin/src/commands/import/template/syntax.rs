@@ -159,7 +159,7 @@ impl<'a> Parser<'a> {
             } else if self.eat(",") || self.eat(":=") {
                 match command.pop() {
                     Some(Operand::Field(name)) if name.starts_with('$') => {
-                        pipeline.declares.push(name)
+                        pipeline.declares.push(name);
                     }
                     _ => return Err(Syntax),
                 }
