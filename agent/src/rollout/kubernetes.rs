@@ -110,7 +110,7 @@ pub async fn advance(
         }
     };
     write(&ctx.client, operation, |status| {
-        end(status, operation, phase, &message)
+        end(status, operation, phase, &message);
     })
     .await?;
     Ok(Outcome::Done)
@@ -138,7 +138,7 @@ impl Upgrade<'_> {
         let (ctx, operation) = (self.ctx, &self.operation);
         if requests::hold(operation).is_some() || requests::is_pause_requested(operation) {
             write(&ctx.client, operation, |status| {
-                progress::summarize(status, operation, None)
+                progress::summarize(status, operation, None);
             })
             .await?;
             return Ok(Outcome::After(ctx.settings.retry));

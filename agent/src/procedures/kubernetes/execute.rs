@@ -200,7 +200,7 @@ async fn settle(
     };
     let outcome = run
         .settle(ctx, machine, |status| {
-            status.overwritten_configuration = stored
+            status.overwritten_configuration = stored;
         })
         .await?;
     failpoint::hit("kubernetes-after-settled");
