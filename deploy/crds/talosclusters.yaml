@@ -37,6 +37,15 @@ spec:
     - jsonPath: .status.conditions[?(@.type=='Transitioning')].status
       name: Transitioning
       type: string
+    - jsonPath: .status.upgrade.talosVersion
+      name: Talos
+      type: string
+    - jsonPath: .status.upgrade.kubernetesVersion
+      name: Kubernetes
+      type: string
+    - jsonPath: .status.conditions[?(@.type=='UpToDate')].status
+      name: Up-to-date
+      type: string
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
@@ -72,6 +81,95 @@ spec:
                 - relaxed
                 - strict
                 type: string
+              backup:
+                description: Settings for verified, encrypted etcd backups.
+                nullable: true
+                properties:
+                  keep:
+                    default: 30
+                    description: >-
+                      How many backups to keep. Scheduled, manual and upgrade backups are counted
+                      separately. With `0`, none is deleted.
+                    format: int32
+                    maximum: 1000.0
+                    minimum: 0.0
+                    type: integer
+                  recipients:
+                    description: >-
+                      The age public keys to encrypt to. Each matching private key can decrypt a
+                      backup.
+                    items:
+                      maxLength: 2048
+                      type: string
+                    maxItems: 16
+                    minItems: 1
+                    type: array
+                  s3:
+                    description: The bucket that stores the backups.
+                    properties:
+                      bucket:
+                        description: The name of the bucket, which must exist.
+                        maxLength: 255
+                        minLength: 1
+                        type: string
+                      ca:
+                        description: >-
+                          The PEM certificates to trust for the endpoint. Defaults to the public
+                          certificate authorities.
+                        maxLength: 16384
+                        minLength: 1
+                        type: string
+                      credentialsSecretRef:
+                        description: "A Secret with the keys `accessKeyID` and `secretAccessKey`. Requires the label `ichor.maesh.dev/credentials: backup`."
+                        properties:
+                          name:
+                            description: The name of a Secret in the same namespace.
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                        required:
+                        - name
+                        type: object
+                      endpoint:
+                        description: >-
+                          The URL of the store, without the bucket. Defaults to the AWS endpoint of the
+                          region.
+                        maxLength: 512
+                        minLength: 1
+                        type: string
+                      prefix:
+                        description: The directory in the bucket. Defaults to the name of the TalosCluster.
+                        maxLength: 255
+                        minLength: 1
+                        type: string
+                      region:
+                        description: The region of the bucket. Defaults to `us-east-1`.
+                        maxLength: 63
+                        minLength: 1
+                        type: string
+                      virtualHostedStyle:
+                        description: Addresses the bucket as a subdomain of the endpoint instead of as a path.
+                        type: boolean
+                    required:
+                    - bucket
+                    - credentialsSecretRef
+                    type: object
+                  schedule:
+                    description: >-
+                      When to take backups, as a cron expression with five fields. Without it,
+                      backups are taken only on request and before upgrades.
+                    maxLength: 128
+                    minLength: 1
+                    type: string
+                  timeZone:
+                    description: The IANA time zone of the schedule. Defaults to `UTC`.
+                    maxLength: 64
+                    minLength: 1
+                    type: string
+                required:
+                - recipients
+                - s3
+                type: object
               configuration:
                 description: Settings for the rollout of TalosConfigPatches.
                 nullable: true
@@ -227,6 +325,13 @@ spec:
                     required:
                     - name
                     type: object
+                  version:
+                    description: >-
+                      The Kubernetes version to upgrade to, such as `v1.37.0`. If omitted, Ichor does
+                      not change the version.
+                    maxLength: 64
+                    pattern: ^v?[1-9][0-9]{0,3}(\.(0|[1-9][0-9]{0,3})){2}(-[0-9A-Za-z][0-9A-Za-z.-]*)?$
+                    type: string
                 type: object
               rollout:
                 description: Controls when a rollout starts its next machine.
@@ -340,7 +445,7 @@ spec:
                 - auto
                 type: string
               talos:
-                description: The Talos API credentials and the configuration for new machines.
+                description: The Talos version, the API credentials and the configuration for new machines.
                 properties:
                   configSecretRef:
                     description: "A Secret with the Talos configurations for new machines. The agent uses the first key that exists: `MACHINE.yaml`, `CLUSTER-MACHINE.yaml`, then `controlplane.yaml` or `worker.yaml`. Requires the label `ichor.maesh.dev/credentials: configuration`."
@@ -365,8 +470,153 @@ spec:
                     required:
                     - name
                     type: object
+                  version:
+                    description: >-
+                      The Talos version to upgrade to, such as `v1.14.1`. If omitted, Ichor does not
+                      change the version.
+                    maxLength: 64
+                    pattern: ^v?[1-9][0-9]{0,3}(\.(0|[1-9][0-9]{0,3})){2}(-[0-9A-Za-z][0-9A-Za-z.-]*)?$
+                    type: string
                 required:
                 - credentialsSecretRef
+                type: object
+              upgrades:
+                description: >-
+                  Settings for the upgrades that `spec.talos.version` and
+                  `spec.kubernetes.version` request.
+                nullable: true
+                properties:
+                  backup:
+                    default: Required
+                    description: >-
+                      Whether an upgrade to a new minor version waits for a verified etcd backup
+                      (`Required`), or proceeds without one (`Skip`).
+                    enum:
+                    - Required
+                    - Skip
+                    type: string
+                  installers:
+                    description: >-
+                      The installers for selected machines. The first matching entry applies. Other
+                      machines keep their schematic, platform and Secure Boot setting. Only a GitOps
+                      service account or a user with the RBAC verb `override` can change this list.
+                    items:
+                      description: The installer for a set of machines.
+                      properties:
+                        repository:
+                          description: >-
+                            The installer image without a tag, such as
+                            `factory.talos.dev/metal-installer/SCHEMATIC`. The Talos version is the tag. Machines that run another schematic are
+                            upgraded to this one.
+                          maxLength: 440
+                          pattern: ^[A-Za-z0-9][A-Za-z0-9.-]*(:[0-9]{1,5})?(/[a-z0-9][A-Za-z0-9._-]*)+$
+                          type: string
+                        target:
+                          description: The machines that use this installer.
+                          properties:
+                            machines:
+                              description: Selects TalosMachines in the same namespace by name.
+                              items:
+                                maxLength: 253
+                                minLength: 1
+                                type: string
+                              maxItems: 256
+                              minItems: 1
+                              type: array
+                              x-kubernetes-list-type: set
+                            role:
+                              description: Selects all machines with this role.
+                              enum:
+                              - controlplane
+                              - worker
+                              type: string
+                            selector:
+                              description: >-
+                                Selects TalosMachines by their labels, not by those of their Nodes. All
+                                requirements must match.
+                              properties:
+                                matchExpressions:
+                                  description: Label requirements that must all match.
+                                  items:
+                                    description: One requirement on a machine's labels.
+                                    properties:
+                                      key:
+                                        description: The label key.
+                                        maxLength: 317
+                                        minLength: 1
+                                        pattern: ^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?$
+                                        type: string
+                                      operator:
+                                        description: How the label is compared with `values`.
+                                        enum:
+                                        - In
+                                        - NotIn
+                                        - Exists
+                                        - DoesNotExist
+                                        type: string
+                                      values:
+                                        description: The values for `In` and `NotIn`. Must be empty for other operators.
+                                        items:
+                                          maxLength: 63
+                                          type: string
+                                        maxItems: 32
+                                        type: array
+                                    required:
+                                    - key
+                                    - operator
+                                    type: object
+                                    x-kubernetes-validations:
+                                    - message: >-
+                                        values must be set for In and NotIn, and must be empty for Exists and
+                                        DoesNotExist
+                                      rule: "self.operator in ['In', 'NotIn'] ? has(self.values) && size(self.values) > 0 : !has(self.values) || size(self.values) == 0"
+                                  maxItems: 32
+                                  type: array
+                                matchLabels:
+                                  additionalProperties:
+                                    maxLength: 63
+                                    type: string
+                                  description: Labels that must have exactly these values.
+                                  maxProperties: 32
+                                  type: object
+                              type: object
+                              x-kubernetes-validations:
+                              - message: "selector must not be empty: to select all machines of a role, use target.role"
+                                rule: >-
+                                  (has(self.matchLabels) && size(self.matchLabels) > 0) ||
+                                  (has(self.matchExpressions) && size(self.matchExpressions) > 0)
+                          type: object
+                          x-kubernetes-validations:
+                          - message: exactly one of role, machines and selector must be set
+                            rule: "[has(self.role), has(self.machines), has(self.selector)].filter(x, x).size() == 1"
+                      required:
+                      - repository
+                      - target
+                      type: object
+                    maxItems: 32
+                    type: array
+                  via:
+                    description: >-
+                      Intermediate versions. Each minor version between the running version and the
+                      target needs an entry. Entries outside that range are ignored.
+                    properties:
+                      kubernetes:
+                        description: Intermediate Kubernetes versions.
+                        items:
+                          maxLength: 64
+                          pattern: ^v?[1-9][0-9]{0,3}(\.(0|[1-9][0-9]{0,3})){2}(-[0-9A-Za-z][0-9A-Za-z.-]*)?$
+                          type: string
+                        maxItems: 16
+                        type: array
+                      talos:
+                        description: Intermediate Talos versions.
+                        items:
+                          maxLength: 64
+                          pattern: ^v?[1-9][0-9]{0,3}(\.(0|[1-9][0-9]{0,3})){2}(-[0-9A-Za-z][0-9A-Za-z.-]*)?$
+                          type: string
+                        maxItems: 16
+                        type: array
+                    type: object
                 type: object
               workers:
                 description: Settings for workers.
@@ -442,6 +692,70 @@ spec:
                   - machine
                   type: object
                 type: array
+              backup:
+                description: The backups that the agent last found in the bucket.
+                nullable: true
+                properties:
+                  dueAt:
+                    description: >-
+                      When the next scheduled backup is due. Stays in the past until a backup
+                      succeeds.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  location:
+                    default: ""
+                    description: The endpoint, bucket and prefix that this status describes.
+                    type: string
+                  recipientsHash:
+                    default: ""
+                    description: A hash of the recipients, by which the agent detects and reports a change.
+                    type: string
+                  verified:
+                    description: The last 50 verified backups, newest first.
+                    items:
+                      description: A verified backup.
+                      properties:
+                        databaseSize:
+                          description: The size of the etcd database, in bytes.
+                          format: int64
+                          type: integer
+                        key:
+                          description: The key of the object in the bucket.
+                          type: string
+                        machine:
+                          description: The TalosMachine that supplied the snapshot.
+                          type: string
+                        revision:
+                          description: The etcd revision of the snapshot.
+                          format: int64
+                          type: integer
+                        size:
+                          description: The size of the object, in bytes.
+                          format: int64
+                          type: integer
+                        takenAt:
+                          description: When the snapshot started.
+                          format: date-time
+                          type: string
+                        trigger:
+                          description: Why the backup was taken.
+                          enum:
+                          - Scheduled
+                          - Manual
+                          - Upgrade
+                          type: string
+                      required:
+                      - databaseSize
+                      - key
+                      - machine
+                      - revision
+                      - size
+                      - takenAt
+                      - trigger
+                      type: object
+                    type: array
+                type: object
               canceledRollouts:
                 description: The last 5 rollouts that were deleted before they finished, oldest first.
                 items:
@@ -474,7 +788,9 @@ spec:
                   type: object
                 type: array
               conditions:
-                description: The conditions `Ready`, `Healthy`, `Transitioning` and `Restored`.
+                description: >-
+                  The conditions `Ready`, `Healthy`, `BackedUp`, `UpToDate`, `Transitioning` and
+                  `Restored`.
                 items:
                   description: One aspect of an object's state, in the format of `metav1.Condition`.
                   properties:
@@ -815,9 +1131,12 @@ spec:
                           - Operation
                           - Join
                           - Configuration
+                          - Upgrade
                           type: string
                         name:
-                          description: The name of the TalosMachine, or of the TalosOperation for the kind `Operation`.
+                          description: >-
+                            The name of the TalosMachine, of the TalosOperation for the kind `Operation`,
+                            or of the TalosCluster for `Upgrade`.
                           type: string
                       required:
                       - kind
@@ -994,6 +1313,110 @@ spec:
                   since:
                     description: When the teardown started.
                     format: date-time
+                    nullable: true
+                    type: string
+                type: object
+              upgrade:
+                description: The running versions, and the state of automatic upgrades.
+                nullable: true
+                properties:
+                  due:
+                    description: >-
+                      Whether an upgrade is running or waits only for its turn. Meanwhile, no new
+                      configuration is staged.
+                    type: boolean
+                  history:
+                    description: The last 20 upgrades and rollbacks, oldest first.
+                    items:
+                      description: One upgrade or rollback.
+                      properties:
+                        component:
+                          description: The software that the operation changes.
+                          enum:
+                          - Talos
+                          - Kubernetes
+                          type: string
+                        finishedAt:
+                          description: When the operation ended.
+                          format: date-time
+                          nullable: true
+                          type: string
+                        operation:
+                          description: The name of the TalosOperation.
+                          type: string
+                        outcome:
+                          description: How an upgrade ended.
+                          enum:
+                          - Complete
+                          - Failed
+                          - Canceled
+                          - Superseded
+                          nullable: true
+                          type: string
+                        requestedAt:
+                          description: When the operation was created.
+                          format: date-time
+                          type: string
+                        to:
+                          description: The requested version or image. Absent for a rollback.
+                          nullable: true
+                          type: string
+                        uid:
+                          description: The UID of the TalosOperation.
+                          type: string
+                      required:
+                      - component
+                      - operation
+                      - requestedAt
+                      - uid
+                      type: object
+                    type: array
+                  hold:
+                    description: >-
+                      Set while automatic upgrades wait for a new target or for `kubectl ichor resume
+                      tcl/NAME`.
+                    nullable: true
+                    properties:
+                      machines:
+                        description: The skipped machines. The hold also ends when all of them have been removed.
+                        items:
+                          type: string
+                        type: array
+                      message:
+                        description: What caused the hold.
+                        type: string
+                      reason:
+                        description: The reason of the `UpToDate` condition during the hold.
+                        type: string
+                      targets:
+                        description: Identifies the held targets. The hold ends when all of them have changed.
+                        items:
+                          type: string
+                        type: array
+                      token:
+                        description: To continue, set the annotation `ichor.maesh.dev/resume-upgrade` to this token.
+                        type: string
+                    required:
+                    - message
+                    - reason
+                    - targets
+                    - token
+                    type: object
+                  kubernetesVersion:
+                    description: The lowest Kubernetes version that a machine runs.
+                    nullable: true
+                    type: string
+                  operation:
+                    description: The TalosOperation that is running, or whose failure stops the upgrade.
+                    nullable: true
+                    type: string
+                  reverted:
+                    description: The machines that returned to an older Talos version. Each causes only one hold.
+                    items:
+                      type: string
+                    type: array
+                  talosVersion:
+                    description: The lowest Talos version that a machine runs.
                     nullable: true
                     type: string
                 type: object

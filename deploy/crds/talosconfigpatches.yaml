@@ -58,6 +58,23 @@ spec:
           spec:
             description: The desired configuration and the machines that receive it.
             properties:
+              adopt:
+                description: >-
+                  Takes ownership of values that a machine already has. Editing such a value
+                  replaces it, and dropping it from the patch removes it. Deleting or retargeting the
+                  patch leaves adopted values in place.
+                type: boolean
+              allow:
+                description: >-
+                  The guarded paths that this patch may change, such as `cluster.network.cni`. A
+                  guarded path that is not listed is accepted only on machines that already have
+                  the value.
+                items:
+                  maxLength: 253
+                  minLength: 1
+                  type: string
+                maxItems: 64
+                type: array
               clusterRef:
                 description: The TalosCluster whose machines are patched. Immutable.
                 properties:
@@ -75,13 +92,15 @@ spec:
               patch:
                 description: >-
                   A strategic merge patch in YAML, as for `talosctl patch`. Admission rejects
-                  JSON patches (RFC 6902) and settings that Ichor does not support; see
-                  docs/supported-settings.md. Set exactly one of `patch` and `patchFrom`.
+                  JSON patches (RFC 6902), unknown fields and settings that would destroy the cluster;
+                  see docs/supported-settings.md. Set exactly one of `patch` and `patchFrom`.
                 maxLength: 262144
                 minLength: 1
                 type: string
               patchFrom:
-                description: "A patch that is stored in a Secret, for documents with credentials: `ExtensionServiceConfig`, `RegistryAuthConfig`, `RegistryTLSConfig` and `WireguardConfig`. Each document is replaced as a whole."
+                description: >-
+                  A patch that is stored in a Secret. Required for patches that contain
+                  credentials. Its values are encrypted in the status of machines.
                 nullable: true
                 properties:
                   secretKeyRef:

@@ -50,6 +50,10 @@ spec:
       name: Talos
       priority: 1
       type: string
+    - jsonPath: .status.kubernetesVersion
+      name: Kubernetes
+      priority: 1
+      type: string
     - jsonPath: .status.conditions[?(@.type=='Ready')].reason
       name: Reason
       priority: 1
@@ -192,6 +196,10 @@ spec:
             description: The observed state of the machine.
             nullable: true
             properties:
+              apiServerVersion:
+                description: The version of the API server on this control plane.
+                nullable: true
+                type: string
               bootFailure:
                 description: >-
                   The last boot-time change that left this machine unhealthy. No machine receives
@@ -292,6 +300,13 @@ spec:
                 items:
                   description: An entry of a machine's configuration that TalosConfigPatches have set.
                   properties:
+                    adoptedBy:
+                      description: >-
+                        The patches with `spec.adopt` that took over a value that the machine already
+                        had. Their values stay when they are deleted.
+                      items:
+                        type: string
+                      type: array
                     before:
                       description: >-
                         The value to restore when no patch sets the entry. Absent if the entry did not
@@ -311,16 +326,26 @@ spec:
                       nullable: true
                       type: string
                     key:
-                      description: The key of the entry, or the name of the document.
+                      description: The map key or document name. Empty for other entries.
                       type: string
+                    legacyMerge:
+                      description: >-
+                        Whether the entry keeps the merge rules of the first format, because the
+                        current rules would have changed the machine.
+                      type: boolean
                     map:
                       description: >-
-                        The path of the map or list that contains the entry, such as `machine.sysctls`,
-                        or the kind of a document.
+                        The path of the field, or of the map that contains the entry, such as
+                        `machine.sysctls`, or the kind of a document.
                       type: string
                     patch:
                       description: The name of the TalosConfigPatch that sets the entry.
                       type: string
+                    preexisting:
+                      description: >-
+                        Whether the machine already had the value. Such a value does not prove that a
+                        machine can boot with it.
+                      type: boolean
                     previous:
                       description: >-
                         The last working value. Set until the machine has booted healthy with a
@@ -347,6 +372,13 @@ spec:
                       items:
                         type: string
                       type: array
+                    saved:
+                      description: >-
+                        Encrypted copies of the long strings that are needed to restore `before` or
+                        `previous`.
+                      items:
+                        type: string
+                      type: array
                     state:
                       description: "The state of the entry: being applied (`Sending`), on trial (`Tried`), reverted after a failure (`Failed`), in effect (`Applied`), waiting for a reboot (`Staged`), changed outside Ichor (`Conflict`) or being reverted (`TakenBack`)."
                       enum:
@@ -360,9 +392,17 @@ spec:
                       type: string
                     value:
                       description: >-
-                        The value that the patches specify. Values from Secrets are not stored in plain
-                        text.
+                        The value that the patches specify. If several patches are merged, it lists the
+                        value of each. Values from Secrets are encrypted, and strings over 1 KiB are
+                        replaced by their hash.
                       type: string
+                    version:
+                      description: >-
+                        The format of this entry. Absent in the first format. An agent that finds a
+                        newer format sends no configuration to the machine.
+                      format: int32
+                      nullable: true
+                      type: integer
                   required:
                   - key
                   - map
@@ -455,6 +495,48 @@ spec:
                     format: int32
                     type: integer
                 type: object
+              heldChanges:
+                description: >-
+                  Configuration changes that are not applied to this machine, each with its
+                  reason.
+                items:
+                  description: >-
+                    A configuration change that is not applied to this machine. Other changes
+                    continue.
+                  properties:
+                    key:
+                      description: The map key or document name, if any.
+                      type: string
+                    map:
+                      description: The field path or document kind.
+                      type: string
+                    message:
+                      description: A human-readable explanation, with the fix.
+                      type: string
+                    patch:
+                      description: The TalosConfigPatch that requests the change.
+                      type: string
+                    reason:
+                      description: "Why the change is held: `Guarded`, `NeedsUpgrade`, `KeyUnavailable` or `Unsupported`."
+                      enum:
+                      - Guarded
+                      - NeedsUpgrade
+                      - KeyUnavailable
+                      - Unsupported
+                      type: string
+                    value:
+                      description: >-
+                        The requested value, as in `status.configuration`. Absent if no patch sets the
+                        entry any longer.
+                      nullable: true
+                      type: string
+                  required:
+                  - key
+                  - map
+                  - message
+                  - reason
+                  type: object
+                type: array
               identity:
                 description: The identifiers that the agent verifies before it acts on the machine.
                 nullable: true
@@ -516,6 +598,117 @@ spec:
                       because the machine has since rejoined etcd with a new ID.
                     nullable: true
                     type: string
+                type: object
+              installation:
+                description: The last Talos upgrade or rollback that Ichor started on this machine.
+                nullable: true
+                properties:
+                  bootID:
+                    description: The boot in which the installer ran.
+                    type: string
+                  image:
+                    description: The installer image.
+                    type: string
+                  logCursor:
+                    description: >-
+                      The end of Talos' log before the request. After a lost response, the agent
+                      looks for the installer's result from there.
+                    type: string
+                  message:
+                    description: Why the installer failed.
+                    type: string
+                  operationUID:
+                    description: The UID of the TalosOperation that installs or boots the image.
+                    type: string
+                  previousImage:
+                    description: The image that the machine ran before. A rollback installs it.
+                    nullable: true
+                    type: string
+                  reported:
+                    description: >-
+                      Whether an operation has paused for this installation's failure, so that a
+                      resume or a new operation may continue.
+                    type: boolean
+                  resolvedImage:
+                    description: The image's repository and digest, as the machine pulled it.
+                    type: string
+                  rollback:
+                    description: Whether a rollback requested the installation.
+                    type: boolean
+                  state:
+                    description: "`Installing`, then `Installed`, `Failed` or `Unconfirmed`. After the next boot, `Booted` or `FellBack`."
+                    enum:
+                    - Installing
+                    - Installed
+                    - Unconfirmed
+                    - Failed
+                    - Booted
+                    - FellBack
+                    type: string
+                  unmetConditions:
+                    description: >-
+                      Talos' readiness conditions that were already unmet before the installation.
+                      They are not awaited after the boot.
+                    items:
+                      type: string
+                    type: array
+                required:
+                - bootID
+                - image
+                - logCursor
+                - operationUID
+                - resolvedImage
+                - state
+                type: object
+              installer:
+                description: >-
+                  What the machine reports about its running system. Upgrades derive its
+                  installer image from this.
+                nullable: true
+                properties:
+                  bootID:
+                    description: The boot that these facts describe.
+                    type: string
+                  configuredImage:
+                    description: The installer image in the machine configuration. Upgrades do not update it.
+                    nullable: true
+                    type: string
+                  endangeredKernelArgs:
+                    description: >-
+                      The names of the entries of `machine.install.extraKernelArgs` that an upgrade
+                      would drop.
+                    items:
+                      type: string
+                    type: array
+                  etcdStorageVersion:
+                    description: >-
+                      The storage version of the machine's etcd member. An older etcd cannot read its
+                      data.
+                    nullable: true
+                    type: string
+                  extensions:
+                    description: The system extensions of a machine that has no schematic.
+                    items:
+                      type: string
+                    type: array
+                  factory:
+                    description: The address of the Image Factory that built the running system.
+                    nullable: true
+                    type: string
+                  installedImage:
+                    description: The image from which Ichor installed the running system.
+                    nullable: true
+                    type: string
+                  schematic:
+                    description: The ID of the running Image Factory schematic.
+                    nullable: true
+                    type: string
+                  secureBoot:
+                    description: Whether the machine booted with Secure Boot.
+                    type: boolean
+                  stagedConfiguration:
+                    description: Whether the configuration for the next boot differs from the running one.
+                    type: boolean
                 type: object
               intent:
                 description: >-
@@ -663,6 +856,10 @@ spec:
                   or kernel command line could configure it again at the next boot.
                 nullable: true
                 type: boolean
+              previousTalosVersion:
+                description: The Talos version that the machine ran before the current one.
+                nullable: true
+                type: string
               rejoinCheck:
                 description: >-
                   Whether the machine could join the cluster, after a wipe if it is running. Set

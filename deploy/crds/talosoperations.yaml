@@ -43,8 +43,8 @@ spec:
       openAPIV3Schema:
         description: >-
           A TalosOperation requests a reboot, shutdown or reset of one machine, or a
-          rolling reboot of several. It pauses at the first failure. Deleting it cancels the
-          remaining work.
+          rolling reboot, upgrade or rollback of several. It pauses at the first failure.
+          Deleting it cancels the remaining work.
         properties:
           spec:
             description: >-
@@ -63,7 +63,7 @@ spec:
                 - name
                 type: object
               etcdRestore:
-                description: "Not implemented: the operation fails with the reason `NotActedOn`. Use `talosctl bootstrap --recover-from`. Requires the RBAC verb `override` on the TalosCluster."
+                description: "Deprecated: use `ichor-agent restore`. The operation fails with the reason `NotActedOn`. Requires the RBAC verb `override` on the TalosCluster."
                 properties:
                   machineRef:
                     description: The control plane on which to restore etcd.
@@ -139,10 +139,12 @@ spec:
                 - source
                 type: object
               etcdSnapshot:
-                description: "Not implemented: the operation fails with the reason `NotActedOn`. Use `talosctl etcd snapshot`."
+                description: >-
+                  Takes a verified etcd backup now, as `spec.backup` of the TalosCluster
+                  specifies.
                 properties:
                   destination:
-                    description: The location of the snapshot. Set exactly one of `file` and `s3`.
+                    description: "Deprecated: use `spec.backup` of the TalosCluster. If set, the operation fails with the reason `NotActedOn`."
                     properties:
                       file:
                         description: A path relative to the agent's snapshot directory.
@@ -206,8 +208,6 @@ spec:
                     required:
                     - name
                     type: object
-                required:
-                - destination
                 type: object
               node:
                 description: Reboots, shuts down or resets one machine.
@@ -354,7 +354,9 @@ spec:
                 - target
                 type: object
               rollback:
-                description: "Not implemented: the operation fails with the reason `NotActedOn`. Use `talosctl rollback`. Requires the RBAC verb `override` on the TalosCluster."
+                description: >-
+                  Installs the Talos image that each machine ran before its last upgrade, and
+                  holds automatic upgrades. Requires the RBAC verb `override` on the TalosCluster.
                 properties:
                   target:
                     description: The machines to roll back.
@@ -438,13 +440,27 @@ spec:
                 - target
                 type: object
               upgrade:
-                description: "Not implemented: the operation fails with the reason `NotActedOn`. Use `talosctl upgrade`. Requires the RBAC verb `override` on the TalosCluster."
+                description: >-
+                  Upgrades Talos or Kubernetes. Set exactly one of `talos`, `kubernetes` and
+                  `image`. Requires the RBAC verb `override` on the TalosCluster.
                 properties:
                   image:
-                    description: The installer image, with its tag or digest.
+                    description: >-
+                      The Talos installer image for all target machines, with its tag or digest.
+                      Holds automatic upgrades.
                     maxLength: 512
                     minLength: 1
                     pattern: ^[A-Za-z0-9][A-Za-z0-9._:/@-]*$
+                    type: string
+                  kubernetes:
+                    description: The Kubernetes version to upgrade the whole cluster to.
+                    maxLength: 64
+                    pattern: ^v?[1-9][0-9]{0,3}(\.(0|[1-9][0-9]{0,3})){2}(-[0-9A-Za-z][0-9A-Za-z.-]*)?$
+                    type: string
+                  talos:
+                    description: The Talos version to install, with each machine's own installer.
+                    maxLength: 64
+                    pattern: ^v?[1-9][0-9]{0,3}(\.(0|[1-9][0-9]{0,3})){2}(-[0-9A-Za-z][0-9A-Za-z.-]*)?$
                     type: string
                   target:
                     description: The machines to upgrade. Defaults to all approved machines.
@@ -524,9 +540,12 @@ spec:
                     x-kubernetes-validations:
                     - message: exactly one of role, machines and selector must be set
                       rule: "[has(self.role), has(self.machines), has(self.selector)].filter(x, x).size() == 1"
-                required:
-                - image
                 type: object
+                x-kubernetes-validations:
+                - message: exactly one of talos, kubernetes and image must be set
+                  rule: "[has(self.talos), has(self.kubernetes), has(self.image)].filter(x, x).size() == 1"
+                - message: target cannot be set, because a Kubernetes upgrade applies to all machines
+                  rule: "!has(self.kubernetes) || !has(self.target)"
             required:
             - clusterRef
             type: object
@@ -558,6 +577,48 @@ spec:
                 required:
                 - machineUID
                 - requestedBy
+                type: object
+              backup:
+                description: The backup that an `etcdSnapshot` operation took.
+                nullable: true
+                properties:
+                  databaseSize:
+                    description: The size of the etcd database, in bytes.
+                    format: int64
+                    type: integer
+                  key:
+                    description: The key of the object in the bucket.
+                    type: string
+                  machine:
+                    description: The TalosMachine that supplied the snapshot.
+                    type: string
+                  revision:
+                    description: The etcd revision of the snapshot.
+                    format: int64
+                    type: integer
+                  size:
+                    description: The size of the object, in bytes.
+                    format: int64
+                    type: integer
+                  takenAt:
+                    description: When the snapshot started.
+                    format: date-time
+                    type: string
+                  trigger:
+                    description: Why the backup was taken.
+                    enum:
+                    - Scheduled
+                    - Manual
+                    - Upgrade
+                    type: string
+                required:
+                - databaseSize
+                - key
+                - machine
+                - revision
+                - size
+                - takenAt
+                - trigger
                 type: object
               blockedSince:
                 description: >-
@@ -625,6 +686,49 @@ spec:
                   `ichor.maesh.dev/resume` to this token, or run `kubectl ichor resume`.
                 nullable: true
                 type: string
+              kubernetes:
+                description: The progress of a Kubernetes upgrade.
+                nullable: true
+                properties:
+                  from:
+                    description: The lowest version of any API server before the upgrade.
+                    type: string
+                  step:
+                    description: The current step. `status.machines` describes only this step.
+                    enum:
+                    - Preflight
+                    - APIServer
+                    - Controllers
+                    - Kubelet
+                    - Manifests
+                    type: string
+                  unappliedManifests:
+                    description: The first 100 objects of the bootstrap manifests that Ichor did not apply.
+                    items:
+                      description: An object of the bootstrap manifests that Ichor did not apply.
+                      properties:
+                        object:
+                          description: The kind, namespace and name, such as `Deployment kube-system/coredns`.
+                          type: string
+                        reason:
+                          description: Why the object was not applied.
+                          enum:
+                          - ArgoCD
+                          - Flux
+                          - Helm
+                          - OtherInventory
+                          - UserManifest
+                          - Deleted
+                          - Obsolete
+                          type: string
+                      required:
+                      - object
+                      - reason
+                      type: object
+                    type: array
+                required:
+                - step
+                type: object
               machines:
                 description: The target machines, in processing order.
                 items:

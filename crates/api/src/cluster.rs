@@ -102,15 +102,23 @@ pub struct GitOpsSpec {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct KubernetesSpec {
+    /// The Kubernetes version to upgrade to, such as `v1.37.0`. If omitted, Ichor does not change the version.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String", length(max = 64), regex(pattern = crate::upgrade::VERSION_PATTERN))]
+    pub version: Option<String>,
     /// A Secret with a kubeconfig, in the key `kubeconfig` or `value`. Requires the label `ichor.maesh.dev/credentials: kubernetes`. Omit it for the cluster that the agent runs in.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credentials_secret_ref: Option<SecretReference>,
 }
 
-/// The Talos API credentials and the configuration for new machines.
+/// The Talos version, the API credentials and the configuration for new machines.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TalosSpec {
+    /// The Talos version to upgrade to, such as `v1.14.1`. If omitted, Ichor does not change the version.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String", length(max = 64), regex(pattern = crate::upgrade::VERSION_PATTERN))]
+    pub version: Option<String>,
     /// A Secret with an `os:admin` talosconfig, in the key `talosconfig` or `config`. Requires the label `ichor.maesh.dev/credentials: talos`, unless a Talos ServiceAccount owns the Secret.
     pub credentials_secret_ref: SecretReference,
     /// A Secret with the Talos configurations for new machines. The agent uses the first key that exists: `MACHINE.yaml`, `CLUSTER-MACHINE.yaml`, then `controlplane.yaml` or `worker.yaml`. Requires the label `ichor.maesh.dev/credentials: configuration`.
@@ -183,6 +191,21 @@ impl DeletionPolicy {
         json_path = ".status.conditions[?(@.type=='Transitioning')].status"
     ),
     printcolumn(
+        name = "Talos",
+        type_ = "string",
+        json_path = ".status.upgrade.talosVersion"
+    ),
+    printcolumn(
+        name = "Kubernetes",
+        type_ = "string",
+        json_path = ".status.upgrade.kubernetesVersion"
+    ),
+    printcolumn(
+        name = "Up-to-date",
+        type_ = "string",
+        json_path = ".status.conditions[?(@.type=='UpToDate')].status"
+    ),
+    printcolumn(
         name = "Age",
         type_ = "date",
         json_path = ".metadata.creationTimestamp"
@@ -226,7 +249,7 @@ pub struct TalosClusterSpec {
     /// The Kubernetes cluster that these machines form. Defaults to the cluster that the agent runs in.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kubernetes: Option<KubernetesSpec>,
-    /// The Talos API credentials and the configuration for new machines.
+    /// The Talos version, the API credentials and the configuration for new machines.
     pub talos: TalosSpec,
     /// The effect of deleting this object: `Orphan` leaves the machines running, and `Reset` wipes them. The value is recorded when the teardown starts. Setting `Reset` requires the RBAC verb `override`.
     #[serde(default)]
@@ -237,9 +260,15 @@ pub struct TalosClusterSpec {
     /// Settings for the rollout of TalosConfigPatches.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub configuration: Option<ConfigurationSpec>,
+    /// Settings for verified, encrypted etcd backups.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<crate::backup::BackupSpec>,
     /// Controls when a rollout starts its next machine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollout: Option<crate::rollout::RolloutSpec>,
+    /// Settings for the upgrades that `spec.talos.version` and `spec.kubernetes.version` request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub upgrades: Option<crate::upgrade::UpgradesSpec>,
 }
 
 /// Who reboots machines that have staged configuration changes.
@@ -640,7 +669,7 @@ pub struct TeardownStatus {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TalosClusterStatus {
-    /// The conditions `Ready`, `Healthy`, `Transitioning` and `Restored`.
+    /// The conditions `Ready`, `Healthy`, `BackedUp`, `UpToDate`, `Transitioning` and `Restored`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = kube::core::ListMerge::Map(vec!["type".into()]))]
     pub conditions: Vec<Condition>,
@@ -683,12 +712,18 @@ pub struct TalosClusterStatus {
     /// The record that detects an etcd restore, and the work that is held after one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore_detection: Option<crate::restore::RestoreDetection>,
+    /// The backups that the agent last found in the bucket.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<crate::backup::BackupStatus>,
     /// The last 5 rollouts that were deleted before they finished, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub canceled_rollouts: Vec<CanceledRollout>,
     /// Set after an automatic rollout was canceled. The agent starts no other for the same cause until it is resumed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollout_hold: Option<RolloutHold>,
+    /// The running versions, and the state of automatic upgrades.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub upgrade: Option<crate::upgrade::UpgradeStatus>,
 }
 
 impl TalosCluster {

@@ -29,6 +29,8 @@ macro_rules! words {
     };
 }
 
+pub(crate) use words;
+
 /// `Ready`, on clusters, machines and patches.
 pub const READY: &str = "Ready";
 /// `Joined` on a TalosMachine: its etcd member (or its Node) is part of the cluster.
@@ -57,6 +59,8 @@ pub const FAILED: &str = "Failed";
 pub const NOT_ACTED_ON: &str = "NotActedOn";
 /// `Restored` on a TalosCluster: True while work is held because etcd was, or may have been, restored.
 pub const RESTORED: &str = "Restored";
+/// `UpToDate` on a TalosCluster that requests a version or an installer: every machine runs it.
+pub const UP_TO_DATE: &str = "UpToDate";
 /// `Schedulable` on a TalosMachine: its Node accepts pods that have no tolerations.
 pub const SCHEDULABLE: &str = "Schedulable";
 
@@ -81,6 +85,93 @@ words! {
         Delay,
         /// Another worker would exceed `spec.workers.maxUnavailable`.
         MaxUnavailable,
+        /// An upgrade waits for its etcd backup.
+        BackingUp,
+        /// The backup that an upgrade requires has failed, or is not configured.
+        BackupUnavailable,
+    }
+}
+
+words! {
+    /// Reasons of `UpToDate`. Those that block an upgrade are also reasons of `Progressing`.
+    UpgradeReason {
+        /// Every machine runs the requested versions and installers.
+        VersionsMatch,
+        /// An upgrade is running, or about to start.
+        Upgrading,
+        /// The upgrade waits for a maintenance window, another operation or the end of a pause that a user requested.
+        UpgradeWaiting,
+        /// The current operation has failed, has paused after a failure, or is blocked.
+        UpgradeStalled,
+        /// Automatic upgrades are held, because an unfinished one was deleted.
+        UpgradeCanceled,
+        /// Automatic upgrades are held, because a skipped machine is behind the others.
+        MachineSkipped,
+        /// Automatic upgrades are held, because of a rollback or a fallback boot.
+        RolledBack,
+        /// Automatic upgrades are held, because a user requested another image or version.
+        ExplicitUpgrade,
+        /// etcd was, or may have been, restored. The upgrade needs to be confirmed again.
+        Restored,
+        /// A machine has not reported what it runs.
+        MachineUnknown,
+        /// A version is not in the compatibility table of this release.
+        UnknownVersion,
+        /// A Talos version does not support the Kubernetes version that it would run.
+        UnsupportedPair,
+        /// The upgrade would skip a minor version.
+        MinorSkipped,
+        /// A machine runs a newer version than the target.
+        Downgrade,
+        /// The etcd of the older Talos cannot read the current data.
+        EtcdDowngrade,
+        /// A machine runs in a container, or runs a Talos version before 1.13.
+        NotUpgradable,
+        /// A machine's installer image cannot be derived.
+        InstallerUnknown,
+        /// The installer does not fit a machine's platform or Secure Boot setting.
+        InstallerMismatch,
+        /// The upgrade would drop kernel arguments.
+        KernelArgsEndangered,
+        /// A machine has a staged configuration, which the installer would not validate.
+        ConfigurationStaged,
+        /// A new minor version requires a backup, and `spec.backup` is not set.
+        BackupRequired,
+    }
+}
+
+/// `BackedUp` on a TalosCluster with `spec.backup`: True if the last backup attempt succeeded.
+pub const BACKED_UP: &str = "BackedUp";
+
+words! {
+    /// Reasons of `BackedUp` and of an `etcdSnapshot` operation.
+    BackupReason {
+        /// The last backup was verified.
+        Verified,
+        /// The last backup was verified, but older ones could not be deleted.
+        PruneFailed,
+        /// The bucket has no verified backup of this cluster yet.
+        NoBackup,
+        /// The operation is taking its backup.
+        BackingUp,
+        /// `spec.backup` is missing or invalid.
+        BackupNotConfigured,
+        /// The Secret for the bucket or for Talos cannot be used.
+        BackupCredentialsInvalid,
+        /// The bucket is unreachable or cannot be listed.
+        BucketUnavailable,
+        /// The bucket can be listed, but storing or requesting the backup failed.
+        UploadFailed,
+        /// No up-to-date etcd voter supplied a complete snapshot.
+        SnapshotFailed,
+        /// The snapshot arrived intact, but the database in it is damaged.
+        DatabaseDamaged,
+        /// The agent's temporary directory is full or not writable.
+        SpoolUnavailable,
+        /// The uploaded object could not be read back, or differs from the snapshot.
+        ReadBackFailed,
+        /// The attempt took more than two hours.
+        BackupTimedOut,
     }
 }
 
@@ -281,8 +372,10 @@ words! {
         Waiting,
         /// A change is being applied or checked.
         Sending,
-        /// Talos rejected the configuration.
+        /// Talos rejected a change, its trial failed, or it needs consent in `spec.allow`.
         Refused,
+        /// A patch sets a field that requires a newer version of Talos.
+        NeedsUpgrade,
         /// The machine has been unhealthy since a change.
         NotWell,
         /// A boot-time change left this or another machine unhealthy, and is not retried automatically.
@@ -435,6 +528,12 @@ words! {
         Reboot,
         /// The machine powers off.
         Shutdown,
+        /// Sets omitted Kubernetes images to the running ones, before a Talos upgrade.
+        PinImages,
+        /// Runs the Talos installer.
+        Install,
+        /// The image of a Kubernetes component is changed.
+        UpgradeKubernetes,
         /// A call that this release does not know. Never stored.
         Unknown,
     }

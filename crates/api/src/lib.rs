@@ -2,17 +2,22 @@
 //! Ichor's API: custom resources, conditions, labels and annotations. This crate does no I/O. The
 //! safety rules are in `ichor-rules`.
 
+pub mod backup;
 pub mod cluster;
 pub mod common;
 pub mod conditions;
 pub mod config_patch;
+pub mod config_record;
 pub mod crd;
+pub mod installation;
+pub mod kubernetes;
 pub mod machine;
 pub mod names;
 pub mod operation;
 pub mod restore;
 pub mod rollout;
 pub mod target;
+pub mod upgrade;
 
 pub use cluster::{TalosCluster, TalosClusterSpec, TalosClusterStatus};
 pub use common::{Condition, ConditionStatus, SecretReference};

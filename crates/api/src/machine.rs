@@ -107,6 +107,12 @@ pub struct ClusterReference {
         priority = 1
     ),
     printcolumn(
+        name = "Kubernetes",
+        type_ = "string",
+        json_path = ".status.kubernetesVersion",
+        priority = 1
+    ),
+    printcolumn(
         name = "Reason",
         type_ = "string",
         json_path = ".status.conditions[?(@.type=='Ready')].reason",
@@ -460,6 +466,9 @@ pub struct TalosMachineStatus {
     /// Boot-time changes that are not staged on this machine yet. They are staged once another machine of the same role has booted healthy with them, or as part of a reboot.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pending_boot_changes: Vec<BootChange>,
+    /// Configuration changes that are not applied to this machine, each with its reason.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub held_changes: Vec<crate::config_record::HeldChange>,
     /// The last boot-time change that left this machine unhealthy. No machine receives the change again until you run `kubectl ichor resume MACHINE`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub boot_failure: Option<BootFailure>,
@@ -484,12 +493,24 @@ pub struct TalosMachineStatus {
     /// The kubelet version that the machine's Node reports.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kubernetes_version: Option<String>,
+    /// The version of the API server on this control plane.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub api_server_version: Option<String>,
+    /// The Talos version that the machine ran before the current one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub previous_talos_version: Option<String>,
+    /// What the machine reports about its running system. Upgrades derive its installer image from this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub installer: Option<crate::upgrade::InstallerFacts>,
     /// Whether the machine could join the cluster, after a wipe if it is running. Set only while the annotation `ichor.maesh.dev/check-rejoin` requests the check.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rejoin_check: Option<RejoinCheck>,
     /// The reset for which the agent removes this machine. The TalosMachine is recreated afterward.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reset: Option<ResetRequest>,
+    /// The last Talos upgrade or rollback that Ichor started on this machine.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub installation: Option<crate::installation::Installation>,
 }
 
 /// The result of checking the join configuration against a machine before its wipe.
@@ -527,11 +548,11 @@ pub enum EntryState {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ConfigurationEntry {
-    /// The path of the map or list that contains the entry, such as `machine.sysctls`, or the kind of a document.
+    /// The path of the field, or of the map that contains the entry, such as `machine.sysctls`, or the kind of a document.
     pub map: String,
-    /// The key of the entry, or the name of the document.
+    /// The map key or document name. Empty for other entries.
     pub key: String,
-    /// The value that the patches specify. Values from Secrets are not stored in plain text.
+    /// The value that the patches specify. If several patches are merged, it lists the value of each. Values from Secrets are encrypted, and strings over 1 KiB are replaced by their hash.
     pub value: String,
     /// The value to restore when no patch sets the entry. Absent if the entry did not exist. Secret values are encrypted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -553,6 +574,21 @@ pub struct ConfigurationEntry {
     /// The last working value. Set until the machine has booted healthy with a boot-time change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous: Option<PreviousValue>,
+    /// The format of this entry. Absent in the first format. An agent that finds a newer format sends no configuration to the machine.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<i32>,
+    /// The patches with `spec.adopt` that took over a value that the machine already had. Their values stay when they are deleted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub adopted_by: Vec<String>,
+    /// Encrypted copies of the long strings that are needed to restore `before` or `previous`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub saved: Vec<String>,
+    /// Whether the entry keeps the merge rules of the first format, because the current rules would have changed the machine.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub legacy_merge: bool,
+    /// Whether the machine already had the value. Such a value does not prove that a machine can boot with it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub preexisting: bool,
 }
 
 /// The value to which a boot-time change is reverted.
@@ -609,7 +645,7 @@ impl ConfigurationEntry {
 
     /// Whether it is a whole document: the map is its kind, and the key its name.
     pub fn is_document(&self) -> bool {
-        !self.map.contains('.')
+        self.map.starts_with(char::is_uppercase)
     }
 
     /// Whether it was never seen in effect as it is meant to be.

@@ -32,6 +32,8 @@ pub const CONTINUE_REMOVAL: &str = "ichor.maesh.dev/continue-removal";
 pub const RESUME: &str = "ichor.maesh.dev/resume";
 /// TalosCluster annotation: restarts a canceled automatic rollout (`status.rolloutHold.token`).
 pub const RESUME_ROLLOUT: &str = "ichor.maesh.dev/resume-rollout";
+/// TalosCluster annotation: releases held automatic upgrades (`status.upgrade.hold.token`).
+pub const RESUME_UPGRADE: &str = "ichor.maesh.dev/resume-upgrade";
 /// TalosOperation annotation: pauses a rollout until it is removed (`"true"`).
 pub const PAUSE: &str = "ichor.maesh.dev/pause";
 /// TalosOperation annotation: the TalosMachines that a rollout skips, separated by commas.

@@ -92,10 +92,21 @@ pub struct RebootOperation {
     pub mode: Option<RebootMode>,
 }
 
-/// Not implemented: the operation fails with the reason `NotActedOn`. Use `talosctl upgrade`. Requires the RBAC verb `override` on the TalosCluster.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+/// Upgrades Talos or Kubernetes. Set exactly one of `talos`, `kubernetes` and `image`. Requires the RBAC verb `override` on the TalosCluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[x_kube(validation = ("[has(self.talos), has(self.kubernetes), has(self.image)].filter(x, x).size() == 1", "exactly one of talos, kubernetes and image must be set"))]
+#[x_kube(validation = ("!has(self.kubernetes) || !has(self.target)", "target cannot be set, because a Kubernetes upgrade applies to all machines"))]
 pub struct UpgradeOperation {
-    /// The installer image, with its tag or digest.
+    /// The Talos version to install, with each machine's own installer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String", length(max = 64), regex(pattern = crate::upgrade::VERSION_PATTERN))]
+    pub talos: Option<String>,
+    /// The Kubernetes version to upgrade the whole cluster to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String", length(max = 64), regex(pattern = crate::upgrade::VERSION_PATTERN))]
+    pub kubernetes: Option<String>,
+    /// The Talos installer image for all target machines, with its tag or digest. Holds automatic upgrades.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schemars(
         length(min = 1, max = 512),
         regex(pattern = r"^[A-Za-z0-9][A-Za-z0-9._:/@-]*$")
@@ -107,7 +118,7 @@ pub struct UpgradeOperation {
     pub target: Option<MachineTarget>,
 }
 
-/// Not implemented: the operation fails with the reason `NotActedOn`. Use `talosctl rollback`. Requires the RBAC verb `override` on the TalosCluster.
+/// Installs the Talos image that each machine ran before its last upgrade, and holds automatic upgrades. Requires the RBAC verb `override` on the TalosCluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RollbackOperation {
     /// The machines to roll back.
@@ -143,7 +154,7 @@ pub struct ObjectLocation {
 }
 
 /// The location of the snapshot. Set exactly one of `file` and `s3`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[x_kube(validation = ("has(self.file) != has(self.s3)", "exactly one of file and s3 must be set"))]
 pub struct SnapshotLocation {
     /// A path relative to the agent's snapshot directory.
@@ -160,19 +171,27 @@ pub struct SnapshotLocation {
     pub s3: Option<ObjectLocation>,
 }
 
-/// Not implemented: the operation fails with the reason `NotActedOn`. Use `talosctl etcd snapshot`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+impl SnapshotLocation {
+    /// Whether no location is set.
+    pub fn is_empty(&self) -> bool {
+        self.file.is_none() && self.s3.is_none()
+    }
+}
+
+/// Takes a verified etcd backup now, as `spec.backup` of the TalosCluster specifies.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct EtcdSnapshotOperation {
     /// The control plane to take the snapshot from. Defaults to any healthy control plane.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "MachineReference")]
     pub machine_ref: Option<MachineReference>,
-    /// The location of the snapshot. Set exactly one of `file` and `s3`.
+    /// Deprecated: use `spec.backup` of the TalosCluster. If set, the operation fails with the reason `NotActedOn`.
+    #[serde(default, skip_serializing_if = "SnapshotLocation::is_empty")]
     pub destination: SnapshotLocation,
 }
 
-/// Not implemented: the operation fails with the reason `NotActedOn`. Use `talosctl bootstrap --recover-from`. Requires the RBAC verb `override` on the TalosCluster.
+/// Deprecated: use `ichor-agent restore`. The operation fails with the reason `NotActedOn`. Requires the RBAC verb `override` on the TalosCluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct EtcdRestoreOperation {
@@ -197,7 +216,7 @@ pub struct EtcdRestoreOperation {
     category = "ichor",
     namespaced,
     status = "TalosOperationStatus",
-    doc = "A TalosOperation requests a reboot, shutdown or reset of one machine, or a rolling reboot of several. It pauses at the first failure. Deleting it cancels the remaining work.",
+    doc = "A TalosOperation requests a reboot, shutdown or reset of one machine, or a rolling reboot, upgrade or rollback of several. It pauses at the first failure. Deleting it cancels the remaining work.",
     printcolumn(
         name = "Cluster",
         type_ = "string",
@@ -239,19 +258,19 @@ pub struct TalosOperationSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "RebootOperation")]
     pub reboot: Option<RebootOperation>,
-    /// Not implemented: the operation fails with the reason `NotActedOn`. Use `talosctl upgrade`. Requires the RBAC verb `override` on the TalosCluster.
+    /// Upgrades Talos or Kubernetes. Set exactly one of `talos`, `kubernetes` and `image`. Requires the RBAC verb `override` on the TalosCluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "UpgradeOperation")]
     pub upgrade: Option<UpgradeOperation>,
-    /// Not implemented: the operation fails with the reason `NotActedOn`. Use `talosctl rollback`. Requires the RBAC verb `override` on the TalosCluster.
+    /// Installs the Talos image that each machine ran before its last upgrade, and holds automatic upgrades. Requires the RBAC verb `override` on the TalosCluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "RollbackOperation")]
     pub rollback: Option<RollbackOperation>,
-    /// Not implemented: the operation fails with the reason `NotActedOn`. Use `talosctl etcd snapshot`.
+    /// Takes a verified etcd backup now, as `spec.backup` of the TalosCluster specifies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "EtcdSnapshotOperation")]
     pub etcd_snapshot: Option<EtcdSnapshotOperation>,
-    /// Not implemented: the operation fails with the reason `NotActedOn`. Use `talosctl bootstrap --recover-from`. Requires the RBAC verb `override` on the TalosCluster.
+    /// Deprecated: use `ichor-agent restore`. The operation fails with the reason `NotActedOn`. Requires the RBAC verb `override` on the TalosCluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "EtcdRestoreOperation")]
     pub etcd_restore: Option<EtcdRestoreOperation>,
@@ -354,6 +373,9 @@ pub struct TalosOperationStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = kube::core::ListMerge::Map(vec!["name".into()]))]
     pub machines: Vec<OperationMachine>,
+    /// The backup that an `etcdSnapshot` operation took.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<crate::backup::BackupRecord>,
     /// When the operation started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started_at: Option<Time>,
@@ -366,6 +388,9 @@ pub struct TalosOperationStatus {
     /// What the webhook recorded when it admitted a reset. A reset never starts without this record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub admission: Option<OperationAdmission>,
+    /// The progress of a Kubernetes upgrade.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kubernetes: Option<crate::kubernetes::KubernetesProgress>,
 }
 
 impl TalosOperationSpec {

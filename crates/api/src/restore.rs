@@ -40,7 +40,7 @@ pub struct RecordedBoot {
 pub struct HeldWork {
     /// The kind of work.
     pub kind: HeldWorkKind,
-    /// The name of the TalosMachine, or of the TalosOperation for the kind `Operation`.
+    /// The name of the TalosMachine, of the TalosOperation for the kind `Operation`, or of the TalosCluster for `Upgrade`.
     pub name: String,
 }
 
@@ -57,6 +57,8 @@ pub enum HeldWorkKind {
     Join,
     /// A configuration change on a machine.
     Configuration,
+    /// The automatic upgrade of the cluster.
+    Upgrade,
 }
 
 impl std::fmt::Display for HeldWork {
@@ -66,6 +68,7 @@ impl std::fmt::Display for HeldWork {
             HeldWorkKind::Operation => "TalosOperation",
             HeldWorkKind::Join => "join of",
             HeldWorkKind::Configuration => "configuration of",
+            HeldWorkKind::Upgrade => "upgrade of",
         };
         write!(f, "{work} {}", self.name)
     }

@@ -8,6 +8,7 @@ mod reference;
 mod released_items;
 mod released_schemas;
 mod schema;
+mod spec_fields;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
