@@ -8,6 +8,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "proto/status.proto",
         "proto/common.proto",
         "proto/machine.proto",
+        "proto/lifecycle.proto",
         "proto/state.proto",
         "proto/storage.proto",
         "proto/specs.proto",

@@ -35,17 +35,29 @@ pub fn closed_until(
     window: &MaintenanceWindow,
     now: Timestamp,
 ) -> Result<Option<Zoned>, WindowError> {
-    let schedule = parse_schedule(&window.schedule)?;
     let allowed = SignedDuration::from_mins(1)..=SignedDuration::from_hours(744);
     let duration = window.duration.parse::<SignedDuration>().ok();
     let duration = duration
         .filter(|duration| allowed.contains(duration))
         .ok_or_else(|| WindowError::Duration(window.duration.clone()))?;
-    let name = window.time_zone.as_deref().unwrap_or("UTC");
+    let opening = next_time(
+        &window.schedule,
+        window.time_zone.as_deref(),
+        now - duration,
+    )?;
+    Ok((opening.timestamp() > now).then_some(opening))
+}
+
+/// The first time after `after` that a cron schedule matches. The zone defaults to UTC.
+pub fn next_time(
+    schedule: &str,
+    zone: Option<&str>,
+    after: Timestamp,
+) -> Result<Zoned, WindowError> {
+    let (schedule, name) = (parse_schedule(schedule)?, zone.unwrap_or("UTC"));
     let zone = TimeZone::get(name).ok().filter(|zone| !zone.is_unknown());
     let zone = zone.ok_or_else(|| WindowError::TimeZone(name.to_owned()))?;
-    let opening = first_after(&schedule, &zone, now - duration).ok_or(WindowError::NeverOpens)?;
-    Ok((opening.timestamp() > now).then_some(opening))
+    first_after(&schedule, &zone, after).ok_or(WindowError::NeverOpens)
 }
 
 fn parse_schedule(text: &str) -> Result<Crontab, WindowError> {

@@ -113,11 +113,14 @@ mod tests {
                 talos: TalosSpec {
                     credentials_secret_ref: SecretReference { name: "t".into() },
                     config_secret_ref: None,
+                    version: None,
                 },
                 deletion_policy: ichor_api::cluster::DeletionPolicy::Orphan,
                 drain: None,
                 configuration: None,
                 rollout: None,
+                backup: None,
+                upgrades: None,
             },
         );
         cluster.metadata.uid = Some(uid.into());

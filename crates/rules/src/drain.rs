@@ -221,7 +221,7 @@ pub fn classify(pod: &Pod, policy: &DrainPolicy, context: DrainContext) -> Dispo
         .spec
         .iter()
         .flat_map(|s| s.volumes.iter().flatten())
-        .any(|v| v.empty_dir.is_some());
+        .any(|v| v.empty_dir.is_some() && v.name != ichor_api::backup::SPOOL_VOLUME);
     if empty_dir && policy.empty_dir == EmptyDirPolicy::Refuse {
         return Disposition::Refuse(RefuseReason::EmptyDir);
     }
@@ -293,6 +293,16 @@ pub(crate) mod tests {
             }
         }
         one
+    }
+
+    #[test]
+    fn the_agents_spool_never_blocks_a_drain() {
+        let volume = json!({ "name": ichor_api::backup::SPOOL_VOLUME, "emptyDir": {} });
+        let pod = json!({ "spec": { "volumes": [volume] } });
+        assert_eq!(
+            judge(pod, json!({ "emptyDir": "Refuse" })),
+            Disposition::Evict
+        );
     }
 
     #[test]

@@ -49,3 +49,18 @@ pub fn count(number: impl Display, noun: &str) -> String {
         format!("{number} {noun}s")
     }
 }
+
+/// Decodes a text file: UTF-8, or UTF-16 with a byte order mark, which Windows PowerShell writes.
+pub fn decode(bytes: &[u8]) -> Option<String> {
+    let (rest, unit): (_, fn([u8; 2]) -> u16) = match bytes {
+        [0xff, 0xfe, rest @ ..] => (rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => (rest, u16::from_be_bytes),
+        [0xef, 0xbb, 0xbf, rest @ ..] | rest => return String::from_utf8(rest.to_vec()).ok(),
+    };
+    let (pairs, []) = rest.as_chunks::<2>() else {
+        return None;
+    };
+    char::decode_utf16(pairs.iter().copied().map(unit))
+        .map(Result::ok)
+        .collect()
+}

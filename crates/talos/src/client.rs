@@ -53,18 +53,22 @@ impl Default for ClientOptions {
 #[derive(Debug, Clone)]
 pub struct TalosClient {
     address: NodeAddress,
-    channel: Channel,
+    pub(crate) channel: Channel,
     options: ClientOptions,
 }
 
 /// A resource's coordinates in Talos' state.
-struct Coordinates {
+pub(crate) struct Coordinates {
     namespace: &'static str,
     kind: &'static str,
     id: &'static str,
 }
 
-const fn at(namespace: &'static str, kind: &'static str, id: &'static str) -> Coordinates {
+pub(crate) const fn at(
+    namespace: &'static str,
+    kind: &'static str,
+    id: &'static str,
+) -> Coordinates {
     Coordinates {
         namespace,
         kind,
@@ -138,7 +142,7 @@ impl TalosClient {
     }
 
     /// A read under its deadline.
-    async fn read<T>(
+    pub(crate) async fn read<T>(
         &self,
         method: &str,
         call: impl Future<Output = Result<Response<T>, Status>>,
@@ -168,7 +172,7 @@ impl TalosClient {
     }
 
     /// A resource's spec; none where there is no such resource now.
-    async fn get<M: Message + Default>(
+    pub(crate) async fn get<M: Message + Default>(
         &self,
         coordinates: &Coordinates,
     ) -> Result<Option<M>, CallError> {
@@ -179,7 +183,7 @@ impl TalosClient {
         }
     }
 
-    fn decode<M: Message + Default>(
+    pub(crate) fn decode<M: Message + Default>(
         &self,
         kind: &str,
         resource: Option<cosi::Resource>,
@@ -192,7 +196,7 @@ impl TalosClient {
     }
 
     /// An answer that makes no sense: it answered, and we may not act on it.
-    fn odd(&self, method: &str, why: &str) -> CallError {
+    pub(crate) fn odd(&self, method: &str, why: &str) -> CallError {
         CallError::Refused {
             code: Code::DataLoss,
             message: format!("{}: {why}", self.label(method)),
@@ -373,7 +377,7 @@ impl TalosClient {
     }
 
     /// A small file of the node, whole. Needs `os:admin`.
-    async fn read_file(&self, path: &str) -> Result<Vec<u8>, CallError> {
+    pub(crate) async fn read_file(&self, path: &str) -> Result<Vec<u8>, CallError> {
         let request = machine::ReadRequest {
             path: path.to_owned(),
         };
@@ -549,7 +553,11 @@ impl TalosClient {
         Ok(())
     }
 
-    async fn list(&self, namespace: &str, kind: &str) -> Result<Vec<cosi::Resource>, CallError> {
+    pub(crate) async fn list(
+        &self,
+        namespace: &str,
+        kind: &str,
+    ) -> Result<Vec<cosi::Resource>, CallError> {
         let request = ListRequest {
             namespace: namespace.to_owned(),
             r#type: kind.to_owned(),

@@ -12,10 +12,14 @@ pub mod client;
 pub mod config;
 pub mod error;
 pub mod events;
+mod health;
 pub mod irreversible;
+pub mod kubernetes;
+pub mod lifecycle;
 pub mod maintenance;
 pub mod model;
 pub mod proto;
+pub mod recovery;
 mod transport;
 
 pub use client::{ClientOptions, TalosClient};

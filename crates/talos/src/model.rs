@@ -234,6 +234,8 @@ pub struct EtcdStatus {
     pub errors: Vec<String>,
     /// Bytes on disk.
     pub db_size: i64,
+    /// The version of its data format. An older etcd cannot read the data.
+    pub storage_version: String,
     /// etcd's version.
     pub version: String,
 }
@@ -251,6 +253,7 @@ impl From<machine::EtcdMemberStatus> for EtcdStatus {
             learner: status.is_learner,
             errors: status.errors,
             db_size: status.db_size,
+            storage_version: status.storage_version,
             version: status.protocol_version,
         }
     }
@@ -313,7 +316,7 @@ impl From<machine::ServiceInfo> for Service {
             _ => false,
         };
         let message = match (
-            health.last_message.is_empty(),
+            health.unknown || health.last_message.is_empty(),
             events.into_iter().next_back(),
         ) {
             (true, Some(event)) => event.msg,

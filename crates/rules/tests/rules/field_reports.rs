@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 /// Section letter and how many reports it has.
-const REPORTS: [(&str, usize); 10] = [
+const REPORTS: [(&str, usize); 12] = [
+    ("U", 14),
+    ("S", 10),
     ("D", 23),
     ("Q", 22),
     ("C", 13),
