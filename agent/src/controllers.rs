@@ -1,10 +1,12 @@
 //! Runs all controllers and the watch on the cluster locks for one term of leadership.
 
+mod backup;
 mod cluster;
 mod config_patch;
 mod machine;
 mod operation;
 mod reset;
+mod upgrade;
 
 use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;
@@ -65,7 +67,16 @@ fn reconcile_machine(machine: Arc<TalosMachine>, ctx: Arc<Context>) -> BoxFuture
 }
 
 fn reconcile_cluster(cluster: Arc<TalosCluster>, ctx: Arc<Context>) -> BoxFuture<'static, Ended> {
-    pass(async move { cluster::reconcile(&ctx, &cluster).await })
+    pass(async move {
+        let result = cluster::reconcile(&ctx, &cluster).await;
+        if let (Err(_), Some(namespace), Some(name)) =
+            (&result, &cluster.metadata.namespace, &cluster.metadata.name)
+        {
+            // Otherwise the retry would be postponed until the next regular check.
+            ctx.wake_cluster(namespace, name);
+        }
+        result
+    })
 }
 
 pub(crate) fn on_error<K: kube::Resource<DynamicType = ()>>(
@@ -250,6 +261,7 @@ pub async fn run(ctx: Context, wakes: Wakes) {
         until_listed(&ctx, machines, clusters),
         watch_locks(ctx.clone()),
         operation::run(ctx.clone()),
+        Box::pin(backup::run(ctx.clone())),
         config_patch::run(&ctx),
     );
 }

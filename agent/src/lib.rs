@@ -8,6 +8,7 @@ mod engine;
 mod layers;
 mod leading;
 mod procedures;
+pub mod restore;
 mod rollout;
 pub mod run;
 mod runtime;

@@ -46,6 +46,8 @@ pub enum Command {
     Run(Box<RunArgs>),
     /// Create and renew the webhook's CA, and publish it in the webhook configuration.
     PublishCa(PublishCaArgs),
+    /// Restore etcd after a loss of quorum. Run this on a workstation, not in the cluster.
+    Restore(Box<crate::restore::RestoreArgs>),
 }
 
 /// How the authority is kept.
@@ -122,7 +124,7 @@ pub enum RunError {
     Task(#[from] tokio::task::JoinError),
 }
 
-async fn client(kubeconfig: Option<&PathBuf>) -> Result<Client, RunError> {
+async fn client(kubeconfig: Option<&PathBuf>) -> Result<(Client, Config), RunError> {
     let connect = |why: String| RunError::Connect(why);
     let config = match kubeconfig {
         Some(path) => {
@@ -134,12 +136,13 @@ async fn client(kubeconfig: Option<&PathBuf>) -> Result<Client, RunError> {
         }
         None => Config::incluster().map_err(|e| connect(e.to_string()))?,
     };
-    ichor_rules::connect::client(config).map_err(|e| connect(e.to_string()))
+    let client = ichor_rules::connect::client(config.clone());
+    Ok((client.map_err(|e| connect(e.to_string()))?, config))
 }
 
 /// Keeps the webhook's certificate authority until it is told to stop.
 pub async fn publish_ca(args: PublishCaArgs) -> Result<(), RunError> {
-    let client = client(args.kubeconfig.as_ref()).await?;
+    let (client, _) = client(args.kubeconfig.as_ref()).await?;
     let stop = CancellationToken::new();
     let signals = tokio::spawn(wait_for_signals(stop.clone()));
     let published = publish(client, &args, stop).await;
@@ -169,10 +172,11 @@ async fn publish(
 }
 
 /// Runs the agent until it is told to stop.
-pub async fn run(args: RunArgs) -> Result<(), RunError> {
+pub async fn run(mut args: RunArgs) -> Result<(), RunError> {
     let settings = args.settings.clone().divided();
     settings.lock().validate()?;
-    let client = client(args.kubeconfig.as_ref()).await?;
+    let (client, api) = client(args.kubeconfig.as_ref()).await?;
+    args.instance.api = Some(Arc::new(api));
     let clock: Arc<dyn Clock> = Arc::new(BootClock);
     let metrics = Arc::new(Metrics::default());
     let stop = CancellationToken::new();

@@ -47,6 +47,11 @@ spec:
         runAsGroup: 65532
         seccompProfile:
           type: RuntimeDefault
+      volumes:
+        # Encrypted temporary files of a backup. The agent enforces --backup-spool-mib itself,
+        # because exceeding a sizeLimit would evict the pod.
+        - name: ichor-backup-spool
+          emptyDir: {}
       containers:
         - name: agent
           image: ghcr.io/maesh-dev/ichor-agent
@@ -78,6 +83,9 @@ spec:
             # The GitOps service accounts. To change them, see webhook.yaml.
             - name: ICHOR_OVERRIDE_EXEMPT_USERS
               value: system:serviceaccount:argocd:argocd-application-controller,system:serviceaccount:flux-system:kustomize-controller,system:serviceaccount:flux-system:helm-controller,system:serviceaccount:flux-system:flux-operator
+          volumeMounts:
+            - name: ichor-backup-spool
+              mountPath: /tmp
           ports:
             - name: http
               containerPort: 8080

@@ -62,6 +62,15 @@ spec:
             description: >-
               Removals, reboots, joins and configuration changes are paused, because a restore can bring back canceled requests.
               To review the held work, run: kubectl ichor why -n {{ $labels.namespace }}
+        - alert: IchorUpgradeStopped
+          # IchorRestoreHold covers the reason Restored.
+          expr: time() - max by (namespace, cluster, reason) (ichor_upgrade_stopped_since_timestamp_seconds{reason!="Restored"}) > 1800
+          labels:
+            severity: warning
+          annotations:
+            summary: 'The upgrade of TalosCluster {{ $labels.cluster }} needs attention: {{ $labels.reason }}'
+            description: >-
+              For the cause and the fix, run: kubectl ichor why -n {{ $labels.namespace }}
         - alert: IchorTalosconfigExpires
           # If the expiry changed within the last day, Talos is renewing the certificate.
           expr: >-
@@ -85,6 +94,15 @@ spec:
             description: >-
               Renewal has failed. After the certificate expires, most changes to Ichor resources are rejected.
               With cert-manager, check the Certificate ichor-webhook. Otherwise, run: kubectl -n ichor-system logs deployment/ichor-webhook-ca
+        - alert: IchorBackupOverdue
+          expr: time() - max by (namespace, cluster) (ichor_backup_due_timestamp_seconds) > 3600
+          labels:
+            severity: warning
+          annotations:
+            summary: 'The etcd backup of TalosCluster {{ $labels.cluster }} is more than an hour late'
+            description: >-
+              No backup has been verified since the scheduled time.
+              For the cause, run: kubectl ichor why -n {{ $labels.namespace }}
         - alert: IchorMachineNotWiped
           expr: max by (namespace, cluster) (ichor_machines_not_wiped) > 0
           for: 1h

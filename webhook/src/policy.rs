@@ -44,7 +44,7 @@ pub(crate) fn overridden(request: &Request) -> Option<&'static str> {
     needs_override.then_some(NEEDS_OVERRIDE)
 }
 
-/// Whether the update skips a machine that has not recovered from this operation's reboot.
+/// Whether the update skips a machine that has not recovered from this operation's reboot or upgrade.
 fn skips_broken_machine(request: &Request) -> bool {
     let (Ok(old), Ok(new)) = (
         request.stored::<TalosOperation>(),
@@ -54,15 +54,20 @@ fn skips_broken_machine(request: &Request) -> bool {
     };
     old.status.iter().flat_map(|s| &s.machines).any(|machine| {
         machine.phase != OperationPhase::Complete
-            && (machine.boot_id.is_some() || machine.retried || machine.reason == "ComingBack")
+            && (machine.boot_id.is_some()
+                || machine.retried
+                || machine.reason == "ComingBack"
+                || (old.kubernetes_target().is_some() && machine.started_at.is_some()))
             && new.skips(&machine.name)
             && !old.skips(&machine.name)
     })
 }
 
-/// Whether the update only restarts a canceled automatic rollout.
+/// Whether the update only restarts a canceled automatic rollout, or held upgrades.
 pub(crate) fn only_resumes_rollout(request: &Request) -> bool {
-    request.changes() == [annotation(names::RESUME_ROLLOUT)]
+    [names::RESUME_ROLLOUT, names::RESUME_UPGRADE]
+        .iter()
+        .any(|key| request.changes() == [annotation(key)])
 }
 
 /// Whether the update only releases held work. Its token does not belong in Git.

@@ -165,6 +165,19 @@ pub async fn api_downtime(
     record(ctx, machine.object_ref(&()), event).await;
 }
 
+/// Records a failed backup, or a change of where backups go.
+pub async fn backup_warning(ctx: &Context, cluster: &TalosCluster, reason: &str, note: &str) {
+    let uid = cluster.metadata.uid.as_deref().unwrap_or_default();
+    let event = NewEvent {
+        name: format!("ichor-backup.{uid}.{}", Timestamp::now().as_microsecond()),
+        type_: "Warning",
+        action: "Backup",
+        reason,
+        note,
+    };
+    record(ctx, cluster.object_ref(&()), event).await;
+}
+
 /// Warns that work is held after a possible etcd restore.
 pub async fn restore_hold(ctx: &Context, cluster: &TalosCluster, token: &str) {
     let status = cluster.status.as_ref();
@@ -175,6 +188,28 @@ pub async fn restore_hold(ctx: &Context, cluster: &TalosCluster, token: &str) {
         name: format!("ichor-restored.{token}"),
         type_: "Warning",
         action: "Hold",
+        reason: &condition.reason,
+        note: &condition.message,
+    };
+    record(ctx, cluster.object_ref(&()), event).await;
+}
+
+/// Records a new reason of the `UpToDate` condition.
+pub async fn up_to_date(ctx: &Context, cluster: &TalosCluster, condition: &ichor_api::Condition) {
+    let uid = cluster.metadata.uid.as_deref().unwrap_or_default();
+    let version = cluster
+        .metadata
+        .resource_version
+        .as_deref()
+        .unwrap_or_default();
+    let event = NewEvent {
+        name: format!("ichor-upgrade.{uid}.{version}"),
+        type_: if ichor_upgrade::needs_action(&condition.reason) {
+            "Warning"
+        } else {
+            "Normal"
+        },
+        action: "Upgrade",
         reason: &condition.reason,
         note: &condition.message,
     };

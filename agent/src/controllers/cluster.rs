@@ -24,6 +24,7 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use self::hold::RestoreCheck;
+use super::upgrade::UpgradeCheck;
 use crate::cluster::abandoned::{self, Abandoned};
 use crate::cluster::commands::talosctl;
 use crate::cluster::error::PassError;
@@ -88,6 +89,7 @@ pub async fn reconcile(ctx: &Context, seen: &TalosCluster) -> Result<Option<Dura
     let members = observation.as_ref().and_then(Observation::members);
     let duplicate = members.and_then(|members| duplicate_of(&clusters, &cluster, members));
     let seen_machines = abandoned::machines_left(ctx, &cluster, &machines).await;
+    let upgrade = Box::pin(UpgradeCheck::read(ctx, &cluster, &machines)).await?;
     let written = write(&ctx.client, &cluster, |status| {
         // What expired stands there until it is replaced.
         if let Some(config) = talosconfig {
@@ -95,6 +97,7 @@ pub async fn reconcile(ctx: &Context, seen: &TalosCluster) -> Result<Option<Dura
         }
         overrides::note(status, &settled);
         restored.apply(status, &cluster);
+        upgrade.apply(status, &cluster);
         fill(
             status,
             &Facts {
@@ -125,6 +128,7 @@ pub async fn reconcile(ctx: &Context, seen: &TalosCluster) -> Result<Option<Dura
     if changed(&written) != changed(&cluster) {
         activity::wake_removals(ctx, &namespace, &name);
     }
+    Box::pin(upgrade.react(ctx, &cluster, &written)).await?;
     if let Err(error) = rollout::reboot_pending(ctx, &written, &machines).await {
         tracing::warn!(cluster = name, %error, "failed to create the reboot operation for pending configuration changes");
     }

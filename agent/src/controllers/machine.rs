@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use ichor_api::common::one_line;
 use ichor_api::conditions::{
-    CONFIG_APPLIED, CONTROL_PLANE_READY, JOINED, JOINING, MachineReadyReason, NotJoinedReason,
-    READY, REMOVAL, RemovalStep, SchedulableReason,
+    CONTROL_PLANE_READY, JOINED, JOINING, MachineReadyReason, NotJoinedReason, READY, REMOVAL,
+    RemovalStep, SchedulableReason,
 };
 use ichor_api::machine::{MachineIdentity, MaintenanceStatus, TalosMachineStatus};
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, TalosOperation, names};
@@ -18,6 +18,7 @@ use ichor_talos::{CallError, TalosClient};
 
 use crate::cluster::error::PassError;
 use crate::cluster::facts::Answer;
+use crate::cluster::installation::System;
 use crate::cluster::join_config::rejoin;
 use crate::cluster::key::Key;
 use crate::cluster::node::{self, NodeSeen, is_down, node};
@@ -115,9 +116,12 @@ struct Found {
     identity: Option<MachineIdentity>,
     talos_version: Option<String>,
     kubernetes_version: Option<String>,
+    api_server_version: Option<String>,
     maintenance: Option<MaintenanceStatus>,
     platform: Option<String>,
     powers_off: Option<bool>,
+    /// `None`: unchanged or unreadable.
+    system: Option<System>,
     /// `None`: the Node was not read.
     node_ready: Option<bool>,
     schedulable: Option<SchedulableReason>,
@@ -135,9 +139,11 @@ impl Found {
             identity: None,
             talos_version: None,
             kubernetes_version: None,
+            api_server_version: None,
             maintenance: None,
             platform: None,
             powers_off: None,
+            system: None,
             node_ready: None,
             schedulable: None,
             control_plane: None,
@@ -244,25 +250,29 @@ async fn observe(
 fn apply(status: &mut TalosMachineStatus, generation: Option<i64>, found: Found) {
     if let Some(identity) = found.identity {
         let before = status.identity.as_ref().and_then(|i| i.node_id.as_ref());
-        if before.is_some() && identity.node_id.is_some() && before != identity.node_id.as_ref() {
-            // Installed anew, it has nothing of what patches gave it.
-            status.configuration.clear();
-            status.pending_boot_changes.clear();
-            status.boot_failure = None;
-            status.overwritten_configuration = None;
-            status.conditions.retain(|c| c.type_ != CONFIG_APPLIED);
+        let is_reinstalled =
+            before.is_some() && identity.node_id.is_some() && before != identity.node_id.as_ref();
+        // A join has already replaced the record with that of the new installation.
+        if is_reinstalled && !join::has_sent_configuration(status) {
+            join::clear_record(status);
         }
         status.identity = Some(identity);
     }
     let plain = |version: String| one_line(&version, 64);
-    if found.talos_version.is_some() {
-        status.talos_version = found.talos_version.map(plain);
+    if let Some(version) = found.talos_version {
+        status.set_talos_version(&plain(version));
     }
     if found.platform.is_some() {
         status.platform = found.platform.map(plain);
     }
+    if let Some(system) = &found.system {
+        system.store(status);
+    }
     status.powers_off_after_reset = found.powers_off.or(status.powers_off_after_reset);
     status.maintenance = found.maintenance;
+    if found.api_server_version.is_some() {
+        status.api_server_version = found.api_server_version.map(plain);
+    }
     if found.kubernetes_version.is_some() {
         status.kubernetes_version = found.kubernetes_version.map(plain);
     }
@@ -431,6 +441,7 @@ async fn look(ctx: &Context, key: &Key, machine: &TalosMachine) -> Result<Found,
         unread.as_deref(),
         &answered,
     );
+    let system = Box::pin(System::refresh(&client, machine, &answered)).await;
     let (version, source) = tokio::join!(client.version(), client.platform());
     let (version, platform) = version.ok().map(|v| (v.tag, v.platform)).unzip();
     if reason == Reason::Healthy && identity.hardware_uuid.is_none() {
@@ -452,6 +463,11 @@ async fn look(ctx: &Context, key: &Key, machine: &TalosMachine) -> Result<Found,
         // The Node was read before it was uncordoned.
         ctx.wake(machine);
     }
+    let api_server_version = if control_plane {
+        crate::cluster::components::api_server_version(&client).await
+    } else {
+        None
+    };
     let control_plane = if control_plane
         && let Some(node) = &identity.node_name
         && let Ok(kubernetes) = ctx.credentials.kubernetes(&cluster).await
@@ -468,9 +484,11 @@ async fn look(ctx: &Context, key: &Key, machine: &TalosMachine) -> Result<Found,
         identity: Some(identity),
         talos_version: version,
         schedulable: node.as_ref().map(|n| n.schedulable),
+        api_server_version,
         kubernetes_version: node.map(|n| n.kubelet_version),
         maintenance: None,
         platform,
+        system,
         powers_off: source.ok().map(|platform| may_reconfigure(&platform)),
         node_ready,
         control_plane,

@@ -24,7 +24,18 @@ use crate::runtime::time::elapsed;
 
 /// Why the operation must never start, if it must not.
 fn why_declined(operation: &TalosOperation) -> Option<&'static str> {
-    if operation.spec.node.is_none() && operation.spec.reboot.is_none() {
+    let snapshot = operation.spec.etcd_snapshot.as_ref();
+    if snapshot.is_some_and(|snapshot| !snapshot.destination.is_empty()) {
+        return Some(
+            "no backup was taken, because etcdSnapshot.destination is deprecated. Set spec.backup of the TalosCluster, then run: kubectl ichor backup create",
+        );
+    }
+    if operation.spec.etcd_restore.is_some() {
+        return Some(
+            "etcd was not restored, because etcdRestore is deprecated: a restore runs outside the cluster. To start, run: ichor-agent restore --help",
+        );
+    }
+    if snapshot.is_none() && operation.spec.node.is_none() && !operation.is_rollout() {
         return Some(
             "the operation was not run, because this release of Ichor does not support its type. Use talosctl instead",
         );
@@ -77,6 +88,9 @@ async fn reconcile(
     if !begun && operation.phase().is_over() {
         ctx.forget(&uid);
         return Ok(tidy(&ctx, &operation).await?);
+    }
+    if operation.spec.etcd_snapshot.is_some() {
+        return super::backup::operation::run(&ctx, &operation).await;
     }
     let mut operation = operation.as_ref().clone();
     if !begun {

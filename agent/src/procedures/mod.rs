@@ -2,5 +2,6 @@
 
 pub mod configure;
 pub mod join;
+pub mod kubernetes;
 pub mod reboot;
 pub mod remove;

@@ -22,6 +22,9 @@ pub(crate) fn duration(text: &str) -> Result<Duration, DurationError> {
     Duration::try_from(span).map_err(|_| DurationError::Negative(text.to_owned()))
 }
 
+/// Enough for a database at etcd's default quota, even if it does not compress.
+const BACKUP_SPOOL_MIB: u32 = 5120;
+
 macro_rules! settings {
     ($($(#[doc = $doc:literal])+ $field:ident: $default:literal,)+) => {
         /// How long the agent waits for what.
@@ -30,6 +33,9 @@ macro_rules! settings {
             /// Divides every duration below that is not given by itself; for tests.
             #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000), hide = true)]
             pub divide_durations: u32,
+            /// Disk space that a backup can use in the temporary directory, in MiB. It needs the size of the etcd database plus its compressed size.
+            #[arg(long, value_name = "MIB", default_value_t = BACKUP_SPOOL_MIB)]
+            pub backup_spool_mib: u32,
             $($(#[doc = $doc])+
             #[arg(long, value_parser = duration, default_value = $default, help_heading = "Durations")]
             pub $field: Duration,)+
@@ -51,6 +57,7 @@ macro_rules! settings {
                         (&mut self.reset_deadline, 5),
                         (&mut self.forfeit_deadline, 3),
                         (&mut self.leave_deadline, 10),
+                        (&mut self.install_deadline, 10),
                         (&mut self.configuration_health, 2),
                         (&mut self.configuration_boot, 30),
                         (&mut self.standby_wait, 30),
@@ -85,6 +92,7 @@ macro_rules! settings {
             fn default() -> Self {
                 Self {
                     divide_durations: 1,
+                    backup_spool_mib: BACKUP_SPOOL_MIB,
                     $($field: duration($default).unwrap_or_default(),)+
                 }
             }
@@ -135,6 +143,10 @@ settings! {
     power_off_wait: "300s",
     /// Maximum time for a machine to come back after a reboot.
     return_wait: "900s",
+    /// Timeout for pulling one image on a machine.
+    pull_deadline: "1200s",
+    /// Timeout for the Talos installer.
+    install_deadline: "600s",
     /// Time for which patches must be unchanged before they are applied.
     configuration_settle: "120s",
     /// Time to monitor the first machine that receives a change before the rollout continues.

@@ -29,8 +29,8 @@ patches:
         path: /spec/template/spec/containers/0/args/-
         value: --tls-dir=/tls
       - op: add
-        path: /spec/template/spec/containers/0/volumeMounts
-        value: [{ name: tls, mountPath: /tls, readOnly: true }]
+        path: /spec/template/spec/containers/0/volumeMounts/-
+        value: { name: tls, mountPath: /tls, readOnly: true }
       - op: add
-        path: /spec/template/spec/volumes
-        value: [{ name: tls, secret: { secretName: ichor-webhook-cert } }]
+        path: /spec/template/spec/volumes/-
+        value: { name: tls, secret: { secretName: ichor-webhook-cert } }

@@ -1,5 +1,6 @@
 //! The webhook's URL paths. Dispatches each review to the rules for its kind.
 
+mod backup;
 pub mod cluster;
 pub mod config_patch;
 pub mod machine;
@@ -7,6 +8,7 @@ pub mod namespace;
 pub mod operation;
 pub mod override_gate;
 mod rollout;
+mod upgrade;
 
 use crate::answer::{Admitted, Refusal};
 use crate::judge::Judge;

@@ -565,7 +565,13 @@ fn the_pods_run_without_privilege_and_have_time_to_finish() {
             pod["securityContext"]["seccompProfile"]["type"],
             "RuntimeDefault"
         );
-        for host in ["hostNetwork", "hostPID", "hostIPC", "volumes"] {
+        for volume in pod["volumes"].as_array().into_iter().flatten() {
+            assert_eq!(
+                *volume,
+                json!({"name": ichor_api::backup::SPOOL_VOLUME, "emptyDir": {}})
+            );
+        }
+        for host in ["hostNetwork", "hostPID", "hostIPC"] {
             assert_eq!(pod[host], Value::Null, "{host}");
         }
         let security = &pod["containers"][0]["securityContext"];

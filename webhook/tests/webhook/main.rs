@@ -4,6 +4,7 @@
 
 mod support;
 
+mod backup;
 mod cluster_and_namespace;
 mod compatibility;
 mod deploy;
@@ -20,3 +21,4 @@ mod tls;
 mod tls_folder;
 mod tracked;
 mod trail;
+mod upgrade;

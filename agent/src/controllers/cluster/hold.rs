@@ -13,6 +13,7 @@ use crate::cluster::restore::{self, Assessment};
 use crate::cluster::status::write;
 use crate::cluster::{activity, events};
 use crate::controllers::config_patch::parser::Parser;
+use crate::controllers::upgrade;
 use crate::rollout;
 use crate::runtime::context::Context;
 
@@ -117,8 +118,11 @@ async fn pending_work(
     let operations = operations
         .iter()
         .filter(|o| o.spec.cluster_ref.name == name && !o.phase().is_over())
+        .filter(|o| o.spec.etcd_snapshot.is_none())
         .map(|o| (HeldWorkKind::Operation, o.name_any()));
-    let work = on_machines.chain(operations);
+    let upgrade =
+        upgrade::is_pending(cluster, machines).then(|| (HeldWorkKind::Upgrade, name.clone()));
+    let work = on_machines.chain(operations).chain(upgrade);
     let mut work: Vec<_> = work.map(|(kind, name)| HeldWork { kind, name }).collect();
     work.sort();
     Ok(work)

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use ichor_api::cluster::{OverrideRecord, TalosClusterStatus};
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{
-    CONFIG_APPLIED, ConfigurationReason as Reason, HEALTHY, REMOVAL, RESTORED,
+    CONFIG_APPLIED, ConfigurationReason as Reason, HEALTHY, REMOVAL, RESTORED, UP_TO_DATE,
 };
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine};
 use jiff::{SignedDuration, Timestamp};
@@ -119,6 +119,71 @@ const OF_CLUSTERS: [(&str, &str, OfCluster); 8] = [
     ),
 ];
 
+const OF_UPGRADES: [(&str, &str, OfCluster); 4] = [
+    (
+        "cluster_up_to_date",
+        "1 if every machine runs the requested versions, otherwise 0",
+        |status| {
+            let condition = find_condition(&status.conditions, UP_TO_DATE)?;
+            Some((
+                (condition.status == ConditionStatus::True).into(),
+                Some(("reason", condition.reason.clone())),
+            ))
+        },
+    ),
+    (
+        "upgrade_stopped_since_timestamp_seconds",
+        "Unix time at which an upgrade began to need attention",
+        |status| {
+            let condition = find_condition(&status.conditions, UP_TO_DATE)
+                .filter(|c| ichor_upgrade::needs_action(&c.reason))?;
+            Some((
+                condition.last_transition_time.0.as_second(),
+                Some(("reason", condition.reason.clone())),
+            ))
+        },
+    ),
+    (
+        "talos_version_info",
+        "The lowest Talos version that a machine runs",
+        |status| {
+            Some((
+                1,
+                Some(("version", status.upgrade.as_ref()?.talos_version.clone()?)),
+            ))
+        },
+    ),
+    (
+        "kubernetes_version_info",
+        "The lowest Kubernetes version that a machine runs",
+        |status| {
+            Some((
+                1,
+                Some((
+                    "version",
+                    status.upgrade.as_ref()?.kubernetes_version.clone()?,
+                )),
+            ))
+        },
+    ),
+];
+
+const OF_BACKUPS: [(&str, &str, OfCluster); 2] = [
+    (
+        "backup_last_verified_timestamp_seconds",
+        "Unix time of the last verified etcd backup, or 0 if there is none",
+        |status| {
+            let last = status.backup.as_ref()?.verified.first();
+            Some((last.map_or(0, |backup| backup.taken_at.0.as_second()), None))
+        },
+    ),
+    (
+        "backup_due_timestamp_seconds",
+        "Unix time at which the next scheduled etcd backup is or was due",
+        |status| Some((status.backup.as_ref()?.due_at.as_ref()?.0.as_second(), None)),
+    ),
+];
+
 fn count(n: usize) -> i64 {
     i64::try_from(n).unwrap_or(i64::MAX)
 }
@@ -203,7 +268,7 @@ impl Collector for Objects {
             unconfigured,
         )?;
         let clusters = watched.clusters.state();
-        for (name, help, read) in OF_CLUSTERS {
+        for (name, help, read) in OF_CLUSTERS.into_iter().chain(OF_BACKUPS).chain(OF_UPGRADES) {
             let read = |cluster: &TalosCluster| read(cluster.status.as_ref()?);
             encode(&mut encoder, (name, help), &clusters, of_cluster, read)?;
         }
@@ -254,7 +319,12 @@ mod tests {
                 }, {
                     "type": RESTORED, "status": "True", "reason": "RaftIndexDecreased", "message": "",
                     "lastTransitionTime": "1970-01-01T00:01:10Z",
+                }, {
+                    "type": UP_TO_DATE, "status": "False", "reason": "Downgrade", "message": "",
+                    "lastTransitionTime": "1970-01-01T00:01:20Z",
                 }],
+                "upgrade": {"talosVersion": "v1.14.1", "kubernetesVersion": "v1.37.0"},
+                "backup": {"dueAt": "1970-01-01T00:01:30Z"},
                 "etcd": {"voters": 3, "healthy": 2},
                 "lock": {"operation": "removal of TalosMachine w-1", "since": "1970-01-01T00:00:50Z"},
                 "talosconfigExpiresAt": "1970-01-01T00:03:20Z",
@@ -314,6 +384,14 @@ mod tests {
                 format!("ichor_talosconfig_expiry_timestamp_seconds{of}}} 200"),
                 format!("ichor_machines_not_wiped{of}}} 1"),
                 format!("ichor_overrides_not_in_git{of}}} 1"),
+                format!("ichor_backup_last_verified_timestamp_seconds{of}}} 0"),
+                format!("ichor_backup_due_timestamp_seconds{of}}} 90"),
+                format!(r#"ichor_cluster_up_to_date{of},reason="Downgrade"}} 0"#),
+                format!(
+                    r#"ichor_upgrade_stopped_since_timestamp_seconds{of},reason="Downgrade"}} 80"#
+                ),
+                format!(r#"ichor_talos_version_info{of},version="v1.14.1"}} 1"#),
+                format!(r#"ichor_kubernetes_version_info{of},version="v1.37.0"}} 1"#),
             ]
         );
 
