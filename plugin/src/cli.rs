@@ -1,10 +1,13 @@
 //! Defines the commands and flags. Their doc comments are the help text and the source of
 //! `docs/reference/cli.md`.
 
+mod backup;
+mod config;
 mod operations;
 mod parse;
 #[cfg(test)]
 mod tests;
+mod upgrade;
 mod writes;
 
 use std::ffi::OsString;
@@ -15,14 +18,18 @@ use clap::error::ErrorKind;
 use clap::{ArgAction, Args, FromArgMatches as _, Parser, Subcommand, ValueEnum};
 use clap_complete::engine::ArgValueCompleter;
 
+pub use self::backup::{BackupAction, BackupTarget};
+use self::config::or_patch;
+pub use self::config::{ConfigPlanArgs, ImportArgs, Named};
 pub use self::operations::{Mode, OperateArgs, PauseArgs, ResumeArgs, SelectionArgs, Target};
 use self::parse::{
     parse_cluster, parse_cluster_or_machine, parse_machine, parse_machine_or_node,
     parse_machine_or_operation, parse_namespace, parse_object, parse_timeout,
 };
+pub use self::upgrade::{UpgradeArgs, UpgradeWriteArgs, VersionsArgs};
 pub use self::writes::{
-    DeletePatchArgs, DeletePatchWriteArgs, GatedArgs, GatedWriteArgs, ImportArgs, RemoveArgs,
-    RemoveWriteArgs, ReplaceArgs, UpdatePatchArgs, UpdatePatchWriteArgs,
+    DeletePatchArgs, DeletePatchWriteArgs, GatedArgs, GatedWriteArgs, RemoveArgs, RemoveWriteArgs,
+    ReplaceArgs, UpdatePatchArgs, UpdatePatchWriteArgs,
 };
 use crate::commands::completion::{
     complete_cluster_or_machine, complete_context, complete_machine,
@@ -211,15 +218,15 @@ pub enum Command {
         #[arg(long, value_name = "TIME", default_value = "3m", value_parser = parse_timeout)]
         timeout: Timeout,
     },
-    /// Show the status of clusters or of one machine
+    /// Show the status of clusters, or of one machine or patch
     #[command(after_help = "Examples:\n  kubectl ichor status\n  kubectl ichor status cp-1 -w")]
     Status(StatusArgs),
     /// Explain why operations are blocked and suggest fixes
     #[command(after_help = "Examples:\n  kubectl ichor why\n  kubectl ichor why cp-1")]
     Why {
-        /// A TalosMachine, Node or TalosOperation. Defaults to everything in the namespace
-        #[arg(value_name = "NAME", value_parser = parse_machine_or_operation, add = ArgValueCompleter::new(complete_machine_or_node))]
-        machine: Option<String>,
+        /// A TalosMachine, Node, TalosOperation or TalosConfigPatch (tcp/NAME). Defaults to everything in the namespace
+        #[arg(value_name = "NAME", value_parser = or_patch(parse_machine_or_operation), add = ArgValueCompleter::new(complete_machine_or_node))]
+        machine: Option<Named>,
         /// Include all namespaces
         #[arg(short = 'A', long, conflicts_with = "machine")]
         all_namespaces: bool,
@@ -272,6 +279,20 @@ pub enum Command {
         #[command(flatten)]
         how: OperateArgs,
     },
+    /// Upgrade Talos and Kubernetes. Opens a pull request if the cluster is managed from Git
+    #[command(
+        after_help = "Examples:\n  kubectl ichor upgrade --talos v1.14.1 --kubernetes v1.37.0 -w\n  kubectl ichor upgrade -w"
+    )]
+    Upgrade(UpgradeArgs),
+    /// Take and list verified etcd backups
+    #[command(
+        after_help = "Examples:\n  kubectl ichor backup create -w\n  kubectl ichor backup list"
+    )]
+    Backup {
+        /// The subcommand.
+        #[command(subcommand)]
+        action: BackupAction,
+    },
     /// Pause one rollout, or the automatic rollouts of a cluster
     #[command(
         after_help = "Examples:\n  kubectl ichor pause reboot-main-x7k2p\n  kubectl ichor pause tcl/main"
@@ -295,7 +316,7 @@ pub enum Command {
     /// Delete configuration patches. Opens a pull request if they are managed from Git
     #[command(name = "delete-patch")]
     DeletePatch(DeletePatchArgs),
-    /// Compare, apply and import configuration patches
+    /// Preview, compare, apply and import configuration patches
     Config {
         /// What is done.
         #[command(subcommand)]
@@ -329,7 +350,7 @@ pub enum Command {
         #[command(subcommand)]
         action: RemovalAction,
     },
-    /// List recent removals, resets, reboots and shutdowns
+    /// List recent removals, upgrades, resets, reboots and shutdowns
     History {
         /// Include all namespaces
         #[arg(short = 'A', long)]
@@ -366,9 +387,9 @@ pub struct InitArgs {
 /// Arguments of `status`.
 #[derive(Args, Debug)]
 pub struct StatusArgs {
-    /// A TalosCluster, TalosMachine or Node. Defaults to all clusters in the namespace
-    #[arg(value_name = "CLUSTER|MACHINE", value_parser = parse_cluster_or_machine, add = ArgValueCompleter::new(complete_cluster_or_machine))]
-    pub name: Option<String>,
+    /// A TalosCluster, TalosMachine, Node or TalosConfigPatch (tcp/NAME). Defaults to all clusters in the namespace
+    #[arg(value_name = "NAME", value_parser = or_patch(parse_cluster_or_machine), add = ArgValueCompleter::new(complete_cluster_or_machine))]
+    pub name: Option<Named>,
     /// Include all namespaces
     #[arg(short = 'A', long)]
     pub all_namespaces: bool,
@@ -392,7 +413,9 @@ pub enum ConfigAction {
         #[arg(value_name = "MACHINE", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
         machine: String,
     },
-    /// Convert talosctl or talhelper patches to TalosConfigPatch manifests and print them
+    /// Preview which machines a patch reaches and how each path is applied. Changes nothing
+    Plan(ConfigPlanArgs),
+    /// Convert talosctl, talhelper, topf or Omni patches to TalosConfigPatch manifests and print them
     #[command(
         after_help = "Examples:\n  kubectl ichor config import talconfig.yaml > patches.yaml\n  kubectl ichor config import sysctls.yaml --role worker --of prod"
     )]
@@ -419,6 +442,8 @@ pub enum PlanAction {
     },
     /// Check whether machines can be rebooted
     Reboot(SelectionArgs),
+    /// Show the steps, images and blockers of an upgrade
+    Upgrade(VersionsArgs),
     /// Check whether a machine can be shut down
     Shutdown {
         /// Name of a TalosMachine or its Node
@@ -453,6 +478,8 @@ pub enum OverrideAction {
     DeletePatch(DeletePatchWriteArgs),
     /// Same as remove --override
     Remove(RemoveWriteArgs),
+    /// Same as upgrade --override
+    Upgrade(UpgradeWriteArgs),
     /// Check whether you have permission to override, and when a GitOps sync would revert the change
     Check {
         /// The object to check. KIND defaults to talosmachine. If omitted, checks the permission for all TalosMachines in the namespace

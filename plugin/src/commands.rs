@@ -1,6 +1,7 @@
 //! Implements the commands, one module each.
 
 pub mod approve;
+pub mod backup;
 pub mod completion;
 pub mod config;
 pub mod doctor;
@@ -22,6 +23,7 @@ pub mod resume_cluster;
 mod skip;
 pub mod status;
 pub mod update_patch;
+pub mod upgrade;
 pub mod version;
 pub mod where_;
 pub mod why;

@@ -258,6 +258,26 @@ impl Error {
         }
     }
 
+    /// A cluster that has lost quorum cannot report `QuorumLost`, because its API server is down.
+    pub(crate) fn suggest_restore(self) -> Self {
+        let is_outage = matches!(self, Self::Timeout { .. })
+            || self.code().is_some_and(|code| code >= 500)
+            || matches!(
+                self.kube(),
+                Some(kube::Error::Service(_) | kube::Error::HyperError(_))
+            );
+        match self.next() {
+            Some(next) if is_outage => Self::Failed {
+                what: self.to_string(),
+                next: format!(
+                    "{next}\nIf etcd may have lost quorum, check it and preview a restore:\n  {}",
+                    crate::view::advice::restore_command(&[], None)
+                ),
+            },
+            _ => self,
+        }
+    }
+
     /// What to do next, where something can be said.
     fn next(&self) -> Option<String> {
         match self {

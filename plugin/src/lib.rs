@@ -125,7 +125,7 @@ fn execute(cli: &Cli, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
         }
         Command::Config {
             action: ConfigAction::Import(args),
-        } => return import::run(args, output, io),
+        } => return import::run(args, output, env, io),
         Command::Version(args) if args.client => return version::client_only(output, io),
         _ => {}
     }
@@ -163,13 +163,17 @@ async fn connected(cli: &Cli, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
             ))
             .await
         }
+        Command::Backup { action } => {
+            Box::pin(commands::backup::run(&session, action, output, io)).await
+        }
         Command::Status(args) => Box::pin(status::run(&session, args, output, io)).await,
         Command::Why {
             machine,
             all_namespaces,
         } => {
-            let machine = machine.as_deref();
-            Box::pin(why::run(&session, machine, *all_namespaces, output, io)).await
+            let machine = machine.as_ref();
+            let explained = Box::pin(why::run(&session, machine, *all_namespaces, output, io));
+            explained.await.map_err(Error::suggest_restore)
         }
         Command::Plan { action, machine } => {
             let default = PlanAction::Remove {
@@ -203,6 +207,17 @@ async fn connected(cli: &Cli, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
             let action = NodeAction::Shutdown;
             Box::pin(operate::run(
                 &session, selection, *how, action, None, output, io,
+            ))
+            .await
+        }
+        Command::Upgrade(args) => {
+            Box::pin(commands::upgrade::run(
+                &session,
+                &args.write,
+                args.override_,
+                output,
+                env,
+                io,
             ))
             .await
         }
@@ -254,6 +269,9 @@ async fn connected(cli: &Cli, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
             }
             ConfigAction::Apply { machine } => {
                 Box::pin(config::apply(&session, machine, output, io)).await
+            }
+            ConfigAction::Plan(args) => {
+                Box::pin(config::plan::run(&session, args, output, io)).await
             }
             ConfigAction::Import(_) => Ok(exit::DONE),
         },

@@ -49,6 +49,7 @@ struct LightMeta {
     namespace: Option<String>,
     uid: Option<String>,
     resource_version: Option<String>,
+    generation: Option<i64>,
     creation_timestamp: Option<Time>,
     deletion_timestamp: Option<Time>,
     annotations: Option<BTreeMap<String, String>>,
@@ -62,6 +63,7 @@ impl From<LightMeta> for ObjectMeta {
             name: light.name,
             namespace: light.namespace,
             uid: light.uid,
+            generation: light.generation,
             resource_version: light.resource_version,
             creation_timestamp: light.creation_timestamp,
             deletion_timestamp: light.deletion_timestamp,
@@ -245,6 +247,33 @@ pub async fn machine(session: &Session, name: &str) -> Result<TalosMachine, Erro
 /// The TalosCluster called `name`.
 pub async fn cluster(session: &Session, name: &str) -> Result<TalosCluster, Error> {
     object(session, "talosclusters", "TalosCluster", name).await
+}
+
+/// The TalosCluster `name`, or else the only one in the namespace. `command` is for the hint.
+pub async fn named_or_only_cluster(
+    session: &Session,
+    name: Option<&str>,
+    command: &'static str,
+) -> Result<TalosCluster, Error> {
+    if let Some(name) = name {
+        return cluster(session, name).await;
+    }
+    let namespace = &session.namespace;
+    let mut all = clusters(session, Some(namespace), None).await?;
+    if all.len() > 1 {
+        let names: Vec<_> = all.iter().map(|c| name_of(&c.metadata)).collect();
+        return Err(Error::Usage(format!(
+            "namespace {namespace} has several TalosClusters. Name one of them: {}",
+            names.join(", ")
+        )));
+    }
+    match all.pop() {
+        Some(only) => Ok(only),
+        None => Err(Error::Failed {
+            what: format!("namespace {namespace} has no TalosCluster"),
+            next: elsewhere(session, command).await.unwrap_or_default(),
+        }),
+    }
 }
 
 /// The TalosOperation called `name`.

@@ -1,6 +1,7 @@
 //! Renders objects as text and reports. These modules do no I/O.
 
 pub mod advice;
+pub mod backup;
 pub mod config;
 pub mod doctor;
 pub mod drain;
@@ -15,4 +16,5 @@ pub mod talos_account;
 #[cfg(test)]
 mod tests;
 pub mod trouble;
+pub mod upgrade;
 pub mod why;

@@ -38,7 +38,7 @@ fn kubectls_flags_are_taken_before_and_after_the_command() {
         let Command::Status(status) = cli.command else {
             panic!("{words}")
         };
-        assert_eq!(status.name.as_deref(), Some("demo"));
+        assert_eq!(status.name.unwrap().name, "demo");
     }
 }
 

@@ -130,20 +130,6 @@ pub struct UpdatePatchArgs {
     pub override_: bool,
 }
 
-/// Arguments of `import`.
-#[derive(Args, Clone, Debug)]
-pub struct ImportArgs {
-    /// talosctl patch files, or a talhelper talconfig.yaml
-    #[arg(value_name = "FILE", required = true, value_hint = clap::ValueHint::FilePath)]
-    pub files: Vec<PathBuf>,
-    /// Target only machines with this role. Ignored for a talconfig.yaml
-    #[arg(long, value_parser = ["controlplane", "worker"])]
-    pub role: Option<String>,
-    /// The TalosCluster to target. Defaults to clusterName in talconfig.yaml
-    #[arg(long, value_name = "CLUSTER")]
-    pub of: Option<String>,
-}
-
 /// Configuration patches that are deleted, and how.
 #[derive(Args, Clone, Debug)]
 pub struct DeletePatchWriteArgs {

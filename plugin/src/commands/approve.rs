@@ -56,6 +56,7 @@ pub async fn run_until(
             action,
             name,
             content: None,
+            versions: &[],
             fingerprint: known.as_deref(),
             override_asked: args.override_,
             dry_run: shown.dry_run,

@@ -275,7 +275,7 @@ pub fn complete_machine_or_node(current: &OsStr) -> Vec<CompletionCandidate> {
 }
 
 /// Names of the TalosClusters.
-fn complete_cluster(current: &OsStr) -> Vec<CompletionCandidate> {
+pub fn complete_cluster(current: &OsStr) -> Vec<CompletionCandidate> {
     let clusters = ask(async |session| {
         let namespace = session.namespace.clone();
         resources::clusters(session, Some(&namespace), None).await

@@ -4,7 +4,7 @@ mod check;
 mod list;
 
 use crate::cli::{GatedArgs, Output, OverrideAction};
-use crate::commands::{approve, remove, update_patch};
+use crate::commands::{approve, remove, update_patch, upgrade};
 use crate::error::Error;
 use crate::io::{Env, Io};
 use crate::session::Session;
@@ -31,6 +31,9 @@ pub async fn run(
         }
         OverrideAction::Remove(write) => {
             return Box::pin(remove::run(session, write, true, output, env, io)).await;
+        }
+        OverrideAction::Upgrade(write) => {
+            return Box::pin(upgrade::run(session, write, true, output, env, io)).await;
         }
         OverrideAction::Check { object } => {
             return Box::pin(check::run(session, object.as_ref(), output, env, io)).await;

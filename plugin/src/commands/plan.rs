@@ -1,4 +1,4 @@
-//! `kubectl ichor plan`: checks a removal, replacement, reboot or shutdown without starting it.
+//! `kubectl ichor plan`: checks a removal, replacement, upgrade, reboot or shutdown without starting it.
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use ichor_api::operation::NodeAction;
@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use crate::cli::{Output, PlanAction};
 use crate::commands::operate::Selection;
-use crate::commands::{removal, replace};
+use crate::commands::{removal, replace, upgrade};
 use crate::error::Error;
 use crate::io::{Env, Io};
 use crate::output;
@@ -32,6 +32,9 @@ pub async fn run(
     let (format, wide) = (session.format(io), output == Some(Output::Wide));
     let (machine, action) = match action {
         PlanAction::Remove { machine } => (machine, None),
+        PlanAction::Upgrade(args) => {
+            return Box::pin(upgrade::plan(session, args, output, io)).await;
+        }
         PlanAction::Shutdown { machine } => (machine, Some(NodeAction::Shutdown)),
         PlanAction::Reboot(args) => match Selection::new(args)? {
             Selection::Names([machine]) => (machine, Some(NodeAction::Reboot)),

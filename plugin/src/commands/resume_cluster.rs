@@ -30,7 +30,7 @@ pub async fn run(
     let cluster = resources::cluster(session, name).await?;
     session.tell(io);
     let hold = rollout::hold(&cluster);
-    let is_stopped = cluster.rollout().paused || hold.is_some();
+    let is_stopped = cluster.rollout().paused || hold.is_some() || cluster.upgrade_hold().is_some();
     if let Some(token) = cluster.restore_hold() {
         let code = Box::pin(release(session, &cluster, token, args.yes, format, io)).await?;
         if is_stopped {
@@ -52,13 +52,26 @@ pub async fn run(
             "The automatic reboot {} was canceled. Resuming starts it again.",
             printable(&hold.operation)
         ));
-        if !args.yes && io.is_interactive() && !io.confirm("Continue?") {
-            return Err(Error::declined());
-        }
+    }
+    if let Some(hold) = cluster.upgrade_hold() {
+        io.note(&format!("Automatic upgrades are held, because {}. Resuming upgrades every machine to the target versions.", printable(&hold.message)));
+    }
+    let tokens = [
+        hold.map(|hold| (names::RESUME_ROLLOUT, &hold.token)),
+        cluster
+            .upgrade_hold()
+            .map(|hold| (names::RESUME_UPGRADE, &hold.token)),
+    ];
+    if tokens.iter().any(Option::is_some)
+        && !args.yes
+        && io.is_interactive()
+        && !io.confirm("Continue?")
+    {
+        return Err(Error::declined());
     }
     let action = set_paused(session, &cluster, false, args.override_, env, io).await?;
-    if let Some(hold) = hold {
-        let patch = json!({"metadata": {"annotations": {names::RESUME_ROLLOUT: hold.token}}});
+    for (key, token) in tokens.into_iter().flatten() {
+        let patch = json!({"metadata": {"annotations": {key: token}}});
         resources::patch(session, &cluster, patch).await?;
     }
     let line = format!("Automatic rollouts of TalosCluster {name} are resumed.");
@@ -152,6 +165,7 @@ fn alternative(work: &HeldWork) -> (&'static str, Command) {
     let (purpose, words) = match work.kind {
         HeldWorkKind::Removal => ("cancel", "kubectl ichor remove --cancel"),
         HeldWorkKind::Operation => ("cancel", "kubectl delete talosoperation"),
+        HeldWorkKind::Upgrade => ("review", "kubectl ichor plan upgrade"),
         HeldWorkKind::Join => ("review", "kubectl ichor status"),
         HeldWorkKind::Configuration => ("review", "kubectl ichor config diff"),
     };

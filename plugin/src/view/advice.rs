@@ -9,6 +9,7 @@ mod membership;
 mod operation;
 mod restore;
 mod rollout;
+mod upgrade;
 
 use ichor_api::conditions::BlockedReason;
 use ichor_api::restore::HeldWork;
@@ -18,7 +19,7 @@ use ichor_rules::text::printable;
 use serde::Serialize;
 
 pub use self::cluster::{is_ready, new_talosconfig};
-pub use self::etcd::silent;
+pub use self::etcd::{restore_command, silent};
 pub use self::eviction::{Hold, drain};
 pub use self::membership::pending;
 use crate::format::Format;
@@ -145,6 +146,14 @@ pub fn of(matter: &Trouble<'_>, group: &Group<'_>, format: &Format) -> Advice {
     }
     match matter.subject {
         Subject::Agent => advisor.doctor("Check whether the agent is running:"),
+        Subject::Cluster
+            if ichor_api::conditions::BackupReason::parse(&matter.on.reason).is_some() =>
+        {
+            advisor.run(
+                "Fix the cause, then check that a backup succeeds:",
+                ichor("backup create", group.name).words("-w"),
+            )
+        }
         Subject::Cluster => advisor.cluster(&matter.on.reason),
         Subject::Machine(machine) if machine.is_being_deleted() => advisor.removal(machine),
         Subject::Machine(machine) => advisor.unready(machine),
@@ -152,6 +161,10 @@ pub fn of(matter: &Trouble<'_>, group: &Group<'_>, format: &Format) -> Advice {
         Subject::ControlPlane(machine) => advisor.control_plane_pods(machine),
         Subject::Configuration(machine) => advisor.configuration(machine, &matter.on.reason),
         Subject::Operation(operation) => advisor.operation(operation, matter),
+        Subject::Unbooted(machine) => advisor.run(
+            "Resume the upgrade, which verifies the boot. To boot the image without that check:",
+            ichor("reboot", name_of(&machine.metadata)).words("--override"),
+        ),
         Subject::Rollouts => advisor.stopped_rollouts(&matter.on.reason),
         Subject::NotWiped(entry) => advisor.not_wiped(entry),
         Subject::Abandoned(entry) => advisor.abandoned(entry),

@@ -1,6 +1,7 @@
 //! The checks of `doctor`, each with its result and the commands that fix it.
 
 mod admission;
+mod backup;
 mod credentials;
 mod health_checks;
 mod installation;
@@ -10,6 +11,7 @@ mod progress;
 mod restore;
 #[cfg(test)]
 mod tests;
+mod tuppr;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -91,6 +93,8 @@ pub struct Evidence {
     pub without_status: Vec<(&'static str, ObjectMeta)>,
     /// When each talosconfig Secret was last written, by namespace and name.
     pub secrets: BTreeMap<(String, String), Time>,
+    /// The upgrade objects of tuppr.
+    pub tuppr: Vec<String>,
     /// The cluster's pod subnets.
     pub pod_subnets: Vec<String>,
 }
@@ -186,6 +190,7 @@ pub fn checks(found: &Found, clock: Clock) -> Vec<Check> {
     checks.extend(namespaces(found));
     checks.extend(progress::check(found, clock));
     checks.extend(clusters(found, clock));
+    checks.extend(backup::checks(found, clock));
     checks.extend(restore::holds(found, clock));
     checks.extend(
         found
@@ -193,6 +198,7 @@ pub fn checks(found: &Found, clock: Clock) -> Vec<Check> {
             .iter()
             .map(|(health, access)| health_checks::report(found, health, access)),
     );
+    checks.extend(tuppr::conflict(found));
     checks.extend(machines(found, clock));
     // A restart helps only pods that have been running and ready for a while.
     let restart = found.kubectl(RESTART);

@@ -2,6 +2,7 @@
 
 use ichor_api::cluster::{RemovalOutcome, RemovalRecord};
 use ichor_api::operation::OperationPhase;
+use ichor_api::upgrade::{UpgradeOutcome, UpgradeRecord};
 use ichor_api::{TalosCluster, TalosOperation};
 use ichor_rules::text::printable;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -89,6 +90,9 @@ pub struct Entry<'a> {
     /// The cause of a failure.
     #[serde(skip_serializing_if = "Option::is_none")]
     message: Option<&'a str>,
+    /// The component and the version or image of an upgrade.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    to: Option<String>,
     /// Set for a rollout.
     #[serde(flatten)]
     machines: Option<Machines<'a>>,
@@ -118,6 +122,7 @@ impl<'a> From<Removal<'a>> for Entry<'a> {
             finished_at: Some(&record.finished_at),
             outcome: record.outcome.as_str(),
             message: None,
+            to: None,
             machines: None,
         }
     }
@@ -138,11 +143,8 @@ fn finished(operation: &TalosOperation) -> Option<Entry<'_>> {
         finished_at: status.finished_at.as_ref(),
         outcome: phase.as_str(),
         message: (phase == OperationPhase::Failed).then_some(status.message.as_str()),
-        machines: operation
-            .spec
-            .reboot
-            .as_ref()
-            .map(|_| Machines::of(operation)),
+        to: None,
+        machines: operation.is_rollout().then(|| Machines::of(operation)),
     })
 }
 
@@ -163,11 +165,42 @@ fn canceled(cluster: &TalosCluster) -> impl Iterator<Item = Entry<'_>> {
         finished_at: Some(&record.canceled_at),
         outcome: "Canceled",
         message: None,
+        to: None,
         machines: Some(Machines {
             done: record.done.iter().map(String::as_str).collect(),
             remaining: record.remaining.iter().map(String::as_str).collect(),
             ..Machines::default()
         }),
+    })
+}
+
+fn upgrade<'a>(cluster: &'a TalosCluster, record: &'a UpgradeRecord) -> Option<Entry<'a>> {
+    Some(Entry {
+        namespace: namespace_of(&cluster.metadata),
+        cluster: name_of(&cluster.metadata),
+        type_: if record.to.is_some() {
+            "Upgrade"
+        } else {
+            "Rollback"
+        },
+        machine: None,
+        uid: Some(&record.uid),
+        operation: Some(&record.operation),
+        requested_by: None,
+        requested_at: Some(&record.requested_at),
+        finished_at: record.finished_at.as_ref(),
+        outcome: match record.outcome? {
+            UpgradeOutcome::Complete => "Complete",
+            UpgradeOutcome::Failed => "Failed",
+            UpgradeOutcome::Canceled => "Canceled",
+            UpgradeOutcome::Superseded => "Superseded",
+        },
+        message: None,
+        to: record
+            .to
+            .as_ref()
+            .map(|to| format!("{} {to}", record.component)),
+        machines: None,
     })
 }
 
@@ -185,6 +218,20 @@ pub fn entries<'a>(
                 && record.finished_at >= entry.requested_at
         });
         entries.extend((!is_recorded).then_some(entry));
+    }
+    for cluster in clusters {
+        let records = cluster
+            .upgrade_status()
+            .into_iter()
+            .flat_map(|status| &status.history);
+        for mut entry in records.filter_map(|record| upgrade(cluster, record)) {
+            // The record outlives the operation, which has the details.
+            if let Some(at) = entries.iter().position(|other| other.uid == entry.uid) {
+                let details = entries.remove(at);
+                (entry.machines, entry.message) = (details.machines, details.message);
+            }
+            entries.push(entry);
+        }
     }
     entries.sort_by_key(|entry| std::cmp::Reverse(entry.finished_at));
     entries
@@ -206,6 +253,7 @@ pub fn lines(entries: &[Entry<'_>], clock: Clock) -> Vec<String> {
     ]);
     for entry in entries {
         let mut details = Vec::from_iter(entry.operation.map(str::to_owned));
+        details.extend(entry.to.clone());
         let mut machine = entry.machine.unwrap_or_default().to_owned();
         if let Some(Machines {
             done,

@@ -102,14 +102,19 @@ fn overall<'a>(operation: &'a TalosOperation, name: &str) -> Trouble<'a> {
 }
 
 fn is_wait(reason: &str) -> bool {
-    BlockedReason::parse(reason).is_some() || RolloutReason::parse(reason).is_some()
+    BlockedReason::parse(reason).is_some()
+        || RolloutReason::parse(reason).is_some()
+        || ichor_upgrade::needs_action(reason)
 }
 
 /// Whether the machine is in flight, failed or blocked, and not just waiting for its turn.
 fn stands_out(entry: &OperationMachine) -> bool {
     match entry.phase {
         OperationPhase::Running | OperationPhase::Paused => true,
-        OperationPhase::Pending => BlockedReason::parse(&entry.reason).is_some(),
+        OperationPhase::Pending => {
+            BlockedReason::parse(&entry.reason).is_some()
+                || ichor_upgrade::needs_action(&entry.reason)
+        }
         OperationPhase::Complete | OperationPhase::Failed => false,
     }
 }
@@ -195,14 +200,29 @@ pub fn running_operation<'a>(
 /// What no single machine reports: waiting rollouts, failed operations, pauses and cancellations.
 pub fn matters<'a>(group: &Group<'a>) -> Vec<Trouble<'a>> {
     let mut found = stopped_rollouts(group);
+    found.extend(crate::view::upgrade::pending(group));
     for operation in &group.operations {
         let name = paused_by(operation).unwrap_or(name_of(&operation.metadata));
         let mut matter = overall(operation, name);
         matter.on.message = matter.on.message.replacen(&format!(": {name}:"), ":", 1);
         let is_reported = match operation.phase() {
             OperationPhase::Complete => false,
+            OperationPhase::Failed if group.cluster.is_some_and(|c| operation.is_superseded(c)) => {
+                false
+            }
+            // The upgrade that requested this backup reports the failure, and retries it.
+            OperationPhase::Failed
+                if operation.is_automatic() && operation.spec.etcd_snapshot.is_some() =>
+            {
+                false
+            }
             // The agent does not retry while the failed operation exists.
             OperationPhase::Failed if operation.is_automatic() => true,
+            OperationPhase::Failed if operation.spec.etcd_snapshot.is_some() => {
+                let last = group.cluster.and_then(|c| Some(&c.last_backup()?.taken_at));
+                last < operation.metadata.creation_timestamp.as_ref()
+                    && is_recent(group, matter.on.since.as_ref())
+            }
             OperationPhase::Failed => {
                 !is_superseded(
                     group,
@@ -214,7 +234,7 @@ pub fn matters<'a>(group: &Group<'a>) -> Vec<Trouble<'a>> {
                 let mut machines = rollout::entries(operation)
                     .iter()
                     .filter(|entry| stands_out(entry));
-                operation.spec.reboot.is_some()
+                operation.is_rollout()
                     && !machines.any(|entry| {
                         matter.on.moving
                             || entry.reason.is_empty()
@@ -243,6 +263,7 @@ fn is_superseded(group: &Group<'_>, machine: Option<&str>, at: Option<&Time>) ->
     group
         .operations
         .iter()
+        .filter(|o| o.spec.etcd_snapshot.is_none())
         .any(|o| single_machine(o) == machine && o.metadata.creation_timestamp.as_ref() > at)
 }
 

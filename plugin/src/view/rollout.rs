@@ -17,7 +17,7 @@ const BAR_WIDTH: usize = 20;
 
 /// Whether the operation is a rollout that has neither ended nor been canceled.
 pub fn is_active(operation: &TalosOperation) -> bool {
-    operation.spec.reboot.is_some() && !operation.phase().is_over() && !operation.is_being_deleted()
+    operation.is_rollout() && !operation.phase().is_over() && !operation.is_being_deleted()
 }
 
 /// Whether `kubectl ichor pause` has paused the rollout.
@@ -90,7 +90,9 @@ pub fn progress<'a>(
     machines: impl IntoIterator<Item = &'a TalosMachine>,
     clock: Clock,
 ) -> Option<String> {
-    operation.spec.reboot.as_ref()?;
+    if !operation.is_rollout() {
+        return None;
+    }
     let (done, total) = (finished(operation), entries(operation).len());
     let bar = "#".repeat((done * BAR_WIDTH).checked_div(total)?);
     let mut parts = vec![format!("[{bar:-<BAR_WIDTH$}] {done}/{total}")];
@@ -102,7 +104,10 @@ pub fn progress<'a>(
     }
     let control_planes = machines.into_iter().filter(|m| m.is_control_plane());
     let control_planes = control_planes.map(|m| name_of(&m.metadata)).collect();
-    if operation.phase() == OperationPhase::Running
+    if operation.kubernetes_target().is_some() {
+        // The bar starts again for each step, so an estimate would cover only this one.
+        parts.push(format!("step {:?}", operation.kubernetes_step()));
+    } else if operation.phase() == OperationPhase::Running
         && let Some(seconds) = estimate(entries(operation), &control_planes, clock.now)
     {
         parts.push(match (seconds + 59) / 60 {
@@ -120,7 +125,7 @@ pub fn progress<'a>(
 pub fn in_flight(operation: &TalosOperation, format: &Format) -> Vec<String> {
     entries(operation)
         .iter()
-        .filter(|entry| operation.spec.reboot.is_some() && entry.phase == OperationPhase::Running)
+        .filter(|entry| operation.is_rollout() && entry.phase == OperationPhase::Running)
         .map(|entry| {
             let lasting = format.clock.lasting(entry.started_at.as_ref());
             format.cut(

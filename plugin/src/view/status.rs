@@ -482,6 +482,8 @@ fn operation_words(operation: &TalosOperation) -> (&'static str, &'static str) {
     match &operation.spec.node {
         Some(node) if node.action == NodeAction::Shutdown => ("ShuttingDown", "shutting down"),
         Some(node) if node.action == NodeAction::Reset => ("Resetting", "resetting"),
+        None if operation.spec.upgrade.is_some() => ("Upgrading", "upgrading"),
+        None if operation.spec.rollback.is_some() => ("RollingBack", "rolling back"),
         _ => ("Rebooting", "rebooting"),
     }
 }
@@ -564,6 +566,7 @@ pub fn lines(groups: &[Group<'_>], format: &Format, wide: bool) -> Vec<String> {
         let all = trouble::matters(group);
         let matters = trouble::merged(&all);
         lines.push(verdict(group, &matters, format));
+        lines.extend(group.cluster.and_then(super::upgrade::versions));
         for operation in group.operations.iter().filter(|o| rollout::is_active(o)) {
             let bar = rollout::progress(operation, group.machines.iter().copied(), format.clock);
             lines.extend(
@@ -589,6 +592,10 @@ pub fn lines(groups: &[Group<'_>], format: &Format, wide: bool) -> Vec<String> {
         if let more @ 1.. = matters.len().saturating_sub(shown) {
             lines.push(format!("  and {more} more"));
         }
+        let backups = group
+            .cluster
+            .and_then(|cluster| super::backup::summary(cluster, format.clock));
+        lines.extend(backups.map(|summary| format!("  Backups: {summary}")));
         let held: Vec<_> = group.held().iter().map(ToString::to_string).collect();
         if !held.is_empty() {
             lines.push(format!("  Held: {}", printable(&abridged(&held, MATTERS))));
@@ -677,6 +684,10 @@ struct ClusterReport<'a> {
     workers: RoleCounts,
     #[serde(skip_serializing_if = "Option::is_none")]
     transitioning: Option<&'a Condition>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    up_to_date: Option<&'a Condition>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    upgrade: Option<&'a ichor_api::upgrade::UpgradeStatus>,
     lock: Option<&'a LockStatus>,
     etcd: Option<&'a EtcdStatus>,
     machines: Vec<MachineReport<'a>>,
@@ -685,6 +696,8 @@ struct ClusterReport<'a> {
     rollouts: Vec<RolloutReport<'a>>,
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     held: &'a [HeldWork],
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last_backup: Option<&'a ichor_api::backup::BackupRecord>,
     not_wiped: &'a [NotWiped],
     abandoned: &'a [AbandonedRemoval],
 }
@@ -726,6 +739,8 @@ fn cluster_report<'a>(group: &'a Group<'a>) -> ClusterReport<'a> {
         exists: group.cluster.is_some(),
         control_planes: role_counts(group, MachineRole::ControlPlane),
         workers: role_counts(group, MachineRole::Worker),
+        up_to_date: group.cluster.and_then(TalosCluster::up_to_date),
+        upgrade: group.cluster.and_then(TalosCluster::upgrade_status),
         transitioning: status.and_then(|s| find_condition(&s.conditions, TRANSITIONING)),
         lock: status.and_then(|s| s.lock.as_ref()),
         etcd,
@@ -758,6 +773,7 @@ fn cluster_report<'a>(group: &'a Group<'a>) -> ClusterReport<'a> {
             })
             .collect(),
         held: group.held(),
+        last_backup: group.cluster.and_then(TalosCluster::last_backup),
         not_wiped: status.map_or(&[], |s| &s.not_wiped),
         abandoned: status.map_or(&[], |s| &s.abandoned),
     }

@@ -7,6 +7,8 @@ use ichor_api::conditions::{
     BlockedReason as Reason, CONFIG_APPLIED, ClusterReason, ConfigurationReason, HEALTHY, JOINING,
     MachineReadyReason, READY, REMOVAL, RESTORED, RolloutReason, TRANSITIONING,
 };
+use ichor_api::installation::InstallReason;
+use ichor_api::kubernetes::KubernetesReason;
 use ichor_api::machine::DrainStatus;
 use ichor_api::operation::OperationPhase;
 use ichor_api::restore::HeldWorkKind;
@@ -55,6 +57,8 @@ pub enum Subject<'a> {
     Configuration(&'a TalosMachine),
     /// A control plane whose static pods are not ready.
     ControlPlane(&'a TalosMachine),
+    /// A machine that an unfinished upgrade installed, and that has not booted since.
+    Unbooted(&'a TalosMachine),
     /// Rollouts that a user has paused or canceled.
     Rollouts,
     /// An operation, or one of its machines.
@@ -77,6 +81,8 @@ pub struct Trouble<'a> {
 fn goes_on_by_itself(reason: &str) -> bool {
     // `Queued` is a machine that waits for its turn in a rollout.
     reason == "Queued"
+        || reason == InstallReason::PullingInstaller.as_str()
+        || KubernetesReason::parse(reason).is_some_and(|reason| !reason.blocks())
         || matches!(
             RolloutReason::parse(reason),
             Some(
@@ -84,6 +90,7 @@ fn goes_on_by_itself(reason: &str) -> bool {
                     | RolloutReason::StorageRecovering
                     | RolloutReason::WorkloadsNotReady
                     | RolloutReason::Delay
+                    | RolloutReason::BackingUp
             )
         )
         || matches!(
@@ -133,9 +140,7 @@ impl Trouble<'_> {
             Subject::Operation(operation) => match operation.phase() {
                 OperationPhase::Complete => true,
                 // A single request that expired leaves nothing to repair.
-                OperationPhase::Failed => {
-                    operation.spec.reboot.is_none() && !operation.is_automatic()
-                }
+                OperationPhase::Failed => !operation.is_rollout() && !operation.is_automatic(),
                 _ if self.on.reason == RolloutReason::RolloutPaused.as_str() => true,
                 OperationPhase::Paused => false,
                 // A machine in flight will free a slot.
@@ -224,6 +229,7 @@ fn from_condition(kind: &'static str, name: &str, condition: &Condition, moving:
 pub fn going_on<'a>(group: &Group<'a>) -> Vec<Trouble<'a>> {
     let mut found = clusters_own(group);
     found.extend(operation::matters(group));
+    found.extend(super::upgrade::unbooted(group));
     for machine in &group.machines {
         let name = name_of(&machine.metadata);
         let on = if let Some(finalizers) = machine.kept_by_others() {
@@ -452,6 +458,8 @@ fn clusters_own<'a>(group: &Group<'a>) -> Vec<Trouble<'a>> {
     {
         found.push(from_condition("TalosCluster", group.name, between, true));
     }
+    let backup = group.cluster.and_then(super::backup::problem);
+    found.extend(backup.map(|problem| from_condition("TalosCluster", group.name, problem, false)));
     if let Some(teardown) = &status.teardown {
         found.push(Activity {
             kind: "TalosCluster",

@@ -4,11 +4,14 @@
 
 mod support;
 
+mod backup;
 mod commands;
+mod config;
 mod connection;
 mod diagnosis;
 mod docs;
 mod gated;
+mod import;
 mod operations;
 mod output_formats;
 mod reference;
@@ -16,4 +19,5 @@ mod released;
 mod replacing;
 mod rollouts;
 mod untrusted_text;
+mod upgrade;
 mod write_plan;

@@ -16,12 +16,26 @@ const NOT_REPORTS: [&str; 2] = ["completion", "__complete"];
 const CASES: &[(&str, &[&str], bool)] = &[
     ("init", &["", "--apply"], false),
     ("doctor", &["--timeout=0"], false),
-    ("status", &["", "demo", "w-1", "gone", "cp-new -w"], false),
-    ("why", &["", "w-1"], false),
+    (
+        "status",
+        &["", "demo", "w-1", "gone", "tcp/p1", "cp-new -w"],
+        false,
+    ),
+    ("why", &["", "tcp/p1", "w-1"], false),
     ("plan", &["w-1"], false),
     ("plan remove", &["w-1"], false),
     ("plan replace", &["w-1", "w-1 --with w-new"], false),
     ("plan reboot", &["w-1", "--all"], false),
+    ("plan upgrade", &["--talos v1.14.2"], false),
+    (
+        "upgrade",
+        &[
+            "--talos v1.14.2 --queue",
+            "demo --kubernetes 1.37.0 --queue --dry-run=server",
+        ],
+        true,
+    ),
+    ("override upgrade", &["--talos v1.14.2 --queue"], true),
     ("plan shutdown", &["w-1"], false),
     (
         "remove",
@@ -59,6 +73,7 @@ const CASES: &[(&str, &[&str], bool)] = &[
     ("update-patch", &["p1 -f FILE"], true),
     ("delete-patch", &["p1"], true),
     ("config diff", &["", "cp-1"], false),
+    ("config plan", &["-f FILE"], false),
     ("config apply", &["w-1"], true),
     ("config import", &["FILE --of demo"], false),
     ("override approve", &["w-new -y"], true),
@@ -72,6 +87,8 @@ const CASES: &[(&str, &[&str], bool)] = &[
     ("drain", &["w-1", "cp-new -w"], false),
     ("drain status", &["w-1"], false),
     ("removal status", &["cp-new"], false),
+    ("backup create", &["", "demo -w"], true),
+    ("backup list", &[""], false),
     ("history", &[""], false),
     ("version", &["", "--client"], false),
 ];
@@ -87,6 +104,7 @@ fn check_all(format: &str, is_right: impl Fn(&Ran, bool, &Cluster) -> bool) {
         for arguments in *variants {
             let cluster = Cluster::start();
             cluster.pause_a_reboot();
+            crate::backup::configure(&cluster);
             if matches!(*command, "pause" | "resume" | "status" | "why") {
                 cluster.roll(json!({}));
             }

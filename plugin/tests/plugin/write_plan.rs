@@ -302,7 +302,7 @@ fn words(row: Row) -> ([&'static str; 5], [&'static str; 4]) {
     let action = match row.action {
         Action::Approve => "approve",
         Action::Reject => "reject",
-        Action::UpdatePatch => "update",
+        Action::UpdatePatch | Action::Upgrade => "update",
         Action::DeletePatch => "patch",
         Action::DeleteMachine => "machine",
     };
@@ -376,7 +376,7 @@ fn look_up<'t>(
 #[test]
 fn every_combination_is_decided_by_one_line_of_the_table() {
     let rows = every_row();
-    assert_eq!(rows.len(), 5 * 4 * 4 * 5 * 4 * 6 * 2);
+    assert_eq!(rows.len(), 6 * 4 * 4 * 5 * 4 * 6 * 2);
     let (mut lines, mut edits) = (BTreeSet::new(), BTreeSet::new());
     for row in rows {
         let (of_table, of_edits) = words(row);
@@ -502,6 +502,7 @@ fn under_override_the_review_asks_for_the_very_object_and_deletions_consent_live
         let resource = match row.action {
             Action::Approve | Action::Reject | Action::DeleteMachine => "talosmachines",
             Action::UpdatePatch | Action::DeletePatch => "talosconfigpatches",
+            Action::Upgrade => "talosclusters",
         };
         let expected = AccessReview {
             verb: "override",
@@ -642,7 +643,7 @@ fn actions_are_named_in_records_as_the_specification_names_them() {
         .iter()
         .map(|action| (action.audit(false), action.audit(true)))
         .collect();
-    let expected = ["approve", "reject", "update", "delete", "delete"]
+    let expected = ["approve", "reject", "update", "delete", "delete", "update"]
         .map(|verb| (verb.to_owned(), format!("{verb}-override")));
     assert_eq!(names, expected);
 }

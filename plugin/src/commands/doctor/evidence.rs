@@ -34,6 +34,7 @@ pub(super) async fn gather(
     let mut evidence = Evidence {
         nodes: nodes(session, &pods).await,
         pods,
+        tuppr: tuppr(session).await,
         without_status: [patches, operations].concat(),
         ..Evidence::default()
     };
@@ -52,6 +53,23 @@ pub(super) async fn gather(
         evidence.pod_subnets = pod_subnets(session).await.unwrap_or_default();
     }
     evidence
+}
+
+async fn tuppr(session: &Session) -> Vec<String> {
+    let mut found = Vec::new();
+    for plural in ["talosupgrades", "kubernetesupgrades"] {
+        let path = format!("/apis/tuppr.home-operations.com/v1alpha1/{plural}");
+        let objects = session
+            .list::<Object, Object>(Request::many("list", plural, None), &path, "")
+            .await;
+        found.extend(
+            objects
+                .iter()
+                .flatten()
+                .map(|o| format!("{plural}/{}", resources::name_of(&o.metadata))),
+        );
+    }
+    found
 }
 
 async fn pods(session: &Session, namespace: &str, query: &str) -> Vec<Pod> {

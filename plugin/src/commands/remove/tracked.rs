@@ -25,6 +25,7 @@ impl Remove<'_> {
             name: &self.name,
             content: None,
             fingerprint: None,
+            versions: &[],
             override_asked: overridden,
             dry_run: self.dry(),
             interactive: io.in_is_terminal && io.err_is_terminal,

@@ -32,8 +32,7 @@ impl Advisor<'_> {
         if let Some(gate) = RolloutReason::parse(&matter.on.reason) {
             return self.gate(gate, operation);
         }
-        let can_skip =
-            operation.spec.reboot.is_some() && rollout::entry(operation, machine).is_some();
+        let can_skip = operation.is_rollout() && rollout::entry(operation, machine).is_some();
         let reason = Reason::parse(&matter.on.reason);
         let control_planes = self
             .group
@@ -47,6 +46,11 @@ impl Advisor<'_> {
             }
             _ => None,
         };
+        if let Some(protected) = protected.filter(|_| operation.planned_for().is_some()) {
+            return Advice::note(format!(
+                "To allow an automatic upgrade of the {protected}, set spec.rollout.allowDowntime."
+            ));
+        }
         if let Some(protected) = protected
             && operation.current().is_some_and(|node| !node.is_override())
         {
@@ -81,7 +85,13 @@ impl Advisor<'_> {
             }
             _ if reason == Some(Reason::DrainFailed) => self.run(
                 "The agent keeps retrying the drain. To see how to unblock it:",
-                Command::new("kubectl ichor plan").arg(&action).arg(machine),
+                Command::new("kubectl ichor plan")
+                    .arg(if operation.is_rollout() {
+                        "reboot"
+                    } else {
+                        &action
+                    })
+                    .arg(machine),
             ),
             _ if matter.wants_somebody() => self.cancel_operation(
                 &format!("The {action} continues when the cause is fixed. To cancel it"),

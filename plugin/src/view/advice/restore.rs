@@ -53,6 +53,10 @@ impl Advisor<'_> {
                 &format!("TalosOperation {name} is held. To cancel it"),
                 name,
             ),
+            HeldWorkKind::Upgrade => self.run(
+                "An upgrade is held. To cancel it, set the target versions to the running ones. To see its steps:",
+                ichor("plan upgrade", name),
+            ),
             HeldWorkKind::Join => self.run(
                 format!("The join of {name} is held. To cancel it:"),
                 Command::new("kubectl patch tm")

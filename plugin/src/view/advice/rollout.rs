@@ -15,6 +15,8 @@ impl Advisor<'_> {
         match reason {
             Reason::RolloutPaused if operation.is_automatic() && !rollout::is_paused_by_user(operation) => self.stopped_rollouts(reason.as_str()),
             Reason::RolloutPaused => self.run("To resume the rollout:", ichor("resume", name)),
+            Reason::WindowClosed if operation.planned_for().is_some() => Advice::note("The upgrade continues when the maintenance window opens."),
+            Reason::BackupUnavailable => self.doctor("Fix the backup, or set spec.upgrades.backup to Skip. To check the backup:"),
             Reason::WindowClosed => self.run(
                 "The rollout continues when the maintenance window opens. To reboot now instead:",
                 Command::new("kubectl ichor reboot --pending"),
@@ -33,7 +35,7 @@ impl Advisor<'_> {
                 "The rollout continues when storage is healthy. To continue now, and risk taking the last replica of a volume offline:",
                 Command::new("kubectl annotate talosoperation").arg(name).arg(format_args!("{}=true", names::SKIP_STORAGE_WAIT)),
             ),
-            Reason::WorkloadsNotReady | Reason::Delay => Advice::note(AUTOMATIC),
+            Reason::WorkloadsNotReady | Reason::Delay | Reason::BackingUp => Advice::note(AUTOMATIC),
             Reason::MaxUnavailable => self.run(
                 "Raise spec.workers.maxUnavailable, or repair the unavailable workers. To stop counting one of them:",
                 ichor("resume", name).words("--skip MACHINE"),
@@ -58,7 +60,7 @@ impl Advisor<'_> {
     pub(super) fn stopped_rollouts(&self, reason: &str) -> Advice {
         if reason == CANCELED {
             return self.run(
-                "To see which machines were rebooted:",
+                "To see which machines had finished:",
                 Command::new("kubectl ichor history"),
             );
         }

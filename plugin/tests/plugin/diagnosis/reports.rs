@@ -408,3 +408,29 @@ fn a_second_control_plane_requires_a_higher_count_first() {
         &["ichor approve"],
     );
 }
+
+#[test]
+fn why_prints_the_restore_command_when_quorum_is_lost() {
+    const RESTORE: &str = "ichor-agent restore --nodes ";
+    let server = cluster(|state| {
+        let s3 = json!({"bucket": "b", "region": "auto", "credentialsSecretRef": {"name": "s3"}});
+        spec(state)["backup"] = json!({"s3": s3, "recipients": []});
+        let status = cluster_status(state);
+        status["conditions"] = json!([condition("Healthy", "False", "QuorumLost")]);
+        status["backup"] = json!({"verified": [{
+            "key": "demo/a.snap", "takenAt": ago(600), "trigger": "Manual",
+            "size": 1, "databaseSize": 1, "revision": 1, "machine": "cp-1",
+        }]});
+    });
+    let source = "--from s3://b/demo/a.snap --s3-region auto --identity KEY-FILE --dry-run";
+    expect(
+        ichor(&server, "why"),
+        4,
+        &[RESTORE, source, "service etcd"],
+        &[],
+    );
+
+    let timeout = crate::support::status(500, "", "etcdserver: request timed out");
+    let down = cluster(|state| state.fault = Some(Box::new(move |_| Some((500, timeout.clone())))));
+    expect(ichor(&down, "why"), 1, &[RESTORE, "etcdserver"], &[]);
+}

@@ -10,5 +10,6 @@ mod publishing;
 mod removing;
 mod sources;
 mod updating;
+mod upgrading;
 mod ways;
 mod wording;

@@ -188,7 +188,7 @@ fn what_cannot_be_a_patch_at_all_is_refused_before_anything_is_asked() {
         (String::new(), "empty"),
         ("# nothing\n".to_owned(), "empty"),
         ("mashine: {}\n".to_owned(), "mashine"),
-        ("machine:\n  type: worker\n".to_owned(), "/machine/type"),
+        ("machine:\n  type: worker\n".to_owned(), "machine.type"),
         ("- op: ad\n  path: /machine/a\n".to_owned(), "6902"),
         (
             with("/spec/patch", json!("machine: 1\n")),

@@ -64,6 +64,7 @@ fn why_gives_the_cause_of_every_wait() {
             HealthCheckForbidden,
             MaxUnavailable,
             StorageUnknown,
+            RolloutReason::BackupUnavailable,
         ]
         .contains(reason);
         let code = if needs_action { 4 } else { 0 };

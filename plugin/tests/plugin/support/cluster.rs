@@ -66,6 +66,7 @@ fn join(machine: &mut Value) {
     let conditions = [
         condition("Ready", "True", "Healthy"),
         condition("Schedulable", "True", "AcceptsPods"),
+        condition("ConfigApplied", "True", "Applied"),
     ];
     merge(
         machine,
