@@ -29,7 +29,7 @@ jobs:
         with:
           path: ~/.cache/ichor
           key: proof-programs-${{ matrix.tiers }}-${{ hashFiles('tests/go/**') }}
-      - run: sudo apt-get update && sudo apt-get install --yes redis-server
+      - run: sudo apt-get update && sudo apt-get install --yes age redis-server zstd
       - name: Install micromamba, which fetches Kubernetes for the real cluster
         if: contains(matrix.tiers, 'cluster-test')
         run: |

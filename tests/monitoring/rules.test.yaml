@@ -159,3 +159,37 @@ tests:
               description: 'Removals, reboots, joins and configuration changes are paused, because a restore can bring back canceled requests. To review the held work, run: kubectl ichor why -n default'
       - eval_time: 50m
         alertname: IchorRestoreHold
+
+  - name: an upgrade has been stopped for half an hour
+    interval: 1m
+    input_series:
+      - series: ichor_upgrade_stopped_since_timestamp_seconds{namespace="default",cluster="demo",reason="RolledBack"}
+        values: 60x60
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: IchorUpgradeStopped
+      - eval_time: 50m
+        alertname: IchorUpgradeStopped
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: default, cluster: demo, reason: RolledBack}
+            exp_annotations:
+              summary: 'The upgrade of TalosCluster demo needs attention: RolledBack'
+              description: 'For the cause and the fix, run: kubectl ichor why -n default'
+
+  - name: a backup is overdue until one is verified
+    interval: 1m
+    input_series:
+      - series: ichor_backup_due_timestamp_seconds{namespace="default",cluster="demo"}
+        values: 600x90 86400x30
+    alert_rule_test:
+      - eval_time: 60m
+        alertname: IchorBackupOverdue
+      - eval_time: 80m
+        alertname: IchorBackupOverdue
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: default, cluster: demo}
+            exp_annotations:
+              summary: 'The etcd backup of TalosCluster demo is more than an hour late'
+              description: 'No backup has been verified since the scheduled time. For the cause, run: kubectl ichor why -n default'
+      - eval_time: 110m
+        alertname: IchorBackupOverdue

@@ -6,6 +6,7 @@
 
 pub mod agents;
 pub mod assets;
+pub mod backups;
 pub mod bed;
 pub mod cluster;
 pub mod controlplane;
@@ -19,11 +20,13 @@ pub mod playground;
 pub mod process;
 pub mod proxy;
 pub mod real_talos;
+pub mod s3;
 pub mod scheduler;
 pub mod secrets;
 pub mod shared;
 pub mod sim;
 pub mod wait;
 pub mod workload;
+pub mod writes;
 
 pub use error::{BedError, Result};

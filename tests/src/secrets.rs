@@ -3,9 +3,13 @@
 /// Stands in every Secret of the bed, near its beginning: what a parser's error would quote.
 pub const MARK: &str = "hunter2-in-a-secret";
 
-/// [`MARK`], a private key in PEM or in base64 of it, and an Ed25519 key without that.
-const SECRET: [&str; 4] = [
+/// Replaces every key and token in the configurations of simulated machines.
+pub const KEY: &str = "c2ltdWxhdGVkLXNlY3JldC13aXRoLTMyLWJ5dGVzLi4=";
+
+/// [`MARK`], [`KEY`], a private key in PEM or in base64 of it, and an Ed25519 key without that.
+const SECRET: [&str; 5] = [
     MARK,
+    KEY,
     "PRIVATE KEY",
     "LS0tLS1CRUdJTiBF",
     "MC4CAQAwBQYDK2VwBCIE",

@@ -32,7 +32,7 @@ use crate::kubelet::{Kubelets, NodeIdentity, NodeRole};
 use crate::process::{Process, Supervisor};
 use crate::proxy::ApiProxy;
 use crate::scheduler;
-use crate::sim::{NamedWorker, Role, SimCluster, SimOptions, TalosVersion, configuration};
+use crate::sim::{NamedWorker, Role, SimCluster, SimOptions, TalosVersion};
 use crate::wait::until;
 
 use objects::Machine;
@@ -162,6 +162,18 @@ impl Bed {
                 (sim, start_plane(Storage::Shared(urls)).await?)
             }
         };
+        if let Some(admin) = plane.users().iter().find(|user| user.name == "admin") {
+            // As in many real clusters, pods cannot reach the endpoint that Talos names.
+            let text = kubeconfig_with_token(
+                "https://endpoint.invalid:6443",
+                &plane.authority().pem(),
+                &admin.token,
+                "default",
+            );
+            for node in sim.nodes() {
+                node.set_kubeconfig(&text);
+            }
+        }
         let proxy = ApiProxy::start(plane.url(), plane.authority()).await?;
         let kubeconfig = objects::write_kubeconfig(&state, &kubeconfig(&plane, &proxy)?)?;
         let client = plane.client("bed").await?;
@@ -277,7 +289,6 @@ impl Bed {
                 Arc::clone(node),
                 Arc::clone(&self.kubelets),
                 self.options.workers == 0,
-                version.tag(),
             ));
         }
         if let Some((real, _)) = &self.options.real {
@@ -351,10 +362,18 @@ impl Bed {
     async fn declare(&mut self, client: &Client) -> Result<()> {
         let (talosconfig, control_plane) = match &self.options.real {
             Some((real, _)) => (real.talosconfig()?, real.configuration()?),
-            None => (self.sim.talosconfig()?, configuration(Role::ControlPlane)),
+            None => (
+                self.sim.talosconfig()?,
+                self.sim.configuration(Role::ControlPlane),
+            ),
         };
         objects::create_talosconfig(client, &talosconfig).await?;
-        objects::create_configurations(client, &control_plane).await?;
+        objects::create_configurations(
+            client,
+            &control_plane,
+            &self.sim.configuration(Role::Worker),
+        )
+        .await?;
         let machine = |node: &NodeInfo, approved| Machine {
             name: node.name.clone(),
             role: node.role,

@@ -11,7 +11,7 @@ use crate::kubelet::{Kubelets, NodeIdentity, NodeRole};
 use crate::playground::command::{EtcdAlarm, NodeAction, Place, Uuid};
 use crate::sim::{AfterWipe, Call, Member, Node, Role};
 
-use super::{Bed, KUBERNETES, NodeInfo};
+use super::{Bed, NodeInfo};
 
 /// Follows a machine: its kubelet runs while the machine runs, is configured and can be
 /// reached, and starts anew with each boot.
@@ -19,9 +19,7 @@ pub(super) fn follow(
     node: Arc<Node>,
     kubelets: Arc<Kubelets>,
     schedulable: bool,
-    talos: &str,
 ) -> AbortOnDropHandle<()> {
-    let os_image = format!("Talos ({talos})");
     AbortOnDropHandle::new(tokio::spawn(async move {
         let mut states = node.state();
         let mut boot = None;
@@ -29,6 +27,7 @@ pub(super) fn follow(
         let mut name = node.host_name();
         loop {
             let state = states.borrow_and_update().clone();
+            let kubelet = format!("{}/{}", state.boot_id, state.kubelet_version);
             if name != state.name {
                 kubelets.stop(&name);
                 name.clone_from(&state.name);
@@ -41,7 +40,7 @@ pub(super) fn follow(
                 kubelets.crash(&state.name);
                 // The kubelet registers again when its configuration is fixed.
                 boot = Some(String::new());
-            } else if state.in_cluster && boot.as_ref() != Some(&state.boot_id) {
+            } else if state.in_cluster && boot.as_ref() != Some(&kubelet) {
                 let identity = NodeIdentity {
                     name: state.name.clone(),
                     role: match state.role {
@@ -51,11 +50,11 @@ pub(super) fn follow(
                     address: IpAddr::V4(state.address),
                     system_uuid: node.hardware_uuid.clone(),
                     boot_id: state.boot_id.clone(),
-                    kubelet_version: KUBERNETES.to_owned(),
-                    os_image: os_image.clone(),
+                    kubelet_version: state.kubelet_version.clone(),
+                    os_image: format!("Talos ({})", node.system().version),
                 };
                 match kubelets.run(identity).await {
-                    Ok(()) => boot = Some(state.boot_id.clone()),
+                    Ok(()) => boot = Some(kubelet),
                     Err(error) => {
                         // The API server may be away (its etcd without quorum, say).
                         tracing::debug!(node = state.name, %error, "the kubelet does not come up yet");
@@ -116,6 +115,7 @@ impl Bed {
             NodeAction::Slow { ms } => node.slow(Duration::from_millis(ms)),
             NodeAction::EtcdStop => node.etcd_stop(),
             NodeAction::EtcdStart => node.etcd_start(),
+            NodeAction::EtcdLose => node.lose_etcd_data().await,
             NodeAction::EtcdFreeze => node.etcd_freeze(),
             NodeAction::EtcdThaw => node.etcd_thaw(),
             NodeAction::EtcdAlarm { alarm, disarm } => {

@@ -14,7 +14,6 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::error::{BedError, Result};
-use crate::sim::{Role, configuration};
 use crate::wait::until;
 
 /// Name of the TalosCluster.
@@ -128,13 +127,17 @@ pub async fn create_talosconfig(client: &Client, talosconfig: &str) -> Result<()
 }
 
 /// Creates the Secret with what new machines are given.
-pub async fn create_configurations(client: &Client, control_plane: &str) -> Result<()> {
+pub async fn create_configurations(
+    client: &Client,
+    control_plane: &str,
+    worker: &str,
+) -> Result<()> {
     let api: Api<Secret> = Api::namespaced(client.clone(), NAMESPACE);
     let secret = json!({
         "metadata": {"name": CONFIGURATIONS, "labels": {names::CREDENTIALS: "configuration"}},
         "stringData": {
             "controlplane.yaml": control_plane,
-            "worker.yaml": configuration(Role::Worker),
+            "worker.yaml": worker,
         },
     });
     create(&api, secret, "Secret with the machine configurations").await

@@ -46,6 +46,16 @@ const CONTROLLERS: &[&str] = &[
     "persistentvolumeclaim-protection-controller",
 ];
 
+/// Encrypts Secrets with the key in the simulated machines' configuration, which a restore checks.
+const ENCRYPTION: &str = "\
+apiVersion: apiserver.config.k8s.io/v1
+kind: EncryptionConfiguration
+resources:
+- resources: [secrets]
+  providers:
+  - secretbox: {keys: [{name: key2, secret: c2ltdWxhdGVkLXNlY3JldC13aXRoLTMyLWJ5dGVzLi4=}]}
+";
+
 /// Where the API server stores.
 #[derive(Clone, Debug, Default)]
 pub enum Storage {
@@ -167,6 +177,10 @@ impl ControlPlane {
                 "--token-auth-file",
                 &write("tokens.csv", &users::token_file(&users))?,
             ));
+        if etcd.is_none() {
+            let config = write("encryption.yaml", ENCRYPTION)?;
+            command.arg(flag("--encryption-provider-config", &config));
+        }
         if let Some(socket) = &options.egress {
             let config = write("egress.yaml", &egress_config(socket))?;
             command.arg(flag("--egress-selector-config-file", &config));

@@ -21,16 +21,20 @@
 mod apid;
 mod calls;
 mod certs;
+mod config;
 mod etcd;
 mod etcd_service;
 mod events;
+pub mod installer;
 mod kubelet;
+mod kubernetes;
 mod network;
 mod node;
 mod options;
 mod pings;
 mod restore;
 mod sequence;
+mod snapshot;
 mod static_pods;
 mod wire;
 
@@ -42,8 +46,9 @@ use futures::FutureExt as _;
 use jiff::{SignedDuration, Timestamp};
 
 pub use calls::Call;
+pub use config::{configuration, configuration_for};
 pub use etcd::{EtcdClient, EtcdError, Member, MemberStatus};
-pub use node::{AfterWipe, Fault, Node, NodeState, Role, configuration};
+pub use node::{AfterWipe, Fault, Node, NodeState, Role};
 pub use options::{NamedWorker, SimOptions, TalosVersion, Timings};
 
 use self::calls::CallLog;
@@ -67,6 +72,8 @@ struct Shared {
     options: SimOptions,
     ca: TalosCa,
     calls: CallLog,
+    registry: installer::Registry,
+    etcd_upgraded: std::sync::atomic::AtomicBool,
     etcd: EtcdClient,
     /// Keeps members of different simulated clusters apart.
     token: String,
@@ -149,6 +156,8 @@ impl SimCluster {
         let shared = Arc::new_cyclic(|shared| Shared {
             ca,
             calls: CallLog::default(),
+            registry: installer::Registry::default(),
+            etcd_upgraded: false.into(),
             etcd: EtcdClient::new(),
             token: node::uuid(),
             nodes: plans
@@ -204,6 +213,11 @@ impl SimCluster {
                     known: known.join(", "),
                 }
             })
+    }
+
+    /// The configuration with which the cluster's machines of `role` started.
+    pub fn configuration(&self, role: Role) -> String {
+        configuration_for(role, self.shared.options.version)
     }
 
     /// An address of this cluster's range that no machine has.

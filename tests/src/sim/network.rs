@@ -5,22 +5,32 @@ use ichor_machine_config::patch_text::documents;
 
 const NOWHERE: &str = "203.0.113.";
 
-/// Whether a document of `kind` says `part`.
+/// Whether a document of `kind`, or the field `machine.network.KIND`, contains `part`.
 fn says(config: &str, kind: &str, part: &str) -> bool {
     let documents = documents(config).unwrap_or_default();
     let mut documents = documents.iter().map(|(_, document)| document);
-    documents.any(|document| document["kind"] == kind && document.to_string().contains(part))
+    documents.any(|document| {
+        let setting = if document["kind"] == kind {
+            document
+        } else {
+            &document["machine"]["network"][kind]
+        };
+        setting.to_string().contains(part)
+    })
 }
 
 /// Whether nobody reaches the machine.
 pub(super) fn is_cut_off(config: &str) -> bool {
-    let links = ["LinkConfig", "VLANConfig"];
+    let links = ["LinkConfig", "VLANConfig", "interfaces"];
     config.contains(NOWHERE) && links.iter().any(|kind| says(config, kind, NOWHERE))
 }
 
 /// Whether its name server answers it.
 pub(super) fn finds_names(config: &str) -> bool {
-    !says(config, "ResolverConfig", NOWHERE)
+    !config.contains(NOWHERE)
+        || !["ResolverConfig", "nameservers"]
+            .iter()
+            .any(|kind| says(config, kind, NOWHERE))
 }
 
 /// Whether `server` tells it the time.

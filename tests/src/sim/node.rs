@@ -54,6 +54,8 @@ pub struct NodeState {
     pub in_cluster: bool,
     /// The kubelet exits because of its configuration. Running pods are unaffected.
     pub kubelet_crashes: bool,
+    /// The version in the kubelet's image.
+    pub kubelet_version: String,
     /// How often a reboot or shutdown has terminated the machine's pods.
     pub graceful_shutdowns: u32,
     /// The kernel's ID of this boot.
@@ -147,6 +149,7 @@ pub(super) struct Inner {
     pub(super) lying_list: Option<Vec<machine::EtcdMember>>,
     pub(super) lock_next_reset: bool,
     pub(super) faults: BTreeMap<String, Fault>,
+    pub(super) snapshot_file: Option<std::path::PathBuf>,
     /// Ends with this boot.
     pub(super) life: CancellationToken,
     /// Ends with this listener.
@@ -171,6 +174,7 @@ pub struct Node {
     pub(super) inner: Mutex<Inner>,
     pub(super) etcd: Arc<EtcdService>,
     pub(super) static_pods: Mutex<static_pods::StaticPods>,
+    pub(super) kubernetes: Mutex<super::kubernetes::Kubernetes>,
     pub(super) cut: watch::Sender<bool>,
     /// While set, a boot stops before the Talos API starts.
     pub(super) boot_held: watch::Sender<bool>,
@@ -185,7 +189,7 @@ pub struct Node {
     /// Each configuration that it is to boot with.
     pub(super) written: broadcast::Sender<String>,
     timings: Timings,
-    version: TalosVersion,
+    pub(super) boot: Mutex<super::installer::Boot>,
     etcd_partition: bool,
 }
 
@@ -227,6 +231,7 @@ impl Node {
             lying_list: None,
             lock_next_reset: false,
             faults: BTreeMap::new(),
+            snapshot_file: None,
             life: CancellationToken::new(),
             api: CancellationToken::new(),
             wanted: false,
@@ -242,6 +247,7 @@ impl Node {
             stage: ichor_talos::Stage::Unknown,
             configured: plan.configured,
             in_cluster: false,
+            kubelet_version: String::new(),
             kubelet_crashes: false,
             graceful_shutdowns: 0,
             boot_id: String::new(),
@@ -255,6 +261,7 @@ impl Node {
             inner: Mutex::new(inner),
             etcd,
             static_pods: Mutex::default(),
+            kubernetes: Mutex::default(),
             cut: watch::Sender::new(false),
             boot_held: watch::Sender::new(false),
             pings: Arc::default(),
@@ -264,7 +271,7 @@ impl Node {
             state: watch::Sender::new(state),
             written: broadcast::Sender::new(16),
             timings: plan.timings,
-            version: plan.version,
+            boot: Mutex::new(super::installer::Boot::new(plan.version)),
             etcd_partition: plan.etcd_partition,
         })
     }
@@ -278,7 +285,7 @@ impl Node {
     }
 
     pub(super) fn version(&self) -> TalosVersion {
-        self.version
+        self.system().release()
     }
 
     /// etcd's data lies on a partition of its own.
@@ -322,6 +329,7 @@ impl Node {
 
     /// Tells those who follow the machine what it looks like now.
     pub(super) fn touch(&self) {
+        let kubelet_version = self.kubelet_version();
         let state = {
             let inner = lock(&self.inner);
             let configured = inner.disk.node_id.is_some();
@@ -335,6 +343,7 @@ impl Node {
                 configured,
                 in_cluster: inner.powered && configured && inner.kubelet && !self.is_cut(),
                 kubelet_crashes: inner.kubelet_crashes,
+                kubelet_version,
                 graceful_shutdowns: inner.graceful_shutdowns,
                 boot_id: inner.boot_id.clone(),
                 node_id: inner.disk.node_id.clone(),
@@ -637,7 +646,10 @@ impl Node {
     /// The configuration that it boots with: what it was given, or what a cluster's first machines have.
     pub fn config(&self) -> String {
         let given = super::lock(&self.inner).disk.config.clone();
-        given.unwrap_or_else(|| configuration(self.role))
+        let initial = self
+            .cluster()
+            .map_or(TalosVersion::V1_14, |c| c.options.version);
+        given.unwrap_or_else(|| super::configuration_for(self.role, initial))
     }
 
     /// The one that it runs with.
@@ -697,6 +709,7 @@ impl Node {
     /// Puts the active configuration into effect: static pods, kubelet and network.
     pub(super) fn rewire(&self) {
         self.sync_static_pods();
+        self.sync_kubernetes();
         let crashes = kubelet::crashes(&self.active_config());
         self.update(|inner| inner.kubelet_crashes = crashes);
         let is_cut_off = network::is_cut_off(&self.active_config());
@@ -732,20 +745,6 @@ impl Node {
             Err(error) => Err(error.to_string()),
         }
     }
-}
-
-/// A machine configuration as `talosctl gen config` of 1.14 writes it, without its secrets.
-pub fn configuration(role: Role) -> String {
-    let machine_type = match role {
-        Role::ControlPlane => "controlplane",
-        Role::Worker => "worker",
-    };
-    format!(
-        "version: v1alpha1\nmachine:\n    type: {machine_type}\ncluster:\n    token: none\n---\n\
-         apiVersion: v1alpha1\nkind: UnattendedInstallConfig\nprovisioning:\n    diskSelector:\n        match: disk.dev_path == \"/dev/sda\"\n---\n\
-         apiVersion: v1alpha1\nkind: HostnameConfig\nauto: stable\n---\n\
-         apiVersion: v1alpha1\nkind: KubeletConfig\nimage: ghcr.io/siderolabs/kubelet:v1.36.0\n"
-    )
 }
 
 /// What a machine starts as.

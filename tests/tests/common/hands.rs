@@ -169,3 +169,13 @@ pub async fn leave(bed: &Bed, name: &str) -> Result<(), tonic::Status> {
         .await
         .map(drop)
 }
+
+/// `talosctl etcd remove-member`, sent to the machine `via`.
+pub async fn remove_member(bed: &Bed, via: &str, id: &str) -> Result<(), tonic::Status> {
+    let member_id = u64::from_str_radix(id, 16).unwrap();
+    talosctl(bed, via)
+        .await
+        .etcd_remove_member_by_id(wire::EtcdRemoveMemberByIdRequest { member_id })
+        .await
+        .map(drop)
+}

@@ -210,6 +210,13 @@ async fn hardware(bed: &'static Bed) {
             let members = bed.etcd_members().await.map_err(|e| e.to_string())?;
             for node in &all {
                 if node.now().stage == At::Maintenance {
+                    // A machine whose disk was replaced leaves its member behind.
+                    if let Some(stale) = members.iter().find(|m| m.name == node.name)
+                        && let Some(via) = all.iter().find(|n| n.now().stage == At::Running)
+                    {
+                        let removed = hands::remove_member(bed, &via.name, &stale.id).await;
+                        return Err(format!("removed the member of {}: {removed:?}", node.name));
+                    }
                     continue;
                 }
                 let listed = members

@@ -55,3 +55,9 @@ fn idle_prints_its_rows() {
 fn webhook_prints_its_rows() {
     assert_prints("webhook", "reviews per second");
 }
+
+#[test]
+#[ignore = "make proof: needs age and zstd"]
+fn backup_prints_its_rows() {
+    assert_prints("backup", "extra agent memory");
+}

@@ -78,9 +78,16 @@ fn points(role: Role) -> Vec<&'static str> {
         .copied()
         .filter(|p| *p != "after-finalizer")
         .filter(|p| {
-            !["taken-back", "reboot", "join", "configure"]
-                .iter()
-                .any(|of| p.starts_with(of))
+            ![
+                "taken-back",
+                "install",
+                "restore",
+                "reboot",
+                "join",
+                "configure",
+            ]
+            .iter()
+            .any(|of| p.starts_with(of))
         })
         .filter(|p| role == Role::ControlPlane || !(p.contains("leave") || p.contains("forfeit")))
         .collect()

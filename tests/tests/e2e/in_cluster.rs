@@ -18,7 +18,7 @@ use crate::common::{self, SOON, Stage};
 const EVENT_TTL: &str = "cluster: {apiServer: {extraArgs: {event-ttl: 2h}}}";
 
 /// A cluster without workers, with both replicas of the agent on its control planes.
-fn all_purpose(control_planes: usize) -> BedOptions {
+pub fn all_purpose(control_planes: usize) -> BedOptions {
     let mut options = BedOptions {
         control_planes,
         workers: 0,

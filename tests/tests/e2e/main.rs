@@ -9,11 +9,13 @@
 #[path = "../common/mod.rs"]
 mod common;
 
+mod backup;
 mod bed;
 mod bed_playground;
 mod bench;
 mod boot_time;
 mod compatibility;
+mod config_commands;
 mod configuration;
 mod consent;
 mod drain;
@@ -21,6 +23,7 @@ mod faults;
 mod identity;
 mod in_cluster;
 mod joining;
+mod kubernetes_upgrade;
 mod leadership;
 mod limits;
 mod override_argocd;
@@ -28,6 +31,7 @@ mod override_flux;
 mod override_trail;
 mod patches_at_random;
 mod reboot;
+mod recovery;
 mod removal;
 mod removal_drain;
 mod removal_machine;
@@ -38,6 +42,8 @@ mod restore;
 mod rollout;
 mod rollout_gates;
 mod standstills;
+mod talos_upgrade;
 mod teardown;
 mod together;
 mod unknown_state;
+mod upgrade_planner;

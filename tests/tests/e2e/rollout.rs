@@ -13,7 +13,7 @@ use kube::ResourceExt as _;
 
 use crate::common::{History, SOON, Stage};
 
-async fn kubectl(stage: &Stage, line: &str) -> String {
+pub async fn kubectl(stage: &Stage, line: &str) -> String {
     let args: Vec<_> = line.split(' ').collect();
     let Ok(ran) = tokio::time::timeout(SOON, stage.kubectl(&args)).await else {
         panic!("kubectl {line} did not finish\n{}", stage.picture().await);
@@ -32,7 +32,7 @@ async fn reboot(stage: &Stage, arguments: &str) -> String {
     name.to_owned()
 }
 
-async fn until(
+pub async fn until(
     stage: &Stage,
     name: &str,
     what: &str,
@@ -50,7 +50,7 @@ async fn until(
         .await
 }
 
-async fn until_reason(stage: &Stage, name: &str, reason: &str) -> TalosOperation {
+pub async fn until_reason(stage: &Stage, name: &str, reason: &str) -> TalosOperation {
     until(stage, name, reason, |operation| {
         let mut conditions = operation.status.iter().flat_map(|s| &s.conditions);
         conditions.any(|c| c.reason == reason)
@@ -59,7 +59,7 @@ async fn until_reason(stage: &Stage, name: &str, reason: &str) -> TalosOperation
 }
 
 /// Waits until the operation is complete, and returns the machines that it skipped.
-async fn until_complete(stage: &Stage, name: &str) -> Vec<String> {
+pub async fn until_complete(stage: &Stage, name: &str) -> Vec<String> {
     let ended = until(stage, name, "the rollout to end", |o| o.phase().is_over()).await;
     assert_eq!(ended.phase(), OperationPhase::Complete, "{ended:?}");
     stage.until_unlocked().await;

@@ -12,6 +12,7 @@ mod common;
 #[allow(dead_code, reason = "shared with the simulator tests")]
 mod support;
 
+mod backup;
 mod cluster;
 mod install;
 mod monitoring;

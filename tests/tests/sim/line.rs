@@ -421,7 +421,7 @@ async fn a_talosconfig_that_cannot_be_used_says_why() {
         ),
         ("contexts:\n  a: {}\n  b: {}\n", "`context` must select"),
         ("context: a\ncontexts:\n  a:\n", "empty"),
-        ("context: a\ncontexts:\n  a: {}\n", "no `ca`"),
+        ("context: a\ncontexts:\n  a: {}\n", "\"a\" has no `ca`"),
         (&with("key:", ""), "no `key`"),
         (&with("crt:", "        crt: '%%%'"), "`crt` is not base64"),
         (&with("ca:", "        ca: aGVsbG8="), "PEM certificate"),

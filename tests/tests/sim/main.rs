@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails there")]
 
+mod compatibility;
+mod configurations;
 mod conformance;
 mod dependencies;
 mod etcd;

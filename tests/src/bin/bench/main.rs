@@ -1,5 +1,6 @@
 //! Runs the benchmarks and prints each result, with its ratio to the equivalent kubectl command.
 
+mod backup;
 mod command;
 mod configuration;
 mod drain;
@@ -69,6 +70,8 @@ enum Part {
     Rollout,
     /// Measure the idle agent's memory with 500 machines and 50 patches.
     Idle,
+    /// Back up 100 MB and 1 GB, compared with a pipe through `zstd` and `age`.
+    Backup,
     /// Admission reviews, and `override check` against `kubectl auth can-i`.
     Webhook,
 }
@@ -83,6 +86,7 @@ impl Part {
             Self::Removal,
             Self::Rollout,
             Self::Idle,
+            Self::Backup,
             Self::Webhook,
         ]
     }
@@ -96,6 +100,7 @@ impl Part {
             Self::Removal => removal::run(size).await,
             Self::Rollout => rollout::run(size).await,
             Self::Idle => removal::idle(size).await,
+            Self::Backup => backup::run(size).await,
             Self::Webhook => webhook::run(size).await,
         }
     }

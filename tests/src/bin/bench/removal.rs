@@ -287,6 +287,14 @@ pub async fn idle(size: Size) -> Result<Vec<Row>> {
         let made = patches.create(&PostParams::default(), &patch).await;
         made.map_err(refused)?;
     }
+    // With a target, the upgrade planner runs on every pass.
+    let clusters: Api<ichor_api::TalosCluster> =
+        Api::namespaced(bed.client("admin").await?, "default");
+    let target = Patch::Merge(json!({"spec": {"talos": {"version": "v1.14.1"}}}));
+    clusters
+        .patch("demo", &PatchParams::default(), &target)
+        .await
+        .map_err(refused)?;
     eprintln!("the agent idles with {machines} machines and {count} patches");
     tokio::time::sleep(Duration::from_secs(seconds)).await;
     let pids = bed.agents()?.status().await;
@@ -308,7 +316,7 @@ pub async fn idle(size: Size) -> Result<Vec<Row>> {
                 unit: "MB",
                 peer: None,
                 ours: kilobytes / 1024.0,
-                wanted: Some(40.0),
+                wanted: Some(48.0),
             });
         }
     }

@@ -24,7 +24,7 @@ pub fn render(rows: &[Row]) -> String {
     let width = width.unwrap_or(0);
     let mut text = format!(
         "{:width$}  {:>12}  {:>12}  {:>6}  {:>6}\n",
-        "", "kubectl", "ichor", "ratio", "wanted"
+        "", "baseline", "ichor", "ratio", "wanted"
     );
     for row in rows {
         let figure = |value: f64| match row.unit {

@@ -167,6 +167,7 @@ pub(super) fn apply(
             caller.node.name
         )));
     }
+    crate::sim::config::check(&caller.node, &config, wanted.mode())?;
     let recent = caller.node.version() >= TalosVersion::V1_14;
     let mode = match wanted.mode() {
         Mode::Reboot if recent && caller.configured => {

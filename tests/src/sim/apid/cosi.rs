@@ -15,7 +15,7 @@ use tonic::{Request, Response, Status, async_trait};
 use super::{Access, Answers, Apid, Caller, requests};
 use crate::sim::node::{Node, Role};
 use crate::sim::options::TalosVersion;
-use crate::sim::{lock, network};
+use crate::sim::{config, lock, network};
 
 #[async_trait]
 impl State for Apid {
@@ -190,10 +190,14 @@ fn resources(caller: &Caller, namespace: &str, kind: &str) -> Result<Vec<Resourc
             );
             one("machine", spec.encode_to_vec(), yaml)
         }
+        ("runtime", _) if let Some(all) = super::lifecycle::resources(node, kind) => Ok(all
+            .into_iter()
+            .map(|(id, spec)| make(&id, spec, String::new()))
+            .collect()),
         ("runtime", "Versions.runtime.talos.dev") => {
-            let version = node.version().tag();
+            let version = node.system().version;
             let spec = specs::Version {
-                version: version.to_owned(),
+                version: version.clone(),
                 name: "Talos".to_owned(),
             };
             one(
@@ -301,12 +305,30 @@ fn resources(caller: &Caller, namespace: &str, kind: &str) -> Result<Vec<Resourc
             };
             one("machine-type", spec.encode_to_vec(), format!("{yaml}\n"))
         }
+        ("cluster", "Members.cluster.talos.dev") => {
+            let members = super::recovery::discovered(node).into_iter();
+            Ok(members
+                .map(|(id, yaml)| make(&id, Vec::new(), yaml))
+                .collect())
+        }
+        // The version that the simulator runs, whichever Talos version it reports.
+        ("etcd", "EtcdSpecs.etcd.talos.dev") => {
+            one("etcd", Vec::new(), "image: etcd:v3.6.16\n".to_owned())
+        }
         ("cluster", "Identities.cluster.talos.dev") => {
             let Some(node_id) = lock(&node.inner).disk.node_id.clone() else {
                 return none();
             };
             let yaml = format!("nodeId: {node_id}\n");
             one("local", specs::Identity { node_id }.encode_to_vec(), yaml)
+        }
+        ("k8s", "NodeIPConfigs.kubernetes.talos.dev") => one(
+            "kubelet",
+            Vec::new(),
+            config::node_ip_filter(&node.active_config()),
+        ),
+        ("k8s", "NodeIPs.kubernetes.talos.dev") => {
+            one("kubelet", Vec::new(), config::node_ip(node.address()))
         }
         ("k8s", "Nodenames.kubernetes.talos.dev") => {
             if !caller.configured {
@@ -352,6 +374,7 @@ fn resources(caller: &Caller, namespace: &str, kind: &str) -> Result<Vec<Resourc
             Ok(all)
         }
         ("config", "MachineConfigs.config.talos.dev") if caller.admin => none(),
+        _ if let Some(found) = super::kubernetes::resources(node, namespace, kind) => Ok(found),
         _ => Err(Status::permission_denied(format!(
             "no access is permitted to resource {kind} in namespace {namespace}"
         ))),
@@ -465,7 +488,7 @@ pub(super) fn volumes(node: &Node) -> Vec<Volume> {
     volumes
 }
 
-fn resource(
+pub(super) fn resource(
     namespace: &str,
     kind: &str,
     id: &str,

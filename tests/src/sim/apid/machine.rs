@@ -35,14 +35,14 @@ impl MachineService for Apid {
                     messages: vec![Version {
                         metadata: None,
                         version: Some(VersionInfo {
-                            tag: caller.node.version().tag().to_owned(),
+                            tag: caller.node.system().version,
                             sha: "simulated".to_owned(),
                             os: "linux".to_owned(),
                             arch: "amd64".to_owned(),
                             ..VersionInfo::default()
                         }),
                         platform: Some(PlatformInfo {
-                            name: "metal".to_owned(),
+                            name: caller.node.system().platform,
                             mode: "metal".to_owned(),
                         }),
                         features: caller.configured.then_some(FeaturesInfo { rbac: true }),
@@ -151,6 +151,84 @@ impl MachineService for Apid {
         .await
     }
 
+    type LogsStream = Answers<Data>;
+
+    async fn logs(
+        &self,
+        request: Request<LogsRequest>,
+    ) -> Result<Response<Self::LogsStream>, Status> {
+        let id = request.get_ref().id.clone();
+        let written = json!({"id": id});
+        self.call(
+            "Logs",
+            Access::Read,
+            &request,
+            written,
+            |caller| async move {
+                if id == "machined" {
+                    return Ok(chunks(caller.node.read_log().as_bytes()));
+                }
+                if id != "controller-runtime" {
+                    return Err(Status::unimplemented(
+                        "the simulator has only the logs machined and controller-runtime",
+                    ));
+                }
+                let log = crate::sim::config::controller_log(&caller.node.active_config());
+                Ok(chunks(log.as_bytes()))
+            },
+        )
+        .await
+    }
+
+    type ListStream = Answers<FileInfo>;
+
+    async fn list(
+        &self,
+        request: Request<ListRequest>,
+    ) -> Result<Response<Self::ListStream>, Status> {
+        self.list_directory(request).await
+    }
+
+    async fn etcd_recover(
+        &self,
+        request: Request<tonic::Streaming<Data>>,
+    ) -> Result<Response<EtcdRecoverResponse>, Status> {
+        self.store_snapshot(request).await
+    }
+
+    async fn etcd_defragment(
+        &self,
+        request: Request<()>,
+    ) -> Result<Response<EtcdDefragmentResponse>, Status> {
+        self.defragment(request).await
+    }
+
+    async fn etcd_alarm_disarm(
+        &self,
+        request: Request<()>,
+    ) -> Result<Response<EtcdAlarmDisarmResponse>, Status> {
+        self.disarm(request).await
+    }
+
+    type KubeconfigStream = Answers<Data>;
+
+    async fn kubeconfig(
+        &self,
+        request: Request<()>,
+    ) -> Result<Response<Self::KubeconfigStream>, Status> {
+        self.call(
+            "Kubeconfig",
+            Access::Admin,
+            &request,
+            serde_json::json!({}),
+            |caller| async move {
+                caller.control_plane()?;
+                Ok(chunks(&super::kubernetes::kubeconfig(&caller.node)?))
+            },
+        )
+        .await
+    }
+
     type ReadStream = Answers<Data>;
 
     async fn read(
@@ -169,11 +247,8 @@ impl MachineService for Apid {
                 let content = match path.as_str() {
                     "/proc/sys/kernel/random/boot_id" => inner.boot_id.clone(),
                     "/proc/uptime" => format!("{:.2} 0.00", inner.booted.elapsed().as_secs_f64()),
-                    _ => {
-                        return Err(Status::unknown(format!(
-                            "stat {path}: no such file or directory"
-                        )));
-                    }
+                    "/proc/mounts" => "/dev/sda5 /var xfs rw 0 0".to_owned(),
+                    _ => return super::recovery::read(&caller.node, &path),
                 };
                 Ok(chunks(format!("{content}\n").as_bytes()))
             },
@@ -231,7 +306,10 @@ impl MachineService for Apid {
                 Ok(EtcdStatusResponse {
                     messages: vec![EtcdStatus {
                         metadata: None,
-                        member_status: Some(member_status(status)),
+                        member_status: Some(EtcdMemberStatus {
+                            storage_version: node.etcd_storage_version(),
+                            ..member_status(status)
+                        }),
                     }],
                 })
             },
@@ -278,6 +356,9 @@ impl MachineService for Apid {
             |caller| async move {
                 let node = caller.control_plane()?;
                 let cluster = node.cluster().ok_or_else(over)?;
+                if let Some(replaced) = node.replaced_snapshot()? {
+                    return Ok(replaced);
+                }
                 let database = own(cluster.etcd.snapshot(&node.client_url()).await).await?;
                 Ok(chunks(&database))
             },
@@ -393,15 +474,14 @@ impl MachineService for Apid {
             written,
             move |caller| async move {
                 let node = caller.control_plane()?;
-                if wanted.recover_etcd {
-                    return Err(Status::unimplemented(
-                        "the simulator does not support restoring a snapshot through the Talos API",
-                    ));
-                }
                 if node.etcd.has_data() {
                     return Err(Status::already_exists("etcd data directory is not empty"));
                 }
-                let start = Start::New(vec![(node.host_name(), node.peer_url())]);
+                let start = if wanted.recover_etcd {
+                    Start::Recover
+                } else {
+                    Start::New(vec![(node.host_name(), node.peer_url())])
+                };
                 node.etcd.start(node, start);
                 Ok(BootstrapResponse {
                     messages: vec![Bootstrap { metadata: None }],

@@ -2,7 +2,10 @@
 
 mod answers;
 mod cosi;
+mod kubernetes;
+mod lifecycle;
 mod machine;
+mod recovery;
 mod requests;
 mod storage;
 mod time;
@@ -14,6 +17,8 @@ use std::time::Duration;
 
 use futures::Stream;
 use ichor_talos::proto::cosi::state_server::StateServer;
+use ichor_talos::proto::machine::image_service_server::ImageServiceServer;
+use ichor_talos::proto::machine::lifecycle_service_server::LifecycleServiceServer;
 use ichor_talos::proto::machine::machine_service_server::MachineServiceServer;
 use ichor_talos::proto::storage::storage_service_server::StorageServiceServer;
 use ichor_talos::proto::time::time_service_server::TimeServiceServer;
@@ -54,6 +59,8 @@ pub(super) async fn serve(
     };
     let server = tonic::transport::Server::builder()
         .add_service(MachineServiceServer::new(apid.clone()))
+        .add_service(ImageServiceServer::new(apid.clone()))
+        .add_service(LifecycleServiceServer::new(apid.clone()))
         .add_service(StorageServiceServer::new(apid.clone()))
         .add_service(TimeServiceServer::new(apid.clone()))
         .add_service(StateServer::new(apid))
@@ -148,6 +155,7 @@ impl Apid {
             (inner.life.clone(), inner.slow, inner.faults.remove(method))
         };
         sleep(slow).await;
+        node.log(method);
         let open = node
             .cluster()
             .map(|cluster| cluster.calls.begin(&node.name, method, written));

@@ -1,8 +1,8 @@
 //! Tests invalid and manually edited objects.
 
 use ichor_api::common::find_condition;
-use ichor_api::conditions::{PROGRESSING, READY};
-use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, TalosOperation, names};
+use ichor_api::conditions::READY;
+use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, names};
 use kube::api::{ApiResource, DeleteParams, DynamicObject, Patch, PatchParams, PostParams};
 use kube::core::NamespaceResourceScope;
 use kube::{Api, Resource};
@@ -358,38 +358,5 @@ fn an_intent_that_nobody_of_ours_wrote_holds_the_removal_until_it_is_settled() {
         assert_eq!(stage.changing_calls(), [""; 0]);
         stage.gone("worker-1").await;
         assert_eq!(stage.calls_of("Reset").len(), 1);
-    });
-}
-
-#[test]
-#[ignore = "make proof: additional scenario"]
-fn what_this_release_does_not_act_on_says_so() {
-    on_stage(&BED, async |stage| {
-        let operations: Api<TalosOperation> = Api::default_namespaced(stage.admin.clone());
-        let operation = json!({
-            "metadata": {"name": "upgrade"},
-            "spec": {"clusterRef": {"name": "demo"}, "upgrade": {"image": "ghcr.io/siderolabs/installer:v1.14.1"}},
-        });
-        let operation = serde_json::from_value(operation).unwrap();
-        operations
-            .create(&PostParams::default(), &operation)
-            .await
-            .unwrap();
-        let told = async || {
-            let operation = operations.get("upgrade").await.unwrap();
-            let generation = operation.metadata.generation;
-            let conditions = operation.status.unwrap_or_default().conditions;
-            match find_condition(&conditions, PROGRESSING) {
-                Some(c) if c.reason == "NotActedOn" && c.observed_generation == generation => {
-                    assert!(c.message.contains("talosctl"), "{}", c.message);
-                    Ok(())
-                }
-                other => Err(format!("{other:?}")),
-            }
-        };
-        stage.wait("it to say so", told).await;
-        assert_eq!(stage.changing_calls(), [""; 0]);
-        let params = DeleteParams::default();
-        operations.delete("upgrade", &params).await.unwrap();
     });
 }

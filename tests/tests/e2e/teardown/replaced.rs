@@ -60,6 +60,10 @@ fn a_cluster_made_again_is_known_by_its_etcd_and_what_has_none_waits_to_be_told(
 
         // Another object of that name.
         create_cluster(&stage.admin, 3, None, &[]).await.unwrap();
+        // worker-1 is now the last worker.
+        stage
+            .patch_cluster(json!({"spec": {"schedulable": "true"}}))
+            .await;
         let second = stage.cluster().await.metadata.uid.unwrap();
         assert_ne!(first, second);
         for name in &stage.voters {

@@ -3,4 +3,6 @@
 mod agent;
 mod answers;
 mod metal;
+pub mod recovery;
 mod sides;
+mod trials;
