@@ -80,6 +80,12 @@ impl<'a> Admission<'a> {
     ) -> Result<Start, Refusal> {
         let start = self.schedule(operation).may_start(at);
         if start == Ok(Start::Repair) {
+            // A new minor version is irreversible on a broken control plane too.
+            let machine = self.schedule(operation).machines.swap_remove(at);
+            if machine.control_plane {
+                let gate = super::planned::backup_gate(ctx, self.cluster, operation, &machine.name);
+                Box::pin(gate).await?;
+            }
             return Ok(Start::Repair);
         }
         if super::requests::obeys_schedule(operation) {

@@ -79,7 +79,7 @@ pub async fn select(ctx: &Context, operation: &TalosOperation) -> Result<Outcome
                 ),
                 (true, Some(_)) => (
                     OperationPhase::Failed,
-                    "no selected machine runs an upgrade by Ichor that can be rolled back",
+                    "no selected machine runs the last upgrade by Ichor. To roll back an earlier upgrade, name its machines in target.machines",
                 ),
                 (true, None) => (
                     OperationPhase::Complete,

@@ -43,7 +43,12 @@ static BED: SharedBed = SharedBed::slow(|| {
 });
 
 fn on_bed(test: impl AsyncFnOnce(&Stage)) {
-    BED.run(async |bed| test(&Stage::unrestored(bed).await).await);
+    BED.run(async |bed| {
+        let mut stage = Stage::unrestored(bed).await;
+        // One wait can cover the upgrade of every machine.
+        stage.patience = SOON * 3;
+        test(&stage).await;
+    });
 }
 
 /// A patch release of the machine's minor version that no test has used.

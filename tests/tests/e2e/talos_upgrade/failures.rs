@@ -209,3 +209,32 @@ fn an_upgrade_that_an_earlier_release_declined_never_starts() {
         assert_eq!(receivers(stage, "Upgrade"), [""; 0]);
     });
 }
+
+#[test]
+#[ignore = "make proof: needs its own cluster"]
+fn a_broken_control_plane_gets_no_new_minor_version_without_a_backup() {
+    static BED: super::SharedBed = super::SharedBed::slow(|| super::BedOptions {
+        talos: "1.13".to_owned(),
+        ..crate::common::options()
+    });
+    BED.run(async |bed| {
+        let stage = &super::Stage::unrestored(bed).await;
+        let node = stage.machine_of("cp-3");
+        let broken = "    kubelet:\n        extraArgs: {unknown: flag}\n";
+        node.reconfigure(
+            node.config().replacen("    kubelet:\n", broken, 1),
+            ApplyMode::Now,
+        );
+        stage
+            .until_condition(
+                "cp-3",
+                NODE_READY,
+                ConditionStatus::False,
+                "KubeletNotReady",
+            )
+            .await;
+        let name = upgrade(stage, &["cp-3"], "v1.14.1").await;
+        until_reason(stage, &name, "BackupUnavailable").await;
+        assert_eq!(receivers(stage, "Upgrade"), [""; 0]);
+    });
+}

@@ -17,6 +17,7 @@ use crate::procedures::reboot::decide::Step;
 use crate::procedures::reboot::observe::Observed;
 use crate::procedures::reboot::send::{address, confirm};
 use crate::runtime::context::Context;
+use crate::runtime::errors::without_configuration;
 
 pub struct Install;
 
@@ -115,5 +116,6 @@ impl Request for PinImages {
         client
             .reconfigure(permit, &base, &text, ApplyMode::Now, timeout)
             .await
+            .map_err(without_configuration)
     }
 }

@@ -2,7 +2,7 @@
 
 use ichor_api::conditions::UpgradeReason;
 use ichor_api::installation::{InstallReason, Installation};
-use ichor_api::upgrade::UpgradeRequest;
+use ichor_api::upgrade::{Component, UpgradeRequest};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_upgrade::{Blocker, Installer, Version, installer, needs_install, running};
 use kube::ResourceExt as _;
@@ -63,10 +63,29 @@ pub fn has_work(
     cluster: &TalosCluster,
     machine: &TalosMachine,
 ) -> bool {
+    if operation.spec.rollback.is_some() && predates_last_upgrade(cluster, machine) {
+        return false;
+    }
     match resolve(operation, cluster, machine) {
         Ok(target) => target.is_some(),
         Err(refusal) => refusal.reason != InstallReason::NoPreviousImage.as_str(),
     }
+}
+
+/// Whether a rollback of the machine would undo an earlier upgrade than the cluster's last one.
+fn predates_last_upgrade(cluster: &TalosCluster, machine: &TalosMachine) -> bool {
+    let history = cluster.upgrade_status().map_or(&[][..], |s| &s.history);
+    let last = history
+        .iter()
+        .rev()
+        .filter(|record| record.component == Component::Talos)
+        .find_map(|record| record.to.as_deref());
+    let installed = machine.installation().filter(|record| !record.rollback);
+    last.zip(installed)
+        .is_some_and(|(to, record)| match to.parse::<Version>() {
+            Ok(version) => Installer::parse(&record.image).version != Some(version),
+            Err(_) => record.image != to,
+        })
 }
 
 /// The image that would install the running system again.
@@ -83,4 +102,48 @@ pub fn running_image(machine: &TalosMachine) -> Option<String> {
         .installed_image
         .clone()
         .or_else(derived)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn a_rollback_selects_only_the_machines_that_the_last_upgrade_reached() {
+        let spec =
+            json!({"clusterRef": {"name": "demo"}, "rollback": {"target": {"role": "worker"}}});
+        let operation = from_value(json!({"metadata": {}, "spec": spec})).unwrap();
+        let machines = ["registry.test/i:v1.14.1", "registry.test/i:v1.14.2"].map(|image| {
+            let installation = Installation {
+                image: image.to_owned(),
+                previous_image: Some("registry.test/i:v1.14.0".to_owned()),
+                state: ichor_api::installation::InstallationState::Booted,
+                ..Installation::default()
+            };
+            let spec =
+                json!({"clusterRef": {"name": "demo"}, "role": "worker", "address": "node.test"});
+            let machine =
+                json!({"metadata": {}, "spec": spec, "status": {"installation": installation}});
+            from_value::<TalosMachine>(machine).unwrap()
+        });
+        for last in ["1.14.2", "registry.test/i:v1.14.2"] {
+            let history = [
+                ("Talos", Some("v1.14.1")),
+                ("Talos", Some(last)),
+                ("Kubernetes", Some("v1.37.0")),
+                ("Talos", None),
+            ];
+            let history = history.map(|(component, to)| json!({"operation": "o", "uid": "1", "component": component, "to": to, "requestedAt": "2026-01-01T00:00:00Z"}));
+            let spec = json!({"controlPlane": {"count": 3}, "talos": {"credentialsSecretRef": {"name": "t"}}});
+            let cluster =
+                json!({"metadata": {}, "spec": spec, "status": {"upgrade": {"history": history}}});
+            let cluster = from_value(cluster).unwrap();
+            let selected = machines
+                .each_ref()
+                .map(|m| has_work(&operation, &cluster, m));
+            assert_eq!(selected, [false, true], "{last}");
+        }
+    }
 }
