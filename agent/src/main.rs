@@ -27,6 +27,8 @@ fn main() -> std::process::ExitCode {
         return std::process::ExitCode::FAILURE;
     }
     let runtime = match tokio::runtime::Builder::new_multi_thread()
+        // Unoptimized builds can exceed the default of 2 MiB. Unused stack pages take no memory.
+        .thread_stack_size(8 << 20)
         .enable_all()
         .build()
     {

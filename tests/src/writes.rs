@@ -41,7 +41,7 @@ impl Writes {
                 let next = tokio::time::sleep(period);
                 tally.total += 1;
                 let patch = Patch::Apply(
-                    json!({"apiVersion": "v1", "kind": "ConfigMap", "data": {"n": tally.total.to_string()}}),
+                    json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "writes"}, "data": {"n": tally.total.to_string()}}),
                 );
                 for errors in [&mut tally.retried, &mut tally.failed] {
                     match api

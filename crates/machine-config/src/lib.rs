@@ -35,5 +35,6 @@ pub use self::record::codec::{Seal, is_sealed, shown};
 pub use self::record::{is_newer, is_of, is_secret, on_record, undecryptable};
 pub use self::risk::{Class, Effect, Risk, Sensitivity, guarded_paths, risk};
 pub use self::wanted::{
-    Change, Difference, Said, Wanted, changes, differences, due, is_dormant, is_held, wanted,
+    Change, Difference, REJECTED_EARLIER, Said, Wanted, changes, differences, dormancy, due,
+    is_dormant, is_held, wanted,
 };

@@ -25,10 +25,10 @@ pub struct Said {
 impl Said {
     /// Parses `patch`. A patch in a Secret counts as unusable, so it keeps its recorded values.
     pub fn by(patch: TalosConfigPatch) -> Self {
-        let entries = match patch.spec.patch_from {
-            _ if is_dormant(&patch) => Err(PatchError::Dormant),
-            None => entries(&patch.spec.patch),
-            Some(_) => Err(PatchError::Secret(
+        let entries = match (dormancy(&patch), &patch.spec.patch_from) {
+            (Some(why), _) => Err(why),
+            (None, None) => entries(&patch.spec.patch),
+            (None, Some(_)) => Err(PatchError::Secret(
                 "the patch is stored in a Secret, which only the agent reads".to_owned(),
             )),
         };
@@ -62,15 +62,41 @@ impl Said {
     }
 }
 
-/// Whether an earlier release promised not to apply `patch`, and its spec is unchanged since.
+/// Ends the message of a patch that stays [`PatchError::RejectedEarlier`]. It is stored, and must not change.
+pub const REJECTED_EARLIER: &str = "[held since upgrade]";
+
+/// The releases that accepted only a list of settings ended the message of an unusable patch in one
+/// of the first two ways. Nothing else in the status tells which release wrote it.
+const REJECTION_ENDINGS: [&str; 3] = [
+    "Machines keep what it set before, and their documents as they are",
+    "Until the patch is fixed, machines keep the values that it set earlier",
+    REJECTED_EARLIER,
+];
+
+/// Why an earlier release did not apply `patch`, if its spec is unchanged since. Upgrading the agent
+/// must not activate such a patch.
+pub fn dormancy(patch: &TalosConfigPatch) -> Option<PatchError> {
+    let ready = find_condition(&patch.status.as_ref()?.conditions, READY)?;
+    if ready.observed_generation.is_some() && ready.observed_generation != patch.metadata.generation
+    {
+        return None;
+    }
+    match PatchReason::parse(&ready.reason)? {
+        PatchReason::NotActedOn => Some(PatchError::Dormant),
+        PatchReason::Unusable
+            if REJECTION_ENDINGS
+                .iter()
+                .any(|end| ready.message.ends_with(end)) =>
+        {
+            Some(PatchError::RejectedEarlier)
+        }
+        _ => None,
+    }
+}
+
+/// Whether `patch` has a [`dormancy`].
 pub fn is_dormant(patch: &TalosConfigPatch) -> bool {
-    let status = patch.status.as_ref();
-    let ready = status.and_then(|status| find_condition(&status.conditions, READY));
-    ready.is_some_and(|ready| {
-        ready.reason == PatchReason::NotActedOn.as_str()
-            && (ready.observed_generation.is_none()
-                || ready.observed_generation == patch.metadata.generation)
-    })
+    dormancy(patch).is_some()
 }
 
 /// The value that patches set for each entry, in its recorded form, and the last of these patches.
@@ -119,7 +145,7 @@ pub fn wanted(patches: &[Said], machine: &TalosMachine) -> Wanted {
                 && old.state == EntryState::Applied
                 && !is_sealed(&old.value)
                 && said.patch.spec.patch_from.is_none()
-                && !is_dormant(&said.patch);
+                && !matches!(said.entries, Err(PatchError::Dormant));
             let is_explained = || {
                 patches
                     .iter()

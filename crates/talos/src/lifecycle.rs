@@ -19,6 +19,8 @@ use crate::proto::{machine, specs};
 
 /// How many of the last bytes of the installer's output are kept.
 const OUTPUT_LIMIT: usize = 400;
+/// What follows these words may quote the configuration, including secrets.
+const LOAD_ERROR: &[u8] = b"error loading machine configuration";
 /// Talos keeps about one MiB of each log.
 const LOG_LIMIT: usize = 2 << 20;
 
@@ -64,7 +66,7 @@ pub struct BootedImage {
 pub struct InstallerExit {
     /// Zero means that the next boot runs the new image.
     pub code: i32,
-    /// The end of its output.
+    /// The end of its output, without the details of a configuration that it could not load.
     pub output: String,
 }
 
@@ -188,9 +190,7 @@ async fn follow(
     let mut output = Vec::new();
     while let Some(message) = stream.message().await? {
         match message.progress.and_then(|progress| progress.response) {
-            Some(Progress::Message(text)) => {
-                append_within(&mut output, text.as_bytes(), OUTPUT_LIMIT)
-            }
+            Some(Progress::Message(text)) => append_output(&mut output, text.as_bytes()),
             Some(Progress::ExitCode(code)) => {
                 let output = String::from_utf8_lossy(&output).trim().to_owned();
                 return Ok(InstallerExit { code, output });
@@ -203,6 +203,16 @@ async fn follow(
     ))
 }
 
+/// Searches before it truncates, because a long quotation would push its introduction out.
+fn append_output(output: &mut Vec<u8>, bytes: &[u8]) {
+    output.extend_from_slice(bytes);
+    let mut windows = output.windows(LOAD_ERROR.len());
+    if let Some(at) = windows.position(|window| window == LOAD_ERROR) {
+        output.truncate(at + LOAD_ERROR.len());
+    }
+    output.drain(..output.len().saturating_sub(OUTPUT_LIMIT));
+}
+
 fn append_within(buffer: &mut Vec<u8>, bytes: &[u8], limit: usize) {
     buffer.extend_from_slice(bytes);
     buffer.drain(..buffer.len().saturating_sub(limit));
@@ -213,4 +223,26 @@ fn factory(author: &str) -> Option<String> {
     let url = author.rsplit_once(" (")?.1.strip_suffix(')')?;
     let host = url.split_once("://").map_or(url, |(_, host)| host);
     Some(host.trim_end_matches('/').to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_installers_output_omits_quoted_configuration() {
+        let text = format!(
+            "{}error loading machine configuration: unknown keys found during decoding:\n{}",
+            "progress\n".repeat(100),
+            "password: secret\n".repeat(100)
+        );
+        for size in [1, 20, text.len()] {
+            let mut output = Vec::new();
+            for chunk in text.as_bytes().chunks(size) {
+                append_output(&mut output, chunk);
+            }
+            assert!(output.ends_with(LOAD_ERROR), "{size}");
+            assert_eq!(output.len(), OUTPUT_LIMIT);
+        }
+    }
 }

@@ -265,6 +265,10 @@ impl Planner<'_> {
             return Err(unknown(Component::Kubernetes, &target));
         }
         let mut route = self.route(Component::Kubernetes, reached, &target)?;
+        // A stop within the current minor version must not lower a kubelet that is ahead.
+        route.retain(|stop| {
+            stop.minor() > reached.minor() || self.members.iter().all(|m| m.kubernetes.1 <= *stop)
+        });
         // Every machine completes one minor version before any starts the next.
         if (is_unfinished || lowest.minor() < reached.minor())
             && route

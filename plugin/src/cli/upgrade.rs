@@ -30,7 +30,7 @@ pub struct UpgradeWriteArgs {
     /// Skip confirmation prompts. Does not imply --override
     #[arg(short, long)]
     pub yes: bool,
-    /// Watch until the upgrade ends or needs attention. Without a version, only watches
+    /// Watch until the upgrade ends, pauses or is held. Without a version, only watches
     #[arg(short, long)]
     pub watch: bool,
     /// Set the versions even if the upgrade is blocked. It starts once the cause is fixed

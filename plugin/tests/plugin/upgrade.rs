@@ -135,6 +135,20 @@ fn a_canceled_upgrade_is_listed_once_and_can_be_resumed() {
 }
 
 #[test]
+fn a_failed_backup_attempt_of_an_upgrade_needs_no_cleanup() {
+    let cluster = cluster();
+    cluster.roll(json!({"phase": "Failed"}));
+    cluster.patch(
+        "talosoperations/rolling",
+        json!({
+            "metadata": {"annotations": {names::AUTOMATIC: "backup-first-1"}},
+            "spec": {"reboot": null, "etcdSnapshot": {"machineRef": {"name": "cp-1"}}},
+        }),
+    );
+    assert_eq!(cluster.json(0, "why")["items"], json!([]));
+}
+
+#[test]
 fn doctor_warns_only_if_tuppr_has_an_upgrade_object() {
     for objects in [vec![], vec![json!({"metadata": {"name": "cluster"}})]] {
         let server = installed(|state| {

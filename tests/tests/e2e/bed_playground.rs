@@ -451,6 +451,17 @@ fn a_playground_with_gitops_goes_as_the_pages_say() {
     let commands = docs::section("docs/emergency-override.md", incident).unwrap();
     let (_, options) = commands[0].split_once(" up --state /tmp/ichor ").unwrap();
     let playground = Playground::up(&options.split(' ').collect::<Vec<_>>());
+    // Otherwise the patch from Git takes the cluster lock at an arbitrary point of a slow run.
+    let settle = r#"{"spec":{"configuration":{"settle":"24h"}}}"#;
+    let held = playground.kubectl(&[
+        "--context=admin",
+        "patch",
+        "tcl/demo",
+        "--type=merge",
+        "-p",
+        settle,
+    ]);
+    assert!(held.status.success(), "{held:?}");
     let ready = &playground.ready;
     let host = ready["gitHost"].as_str().unwrap();
     assert_eq!(ready["repository"], format!("{host}/acme/infra.git"));

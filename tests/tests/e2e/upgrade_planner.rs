@@ -10,7 +10,8 @@ use kube::ResourceExt as _;
 use crate::common::Stage;
 
 /// No step may time out on a busy host.
-const PATIENT: [&str; 4] = [
+const PATIENT: [&str; 5] = [
+    "--install-deadline=2m",
     "--return-wait=10m",
     "--hold-after=20m",
     "--reset-not-started=5m",

@@ -7,7 +7,8 @@ use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_machine_config::{
-    Class, Entry, Said, boot, due, is_held, is_of, merge_all, on_record, risk, wanted,
+    Class, Entry, Said, Wanted, boot, due, guarded_paths, is_held, is_of, merge_all, on_record,
+    risk, wanted,
 };
 
 use super::prepare::{Error, Prepared};
@@ -40,7 +41,7 @@ pub(super) async fn add(
     let own: Vec<Said> = patches
         .iter()
         .filter(|said| said.reaches(machine))
-        .map(|said| unguarded(said, machine))
+        .map(unguarded)
         .collect();
     let previews: Vec<_> = own
         .iter()
@@ -83,6 +84,7 @@ pub(super) async fn add(
         unproven.push(entry.clone());
         risk.class == Class::Live && !risk.restarts && !peers.iter().any(is_canary)
     });
+    drop_partial_firewall(&mut values, &own, &blank);
     if values.is_empty() {
         return Ok(Prepared {
             text,
@@ -113,18 +115,97 @@ pub(super) async fn add(
 
 /// Guards protect the values that a cluster runs with. A new machine has none yet, and must match
 /// the others: with the default CNI, a control plane would install Flannel beside their network.
-fn unguarded(said: &Said, machine: &TalosMachine) -> Said {
+fn unguarded(said: &Said) -> Said {
     let mut patch = said.patch.clone();
-    let previews = said
-        .entries
-        .iter()
-        .flat_map(|entries| entries.preview(machine.spec.role, None));
-    patch
-        .spec
-        .allow
-        .extend(previews.flat_map(|preview| preview.guards));
+    patch.spec.allow = guarded_paths().map(str::to_owned).collect();
     Said {
         patch,
         entries: said.entries.clone(),
+    }
+}
+
+/// A firewall that lacks a rule can lock the agent out for good, so it waits for a trial after the join.
+fn drop_partial_firewall(values: &mut Wanted, patches: &[Said], machine: &TalosMachine) {
+    let is_firewall = |entry: &Entry| {
+        ["NetworkDefaultActionConfig", "NetworkRuleConfig"].contains(&entry.map.as_str())
+    };
+    let is_missing = |entry: &Entry| is_firewall(entry) && !values.contains_key(entry);
+    if patches.iter().any(|said| said.entries.is_err())
+        || wanted(patches, machine).keys().any(is_missing)
+    {
+        values.retain(|entry, _| !is_firewall(entry));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ichor_api::TalosConfigPatch;
+    use ichor_machine_config::{Seal, secrets};
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    struct Plain;
+
+    impl Seal for Plain {
+        fn seal(&self, text: &str) -> String {
+            text.to_owned()
+        }
+
+        fn open(&self, sealed: &str) -> Option<String> {
+            Some(sealed.to_owned())
+        }
+    }
+
+    fn machine() -> TalosMachine {
+        let spec =
+            json!({"clusterRef": {"name": "demo"}, "role": "controlplane", "address": "192.0.2.1"});
+        TalosMachine::new("cp-4", from_value(spec).unwrap())
+    }
+
+    fn from_secret(text: &str) -> Said {
+        let spec = json!({"clusterRef": {"name": "demo"}, "target": {"machines": ["cp-4"]}});
+        Said {
+            patch: TalosConfigPatch::new("p", from_value(spec).unwrap()),
+            entries: secrets(text, &Plain),
+        }
+    }
+
+    #[test]
+    fn guarded_values_from_a_secret_are_in_the_first_configuration() {
+        let said = from_secret(
+            "cluster: {network: {cni: {name: none}}}\n---\n{apiVersion: v1alpha1, kind: VolumeConfig, name: EPHEMERAL, encryption: {provider: luks2}}",
+        );
+        let (patches, machine) = ([unguarded(&said)], machine());
+        let context = ichor_machine_config::Context {
+            seal: Some(&Plain),
+            ..ichor_machine_config::Context::new(&patches, &machine)
+        };
+        let plan = merge_all(
+            &context,
+            &[],
+            &wanted(&patches, &machine),
+            "machine: {type: controlplane}\n",
+        )
+        .unwrap();
+        assert!(plan.held.is_empty(), "{plan:?}");
+        let text = plan.text.unwrap();
+        assert!(text.contains("cni") && text.contains("luks2"), "{text}");
+    }
+
+    #[test]
+    fn a_firewall_is_included_only_with_all_its_rules() {
+        let patches = [
+            "machine: {sysctls: {a: b}}",
+            "{apiVersion: v1alpha1, kind: NetworkDefaultActionConfig, ingress: block}",
+            "{apiVersion: v1alpha1, kind: NetworkRuleConfig, name: apid, portSelector: {protocol: tcp}}",
+            "unusable: [",
+        ]
+        .map(from_secret);
+        for (proven, all, included) in [(3, 3, 3), (2, 3, 1), (3, 4, 1)] {
+            let mut values = wanted(&patches[..proven], &machine());
+            drop_partial_firewall(&mut values, &patches[..all], &machine());
+            assert_eq!(values.len(), included, "{values:?}");
+        }
     }
 }

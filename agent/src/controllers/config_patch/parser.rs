@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosConfigPatch};
 use ichor_machine_config::patch_text::PatchError;
-use ichor_machine_config::{Entries, Said, entries, is_dormant, secrets};
+use ichor_machine_config::{Entries, Said, dormancy, entries, secrets};
 use sha2::{Digest as _, Sha256};
 
 use crate::runtime::context::Context;
@@ -58,8 +58,8 @@ impl Parser {
         patch: &TalosConfigPatch,
         known: &Self,
     ) -> Result<Entries, PatchError> {
-        if is_dormant(patch) {
-            return Err(PatchError::Dormant);
+        if let Some(why) = dormancy(patch) {
+            return Err(why);
         }
         let (text, is_secret) = (text(ctx, patch).await?, patch.spec.patch_from.is_some());
         let id = (Sha256::digest(&text).to_vec(), is_secret);

@@ -9,7 +9,7 @@ use ichor_api::config_patch::{PatchState, PatchedMachine, TalosConfigPatchStatus
 use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::{TalosConfigPatch, TalosMachine};
 use ichor_machine_config::patch_text::PatchError;
-use ichor_machine_config::{Entry, Said, Wanted, boot, is_of, on_record, risk};
+use ichor_machine_config::{Entry, REJECTED_EARLIER, Said, Wanted, boot, is_of, on_record, risk};
 use ichor_rules::deletion::list;
 use ichor_rules::shell::Command;
 use ichor_rules::text;
@@ -73,26 +73,7 @@ pub(super) async fn update(
     let rebooting = i32::try_from(told.iter().filter(needs_reboot).count()).unwrap_or(i32::MAX);
     let total = text::count(meant, "machine");
     let (reason, message) = match &said.entries {
-        Err(why @ PatchError::Dormant) => {
-            let edit = Command::new("kubectl edit")
-                .object(
-                    "talosconfigpatch",
-                    patch.metadata.name.as_deref().unwrap_or_default(),
-                )
-                .namespace(namespace);
-            (
-                PatchReason::NotActedOn,
-                format!(
-                    "{why}. To activate the patch, change its spec, for example by adding a comment to spec.patch: {edit}"
-                ),
-            )
-        }
-        Err(why) => {
-            let message = format!(
-                "{why}. Until the patch is fixed, machines keep the values that it set earlier"
-            );
-            (PatchReason::Unusable, message)
-        }
+        Err(why) => inactive(patch, why),
         Ok(_) if meant == 0 => {
             let message = format!(
                 "the patch affects no machine: spec.target matches no approved machine of TalosCluster {} that uses these settings (cluster.* applies only to control planes), or other patches override all its entries",
@@ -161,6 +142,34 @@ pub(super) async fn update(
         tracing::warn!(patch = patch.metadata.name, %error, "failed to update the TalosConfigPatch status");
     }
     written.ok()
+}
+
+/// The condition of a patch that sets nothing. `dormancy` reads it back.
+fn inactive(patch: &TalosConfigPatch, why: &PatchError) -> (PatchReason, String) {
+    let edit = Command::new("kubectl edit")
+        .object(
+            "talosconfigpatch",
+            patch.metadata.name.as_deref().unwrap_or_default(),
+        )
+        .namespace(patch.metadata.namespace.as_deref().unwrap_or_default());
+    let example = if patch.spec.patch_from.is_some() {
+        "changing spec.priority"
+    } else {
+        "adding a comment to spec.patch"
+    };
+    let activate =
+        format!("{why}. To activate the patch, change its spec, for example by {example}: {edit}");
+    match why {
+        PatchError::Dormant => (PatchReason::NotActedOn, activate),
+        PatchError::RejectedEarlier => (
+            PatchReason::Unusable,
+            format!("{activate} {REJECTED_EARLIER}"),
+        ),
+        _ => (
+            PatchReason::Unusable,
+            format!("{why}. Machines keep the patch's earlier values until it is fixed"),
+        ),
+    }
 }
 
 /// What a machine waits for changes every moment, and is in the status of all its patches.
@@ -364,5 +373,35 @@ fn progress(
             None => String::new(),
         },
         since: None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reported_condition_keeps_only_dormant_patches_dormant() {
+        let spec =
+            serde_json::json!({"clusterRef": {"name": "demo"}, "target": {"role": "worker"}});
+        let mut patch = TalosConfigPatch::new("p", serde_json::from_value(spec).unwrap());
+        for (why, stays) in [
+            (PatchError::Dormant, true),
+            (PatchError::RejectedEarlier, true),
+            (PatchError::Empty, false),
+        ] {
+            let (reason, message) = inactive(&patch, &why);
+            let all = &mut patch.status.get_or_insert_default().conditions;
+            set_condition(
+                all,
+                READY,
+                false.into(),
+                reason.as_str(),
+                &message,
+                None,
+                Timestamp::now(),
+            );
+            assert_eq!(ichor_machine_config::dormancy(&patch), stays.then_some(why));
+        }
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason, IntentStep};
-use ichor_api::machine::{Intent, TalosMachineStatus};
+use ichor_api::machine::{ConfigurationEntry, EntryState, Intent, TalosMachineStatus};
 use ichor_api::{ConditionStatus, TalosMachine};
 use ichor_lock::Permit;
 use ichor_talos::{CallError, TalosClient};
@@ -88,6 +88,30 @@ impl Request for FirstConfiguration {
         let result = client.configure(permit, prepared.text, timeout).await;
         result
             .map(drop)
-            .map_err(|error| redact(error, &prepared.entries))
+            .map_err(|error| redact_all(error, prepared.entries))
+    }
+}
+
+/// Every value is new to this machine, so Talos may also quote one that is recorded as applied.
+fn redact_all(error: CallError, mut entries: Vec<ConfigurationEntry>) -> CallError {
+    for entry in &mut entries {
+        entry.state = EntryState::Sending;
+    }
+    redact(error, &entries)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rejected_first_configuration_quotes_no_secret() {
+        let entry = serde_json::json!({"map": "machine.env", "key": "", "value": r#"{"sealed":"AAAA"}"#, "patch": "p", "state": "Applied"});
+        let error = CallError::Refused {
+            code: 3.into(),
+            message: "invalid value hunter2".to_owned(),
+        };
+        let error = redact_all(error, vec![serde_json::from_value(entry).unwrap()]);
+        assert!(!error.to_string().contains("hunter2"), "{error}");
     }
 }

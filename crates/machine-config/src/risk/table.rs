@@ -157,12 +157,17 @@ pub const REFUSED: [(&str, &str); 4] = [
 ];
 
 /// Arguments that no patch may set or delete: the reason, the maps and the names.
-pub const REFUSED_ARGUMENTS: [(&str, &str, &str); 2] = [
+pub const REFUSED_ARGUMENTS: [(&str, &str, &str); 3] = [
+    (
+        "Ichor does not support replacing the API server's authentication file. Use a KubeAuthenticationConfig document, or the OIDC arguments before Talos 1.14",
+        "cluster.apiServer.extraArgs",
+        "authentication-config",
+    ),
     (
         "Talos manages this argument",
         "machine.kubelet.extraArgs cluster.apiServer.extraArgs cluster.controllerManager.extraArgs \
         cluster.scheduler.extraArgs",
-        "authentication-config authentication-kubeconfig authorization-config authorization-kubeconfig \
+        "authentication-kubeconfig authorization-config authorization-kubeconfig \
         bootstrap-kubeconfig cert-dir client-ca-file cluster-signing-cert-file cluster-signing-key-file \
         config container-runtime container-runtime-endpoint encryption-provider-config etcd-cafile \
         etcd-certfile etcd-keyfile etcd-servers kubeconfig kubelet-client-certificate kubelet-client-key \

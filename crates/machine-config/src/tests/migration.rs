@@ -143,3 +143,25 @@ fn a_line_break_that_the_first_format_added_is_kept() {
     assert_eq!(machine.states(), [Applied]);
     machine.assert_restores("machine: {type: worker}");
 }
+
+#[test]
+fn a_patch_that_an_earlier_release_rejected_changes_nothing_until_it_is_edited() {
+    for message in [
+        "machine.time: unsupported. Machines keep what it set before, and their documents as they are",
+        "machine.time: unsupported. Until the patch is fixed, machines keep the values that it set earlier",
+        "inactive [held since upgrade]",
+    ] {
+        let (mut machine, mut patches, _) = released();
+        let mut patch = inline("a", "machine: {time: {servers: [a.example]}}").patch;
+        patch.metadata.generation = Some(2);
+        patch.status = serde_json::from_value(json!({"conditions": [{
+            "type": "Ready", "status": "False", "reason": "Unusable", "message": message,
+            "observedGeneration": 2, "lastTransitionTime": "2026-01-01T00:00:00Z",
+        }]}))
+        .unwrap();
+        patches[0] = Said::by(patch.clone());
+        assert_eq!(machine.apply(&patches), [], "{message}");
+        patch.metadata.generation = Some(3);
+        assert!(Said::by(patch).entries.is_ok());
+    }
+}

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use ichor_api::ConditionStatus;
 use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason};
+use ichor_api::{ConditionStatus, TalosMachine};
 use ichor_machine_config::wanted;
 use ichor_rules::text::printable;
 
@@ -42,6 +42,15 @@ pub async fn wait(
                 true,
             ),
         };
+        // The caller waits for the remaining values after the removal.
+        if let Some(old) = kept
+            && needs_removal(&machine, &resources::machine(session, old).await?)
+        {
+            io.note(&format!(
+                "{name} receives any remaining patches after {old} is removed."
+            ));
+            return Ok(());
+        }
         if !is_transient || started.elapsed() > TIMEOUT {
             let (result, then) = match kept {
                 Some(old) => (
@@ -60,5 +69,50 @@ pub async fn wait(
             shown = cause;
         }
         tokio::time::sleep(Duration::from_millis(500)).await;
+    }
+}
+
+/// Whether the patches of `new` may be waiting for `old` to leave. The agent changes nothing during a
+/// control plane membership change, and an unhealthy worker counts against `maxUnavailable`.
+fn needs_removal(new: &TalosMachine, old: &TalosMachine) -> bool {
+    use ConfigurationReason::{NeedsUpgrade, RebootPending, Waiting};
+    let reason = new
+        .condition(CONFIG_APPLIED)
+        .and_then(|applied| ConfigurationReason::parse(&applied.reason));
+    matches!(reason, Some(Waiting | RebootPending | NeedsUpgrade))
+        && (old.is_control_plane() || !super::is_well(old))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn machine(role: &str, kind: &str, status: &str, reason: &str) -> TalosMachine {
+        serde_json::from_value(serde_json::json!({
+            "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosMachine", "metadata": {},
+            "spec": {"clusterRef": {"name": "demo"}, "role": role, "address": "192.0.2.1"},
+            "status": {"conditions": [{
+                "type": kind, "status": status, "reason": reason, "message": "",
+                "lastTransitionTime": "2026-01-01T00:00:00Z",
+            }]},
+        }))
+        .unwrap()
+    }
+
+    #[test]
+    fn a_removal_does_not_wait_for_patches_that_wait_for_it() {
+        for (role, old_is_ready, reason, expected) in [
+            ("controlplane", "True", "Waiting", true),
+            ("controlplane", "True", "RebootPending", true),
+            ("controlplane", "True", "NeedsUpgrade", true),
+            ("controlplane", "True", "NotWell", false),
+            ("worker", "False", "Waiting", true),
+            ("worker", "False", "Refused", false),
+            ("worker", "True", "Waiting", false),
+        ] {
+            let new = machine(role, CONFIG_APPLIED, "False", reason);
+            let old = machine(role, "Ready", old_is_ready, "");
+            assert_eq!(needs_removal(&new, &old), expected, "{role} {reason}");
+        }
     }
 }
