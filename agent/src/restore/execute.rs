@@ -134,7 +134,7 @@ impl<'a> Execution<'a> {
             match self.execute(&step, &probes).await {
                 Ok(()) if step == Step::Finish => return Ok(()),
                 Err(error @ (Error::Talos(_) | Error::Stalled)) => {
-                    self.report(format!("Retrying: {error}"))
+                    self.report(format!("Retrying: {error}"));
                 }
                 result => result?,
             }

@@ -113,7 +113,7 @@ impl Progress {
                 }
             }
             Entry::Bootstrap(outcome) => {
-                self.bootstrap = self.bootstrap.take().map(|(boot_id, _)| (boot_id, outcome))
+                self.bootstrap = self.bootstrap.take().map(|(boot_id, _)| (boot_id, outcome));
             }
             Entry::Offline(name) => {
                 let removed = self

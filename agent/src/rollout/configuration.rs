@@ -47,7 +47,7 @@ pub async fn run(
                 ConfigurationReason::Refused,
                 &PlanError::NewerRecord.to_string(),
             )
-            .await?
+            .await?;
         }
         Due::No => {}
     }

@@ -131,7 +131,7 @@ async fn with_targets(session: &Session, args: &VersionsArgs) -> Result<TalosClu
         match component {
             Component::Talos => cluster.spec.talos.version = Some(version),
             Component::Kubernetes => {
-                cluster.spec.kubernetes.get_or_insert_default().version = Some(version)
+                cluster.spec.kubernetes.get_or_insert_default().version = Some(version);
             }
         }
     }

@@ -156,7 +156,7 @@ fn doctor_warns_only_if_tuppr_has_an_upgrade_object() {
                 state,
                 "/apis/tuppr.home-operations.com/v1alpha1/talosupgrades",
                 list(&objects),
-            )
+            );
         });
         let checks: Vec<Value> =
             serde_json::from_str(&ichor(&server, "doctor --timeout=0 -o json").out).unwrap();

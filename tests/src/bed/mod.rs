@@ -258,7 +258,7 @@ impl Bed {
         if let Some(program) = &agent_program {
             bed.publisher = Some(bed.start_publisher(&client, program, publisher).await?);
         }
-        bed.start_nodes(version).await?;
+        bed.start_nodes().await?;
         if let Some(program) = agent_program {
             bed.start_agents(&client, program).await?;
         }
@@ -269,7 +269,7 @@ impl Bed {
         Ok(bed)
     }
 
-    async fn start_nodes(&mut self, version: TalosVersion) -> Result<()> {
+    async fn start_nodes(&mut self) -> Result<()> {
         if self.options.agents > 0 && self.options.agent_placement == AgentPlacement::Aside {
             self.kubelets
                 .run(NodeIdentity {

@@ -213,12 +213,6 @@ fn import_rejects_oversized_files_and_prints_valid_ones_as_json() {
                 .await
         };
         for (name, text, limit) in oversized() {
-            // Import renders the patch before it checks it.
-            let limit = if name == "indented" {
-                Limit::Size
-            } else {
-                limit
-            };
             let ran = import(&text).await;
             assert!(
                 ran.code == 1 && ran.stdout.is_empty() && ran.stderr.contains(&limit.to_string()),

@@ -35,7 +35,7 @@ pub async fn record(ctx: &Context, operation: &TalosOperation) -> Result<(), Pas
         return Ok(());
     };
     let written = write(&ctx.client, &cluster, |status| {
-        apply(status.upgrade.get_or_insert_default(), &cluster, operation)
+        apply(status.upgrade.get_or_insert_default(), &cluster, operation);
     });
     Box::pin(written).await?;
     if operation.phase().is_over() {

@@ -64,10 +64,10 @@ impl Objects {
         let name = path.rsplit('/').next()?;
         match kind {
             Kind::SystemNamespace => {
-                self.cluster_uid = Some(decode::<Namespace>(value?)?.metadata?.uid)
+                self.cluster_uid = Some(decode::<Namespace>(value?)?.metadata?.uid);
             }
             Kind::Authentication => {
-                self.authorities = decode::<ConfigMap>(value?)?.data.remove("client-ca-file")?
+                self.authorities = decode::<ConfigMap>(value?)?.data.remove("client-ca-file")?;
             }
             Kind::Lease => {
                 let renewed = decode::<Lease>(value?)?.spec?.renew_time?;

@@ -19,7 +19,7 @@ pub struct Workstation {
 impl Workstation {
     pub async fn new(talosconfig: &str, nodes: impl IntoIterator<Item = impl ToString>) -> Self {
         let program = own_program("ichor-agent", &[], Some("ICHOR_AGENT"), |line| {
-            eprintln!("{line}")
+            eprintln!("{line}");
         });
         let nodes: Vec<_> = nodes.into_iter().map(|node| node.to_string()).collect();
         let workstation = Self {

@@ -74,7 +74,7 @@ pub async fn execute(
             match Box::pin(send(ctx, run, &Install, observed)).await? {
                 Ok((now, Some(exit))) => {
                     settle(ctx, run, &now, |status| {
-                        conclude(status, Evidence::Exited(exit.code), &exit.output)
+                        conclude(status, Evidence::Exited(exit.code), &exit.output);
                     })
                     .await?;
                     failpoint::hit("install-after-record");
@@ -156,7 +156,7 @@ async fn pin(
         );
     }
     settle(ctx, run, &now, |status| {
-        status.overwritten_configuration = overwritten
+        status.overwritten_configuration = overwritten;
     })
     .await
 }

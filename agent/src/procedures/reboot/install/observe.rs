@@ -87,7 +87,7 @@ pub async fn observe(ctx: &Context, observed: &mut Observed) {
     let (installs, snapshot) = (operation.installs_talos(), &mut observed.snapshot);
     match fact {
         Ok(InstallFact::Failed(failure)) if !installs => {
-            snapshot.boot = BootOutcome::Failed(failure.message)
+            snapshot.boot = BootOutcome::Failed(failure.message);
         }
         Ok(fact) => snapshot.install = fact,
         Err(refusal) => snapshot.install = InstallFact::Blocked(refusal),
