@@ -128,7 +128,7 @@ crds:
 
 generate: crds
 	UPDATE=1 $(TESTS) --test sim -- compatibility_table_is_current
-	UPDATE=1 $(TESTS) $(UNIT) -- reference_is_current
+	UPDATE=1 $(TESTS) $(UNIT) -- reference_is_current reference_page_is_current
 
 install:
 	$(CARGO) install --locked --path plugin
