@@ -110,6 +110,9 @@ async fn run(args: &RestoreArgs, config: &TalosConfig, log: &mut Log) -> Result<
         offline
             .into_iter()
             .try_for_each(|name| log.record(Entry::Offline(name)))?;
+        if log.progress.bootstrap.is_none() {
+            Box::pin(source::rescue_again(config, &plan.machines, &args.state)).await?;
+        }
     } else {
         let Some(plan) = plan::prepare(args, config).await? else {
             return Ok(());

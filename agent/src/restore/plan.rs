@@ -106,6 +106,7 @@ pub(super) async fn prepare(args: &RestoreArgs, config: &TalosConfig) -> Result<
             newer.path.display()
         ));
     }
+    warn_of_earlier_rescues(args, &rescued, source.summary.revision);
     let databases: Vec<_> = survivors.iter().chain([&objects]).collect();
     let mut unaccepted = describe_wipes(config, &survey, &plan, &databases).await?;
     unaccepted.retain(|name| {
@@ -137,6 +138,26 @@ pub(super) async fn prepare(args: &RestoreArgs, config: &TalosConfig) -> Result<
     }
     plan.confirmed_at = Timestamp::now().as_second();
     Ok(Some(plan))
+}
+
+/// A survivor may have failed since an earlier run saved its data.
+fn warn_of_earlier_rescues(args: &RestoreArgs, rescued: &[Database], revision: i64) {
+    let Ok(entries) = args.state.read_dir() else {
+        return;
+    };
+    for entry in entries.flatten() {
+        let (name, path) = (entry.file_name(), entry.path());
+        let saved = name
+            .to_str()
+            .and_then(|name| name.strip_prefix("rescue-")?.rsplit('-').nth(1))
+            .and_then(|number| number.parse::<i64>().ok());
+        if saved > Some(revision) && rescued.iter().all(|copy| copy.path != path) {
+            detail(format_args!(
+                "Warning: {} from an earlier run has a later revision. To restore it instead, name it in --from.",
+                path.display()
+            ));
+        }
+    }
 }
 
 async fn rescue_all(

@@ -13,7 +13,8 @@ use jiff::Timestamp;
 use super::RestoreArgs;
 use super::database::{Database, PARTIAL, download, keep};
 use super::error::{Error, Refusal, Result};
-use super::observe::connect;
+use super::journal::Target;
+use super::observe::{connect, observe};
 use super::output::detail;
 use super::survey::Machine;
 
@@ -31,25 +32,10 @@ pub(super) async fn rescue(
     state: &Path,
 ) -> Result<Option<Database>> {
     let name = machine.name.replace('/', "_");
-    // A later run replaces a copy only if the data is unchanged. The hash differs every time.
-    let save = |database: Database| {
-        let file = format!(
-            "rescue-{name}-{}-{:x}.snap",
-            database.summary.revision,
-            database.contents.bytes()
-        );
-        let database = database.keep_as(&file)?;
-        detail(format_args!(
-            "{name}: saved revision {} as {}",
-            database.summary.revision,
-            database.path.display()
-        ));
-        Ok(Some(database))
-    };
     if machine.observed.status.is_some()
         && let Ok(database) = snapshot(&connect(config, &machine.address)?, state).await
     {
-        return save(database);
+        return save(&name, database).map(Some);
     }
     // A member that has restarted without quorum serves no snapshot.
     let client = connect(config, &machine.address)?;
@@ -70,7 +56,7 @@ pub(super) async fn rescue(
         bump::append_hash(&file).map_err(Error::file(&path))?;
         match Database::open(&path) {
             Err(Error::Refused(Refusal::Damaged(cause))) => detail(format_args!("{name}: {cause}")),
-            result => return save(result?),
+            result => return save(&name, result?).map(Some),
         }
     }
     let kept = keep(
@@ -82,6 +68,48 @@ pub(super) async fn rescue(
         kept.display()
     ));
     Ok(None)
+}
+
+/// Saves the members that are still running when a restore resumes, because they may have accepted
+/// writes since. A failed snapshot is no error, because an earlier reset can stop etcd at any time.
+pub(super) async fn rescue_again(
+    config: &TalosConfig,
+    machines: &[Target],
+    state: &Path,
+) -> Result<()> {
+    for machine in machines {
+        let (client, name) = (
+            connect(config, &machine.address)?,
+            machine.name.replace('/', "_"),
+        );
+        if observe(&client)
+            .await
+            .is_ok_and(|seen| seen.status.is_some() && !seen.is_stopping)
+        {
+            match snapshot(&client, state).await {
+                Ok(database) => drop(save(&name, database)?),
+                Err(error) => detail(format_args!(
+                    "Warning: the current data of {name} was not saved: {error}"
+                )),
+            }
+        }
+    }
+    Ok(())
+}
+
+/// A later run replaces a copy only if the data is unchanged. The hash differs every time.
+fn save(name: &str, database: Database) -> Result<Database> {
+    let revision = database.summary.revision;
+    let file = format!(
+        "rescue-{name}-{revision}-{:x}.snap",
+        database.contents.bytes()
+    );
+    let database = database.keep_as(&file)?;
+    detail(format_args!(
+        "{name}: saved revision {revision} as {}",
+        database.path.display()
+    ));
+    Ok(database)
 }
 
 /// Copies the snapshot `from` into the state directory. Also returns its exact location.

@@ -239,3 +239,28 @@ fn a_cluster_without_the_snapshots_data_is_not_reported_as_restored() {
         workstation.is_refused(flags, "restored-data").await;
     });
 }
+
+#[test]
+#[ignore = "make proof: a variant of the interrupted restore"]
+fn writes_made_during_an_interruption_are_rescued_and_offered_later() {
+    scenario(async || {
+        let fixture = Fixture::start(3).await;
+        let (workstation, late) = (&fixture.workstation, b"written after the first run");
+        let flags = "--from backup.snap --rollback --no-bump --yes --resend-after 20s";
+        workstation
+            .is_killed(flags, "restore-reset-after-intent")
+            .await;
+        fixture.put("data", late).await;
+        workstation.succeeds(flags).await;
+        fixture.assert_data("old").await;
+
+        let files = workstation.path("ichor-restore").read_dir().unwrap();
+        let rescued = files.flatten().find(|file| {
+            let bytes = std::fs::read(file.path()).unwrap();
+            bytes.windows(late.len()).any(|window| window == late)
+        });
+        let name = rescued.expect("no copy has the late write").file_name();
+        let plan = workstation.succeeds("--dry-run").await;
+        assert!(plan.contains(name.to_str().unwrap()), "{plan}");
+    });
+}
