@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use futures::future::try_join_all;
 use ichor_api::backup::BackupTrigger;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::snapshot::Summary;
@@ -17,6 +17,8 @@ use crate::store::{Error, Store};
 pub const VERSION: u32 = 1;
 const MANIFEST: &str = ".json";
 const MAX_MANIFEST: u64 = 64 << 10;
+/// An upgrade takes several backups, and only the first can undo all of it.
+const UPGRADE_RETENTION: SignedDuration = SignedDuration::from_hours(7 * 24);
 const EXTENSIONS: [&str; 4] = [".snap.zst.age", ".snap.age", ".snap.zst", ".snap"];
 
 /// Describes a verified backup. It is stored unencrypted, under the backup's key plus `.json`.
@@ -109,9 +111,13 @@ pub struct Owner {
 }
 
 impl Owner {
+    /// Includes the identity, so that two clusters with one name cannot overwrite each other's backups.
     fn stem(&self) -> String {
         let separator = if self.prefix.is_empty() { "" } else { "/" };
-        format!("{}{separator}{}-", self.prefix, self.cluster)
+        format!(
+            "{}{separator}{}-{:.8}-",
+            self.prefix, self.cluster, self.identity
+        )
     }
 
     /// The key of a backup that is taken at `time`.
@@ -183,7 +189,8 @@ impl Catalog {
         Ok(())
     }
 
-    /// Deletes all but the first `keep` backups of each trigger. Zero keeps everything.
+    /// Deletes all but the first `keep` backups of each trigger, unless they may be irreplaceable.
+    /// Zero keeps everything.
     pub async fn prune(&mut self, store: &Store, keep: usize) -> Result<(), Error> {
         for key in self.expired(keep).into_iter().rev() {
             // The manifest goes last, so that the next run finishes an interrupted deletion.
@@ -207,10 +214,20 @@ impl Catalog {
                 > keep
         });
         expired
+            .filter(|backup| !self.is_irreplaceable(backup))
             .map(|backup| &backup.key)
             .chain(&self.deleted)
             .cloned()
             .collect()
+    }
+
+    fn is_irreplaceable(&self, backup: &Manifest) -> bool {
+        self.backups.first().is_some_and(|newest| {
+            // The cluster was bootstrapped again with the same secrets, and lacks that data.
+            backup.snapshot.revision > newest.snapshot.revision
+                || (backup.trigger == BackupTrigger::Upgrade
+                    && newest.taken_at.duration_since(backup.taken_at) < UPGRADE_RETENTION)
+        })
     }
 }
 
@@ -250,17 +267,43 @@ mod tests {
     }
 
     #[test]
-    fn keys_follow_talos_backup() {
+    fn a_rebuilt_cluster_keeps_the_backups_of_its_lost_data() {
+        let mut catalog = Catalog::default();
+        for (key, revision) in [("new2", 300), ("new1", 200), ("old", 9000)] {
+            let mut manifest = backup((key, "Scheduled"));
+            manifest.snapshot.revision = revision;
+            catalog.backups.push(manifest);
+        }
+        assert_eq!(catalog.expired(1), ["new1"]);
+    }
+
+    #[test]
+    fn upgrade_backups_are_kept_for_a_week() {
+        let mut catalog = Catalog::default();
+        for (key, days) in [("u3", 0), ("u2", 6), ("u1", 7)] {
+            let mut manifest = backup((key, "Upgrade"));
+            manifest.taken_at -= SignedDuration::from_hours(24 * days);
+            catalog.backups.push(manifest);
+        }
+        assert_eq!(catalog.expired(1), ["u1"]);
+    }
+
+    #[test]
+    fn a_key_has_the_cluster_its_identity_and_the_time() {
         let time = "2026-01-02T03:04:05.9+01:00".parse().unwrap();
         let mut owner = Owner {
             cluster: "demo".into(),
+            identity: "0123456789abcdef".into(),
             ..Owner::default()
         };
-        assert_eq!(owner.key(time), "demo-2026-01-02T02:04:05Z.snap.zst.age");
+        assert_eq!(
+            owner.key(time),
+            "demo-01234567-2026-01-02T02:04:05Z.snap.zst.age"
+        );
         owner.prefix = "a/b".into();
         assert_eq!(
             owner.key(time),
-            "a/b/demo-2026-01-02T02:04:05Z.snap.zst.age"
+            "a/b/demo-01234567-2026-01-02T02:04:05Z.snap.zst.age"
         );
     }
 }

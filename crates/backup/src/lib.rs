@@ -1,6 +1,6 @@
 //! Verifies, encodes and stores etcd snapshots. Memory use does not grow with the database.
 //!
-//! A backup is the object `PREFIX/CLUSTER-TIME.snap.zst.age`, as talos-backup writes it, and a
+//! A backup is the object `PREFIX/CLUSTER-ID-TIME.snap.zst.age`, in the format of talos-backup, and a
 //! manifest that is written once the object has been read back.
 
 pub mod bbolt;

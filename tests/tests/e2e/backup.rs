@@ -81,7 +81,9 @@ fn a_backup_has_the_latest_write_and_prunes_only_its_own_kind() {
             (2022, Some(("version", json!(2)))),
         ] {
             let time = format!("{year}-01-01T00:00:00Z");
-            let key = format!("demo/demo-{time}.snap.zst.age");
+            let key = scheduled
+                .key
+                .replace(&scheduled.taken_at.0.to_string(), &time);
             fs::copy(backups.s3.path(&scheduled.key), backups.s3.path(&key)).unwrap();
             if let Some((field, value)) = change {
                 let mut other: Value = serde_json::from_slice(&manifest).unwrap();

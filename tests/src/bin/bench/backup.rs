@@ -1,7 +1,7 @@
 //! Compares a verified backup with a snapshot that is piped through `zstd` and `age` and uploaded.
 //!
 //! Real etcd writes the database. A simulated machine serves it to both sides in Talos' chunk size.
-//! The `zstd` program uses its default level, 3. The agent uses level 1.
+//! Both compress at level 1.
 
 use std::error::Error;
 use std::fs::{self, File};
@@ -108,7 +108,7 @@ async fn pipe(bed: &Bed, backups: &Backups) -> Result<()> {
             "-o",
             "pipefail",
             "-c",
-            "zstd | age -r \"$0\"",
+            "zstd -1 | age -r \"$0\"",
             &backups.recipient,
         ])
         .stdin(Stdio::piped())
