@@ -111,7 +111,13 @@ async fn run(args: &RestoreArgs, config: &TalosConfig, log: &mut Log) -> Result<
             .into_iter()
             .try_for_each(|name| log.record(Entry::Offline(name)))?;
         if log.progress.bootstrap.is_none() {
-            Box::pin(source::rescue_again(config, &plan.machines, &args.state)).await?;
+            Box::pin(source::rescue_again(
+                args,
+                config,
+                &plan.machines,
+                &log.progress,
+            ))
+            .await?;
         }
     } else {
         let Some(plan) = plan::prepare(args, config).await? else {

@@ -17,7 +17,10 @@ const SEARCHED: [(&str, &[&str]); 4] = [
         "/var",
         &["lib", "lock", "log", "mnt", "run", "system", "tmp"],
     ),
-    ("/var/lib", &["cni", "containerd", "etcd", "kubelet"]),
+    (
+        "/var/lib",
+        &["cni", "containerd", "etcd", "etcd.snapshot", "kubelet"],
+    ),
     ("/var/mnt", &[]),
     // An overlay on EPHEMERAL, and the default location of local-path-provisioner.
     ("/opt", &["cni", "containerd"]),
@@ -75,12 +78,9 @@ pub(super) async fn find(
             if recreated.contains(&name.as_str()) || survives(&path, &mounts) {
                 continue;
             }
-            if !client
-                .directory(&path)
-                .await
-                .is_ok_and(|names| names.is_empty())
-            {
-                losses.insert(format!("{}:{path}", machine.name), "directory".to_owned());
+            if client.is_empty_directory(&path).await != Ok(true) {
+                let data = format!("{}:{path}", machine.name);
+                losses.insert(data, "file or directory".to_owned());
             }
         }
     }

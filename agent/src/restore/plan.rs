@@ -21,7 +21,7 @@ use super::{checks, loss, members, source};
 use crate::runtime::failpoint;
 
 impl RestoreArgs {
-    fn require(&self, check: Check, result: Result<(), Refusal>) -> Result<(), Refusal> {
+    pub(super) fn require(&self, check: Check, result: Result<(), Refusal>) -> Result<(), Refusal> {
         match result {
             Err(refusal) if self.skip_check.contains(&check) => {
                 detail(format_args!("Warning: skipping a failed check: {refusal}"));
@@ -54,7 +54,11 @@ pub(super) async fn prepare(args: &RestoreArgs, config: &TalosConfig) -> Result<
         .from
         .clone()
         .or_else(|| Some(newest?.path.display().to_string()));
-    let (source, location) = source::fetch(args, &from.ok_or(Refusal::NoSource)?).await?;
+    let Some(from) = from else {
+        warn_of_earlier_rescues(args, &rescued, 0);
+        return Err(Refusal::NoSource.into());
+    };
+    let (source, location) = source::fetch(args, &from).await?;
     let source = source.keep_as(SOURCE)?;
     let keys = Keys::of_machine(&survey.machines[0].configurations[0]);
     let objects = source.contents.objects(&keys);
@@ -167,7 +171,8 @@ async fn rescue_all(
 ) -> Result<Vec<Database>> {
     let (mut rescued, mut failures) = (Vec::new(), Vec::new());
     for machine in &survey.machines {
-        match source::rescue(config, machine, &args.state).await {
+        let place = (machine.name.as_str(), machine.address.as_str());
+        match source::rescue(config, place, &machine.observed, &args.state).await {
             Ok(copy) => rescued.extend(copy),
             Err(error) => failures.push(Refusal::Rescue(machine.name.clone(), Box::new(error))),
         }

@@ -11,12 +11,12 @@ use ichor_talos::{TalosClient, TalosConfig};
 use jiff::Timestamp;
 
 use super::RestoreArgs;
+use super::args::Check;
 use super::database::{Database, PARTIAL, download, keep};
 use super::error::{Error, Refusal, Result};
-use super::journal::Target;
-use super::observe::{connect, observe};
+use super::journal::{Progress, Target};
+use super::observe::{Observed, connect, observe};
 use super::output::detail;
-use super::survey::Machine;
 
 /// Takes a snapshot of a running member, which needs no quorum.
 pub(super) async fn snapshot(client: &TalosClient, state: &Path) -> Result<Database> {
@@ -28,17 +28,21 @@ pub(super) async fn snapshot(client: &TalosClient, state: &Path) -> Result<Datab
 /// Copies a machine's database. Returns `None` if it has none, or a damaged one.
 pub(super) async fn rescue(
     config: &TalosConfig,
-    machine: &Machine,
+    (name, address): (&str, &str),
+    observed: &Observed,
     state: &Path,
 ) -> Result<Option<Database>> {
-    let name = machine.name.replace('/', "_");
-    if machine.observed.status.is_some()
-        && let Ok(database) = snapshot(&connect(config, &machine.address)?, state).await
-    {
-        return save(&name, database).map(Some);
+    let name = name.replace('/', "_");
+    let mut interruption = None;
+    if observed.status.is_some() {
+        match snapshot(&connect(config, address)?, state).await {
+            Ok(database) => return save(&name, database).map(Some),
+            Err(Error::Refused(Refusal::Damaged(cause))) if !is_incomplete(&cause) => {}
+            Err(error) => interruption = Some(error),
+        }
     }
     // A member that has restarted without quorum serves no snapshot.
-    let client = connect(config, &machine.address)?;
+    let client = connect(config, address)?;
     let (directory, file) = ETCD_DATABASE.rsplit_once('/').unwrap_or_default();
     if !client
         .directory(directory)
@@ -59,6 +63,10 @@ pub(super) async fn rescue(
             result => return save(&name, result?).map(Some),
         }
     }
+    // The database of a running member is not known to be damaged: its writes may have torn the copies.
+    if let Some(error) = interruption {
+        return Err(error);
+    }
     let kept = keep(
         &path,
         &format!("damaged-{name}-{}.snap", Timestamp::now().as_second()),
@@ -70,29 +78,37 @@ pub(super) async fn rescue(
     Ok(None)
 }
 
-/// Saves the members that are still running when a restore resumes, because they may have accepted
-/// writes since. A failed snapshot is no error, because an earlier reset can stop etcd at any time.
+fn is_incomplete(cause: &ichor_backup::snapshot::Error) -> bool {
+    matches!(cause, ichor_backup::snapshot::Error::Incomplete(_))
+}
+
+/// Saves the databases that are left when a restore resumes, because they may have accepted writes since.
 pub(super) async fn rescue_again(
+    args: &RestoreArgs,
     config: &TalosConfig,
     machines: &[Target],
-    state: &Path,
+    progress: &Progress,
 ) -> Result<()> {
-    for machine in machines {
-        let (client, name) = (
-            connect(config, &machine.address)?,
-            machine.name.replace('/', "_"),
-        );
-        if observe(&client)
-            .await
-            .is_ok_and(|seen| seen.status.is_some() && !seen.is_stopping)
-        {
-            match snapshot(&client, state).await {
-                Ok(database) => drop(save(&name, database)?),
-                Err(error) => detail(format_args!(
-                    "Warning: the current data of {name} was not saved: {error}"
-                )),
+    let has_database = |seen: &Observed| seen.has_data && !seen.is_stopping;
+    for machine in machines.iter().filter(|m| m.partition.is_some()) {
+        let look = async || observe(&connect(config, &machine.address)?).await;
+        let attempt = async {
+            let seen = look().await?;
+            if has_database(&seen) {
+                let place = (machine.name.as_str(), machine.address.as_str());
+                rescue(config, place, &seen, &args.state).await?;
             }
+            Ok::<_, Error>(())
+        };
+        let Err(error) = attempt.await else { continue };
+        // The reset of an earlier run can take effect at any time.
+        if progress.resets.contains_key(&machine.name)
+            && !look().await.is_ok_and(|seen| has_database(&seen))
+        {
+            continue;
         }
+        let refusal = Refusal::Rescue(machine.name.clone(), Box::new(error));
+        args.require(Check::Rescue, Err(refusal))?;
     }
     Ok(())
 }

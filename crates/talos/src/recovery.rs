@@ -67,6 +67,18 @@ impl TalosClient {
 
     /// The names in a directory. Empty if `path` does not exist or is a file.
     pub async fn directory(&self, path: &str) -> Result<Vec<String>, CallError> {
+        let entries = self.list_path(path).await?.into_iter().skip(1);
+        Ok(entries.map(|entry| entry.relative_name).collect())
+    }
+
+    /// Whether `path` holds no data: it is missing, or a directory without entries.
+    pub async fn is_empty_directory(&self, path: &str) -> Result<bool, CallError> {
+        let entries = self.list_path(path).await?;
+        Ok(entries.len() <= 1 && entries.iter().all(|entry| entry.is_dir))
+    }
+
+    /// The first entry is `path` itself.
+    async fn list_path(&self, path: &str) -> Result<Vec<machine::FileInfo>, CallError> {
         let request = machine::ListRequest {
             root: path.to_owned(),
         };
@@ -87,12 +99,7 @@ impl TalosClient {
         if let Some(failed) = entries.iter().find(|entry| !entry.error.is_empty()) {
             return Err(self.odd("List", &failed.error));
         }
-        // The first entry is `path` itself.
-        Ok(entries
-            .into_iter()
-            .skip(1)
-            .map(|entry| entry.relative_name)
-            .collect())
+        Ok(entries)
     }
 
     /// The content of `/proc/mounts`.

@@ -35,8 +35,9 @@ impl Apid {
                 for entry in path.read_dir().into_iter().flatten() {
                     names.push(entry?.file_name().to_string_lossy().into_owned());
                 }
-                let entries = names.into_iter().map(|relative_name| {
+                let entries = names.into_iter().map(move |relative_name| {
                     Ok(FileInfo {
+                        is_dir: path.join(&relative_name).is_dir(),
                         relative_name,
                         error: String::new(),
                     })

@@ -264,3 +264,20 @@ fn writes_made_during_an_interruption_are_rescued_and_offered_later() {
         assert!(plan.contains(name.to_str().unwrap()), "{plan}");
     });
 }
+
+#[test]
+#[ignore = "make proof: a variant of the interrupted restore"]
+fn a_resumed_restore_wipes_nothing_that_it_could_not_rescue() {
+    scenario(async || {
+        let fixture = Fixture::start(3).await;
+        let (workstation, flags) = (&fixture.workstation, "--from backup.snap --rollback --yes");
+        workstation
+            .is_killed(flags, "restore-reset-after-intent")
+            .await;
+        fixture.node("cp-3").power_off().await;
+        let flags = format!("{flags} --timeout 10s");
+        let message = workstation.is_refused(&flags, "rescue").await;
+        assert!(message.contains("cp-3"), "{message}");
+        assert_eq!(fixture.changing_calls(), [""; 0]);
+    });
+}

@@ -51,6 +51,7 @@ fn nothing_is_wiped_until_every_check_passes() {
         }
         let replicas = survivor.host_path("/var/lib/longhorn/replicas").unwrap();
         fs::create_dir_all(&replicas).unwrap();
+        fs::write(survivor.host_path("/var/lib/app.db").unwrap(), "data").unwrap();
 
         workstation.is_refused("--yes", "quorum").await;
         destroy(&fixture.sim, &["cp-2", "cp-3"]).await;
@@ -83,7 +84,7 @@ fn nothing_is_wiped_until_every_check_passes() {
             (
                 "--from backup.snap --offline cp-2,cp-3",
                 "local-data",
-                "cp-1:/var/lib/longhorn,shop/db",
+                "cp-1:/var/lib/app.db,cp-1:/var/lib/longhorn,shop/db",
             ),
         ] {
             let message = workstation
@@ -102,7 +103,7 @@ fn nothing_is_wiped_until_every_check_passes() {
                 .replace(&own_key, &format!("secret: {}", stored["key"])),
             ApplyMode::Now,
         );
-        let flags = "--offline cp-2,cp-3 --accept-data-loss cp-1:/var/lib/longhorn,shop/db";
+        let flags = "--offline cp-2,cp-3 --accept-data-loss cp-1:/var/lib/app.db,cp-1:/var/lib/longhorn,shop/db";
         workstation
             .succeeds(&format!("{flags} --dry-run --yes"))
             .await;
