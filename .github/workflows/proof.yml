@@ -30,8 +30,8 @@ jobs:
           path: ~/.cache/ichor
           key: proof-programs-${{ matrix.tiers }}-${{ hashFiles('tests/go/**') }}
       - run: sudo apt-get update && sudo apt-get install --yes age redis-server zstd
-      - name: Install micromamba, which fetches Kubernetes for the real cluster
-        if: contains(matrix.tiers, 'cluster-test')
+      - name: Install micromamba, which fetches Garage, and Kubernetes for the real cluster
+        if: contains(matrix.tiers, 'cluster-test') || contains(matrix.tiers, 'extended')
         run: |
           "$CONDA/bin/conda" create --yes --prefix "$RUNNER_TEMP/mamba" --override-channels --channel conda-forge micromamba
           sudo ln -s "$RUNNER_TEMP/mamba/bin/micromamba" /usr/local/bin/
