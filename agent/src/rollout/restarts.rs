@@ -1,7 +1,7 @@
 //! Applies the scheduler and the gates to configuration changes that restart something.
 
 use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason};
-use ichor_api::{ConditionStatus, TalosCluster, TalosMachine};
+use ichor_api::{TalosCluster, TalosMachine};
 use ichor_machine_config::on_record;
 use jiff::Timestamp;
 use kube::ResourceExt as _;
@@ -79,14 +79,48 @@ fn state(machine: &TalosMachine, cluster: &TalosCluster) -> State {
     if on_record(machine).iter().any(is_disruptive) {
         return State::Booting;
     }
-    let applied = machine
-        .condition(CONFIG_APPLIED)
-        .filter(|c| c.status == ConditionStatus::True);
+    // The transition time changes with the reason, so it marks the end of the last trial.
+    let applied = machine.condition(CONFIG_APPLIED).filter(|_| {
+        !matches!(
+            reported_reason(machine),
+            None | Some(ConfigurationReason::Waiting | ConfigurationReason::Sending)
+        )
+    });
     State::Healthy {
         // `order` requires a canary for each value.
         proves: true,
         delaying: applied.is_some_and(|c| {
             is_delaying(elapsed(&c.last_transition_time), cluster.rollout().delay())
         }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn the_delay_also_follows_a_change_on_a_machine_that_awaits_a_reboot() {
+        let spec = json!({"controlPlane": {"count": 3}, "talos": {"credentialsSecretRef": {"name": "t"}}, "rollout": {"delay": "10m"}});
+        let cluster = from_value(json!({"metadata": {}, "spec": spec})).unwrap();
+        for (status, reason, expected) in [
+            ("True", "Applied", true),
+            ("False", "RebootPending", true),
+            ("False", "NeedsUpgrade", true),
+            ("False", "Waiting", false),
+        ] {
+            let condition = json!({"type": CONFIG_APPLIED, "status": status, "reason": reason, "message": "", "lastTransitionTime": Timestamp::now()});
+            let spec =
+                json!({"clusterRef": {"name": "demo"}, "role": "worker", "address": "node.test"});
+            let machine =
+                json!({"metadata": {}, "spec": spec, "status": {"conditions": [condition]}});
+            let found = state(&from_value(machine).unwrap(), &cluster);
+            assert!(
+                matches!(found, State::Healthy { delaying, .. } if delaying == expected),
+                "{reason}"
+            );
+        }
     }
 }
