@@ -446,8 +446,8 @@ spec:
                 properties:
                   image:
                     description: >-
-                      The Talos installer image for all target machines, with its tag or digest.
-                      Holds automatic upgrades.
+                      The Talos installer image for all target machines, as `REPOSITORY:VERSION`,
+                      optionally followed by `@DIGEST`. Holds automatic upgrades.
                     maxLength: 512
                     minLength: 1
                     pattern: ^[A-Za-z0-9][A-Za-z0-9._:/@-]*$

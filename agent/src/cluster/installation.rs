@@ -1,6 +1,7 @@
 //! Reads which Talos system a machine runs, and updates its installation record after a boot.
 
 use ichor_api::common::one_line;
+use ichor_api::installation::Installation;
 use ichor_api::installation::InstallationState::{Booted, Failed, FellBack};
 use ichor_api::upgrade::InstallerFacts;
 use ichor_api::{TalosMachine, TalosMachineStatus};
@@ -123,18 +124,21 @@ impl System {
         let installer = Installer::parse(image);
         let tag = installer
             .version
-            .map(|version| version.to_string())
+            .as_ref()
+            .map(ToString::to_string)
             .unwrap_or_default();
-        // A custom image may have a tag such as v1.14.1-nvidia.
-        let is_variant = |suffix: &str| {
-            suffix.starts_with('-')
-                && !["-alpha", "-beta", "-rc"]
-                    .iter()
-                    .any(|s| suffix.starts_with(s))
-        };
         tag.strip_prefix(&self.version)
-            .is_some_and(|suffix| suffix.is_empty() || is_variant(suffix))
+            .is_some_and(|suffix| suffix.is_empty() || suffix == installer.variant())
             && (installer.schematic.is_none() || installer.schematic == self.facts.schematic)
+    }
+
+    /// `talosctl rollback` can undo an installation without changing the version. That counts as a
+    /// fallback, or the planner would install the same image again.
+    fn undoes_schematic_change(&self, record: &Installation) -> bool {
+        record.previous_image.as_deref().is_some_and(|previous| {
+            self.runs(previous)
+                && Installer::parse(previous).version == Installer::parse(&record.image).version
+        })
     }
 
     pub fn store(&self, status: &mut TalosMachineStatus) {
@@ -149,7 +153,7 @@ impl System {
             if self.runs(&record.image) {
                 record.state = Booted;
                 installed = Some(record.image.clone());
-            } else if record.state == Booted {
+            } else if record.state == Booted && !self.undoes_schematic_change(record) {
                 // Something else has replaced the image, so the record describes no way back.
                 status.installation = None;
             } else if record.state != FellBack {
@@ -207,7 +211,6 @@ pub fn bounded<'n>(names: impl Iterator<Item = &'n str>) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use ichor_api::installation::Installation;
     use ichor_api::installation::InstallationState::{Installed, Unconfirmed};
     use serde_json::json;
 
@@ -237,9 +240,12 @@ mod tests {
             (FellBack, system("new", "v1.14.10", "a"), Some(Booted)),
             (Failed, system("new", "v1.14.1", "a"), Some(Failed)),
             (Booted, system("new", "v1.15.0", "a"), None),
+            (Booted, system("new", "v1.14.10", "b"), Some(FellBack)),
+            (Booted, system("new", "v1.14.10", "c"), None),
         ] {
             let image = format!("factory.test/metal-installer/{}:v1.14.10", "a".repeat(64));
             let installation = Some(Installation {
+                previous_image: Some(image.replace(&"a".repeat(64), &"b".repeat(64))),
                 image,
                 state,
                 boot_id: "old".to_owned(),

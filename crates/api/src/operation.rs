@@ -105,7 +105,7 @@ pub struct UpgradeOperation {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String", length(max = 64), regex(pattern = crate::upgrade::VERSION_PATTERN))]
     pub kubernetes: Option<String>,
-    /// The Talos installer image for all target machines, with its tag or digest. Holds automatic upgrades.
+    /// The Talos installer image for all target machines, as `REPOSITORY:VERSION`, optionally followed by `@DIGEST`. Holds automatic upgrades.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schemars(
         length(min = 1, max = 512),

@@ -8,6 +8,7 @@ use crate::running::{self, name};
 use crate::{Blocker, Version};
 
 const DEFAULT_FACTORY: &str = "factory.talos.dev";
+const PRE_RELEASES: [&str; 3] = ["-alpha", "-beta", "-rc"];
 /// The ID of the schematic without customizations, which replaces the generic installer.
 const EMPTY_SCHEMATIC: &str = "376567988ad370138ad8b2698212367b8edcb69b5fd68c80be1f2ec7d603b4ba";
 
@@ -75,6 +76,34 @@ impl Installer {
             schematic: FactoryRepository::parse(repository).map(|r| r.schematic.to_owned()),
         }
     }
+
+    /// The suffix that marks a custom build in the tag, such as `-nvidia` in `v1.14.1-nvidia`.
+    /// Empty for other tags, including Talos' own pre-releases.
+    pub fn variant(&self) -> &str {
+        let tag = split(&self.image).1.filter(|_| self.version.is_some());
+        let suffix = tag.and_then(|tag| Some(&tag[tag.find('-')?..]));
+        suffix
+            .filter(|suffix| !PRE_RELEASES.iter().any(|name| suffix.starts_with(name)))
+            .unwrap_or_default()
+    }
+
+    /// The image of `version` from `repository`. In its own repository, it keeps its variant.
+    #[must_use]
+    pub fn at(&self, repository: &str, version: &Version) -> Self {
+        let variant = if repository == self.repository {
+            self.variant()
+        } else {
+            ""
+        };
+        Self::parse(&format!("{repository}:{version}{variant}"))
+    }
+
+    /// Whether the tag names `version`, or a variant of it.
+    pub fn installs(&self, version: &Version) -> bool {
+        self.version
+            .as_ref()
+            .is_some_and(|own| own.to_string() == format!("{version}{}", self.variant()))
+    }
 }
 
 /// The repository and the tag.
@@ -113,7 +142,8 @@ impl Installer {
                 format!("the installer for {} cannot be derived, because {cause}. Add an entry for the machine to spec.upgrades.installers", name(machine)),
             )
         })?;
-        Ok(Self::parse(&format!("{repository}:{version}")))
+        let installed = Self::parse(facts.installed_image.as_deref().unwrap_or_default());
+        Ok(installed.at(&repository, version))
     }
 }
 

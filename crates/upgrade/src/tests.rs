@@ -122,6 +122,10 @@ fn mirrors_and_custom_repositories_are_kept_and_the_generic_installer_is_replace
             "own.example/talos:v1.14.1",
         ),
         (
+            json!({"installedImage": "own.example/talos:v1.13.9-nvidia@sha256:00"}),
+            "own.example/talos:v1.14.1-nvidia",
+        ),
+        (
             json!({"schematic": null, "configuredImage": "example.com/siderolabs/installer:v1.13.9"}),
             "factory.talos.dev/metal-installer/376567988a",
         ),

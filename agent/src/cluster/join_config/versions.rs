@@ -59,12 +59,13 @@ pub(super) fn with_installer(
     let own = installer(&file);
     let repository = repository.or(own.as_ref().map(|own| own.repository.as_str()));
     // A matching image keeps its digest.
-    let is_current = own.as_ref().is_some_and(|own| {
-        Some(own.repository.as_str()) == repository && own.version.as_ref() == Some(version)
-    });
+    let is_current = own
+        .as_ref()
+        .is_some_and(|own| Some(own.repository.as_str()) == repository && own.installs(version));
     match repository {
         Some(repository) if !is_current => {
-            set(text, document, path, &format!("{repository}:{version}"))
+            let own = own.clone().unwrap_or_else(|| Installer::parse(repository));
+            set(text, document, path, &own.at(repository, version).image)
         }
         _ => Ok(text.to_owned()),
     }

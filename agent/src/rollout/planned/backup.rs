@@ -90,8 +90,15 @@ fn required(
         return Some(Before::LastControlPlane);
     }
     let entries = entries(operation);
+    let is_control_plane = |name: &str| {
+        machines
+            .iter()
+            .any(|m| m.is_control_plane() && m.name_any() == name)
+    };
+    // The repair of a worker needs no backup, so it does not replace the first control plane's.
     let is_first = entries
         .iter()
+        .filter(|e| is_control_plane(&e.name) || !is_control_plane(machine))
         .all(|e| e.boot_id.is_none() && !is_done(&e.name));
     let is_minor = || {
         entries.iter().any(|e| {
@@ -229,6 +236,14 @@ mod tests {
         assert_eq!(
             backups(&json!({"talos": "v1.14.1"}), "Preflight", &["cp-1", "w-1"]),
             [Some(LastControlPlane), None]
+        );
+        assert_eq!(
+            backups(
+                &json!({"talos": "v1.14.1"}),
+                "Preflight",
+                &["w-1", "cp-1", "cp-2"]
+            )[1],
+            Some(FirstMachine)
         );
     }
 }

@@ -83,7 +83,7 @@ fn predates_last_upgrade(cluster: &TalosCluster, machine: &TalosMachine) -> bool
     let installed = machine.installation().filter(|record| !record.rollback);
     last.zip(installed)
         .is_some_and(|(to, record)| match to.parse::<Version>() {
-            Ok(version) => Installer::parse(&record.image).version != Some(version),
+            Ok(version) => !Installer::parse(&record.image).installs(&version),
             Err(_) => record.image != to,
         })
 }
