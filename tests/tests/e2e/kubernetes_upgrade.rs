@@ -27,7 +27,9 @@ static BED: SharedBed = SharedBed::slow(|| {
         workers: 2,
         ..common::options()
     };
-    options.agent_args.push("--hold-after=20m".to_owned());
+    options
+        .agent_args
+        .extend(["--hold-after=20m", "--configuration-boot=90s"].map(str::to_owned));
     options
 });
 

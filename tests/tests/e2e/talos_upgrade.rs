@@ -36,6 +36,7 @@ static BED: SharedBed = SharedBed::slow(|| {
             "--return-wait=5m",
             "--hold-after=10m",
             "--reset-not-started=5m",
+            "--install-deadline=45s",
         ]
         .map(str::to_owned),
     );

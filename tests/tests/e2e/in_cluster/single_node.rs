@@ -18,6 +18,9 @@ static BED: SharedBed = SharedBed::slow(|| {
     // As on real Talos, the restart outlasts the agent's leadership.
     options.timings.static_pod_restart = Duration::from_secs(12);
     options
+        .agent_args
+        .extend(["--hold-after=10m", "--reset-not-started=5m"].map(str::to_owned));
+    options
 });
 
 pub fn on_single_node(test: impl AsyncFnOnce(&Stage)) {

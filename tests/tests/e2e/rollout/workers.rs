@@ -15,8 +15,10 @@ use crate::common::{self, History, SOON, Stage, on_stage, patches};
 static BED: SharedBed = SharedBed::slow(|| {
     let mut options = common::options();
     options.workers = 9;
-    // A held boot must not pause the rollout.
-    options.agent_args.push("--return-wait=600s".to_owned());
+    // A held boot or drain must not pause the rollout.
+    options
+        .agent_args
+        .extend(["--return-wait=600s", "--hold-after=2h"].map(str::to_owned));
     options
 });
 

@@ -1,6 +1,7 @@
 //! Maintenance windows and `paused` hold only the rollouts that the agent starts.
 
-use ichor_api::TalosOperation;
+use ichor_api::conditions::CONFIG_APPLIED;
+use ichor_api::{ConditionStatus, TalosOperation};
 use jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt as _;
 use serde_json::json;
@@ -18,9 +19,20 @@ fn an_automatic_reboot_waits_for_its_window_and_a_requested_one_does_not() {
         let open = json!({"schedule": "* * * * *", "duration": "1h"});
         let reboots = |who| json!({"spec": {"configuration": {"reboots": who}}});
         configure(stage, json!({"windows": [closed]})).await;
-        stage.patch_cluster(reboots("Automatic")).await;
         let text = "apiVersion: v1alpha1\nkind: EnvironmentConfig\nvariables: {GRPC_GO_LOG_SEVERITY_LEVEL: info}\n";
         patches::apply(stage, &patches::from_secret(stage, "logging", text).await).await;
+        // An automatic operation names only the workers that have reported the change by then.
+        for worker in ["worker-1", "worker-2"] {
+            stage
+                .until_condition(
+                    worker,
+                    CONFIG_APPLIED,
+                    ConditionStatus::False,
+                    "RebootPending",
+                )
+                .await;
+        }
+        stage.patch_cluster(reboots("Automatic")).await;
         let is_new = |o: &TalosOperation| o.is_automatic() && !o.phase().is_over();
         let created = async || {
             let found = stage.history.operations.versions().into_iter().find(is_new);
