@@ -33,8 +33,8 @@ pub use self::plan::{
 };
 pub use self::record::codec::{Seal, is_sealed, shown};
 pub use self::record::{is_newer, is_of, is_secret, on_record, undecryptable};
-pub use self::risk::{Class, Effect, Risk, Sensitivity, guarded_paths, risk};
+pub use self::risk::{Class, Effect, Risk, Sensitivity, guarded_paths, risk, risk_of_replacing};
 pub use self::wanted::{
     Change, Difference, REJECTED_EARLIER, Said, Wanted, changes, differences, dormancy, due,
-    is_dormant, is_held, wanted,
+    governing, inherit, is_dormant, is_held, wanted,
 };

@@ -4,10 +4,12 @@
 mod reference;
 pub(crate) mod table;
 
+use ichor_api::machine::ConfigurationEntry;
 use serde_json::Value;
 
 use crate::compare::differing;
 use crate::entry::{Entry, is_within};
+use crate::record::codec;
 use crate::schema::{self, Shape, Type};
 
 /// When a machine runs with a change. Changes with an earlier effect are sent first, separately.
@@ -76,6 +78,46 @@ pub enum Sensitivity {
 /// The risk of an entry. A change to some of its fields can have another class.
 pub fn risk(map: &str, key: &str, talos_version: Option<&str>) -> Risk {
     of_paths(&[Entry::new(map, key).path()], talos_version)
+}
+
+/// The risk of replacing the recorded value of `own` by `wanted`, or of removing it.
+pub fn risk_of_replacing(
+    own: &ConfigurationEntry,
+    wanted: Option<&str>,
+    talos_version: Option<&str>,
+) -> Risk {
+    let entry = Entry::of(own);
+    let values = |text: Option<&str>| -> Vec<Value> {
+        let layers = text.into_iter().flat_map(|text| codec::layers(text, ""));
+        let readable = layers.filter(|layer| !codec::is_sealed(&layer.value));
+        readable
+            .map(|layer| codec::decode(&entry, &layer.value))
+            .collect()
+    };
+    let (mut dropped, kept) = (values(Some(&own.value)), values(wanted));
+    dropped.retain(|value| !kept.contains(value));
+    let named = dropped
+        .iter()
+        .flat_map(|value| named_paths(entry.ty(), &entry.path(), value));
+    let mut paths: Vec<_> = named.map(|(path, _)| path).collect();
+    if paths.is_empty() {
+        paths.push(entry.path());
+    }
+    let items = |values: &[Value]| -> Vec<Value> {
+        let each = values.iter().flat_map(|value| {
+            let list = value.get("modules").unwrap_or(value).as_array();
+            list.cloned().unwrap_or_else(|| vec![value.clone()])
+        });
+        each.collect()
+    };
+    let remaining = items(&kept);
+    // Talos neither unloads a kernel module nor loads it again.
+    if covers(table::KERNEL_MODULES, &entry.map)
+        && items(&dropped).iter().any(|item| !remaining.contains(item))
+    {
+        return table::AT_BOOT;
+    }
+    of_paths(&paths, talos_version)
 }
 
 pub(crate) fn of_paths(paths: &[String], talos_version: Option<&str>) -> Risk {

@@ -46,7 +46,7 @@ impl Said {
     pub fn contributes(&self, entry: &Entry, value: &str) -> bool {
         self.entries
             .as_ref()
-            .is_ok_and(|entries| entries.contains_key(entry))
+            .is_ok_and(|entries| entries.contains_key(entry) || entry.is_container())
             && codec::layers(value, "")
                 .iter()
                 .any(|layer| self.sets(entry, layer))
@@ -101,6 +101,40 @@ pub fn is_dormant(patch: &TalosConfigPatch) -> bool {
 
 /// The value that patches set for each entry, in its recorded form, and the last of these patches.
 pub type Wanted = BTreeMap<Entry, (String, String)>;
+
+/// The wanted value that decides `entry`: its own, or that of a deleted section above it.
+pub fn governing<'w>(
+    wanted: &'w Wanted,
+    entry: &Entry,
+) -> Option<(&'w Entry, &'w (String, String))> {
+    wanted
+        .get_key_value(entry)
+        .or_else(|| wanted.iter().find(|(section, _)| section.contains(entry)))
+}
+
+/// Adds the values that `peer` runs where `values` has none, because the patches' current value is
+/// unproven, held or unusable. Only patches that also target `machine` count.
+pub fn inherit(values: &mut Wanted, patches: &[Said], machine: &TalosMachine, peer: &TalosMachine) {
+    let (wanted, patches) = (wanted(patches, machine), reaching(patches, machine));
+    let running = on_record(peer).iter().filter(|own| {
+        own.state == EntryState::Applied && own.version.is_some() && !own.patch.is_empty()
+    });
+    for own in running {
+        let entry = Entry::of(own);
+        let authors: Option<Vec<_>> = codec::layers(&own.value, &own.patch)
+            .iter()
+            .map(|layer| patches.iter().find(|said| said.name() == layer.patch))
+            .collect();
+        let is_requested = authors.is_some_and(|authors| {
+            wanted.contains_key(&entry) || authors.iter().any(|said| said.entries.is_err())
+        });
+        let overlaps =
+            |other: &Entry| *other == entry || other.contains(&entry) || entry.contains(other);
+        if is_requested && !values.keys().any(overlaps) {
+            values.insert(entry, (own.value.clone(), own.patch.clone()));
+        }
+    }
+}
 
 /// The patches of `machine` in merge order: by priority, then by name.
 pub(crate) fn reaching<'p>(patches: &'p [Said], machine: &TalosMachine) -> Vec<&'p Said> {

@@ -7,13 +7,32 @@ use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_machine_config::{
-    Class, Entry, Said, Wanted, boot, due, guarded_paths, is_held, is_of, merge_all, on_record,
-    risk, wanted,
+    Class, Entry, Said, Wanted, boot, due, guarded_paths, inherit, is_held, is_of, merge_all,
+    on_record, risk, wanted,
 };
 
 use super::prepare::{Error, Prepared};
 use crate::runtime::context::Context;
 use crate::runtime::seal;
+
+const FIREWALL: &[&str] = &["NetworkDefaultActionConfig", "NetworkRuleConfig"];
+/// Any one link or DHCP document turns off Talos' default DHCP for all links.
+const LINKS: &[&str] = &[
+    "BondConfig",
+    "BridgeConfig",
+    "DHCPv4Config",
+    "DHCPv6Config",
+    "DummyLinkConfig",
+    "HCloudVIPConfig",
+    "Layer2VIPConfig",
+    "LinkAliasConfig",
+    "LinkConfig",
+    "VLANConfig",
+    "VRFConfig",
+    "VethConfig",
+    "WireguardConfig",
+    "machine.network.interfaces",
+];
 
 pub(super) async fn add(
     ctx: &Context,
@@ -84,7 +103,15 @@ pub(super) async fn add(
         unproven.push(entry.clone());
         risk.class == Class::Live && !risk.restarts && !peers.iter().any(is_canary)
     });
-    drop_partial_firewall(&mut values, &own, &blank);
+    let mut models = peers.clone();
+    models.retain(|peer| boot::is_ready(peer) && peer.spec.role == machine.spec.role);
+    // A pending edit must not cost the machine the value that the cluster runs with, such as its CNI.
+    let proven: Vec<_> = values.keys().cloned().collect();
+    for peer in &models {
+        inherit(&mut values, &patches, &blank, peer);
+    }
+    unproven.retain(|entry| proven.contains(entry));
+    drop_partial_groups(&mut values, &own, &blank);
     if values.is_empty() {
         return Ok(Prepared {
             text,
@@ -99,12 +126,21 @@ pub(super) async fn add(
         ..ichor_machine_config::Context::new(&own, &blank)
     };
     let mut plan = merge_all(&context, &[], &values, &text)?;
-    for entry in plan
-        .entries
-        .iter_mut()
-        .filter(|own| unproven.contains(&Entry::of(own)))
-    {
-        entry.state = EntryState::Sending;
+    for own in &mut plan.entries {
+        let entry = Entry::of(own);
+        if unproven.contains(&entry) {
+            own.state = EntryState::Sending;
+        }
+        // Deleting an adopting patch must leave the same values on old and new machines.
+        let theirs = peers.iter().flat_map(|peer| on_record(peer));
+        for name in theirs
+            .filter(|theirs| is_of(theirs, &entry) && theirs.value == own.value)
+            .flat_map(|theirs| &theirs.adopted_by)
+        {
+            if !own.adopted_by.contains(name) {
+                own.adopted_by.push(name.clone());
+            }
+        }
     }
     Ok(Prepared {
         text: plan.text.unwrap_or(text),
@@ -124,16 +160,16 @@ fn unguarded(said: &Said) -> Said {
     }
 }
 
-/// A firewall that lacks a rule can lock the agent out for good, so it waits for a trial after the join.
-fn drop_partial_firewall(values: &mut Wanted, patches: &[Said], machine: &TalosMachine) {
-    let is_firewall = |entry: &Entry| {
-        ["NetworkDefaultActionConfig", "NetworkRuleConfig"].contains(&entry.map.as_str())
-    };
-    let is_missing = |entry: &Entry| is_firewall(entry) && !values.contains_key(entry);
-    if patches.iter().any(|said| said.entries.is_err())
-        || wanted(patches, machine).keys().any(is_missing)
-    {
-        values.retain(|entry, _| !is_firewall(entry));
+/// An incomplete group can lock the agent out for good, so it waits for a trial after the join.
+fn drop_partial_groups(values: &mut Wanted, patches: &[Said], machine: &TalosMachine) {
+    let wanted = wanted(patches, machine);
+    let is_unknown = patches.iter().any(|said| said.entries.is_err());
+    for group in [FIREWALL, LINKS] {
+        let is_member = |entry: &Entry| group.contains(&entry.map.as_str());
+        let is_missing = |(entry, value)| is_member(entry) && values.get(entry) != Some(value);
+        if is_unknown || wanted.iter().any(is_missing) {
+            values.retain(|entry, _| !is_member(entry));
+        }
     }
 }
 
@@ -194,6 +230,20 @@ mod tests {
     }
 
     #[test]
+    fn links_are_included_only_together() {
+        let patches = ["eth1", "eth0"].map(|name| {
+            from_secret(&format!(
+                "{{apiVersion: v1alpha1, kind: LinkConfig, name: {name}, mtu: 9000}}"
+            ))
+        });
+        for (proven, included) in [(2, 2), (1, 0)] {
+            let mut values = wanted(&patches[..proven], &machine());
+            drop_partial_groups(&mut values, &patches, &machine());
+            assert_eq!(values.len(), included, "{values:?}");
+        }
+    }
+
+    #[test]
     fn a_firewall_is_included_only_with_all_its_rules() {
         let patches = [
             "machine: {sysctls: {a: b}}",
@@ -204,7 +254,7 @@ mod tests {
         .map(from_secret);
         for (proven, all, included) in [(3, 3, 3), (2, 3, 1), (3, 4, 1)] {
             let mut values = wanted(&patches[..proven], &machine());
-            drop_partial_firewall(&mut values, &patches[..all], &machine());
+            drop_partial_groups(&mut values, &patches[..all], &machine());
             assert_eq!(values.len(), included, "{values:?}");
         }
     }

@@ -92,19 +92,22 @@ pub(crate) async fn configuration(
             cause,
         }
     };
-    let text = adapt(&text, &fit).map_err(misfit)?;
-    let mut prepared = patches::add(ctx, cluster, machine, machines, text).await?;
     let repository = cluster.installer_for(machine);
     // During an upgrade, the requested version may be several hops away.
     let running = healthy(machines)
         .filter(|m| m.is_control_plane())
         .filter_map(talos_version)
         .min();
-    if let Some(version) = running.filter(|_| fit.installs())
-        && (repository.is_some() || cluster.target_version(Component::Talos).is_some())
-    {
-        let text =
-            versions::with_installer(&prepared.text, repository, &version).map_err(misfit)?;
+    let is_managed = repository.is_some() || cluster.target_version(Component::Talos).is_some();
+    let version = running.filter(|_| is_managed && fit.installs());
+    let mut text = adapt(&text, &fit).map_err(misfit)?;
+    // Before the patches too, so that those that leave the installer alone keep their record.
+    if let Some(version) = &version {
+        text = versions::with_installer(&text, repository, version).unwrap_or(text);
+    }
+    let mut prepared = patches::add(ctx, cluster, machine, machines, text).await?;
+    if let Some(version) = &version {
+        let text = versions::with_installer(&prepared.text, repository, version).map_err(misfit)?;
         if text != prepared.text {
             // A patched installer would count as a conflict. It is set after the join instead.
             prepared.entries.retain(|own| {

@@ -198,7 +198,7 @@ fn contributions<'w>(
         .entries
         .iter()
         .flat_map(ichor_machine_config::Entries::keys);
-    own.filter_map(|entry| wanted.get_key_value(entry))
+    own.filter_map(|entry| ichor_machine_config::governing(wanted, entry))
         .filter(|(entry, (value, _))| said.contributes(entry, value))
 }
 

@@ -245,7 +245,7 @@ impl Planner<'_> {
     /// Talos loads a new kernel module immediately, but never reloads or unloads one.
     fn reloads_module(&self, own: &Ownership<'_>, old: Option<&ConfigurationEntry>) -> bool {
         let entry = own.slot.entry;
-        if !risk::covers("machine.kernel KernelModuleConfig", &entry.map) {
+        if !risk::covers(risk::table::KERNEL_MODULES, &entry.map) {
             return false;
         }
         // A module that was never healthy is no value to revert to.

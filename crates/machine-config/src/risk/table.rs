@@ -156,6 +156,9 @@ pub const REFUSED: [(&str, &str); 4] = [
     ),
 ];
 
+/// A change to a module that these paths already list needs a reboot.
+pub const KERNEL_MODULES: &str = "machine.kernel KernelModuleConfig";
+
 /// Arguments that no patch may set or delete: the reason, the maps and the names.
 pub const REFUSED_ARGUMENTS: [(&str, &str, &str); 3] = [
     (

@@ -247,3 +247,37 @@ proptest! {
         machine.assert_restores(ORIGINAL);
     }
 }
+
+#[test]
+fn a_preview_knows_that_a_listed_module_changes_only_at_boot() {
+    let modules = |list: &str| {
+        [inline(
+            "p",
+            &format!("machine: {{kernel: {{modules: {list}}}}}"),
+        )]
+    };
+    let mut machine = Machine::new("machine: {type: controlplane}");
+    machine.apply(&modules("[{name: a}]"));
+    for (list, reboots) in [
+        (Some("[{name: a}, {name: b}]"), false),
+        (Some("[{name: a, parameters: [x=1]}]"), true),
+        (None, true),
+    ] {
+        let value = list.and_then(|list| wanted(&modules(list), &object()).into_values().next());
+        let value = value.as_ref().map(|(value, _)| value.as_str());
+        let risk = crate::risk_of_replacing(&machine.record[0], value, Some("v1.14.1"));
+        assert_eq!(risk.class == crate::Class::Reboot, reboots, "{list:?}");
+    }
+}
+
+#[test]
+fn a_patch_below_a_deleted_section_still_contributes() {
+    let patches = [
+        inline("a", "machine: {nodeLabels: {$patch: delete}}"),
+        inline("b", "machine: {nodeLabels: {rack: r1}}"),
+    ];
+    let wanted = wanted(&patches, &object());
+    let label = crate::Entry::new("machine.nodeLabels", "rack");
+    let (section, (value, _)) = crate::governing(&wanted, &label).unwrap();
+    assert!(patches[1].contributes(section, value));
+}

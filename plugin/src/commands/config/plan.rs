@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use ichor_api::machine::EntryState;
 use ichor_api::{TalosCluster, TalosMachine};
-use ichor_machine_config::{Context, Entry, Said, admit, is_of, on_record, risk, wanted};
+use ichor_machine_config::{
+    Class, Context, Entry, Said, admit, governing, is_of, on_record, risk_of_replacing, wanted,
+};
 
 use super::proposed::Input;
 use crate::cli::{ConfigPlanArgs, Output};
@@ -148,13 +150,21 @@ fn add_changes(report: &mut Report, all: &[Said], replaced: &[Said], machine: &T
             .flat_map(|entries| entries.preview(machine.spec.role, version));
         let (mut changes, mut named) = (Vec::new(), BTreeSet::new());
         for preview in previews {
-            let mut change = Change::new(&preview.entry, Action::Set, &preview.risk);
-            match wanted.get(&preview.entry) {
-                Some((value, winner)) if !proposed.contributes(&preview.entry, value) => {
+            let decisive = governing(&wanted, &preview.entry);
+            let replacing = decisive.and_then(|(entry, (value, _))| {
+                let own = record.iter().find(|own| is_of(own, entry))?;
+                Some(risk_of_replacing(own, Some(value), version))
+            });
+            let risk = replacing
+                .filter(|risk| risk.class == Class::Reboot && preview.risk.class != Class::Reboot);
+            let mut change =
+                Change::new(&preview.entry, Action::Set, &risk.unwrap_or(preview.risk));
+            match decisive {
+                Some((entry, (value, winner))) if !proposed.contributes(entry, value) => {
                     change.action = Action::Overridden;
                     change.notes = vec![format!("{winner} takes precedence")];
                 }
-                Some((value, _)) if is_current(&preview.entry, value) => {
+                Some((entry, (value, _))) if is_current(entry, value) => {
                     change.action = Action::Unchanged;
                     change.notes.clear();
                 }
@@ -174,6 +184,7 @@ fn add_changes(report: &mut Report, all: &[Said], replaced: &[Said], machine: &T
                 }
             }
             changes.push(change);
+            named.extend(decisive.map(|(entry, _)| entry.clone()));
             named.insert(preview.entry);
         }
         let old = replaced
@@ -198,7 +209,7 @@ fn add_changes(report: &mut Report, all: &[Said], replaced: &[Said], machine: &T
             changes.push(Change::new(
                 &entry,
                 action,
-                &risk(&entry.map, &entry.key, version),
+                &risk_of_replacing(own, remaining.map(|(value, _)| value.as_str()), version),
             ));
         }
         if reaches || !changes.is_empty() {

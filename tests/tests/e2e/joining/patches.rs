@@ -70,6 +70,42 @@ fn a_replaced_worker_starts_with_its_patches_and_can_lose_them_again() {
 }
 
 #[test]
+#[ignore = "make proof: a variant of the replaced worker"]
+fn a_held_edit_leaves_a_new_machine_with_the_value_of_the_others() {
+    on_stage(&BED, async |stage| {
+        settle_quickly(stage).await;
+        let domain = |name: &str| {
+            format!("{{apiVersion: v1alpha1, kind: KubeNetworkConfig, dnsDomain: {name}}}")
+        };
+        let mut network = patch("network", "worker", &domain("old.example"));
+        network.spec.allow = vec!["KubeNetworkConfig".to_owned()];
+        apply(stage, &network).await;
+        until(stage, "network", "Applied").await;
+        apply(stage, &patch("network", "worker", &domain("new.example"))).await;
+        until(stage, "network", "Refused").await;
+        stage.until_unlocked().await;
+
+        stage.delete("worker-2").await;
+        stage.gone("worker-2").await;
+        let mut object = stage.object("worker-2", true);
+        object["spec"]["join"] = json!("Any");
+        stage.create(object).await;
+        stage
+            .until_condition(
+                "worker-2",
+                CONFIG_APPLIED,
+                ConditionStatus::False,
+                "Refused",
+            )
+            .await;
+        let config = stage.machine_of("worker-2").config();
+        assert!(config.contains("old.example"), "{config}");
+        delete(stage, "network").await;
+        until_unpatched(stage).await;
+    });
+}
+
+#[test]
 #[ignore = "make proof: reboots a control plane and crashes the agent"]
 fn after_a_crash_a_control_plane_has_only_proven_values_and_the_clusters_installer() {
     on_stage(&BED, async |stage| {
