@@ -105,6 +105,10 @@ pub(super) async fn rescue_again(
         if progress.resets.contains_key(&machine.name)
             && !look().await.is_ok_and(|seen| has_database(&seen))
         {
+            detail(format_args!(
+                "Warning: {} was not rescued again, and is assumed to be resetting: {error}",
+                machine.name
+            ));
             continue;
         }
         let refusal = Refusal::Rescue(machine.name.clone(), Box::new(error));

@@ -117,11 +117,15 @@ pub fn governing<'w>(
 pub fn inherit(values: &mut Wanted, patches: &[Said], machine: &TalosMachine, peer: &TalosMachine) {
     let (wanted, patches) = (wanted(patches, machine), reaching(patches, machine));
     let running = on_record(peer).iter().filter(|own| {
-        own.state == EntryState::Applied && own.version.is_some() && !own.patch.is_empty()
+        let is_staged = own.state == EntryState::Staged && own.previous.is_some();
+        (own.state == EntryState::Applied || is_staged) && own.version.is_some()
     });
     for own in running {
+        let Some((value, patch)) = boot::last_working(own) else {
+            continue;
+        };
         let entry = Entry::of(own);
-        let authors: Option<Vec<_>> = codec::layers(&own.value, &own.patch)
+        let authors: Option<Vec<_>> = codec::layers(value, patch)
             .iter()
             .map(|layer| patches.iter().find(|said| said.name() == layer.patch))
             .collect();
@@ -131,7 +135,7 @@ pub fn inherit(values: &mut Wanted, patches: &[Said], machine: &TalosMachine, pe
         let overlaps =
             |other: &Entry| *other == entry || other.contains(&entry) || entry.contains(other);
         if is_requested && !values.keys().any(overlaps) {
-            values.insert(entry, (own.value.clone(), own.patch.clone()));
+            values.insert(entry, (value.clone(), patch.clone()));
         }
     }
 }

@@ -90,19 +90,15 @@ impl Installer {
     /// The image of `version` from `repository`. In its own repository, it keeps its variant.
     #[must_use]
     pub fn at(&self, repository: &str, version: &Version) -> Self {
-        let variant = if repository == self.repository {
-            self.variant()
-        } else {
-            ""
-        };
+        let version = version.to_string();
+        let keeps_variant = repository == self.repository && !version.contains('-');
+        let variant = if keeps_variant { self.variant() } else { "" };
         Self::parse(&format!("{repository}:{version}{variant}"))
     }
 
     /// Whether the tag names `version`, or a variant of it.
     pub fn installs(&self, version: &Version) -> bool {
-        self.version
-            .as_ref()
-            .is_some_and(|own| own.to_string() == format!("{version}{}", self.variant()))
+        self.at(&self.repository, version).version == self.version
     }
 }
 

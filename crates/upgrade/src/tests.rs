@@ -136,6 +136,17 @@ fn mirrors_and_custom_repositories_are_kept_and_the_generic_installer_is_replace
 }
 
 #[test]
+fn a_variant_is_added_once() {
+    let installer = Installer::parse("own.example/talos:v1.14.1-nvidia");
+    for version in ["v1.14.2", "v1.14.2-nvidia"] {
+        let version = version.parse().unwrap();
+        let next = installer.at("own.example/talos", &version);
+        assert_eq!(next.image, "own.example/talos:v1.14.2-nvidia");
+        assert!(next.installs(&version) && !installer.installs(&version));
+    }
+}
+
+#[test]
 fn a_new_schematic_is_an_upgrade_that_changes_no_version() {
     let mut spec = installers("factory.talos.dev/metal-installer/OTHER");
     spec["talos"] = json!({"version": null});

@@ -57,18 +57,16 @@ pub(super) fn with_installer(
     let file = File::read(text).ok_or(Misfit::Unreadable)?;
     let (document, path) = installer_path(&file).ok_or(Misfit::Unreadable)?;
     let own = installer(&file);
-    let repository = repository.or(own.as_ref().map(|own| own.repository.as_str()));
+    let wanted = match (repository, &own) {
+        (Some(repository), _) => Installer::parse(&format!("{repository}:{version}")),
+        (None, Some(own)) => own.at(&own.repository, version),
+        (None, None) => return Ok(text.to_owned()),
+    };
     // A matching image keeps its digest.
-    let is_current = own
-        .as_ref()
-        .is_some_and(|own| Some(own.repository.as_str()) == repository && own.installs(version));
-    match repository {
-        Some(repository) if !is_current => {
-            let own = own.clone().unwrap_or_else(|| Installer::parse(repository));
-            set(text, document, path, &own.at(repository, version).image)
-        }
-        _ => Ok(text.to_owned()),
+    if own.is_some_and(|own| own.repository == wanted.repository && own.version == wanted.version) {
+        return Ok(text.to_owned());
     }
+    set(text, document, path, &wanted.image)
 }
 
 fn set(text: &str, document: usize, path: &[&str], image: &str) -> Result<String, Misfit> {
