@@ -185,6 +185,6 @@ fn summarize(plan: &Plan) {
     if plan.bumped_revision.is_none() {
         line("Reboot the workers: the revision was not raised, so their caches are stale.");
     }
-    line("Review the work that Ichor holds after a restore:");
+    line("Once the agent has started and updated the status, review the work that Ichor holds:");
     line("  kubectl ichor why");
 }

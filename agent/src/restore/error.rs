@@ -62,7 +62,9 @@ pub(super) enum Refusal {
         "{0} is declared offline, but it is running. Power it off, or restore it with the others"
     )]
     NotOffline(String),
-    #[error("--offline {0} matches no control plane. Check the spelling")]
+    #[error(
+        "--offline {0} matches no known etcd member. Check the spelling. If the machine has already left etcd, omit it, and wipe it before you reconnect it"
+    )]
     UnknownOffline(String),
     #[error("{0} cannot be restored: {1}")]
     Unsuitable(String, &'static str),

@@ -229,6 +229,32 @@ fn why_names_the_cause_and_the_command_of_each_matter() {
 }
 
 #[test]
+fn a_control_plane_that_etcd_no_longer_lists_must_be_wiped_before_it_returns() {
+    let mut machine = control_plane("cp-3");
+    let status = machine.status.as_mut().unwrap();
+    status.identity.get_or_insert_default().etcd_member_id = Some("c3".into());
+    set_condition(
+        &mut status.conditions,
+        READY,
+        ConditionStatus::False,
+        "NodeUnreachable",
+        "no response",
+        None,
+        ago(240).0,
+    );
+    for (members, warns) in [(&["cp-1", "cp-2", "cp-3"][..], false), (&["cp-1"], true)] {
+        let clusters = [cluster(members)];
+        let groups = status::group(&clusters, [&machine], None);
+        let explained = trouble::matters(&groups[0]).into_iter().map(|matter| {
+            let advice = advice::of(&matter, &groups[0], &format());
+            (matter, advice)
+        });
+        let text = joined(&why::paragraphs(&explained.collect::<Vec<_>>(), &format()).concat());
+        assert_eq!(text.contains("undo the restore"), warns, "{text}");
+    }
+}
+
+#[test]
 fn another_programs_finalizer_is_named() {
     let mut machine = deleted(control_plane("cp-1"));
     machine.metadata.finalizers = Some(vec!["example.com/never".into()]);

@@ -142,6 +142,10 @@ impl Advisor<'_> {
                 format!("If {name} is off, power it on. If its console shows a new address, update spec.address:"),
                 edit,
             ),
+            Reason::SkipResetNeeded if machine.is_control_plane() => self.run(
+                format!("Power {name} on so that the agent can wipe it, unless etcd was restored while it was off: its old data could undo the restore. Or finish the removal and leave the data and keys on its disk:"),
+                annotate(machine, names::SKIP_RESET),
+            ),
             Reason::SkipResetNeeded => self.run(
                 format!("Power {name} on so that the agent can wipe it. Or finish the removal and leave the data and keys on its disk:"),
                 annotate(machine, names::SKIP_RESET),

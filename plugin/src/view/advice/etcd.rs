@@ -91,6 +91,13 @@ impl Advisor<'_> {
         })
     }
 
+    /// Whether `machine` once had an etcd member that the cluster no longer lists.
+    pub(super) fn is_former_member(&self, machine: &TalosMachine) -> bool {
+        let etcd = self.etcd_status().filter(|etcd| etcd.leader.is_some());
+        machine.identity().etcd_member_id.is_some()
+            && etcd.is_some_and(|etcd| member_of(machine, etcd).is_none())
+    }
+
     pub(super) fn is_down(&self, machine: &TalosMachine) -> bool {
         let member = self.etcd_status().and_then(|etcd| member_of(machine, etcd));
         member.is_some_and(|member| !member.healthy)

@@ -43,6 +43,10 @@ impl Advisor<'_> {
             {
                 self.etcd(BlockedReason::QuorumLost, None)
             }
+            Some(Ready::NodeUnreachable) if self.is_former_member(machine) => self.run(
+                format!("{name} is not an etcd member. If etcd was restored while it was off, wipe it before you power it on, because its old data could undo the restore. To remove it:"),
+                ichor("remove", name).words("--queue"),
+            ),
             Some(Ready::NodeUnreachable) => self.run(
                 format!("Check the power and network of {name}. If the machine has failed permanently, remove it:"),
                 ichor("remove", name).words("--queue"),
