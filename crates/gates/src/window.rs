@@ -23,7 +23,9 @@ pub enum WindowError {
     #[error("schedule matches no date in the next four years")]
     NeverOpens,
     /// The duration is malformed or out of range.
-    #[error("duration {0:?} must be between 1m and 744h, such as 4h or 1h30m")]
+    #[error(
+        "duration {0:?} must be given in hours and minutes, from 1m to 744h, such as 4h or 1h30m"
+    )]
     Duration(String),
     /// The time zone does not exist.
     #[error("timeZone {0:?} is not an IANA time zone, such as Europe/Berlin or UTC")]

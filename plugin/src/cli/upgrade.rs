@@ -36,8 +36,8 @@ pub struct UpgradeWriteArgs {
     /// Set the versions even if the upgrade is blocked. It starts once the cause is fixed
     #[arg(long)]
     pub queue: bool,
-    /// Set to "server" to run admission and show the Git change without persisting anything
-    #[arg(long, value_name = "MODE", value_parser = parse_server_dry_run, default_value = "none")]
+    /// Show the plan and the Git change, and run admission, without persisting anything
+    #[arg(long, value_name = "MODE", value_parser = parse_server_dry_run, num_args = 0..=1, require_equals = true, default_value = "none", default_missing_value = "server")]
     pub dry_run: DryRun,
 }
 

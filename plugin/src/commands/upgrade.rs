@@ -4,6 +4,7 @@ mod watch;
 
 use ichor_api::TalosCluster;
 use ichor_api::upgrade::Component;
+use ichor_rules::text::printable;
 
 use crate::cli::{DryRun, Output, UpgradeWriteArgs, VersionsArgs};
 use crate::commands::outcome::Shown;
@@ -62,7 +63,11 @@ pub async fn run(
     if !args.yes
         && !dry_run
         && io.is_interactive()
-        && !io.confirm(&format!("\nSet these versions for TalosCluster {name}?"))
+        && !io.confirm(&format!(
+            "\nSet these versions for TalosCluster {}/{name} ({})?",
+            session.namespace,
+            printable(&session.place)
+        ))
     {
         return Err(Error::declined());
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use ichor_api::cluster::RolloutHold;
+use ichor_api::kubernetes::KubernetesStep;
 use ichor_api::operation::{OperationMachine, OperationPhase};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_rules::text::printable;
@@ -106,8 +107,16 @@ pub fn progress<'a>(
     let control_planes = control_planes.map(|m| name_of(&m.metadata)).collect();
     if operation.kubernetes_target().is_some() {
         // The bar starts again for each step, so an estimate would cover only this one.
-        parts.push(format!("step {:?}", operation.kubernetes_step()));
+        let (number, name) = match operation.kubernetes_step() {
+            KubernetesStep::Preflight => (1, "Preflight"),
+            KubernetesStep::ApiServer => (2, "APIServer"),
+            KubernetesStep::Controllers => (3, "Controllers"),
+            KubernetesStep::Kubelet => (4, "Kubelet"),
+            KubernetesStep::Manifests => (5, "Manifests"),
+        };
+        parts.push(format!("step {number} of 5 ({name})"));
     } else if operation.phase() == OperationPhase::Running
+        && done < total
         && let Some(seconds) = estimate(entries(operation), &control_planes, clock.now)
     {
         parts.push(match (seconds + 59) / 60 {

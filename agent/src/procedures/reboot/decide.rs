@@ -271,7 +271,7 @@ fn begin(s: &Snapshot) -> Step {
         Seen::Silent(why) => {
             return blocked(
                 BlockedReason::NodeUnreachable,
-                format!("the machine's Talos API is unreachable: {why}"),
+                format!("cannot check the machine: {why}"),
             );
         }
     };
