@@ -309,13 +309,13 @@ impl RealTalos {
             .arg(self.programs.join("lab"))
             .arg("shim")
             .arg(&self.dir);
-        shim.args([format!("{ip}:50002"), format!("{ip}:50000"), uuid(node)]);
+        shim.args([format!("{ip}:20002"), format!("{ip}:50000"), uuid(node)]);
         self.keep(&format!("shim-{node}"), shim)?;
         // Only pods use the shim; the test and the other nodes reach Talos directly.
         let mut redirect = self.with_tools("ip")?;
         redirect.args(["netns", "exec", &name, "nft"]).arg(format!(
             "add chain ip pods shim {{ type nat hook prerouting priority -101; }}; \
-             add rule ip pods shim ip saddr 10.244.0.0/16 ip daddr {ip} tcp dport 50000 dnat to {ip}:50002"
+             add rule ip pods shim ip saddr 10.244.0.0/16 ip daddr {ip} tcp dport 50000 dnat to {ip}:20002"
         ));
         run(redirect).await
     }
