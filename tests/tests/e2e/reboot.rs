@@ -299,6 +299,14 @@ fn a_machine_that_does_not_come_back_as_it_was_stops_the_rest_until_a_person_say
                 }
                 _ => {
                     let leave = async || {
+                        // The reboot can cut off the response to a leave that took effect.
+                        let machine = stage.machine(first).await;
+                        if machine
+                            .condition("Joined")
+                            .is_some_and(|c| c.reason == "MemberGone")
+                        {
+                            return Ok(());
+                        }
                         let left = common::leave_by_hand(stage.bed, first).await;
                         left.map(drop).map_err(|e| e.to_string())
                     };
