@@ -36,11 +36,19 @@ pub struct ImportArgs {
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub secrets_file: Option<PathBuf>,
     /// The priority of the first patch. Each later patch for the same machines gets the next one
-    #[arg(long, value_name = "NUMBER", default_value_t = -100, allow_negative_numbers = true, value_parser = clap::value_parser!(i32).range(-1000..=1000))]
+    #[arg(long, value_name = "NUMBER", default_value_t = Self::FIRST_PRIORITY, allow_negative_numbers = true, value_parser = clap::value_parser!(i32).range(-1000..=1000))]
     pub priority: i32,
+    /// Start the name of every generated object with this text, so that it differs from those of other imports
+    #[arg(long, value_name = "NAME", value_parser = parse_prefix)]
+    pub prefix: Option<String>,
     /// Print the remaining settings and succeed even if some cannot be imported
     #[arg(long)]
     pub partial: bool,
+}
+
+impl ImportArgs {
+    /// The default of `--priority`.
+    pub const FIRST_PRIORITY: i32 = -100;
 }
 
 /// Arguments of `config plan`.
@@ -92,4 +100,15 @@ fn role() -> impl TypedValueParser<Value = MachineRole> {
 fn parse_rename(text: &str) -> Result<(String, String), String> {
     let (host, machine) = text.split_once('=').ok_or("expected HOST=MACHINE")?;
     Ok((host.to_owned(), parse_machine(machine)?))
+}
+
+fn parse_prefix(text: &str) -> Result<String, String> {
+    let is_word = |word: &str| {
+        !word.is_empty() && word.bytes().all(|c| matches!(c, b'a'..=b'z' | b'0'..=b'9'))
+    };
+    if text.len() <= 40 && text.split('-').all(is_word) {
+        Ok(text.to_owned())
+    } else {
+        Err("expected up to 40 lowercase letters, digits and hyphens between them".to_owned())
+    }
 }

@@ -64,7 +64,14 @@ pub fn run(
         machines.insert(host.clone(), machine.clone());
     }
     machines.extend(args.machine.iter().map(|name| (name.clone(), name.clone())));
-    let patches = manifests::build(&mut project, &machines, args.priority);
+    let mut patches = manifests::build(&mut project, &machines, args.priority);
+    if let Some(prefix) = &args.prefix {
+        for patch in &mut patches {
+            patch.name = format!("{prefix}-{}", patch.name);
+        }
+    } else if args.priority != ImportArgs::FIRST_PRIORITY {
+        project.warnings.insert("these patches replace any patch with the same name, such as one from an earlier import. To keep both, add --prefix NAME.".to_owned());
+    }
     report(&project, io);
     if !project.omitted.is_empty() && !args.partial {
         return Err(failure(
@@ -281,8 +288,13 @@ fn print(
         let secrets = count(objects.len(), "Secret");
         if let Some(path) = secrets_file {
             let name = path.display().to_string();
-            write_private(path, &to_yaml(&objects)?)
-                .map_err(|error| failure(&format!("failed to create {name}: {error}"), ""))?;
+            write_private(path, &to_yaml(&objects)?).map_err(|error| match error.kind() {
+                std::io::ErrorKind::AlreadyExists => failure(
+                    &format!("{name} already exists, and --secrets-file never overwrites a file"),
+                    "Delete the file if an earlier import wrote it, or choose another name.",
+                ),
+                _ => failure(&format!("failed to create {name}: {error}"), ""),
+            })?;
             objects.clear();
             io.note(&format!("Wrote {secrets} to {}. Apply that file before the patches, and do not commit it unencrypted.", printable(&name)));
         } else {

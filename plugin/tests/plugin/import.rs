@@ -341,6 +341,52 @@ machine:
 }
 
 #[test]
+fn request_headers_appear_only_in_secrets() {
+    for text in [
+        "cluster: {extraManifestHeaders: {Authorization: Basic hidden}}",
+        "{apiVersion: v1alpha1, kind: KubeExternalManifestConfig, name: a, url: 'https://a.example', headers: {X-Auth: hidden}}",
+    ] {
+        let ran = Files::new(&[("p.yaml", text)])
+            .import("DIR/p.yaml --of demo --role controlplane --secrets-file DIR/out.yaml");
+        assert!(objects(&ran)[0]["spec"]["patchFrom"].is_object(), "{ran:?}");
+        assert!(!format!("{ran:?}").contains("hidden"), "{ran:?}");
+    }
+}
+
+#[test]
+fn a_second_import_can_avoid_the_names_of_the_first() {
+    let files = Files::new(&[("p.yaml", "machine: {env: {TOKEN: a}}")]);
+    let words = "DIR/p.yaml --of demo --role worker --priority -50";
+    assert!(files.import(words).err.contains("add --prefix"));
+    let ran = files.import(&format!("{words} --prefix gpu"));
+    assert!(!ran.err.contains("--prefix"), "{ran:?}");
+    let [secret, patch] = &objects(&ran)[..] else {
+        panic!("{ran:?}")
+    };
+    for name in [
+        &secret["metadata"]["name"],
+        &patch["metadata"]["name"],
+        &patch["spec"]["patchFrom"]["secretKeyRef"]["name"],
+    ] {
+        assert_eq!(name, "gpu-p-worker-secret");
+    }
+    assert_eq!(files.import(&format!("{words} --prefix A_b")).code, 2);
+}
+
+#[test]
+fn interface_fields_without_a_link_document_are_named() {
+    for (version, is_named) in [("v1.13.7", true), ("v1.11.0", false)] {
+        let text = format!(
+            "{{clusterName: demo, talosVersion: {version}, nodes: [{{hostname: w-1, networkInterfaces: [{{interface: eno1, ignore: true}}]}}]}}"
+        );
+        let ran = Files::new(&[("talconfig.yaml", &text)]).import("DIR/talconfig.yaml");
+        assert_eq!(ran.err.contains("networkInterfaces.ignore"), is_named);
+        let kept = values(&ran, "/machine/network/interfaces/0/ignore");
+        assert_eq!(kept.is_empty(), is_named, "{ran:?}");
+    }
+}
+
+#[test]
 fn topf_directories_are_read_in_order_and_templates_are_rendered() {
     let files = Files::new(&[
         (

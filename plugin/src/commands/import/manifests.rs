@@ -237,6 +237,11 @@ fn mentions_credentials(text: &str) -> bool {
         "_key",
         "authkey",
         "auth =",
+        "apikey",
+        "api-key",
+        "bearer ",
+        // The headers for downloading a manifest have hardly any other use.
+        "headers:",
     ]
     .iter()
     .any(|word| text.contains(word))

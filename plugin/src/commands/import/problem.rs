@@ -10,7 +10,9 @@ pub enum Problem {
     Io(#[from] std::io::Error),
     #[error("the file is not UTF-8 or UTF-16 text")]
     Encoding,
-    #[error("the file is encrypted, and sops could not be started: {0}")]
+    #[error(
+        "the file is encrypted, and sops could not be started: {0}. Install sops, or pass decrypted variables with --env-file"
+    )]
     NoSops(std::io::Error),
     #[error("sops could not decrypt the file. To see why: {0}")]
     Sops(String),

@@ -154,7 +154,10 @@ impl<'a> Project<'a> {
                 "new machines take these from spec.talos.configSecretRef of the TalosCluster"
             }
             "ipAddress" | "ip" => "the address is spec.address of each TalosMachine",
-            _ => "not part of a Talos patch",
+            _ if field.starts_with("networkInterfaces.") => {
+                "not converted to link documents. To check the result, add --against"
+            }
+            _ => "not a field that the import converts",
         };
         self.unmanaged
             .entry(advice)

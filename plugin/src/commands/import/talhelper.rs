@@ -223,6 +223,15 @@ impl Reader<'_, '_> {
     fn resolve(&mut self, field: &str, value: &Node, scope: &Scope) -> Node {
         let mut value = value.clone();
         match (field, &mut value) {
+            ("networkInterfaces", Node::List(devices))
+                if Patch::new(self.minor).has_network_documents =>
+            {
+                for (name, _) in devices.iter().flat_map(Node::members) {
+                    if !links::DEVICE_FIELDS.contains(&name.as_str()) {
+                        self.project.leave(&format!("{field}.{name}"));
+                    }
+                }
+            }
             ("nodeLabels" | "nodeAnnotations", Node::Map(pairs)) => {
                 pairs.retain_mut(|(key, value)| {
                     if value.string().contains("{{") {

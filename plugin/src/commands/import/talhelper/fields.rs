@@ -8,7 +8,7 @@ use super::super::tree::{Node, Tree as _, document, map, plain, quoted};
 use super::links;
 
 pub struct Patch {
-    has_network_documents: bool,
+    pub has_network_documents: bool,
     has_kubernetes_documents: bool,
     main: Node,
     documents: Vec<Node>,

@@ -7,6 +7,22 @@ use super::super::problem::Problem;
 use super::super::tree::{Node, Tree as _, document, map, plain, quoted};
 use super::fields::list;
 
+/// The fields of a device that [`documents`] converts.
+pub const DEVICE_FIELDS: [&str; 12] = [
+    "interface",
+    "deviceSelector",
+    "bond",
+    "bridge",
+    "wireguard",
+    "vlans",
+    "mtu",
+    "addresses",
+    "routes",
+    "dhcp",
+    "dhcpOptions",
+    "vip",
+];
+
 const BOND_FIELDS: [&str; 19] = [
     "xmitHashPolicy",
     "lacpRate",
