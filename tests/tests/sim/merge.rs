@@ -2,7 +2,7 @@
 
 mod generator;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::Stdio;
 
 use ichor_api::TalosMachine;
@@ -105,15 +105,13 @@ fn other_forms(config: &str) -> Vec<Path> {
 }
 
 /// Two cases for Talos: a stack of patches around `focus`, and their deletion.
-fn stack(seed: u64, focus: &Path, refused: &[Path], configs: &[String]) -> [Value; 2] {
+fn stack(seed: u64, focus: &Path, refused: &[Path], configs: &[(String, Vec<Path>)]) -> [Value; 2] {
     let mut generator = Generator::new(seed, 0.3);
-    let usable = configs.iter().filter(|config| {
-        !other_forms(config)
-            .iter()
-            .any(|path| focus.starts_with(path))
-    });
-    let base = usable.choose(&mut generator.random).unwrap();
-    generator.excluded = [refused, &other_forms(base)].concat();
+    let usable = configs
+        .iter()
+        .filter(|(_, others)| !others.iter().any(|path| focus.starts_with(path)));
+    let (base, others) = usable.choose(&mut generator.random).unwrap();
+    generator.excluded = [refused, others].concat();
     let (mut config, mut original) = (base.clone(), base.clone());
     let (mut texts, mut patches, mut record) = (Vec::new(), Vec::new(), Vec::new());
     for index in 0..generator.random.random_range(2..5) {
@@ -159,6 +157,8 @@ async fn compare_with_talos(seed: u64, stacks: usize) {
     let generated: BTreeMap<String, Vec<String>> = conformance(&["configurations"]).await;
     let mut configs: Vec<String> = generated.into_values().flatten().collect();
     configs.push(configs[2].clone() + "---\napiVersion: v1alpha1\nkind: SysctlConfig\n---\napiVersion: v1alpha1\nkind: SysfsConfig\n");
+    let forms: Vec<_> = configs.iter().map(|config| other_forms(config)).collect();
+    let configs: Vec<_> = configs.into_iter().zip(forms).collect();
     let (accepted, refused) = fields(schema::newest());
     let outermost = |path: &Path| {
         (1..=path.len())
@@ -168,6 +168,7 @@ async fn compare_with_talos(seed: u64, stacks: usize) {
     let refused: Vec<_> = refused.iter().filter_map(outermost).collect();
     let mut focuses = (seed << 32..).zip(accepted.iter().cycle());
     let (mut compared, mut rejected) = (0, 0);
+    let mut causes = BTreeSet::new();
     while compared < stacks {
         let batch = focuses.by_ref().take((stacks - compared).min(1000));
         let cases: Vec<_> = batch
@@ -175,6 +176,7 @@ async fn compare_with_talos(seed: u64, stacks: usize) {
             .collect();
         let mut talos = program(&["merge"])
             .await
+            .env("GOGC", "800")
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
@@ -192,7 +194,7 @@ async fn compare_with_talos(seed: u64, stacks: usize) {
         let mut different = Vec::new();
         for (errors, cases) in errors.chunks(2).zip(cases.chunks(2)) {
             if errors[0].starts_with("Talos cannot merge") && errors[1].is_empty() {
-                println!("{}", errors[0]);
+                causes.insert(errors[0].clone());
                 rejected += 1;
             } else if errors.concat().is_empty() {
                 compared += 1;
@@ -211,7 +213,7 @@ async fn compare_with_talos(seed: u64, stacks: usize) {
         );
         assert!(
             rejected < stacks / 20,
-            "Talos cannot merge {rejected} stacks"
+            "Talos cannot merge {rejected} stacks: {causes:#?}"
         );
     }
     println!("{compared} stacks merge as in Talos; Talos cannot merge {rejected} others");
@@ -281,11 +283,17 @@ async fn random_patches_merge_as_in_talos_and_are_undone() {
     compare_with_talos(7, 2_000).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test]
 #[ignore = "make proof: 50,000 stacks take minutes"]
-async fn fifty_thousand_stacks_of_patches_merge_as_in_talos() {
-    for half in [10, 11].map(|seed| tokio::spawn(compare_with_talos(seed, 25_000))) {
-        half.await.unwrap();
-    }
+fn fifty_thousand_stacks_of_patches_merge_as_in_talos() {
+    // Planning never yields, so each half needs a runtime of its own.
+    std::thread::scope(|scope| {
+        for seed in [10, 11] {
+            scope.spawn(move || {
+                let runtime = tokio::runtime::Runtime::new().unwrap();
+                runtime.block_on(compare_with_talos(seed, 25_000));
+            });
+        }
+    });
     println!("proof: 50000 stacks of patches against Talos' library: 0 differ");
 }
