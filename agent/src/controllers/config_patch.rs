@@ -10,7 +10,7 @@ use std::sync::{Arc, PoisonError};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 use ichor_api::{TalosConfigPatch, TalosMachine};
-use ichor_machine_config::{Said, Wanted, boot, is_dormant, wanted};
+use ichor_machine_config::{Said, Wanted, boot, depends_on_status, wanted};
 use kube::api::Api;
 use kube::core::DeserializeGuard;
 use kube::runtime::{WatchStreamExt, watcher};
@@ -88,11 +88,12 @@ pub async fn run(ctx: &Context) {
                 Some(watcher::Event::Apply(mut patch)) => {
                     patch.metadata.managed_fields = None;
                     let (generation, of) = (patch.metadata.generation, cluster(&patch));
-                    let dormant = is_dormant(&patch);
+                    let needs_status = depends_on_status(&patch);
                     let before = found.insert(uid(&patch), patch);
                     // Its own status is no change.
                     if before.is_none_or(|before| {
-                        before.metadata.generation != generation || is_dormant(&before) != dormant
+                        before.metadata.generation != generation
+                            || depends_on_status(&before) != needs_status
                     }) {
                         changed.get_or_insert_default().insert(of);
                     }
@@ -106,7 +107,7 @@ pub async fn run(ctx: &Context) {
         }
         if let Some(changed) = changed {
             let all = found.values().cloned().map(|mut patch| {
-                if !is_dormant(&patch) {
+                if !depends_on_status(&patch) {
                     patch.status = None;
                 }
                 patch

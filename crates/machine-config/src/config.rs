@@ -22,6 +22,11 @@ impl Config {
         documents.collect::<Option<_>>().map(Self)
     }
 
+    /// The content of each document.
+    pub fn into_contents(self) -> impl Iterator<Item = Value> {
+        self.0.into_iter().map(|document| document.content)
+    }
+
     pub fn find(&self, kind: &str, name: &str) -> Option<usize> {
         self.0
             .iter()

@@ -26,6 +26,8 @@ pub struct Entries {
     /// Documents in which the patch sets only moved settings. They are created only if an earlier
     /// patch deleted them.
     pub(crate) implied: BTreeSet<Entry>,
+    /// Documents that keep the different meaning that an earlier release gave them.
+    pub(crate) legacy: BTreeSet<Entry>,
 }
 
 #[derive(Clone, PartialEq, Eq)]
@@ -97,6 +99,11 @@ impl Entries {
             .map(|part| part.sensitivity)
             .max()
             .unwrap_or(Sensitivity::Public)
+    }
+
+    /// The titles of the documents that keep the different meaning that an earlier release gave them.
+    pub fn legacy_documents(&self) -> Vec<String> {
+        self.legacy.iter().map(Entry::title).collect()
     }
 
     /// The paths of the Kubernetes component images that the patch sets.

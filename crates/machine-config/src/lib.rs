@@ -11,6 +11,7 @@ mod checks;
 mod compare;
 mod config;
 mod decode;
+mod earlier_releases;
 mod entries;
 mod entry;
 mod etcd_arguments;
@@ -26,6 +27,9 @@ mod wanted;
 pub mod yaml;
 
 pub use self::decode::validate;
+pub use self::earlier_releases::{
+    REJECTED_EARLIER, depends_on_status, document_rules, dormancy, parse,
+};
 pub use self::entries::{Entries, Preview, admit, entries, patch, read, secrets, wait_for_boot};
 pub use self::entry::{Entry, MOVED, title};
 pub use self::plan::{
@@ -35,6 +39,6 @@ pub use self::record::codec::{Seal, is_sealed, shown};
 pub use self::record::{is_newer, is_of, is_secret, on_record, undecryptable};
 pub use self::risk::{Class, Effect, Risk, Sensitivity, guarded_paths, risk, risk_of_replacing};
 pub use self::wanted::{
-    Change, Difference, REJECTED_EARLIER, Said, Wanted, changes, differences, dormancy, due,
-    governing, inherit, is_dormant, is_held, wanted,
+    Change, Difference, Said, Wanted, changes, differences, due, governing, inherit, is_held,
+    wanted,
 };

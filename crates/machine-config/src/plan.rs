@@ -41,6 +41,9 @@ pub struct Context<'a> {
     pub seal: Option<&'a dyn Seal>,
     /// Whether `spec.kubernetes.version` is set, so that upgrades own the component images.
     pub manages_kubernetes: bool,
+    /// The configurations of the machines that a joining machine [inherits](crate::inherit) values
+    /// from. They supply the long strings, which records hold only as hashes.
+    pub peer_configurations: &'a [String],
 }
 
 impl<'a> Context<'a> {
@@ -56,6 +59,7 @@ impl<'a> Context<'a> {
             talos_version,
             seal: None,
             manages_kubernetes: false,
+            peer_configurations: &[],
         }
     }
 }

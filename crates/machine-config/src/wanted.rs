@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use ichor_api::common::find_condition;
-use ichor_api::conditions::{PatchReason, READY};
 use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::{TalosConfigPatch, TalosMachine};
 use ichor_rules::unique::is_of_one_cluster;
@@ -11,7 +9,10 @@ use ichor_rules::unique::is_of_one_cluster;
 use crate::patch_text::PatchError;
 use crate::record::codec::{self, Layer};
 use crate::record::{Record, owned_value, read_record};
-use crate::{Entries, Entry, boot, entries, is_of, is_sealed, on_record, shown, title};
+use crate::{
+    Entries, Entry, boot, document_rules, dormancy, is_of, is_sealed, on_record, parse, shown,
+    title,
+};
 
 /// A patch, and what it sets.
 #[derive(Debug)]
@@ -27,7 +28,7 @@ impl Said {
     pub fn by(patch: TalosConfigPatch) -> Self {
         let entries = match (dormancy(&patch), &patch.spec.patch_from) {
             (Some(why), _) => Err(why),
-            (None, None) => entries(&patch.spec.patch),
+            (None, None) => parse(&patch.spec.patch, document_rules(&patch), None),
             (None, Some(_)) => Err(PatchError::Secret(
                 "the patch is stored in a Secret, which only the agent reads".to_owned(),
             )),
@@ -60,43 +61,6 @@ impl Said {
     pub(crate) fn name(&self) -> &str {
         self.patch.metadata.name.as_deref().unwrap_or_default()
     }
-}
-
-/// Ends the message of a patch that stays [`PatchError::RejectedEarlier`]. It is stored, and must not change.
-pub const REJECTED_EARLIER: &str = "[held since upgrade]";
-
-/// The releases that accepted only a list of settings ended the message of an unusable patch in one
-/// of the first two ways. Nothing else in the status tells which release wrote it.
-const REJECTION_ENDINGS: [&str; 3] = [
-    "Machines keep what it set before, and their documents as they are",
-    "Until the patch is fixed, machines keep the values that it set earlier",
-    REJECTED_EARLIER,
-];
-
-/// Why an earlier release did not apply `patch`, if its spec is unchanged since. Upgrading the agent
-/// must not activate such a patch.
-pub fn dormancy(patch: &TalosConfigPatch) -> Option<PatchError> {
-    let ready = find_condition(&patch.status.as_ref()?.conditions, READY)?;
-    if ready.observed_generation.is_some() && ready.observed_generation != patch.metadata.generation
-    {
-        return None;
-    }
-    match PatchReason::parse(&ready.reason)? {
-        PatchReason::NotActedOn => Some(PatchError::Dormant),
-        PatchReason::Unusable
-            if REJECTION_ENDINGS
-                .iter()
-                .any(|end| ready.message.ends_with(end)) =>
-        {
-            Some(PatchError::RejectedEarlier)
-        }
-        _ => None,
-    }
-}
-
-/// Whether `patch` has a [`dormancy`].
-pub fn is_dormant(patch: &TalosConfigPatch) -> bool {
-    dormancy(patch).is_some()
 }
 
 /// The value that patches set for each entry, in its recorded form, and the last of these patches.

@@ -123,6 +123,7 @@ impl Update<'_> {
         let object = resources::object(self.session, ACTION.resource(), kind, name).await;
         let mut patch: TalosConfigPatch = serde_json::from_value(object.ok()?).ok()?;
         text.clone_into(&mut patch.spec.patch);
+        patch.status = None;
         let said = Said::by(patch);
         let namespace = Some(self.session.namespace.as_str());
         let machines = resources::machines(self.session, namespace, None).await;

@@ -713,6 +713,66 @@ fn a_patch_that_an_earlier_release_declined_is_dormant_until_it_is_edited() {
 }
 
 #[test]
+fn a_document_that_an_earlier_release_ignored_stays_ignored_until_the_patch_is_edited() {
+    on_stage(&BED, async |stage| {
+        let mirror = |host: &str| {
+            let fields = format!("name: a.example\nendpoints: [{{url: 'https://{host}'}}]");
+            document("RegistryMirrorConfig", &fields)
+        };
+        let text = format!(
+            "{}\n---\n{}",
+            mirror("first.example"),
+            mirror("last.example")
+        );
+        create_after(stage, &patch("old", "worker", &text), "1h").await;
+        let agents = stage.bed.agents().unwrap();
+        agents.kill(None).await.unwrap();
+        let status = Patch::Merge(json!({"status": {"documentRules": null, "conditions": [{
+            "type": "Ready", "status": "False", "reason": "Pending", "message": "",
+            "observedGeneration": 1, "lastTransitionTime": "2026-01-01T00:00:00Z",
+        }]}}));
+        patches(stage)
+            .patch_status("old", &PatchParams::default(), &status)
+            .await
+            .unwrap();
+        let has = || {
+            let config = stage.machine_of("worker-1").config();
+            ["first.example", "last.example"].map(|host| config.contains(host))
+        };
+        // The second agent reads the status that the first one wrote.
+        for name in ["a", "b"] {
+            agents.start_again(None).await.unwrap();
+            agents.wait_ready(1, common::SOON).await.unwrap();
+            let sysctl = format!("machine: {{sysctls: {{{name}.b: c}}}}");
+            create(stage, &patch(name, "worker", &sysctl)).await;
+            until(stage, name, "Applied").await;
+            let message = until(stage, "old", "Applied").await;
+            assert!(
+                message.contains("from Talos: RegistryMirrorConfig a.example"),
+                "{message}"
+            );
+            assert_eq!(has(), [false, true]);
+            if name == "a" {
+                agents.kill(None).await.unwrap();
+            }
+        }
+
+        apply(
+            stage,
+            &patch("old", "worker", &format!("# reviewed\n{text}")),
+        )
+        .await;
+        let message = until(stage, "old", "Applied").await;
+        assert!(!message.contains("RegistryMirrorConfig"), "{message}");
+        assert_eq!(has(), [true, true]);
+        for name in ["old", "a", "b"] {
+            delete(stage, name).await;
+        }
+        until_unpatched(stage).await;
+    });
+}
+
+#[test]
 #[ignore = "make proof: additional scenario"]
 fn a_lost_encryption_key_does_not_block_unrelated_patches() {
     on_stage(&BED, async |stage| {

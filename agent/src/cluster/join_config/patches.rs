@@ -10,8 +10,9 @@ use ichor_machine_config::{
     Class, Entry, Said, Wanted, boot, due, guarded_paths, inherit, is_held, is_of, merge_all,
     on_record, risk, wanted,
 };
+use ichor_talos::config::TalosConfig;
 
-use super::prepare::{Error, Prepared};
+use super::prepare::{Error, Prepared, running_configuration};
 use crate::runtime::context::Context;
 use crate::runtime::seal;
 
@@ -39,6 +40,7 @@ pub(super) async fn add(
     cluster: &TalosCluster,
     machine: &TalosMachine,
     machines: &[TalosMachine],
+    credentials: &TalosConfig,
     text: String,
 ) -> Result<Prepared, Error> {
     let patches = ctx.patches().ok_or(Error::PatchesUnknown)?;
@@ -107,8 +109,13 @@ pub(super) async fn add(
     models.retain(|peer| boot::is_ready(peer) && peer.spec.role == machine.spec.role);
     // A pending edit must not cost the machine the value that the cluster runs with, such as its CNI.
     let proven: Vec<_> = values.keys().cloned().collect();
+    let mut peer_configurations = Vec::new();
     for peer in &models {
+        let known = values.len();
         inherit(&mut values, &patches, &blank, peer);
+        if values.len() > known {
+            peer_configurations.push(running_configuration(ctx, credentials, peer).await?);
+        }
     }
     unproven.retain(|entry| proven.contains(entry));
     drop_partial_groups(&mut values, &own, &blank);
@@ -123,6 +130,7 @@ pub(super) async fn add(
         seal: seal::if_available(ctx).await.map(|key| key as _),
         manages_kubernetes: cluster.target_version(Component::Kubernetes).is_some(),
         talos_version: version,
+        peer_configurations: &peer_configurations,
         ..ichor_machine_config::Context::new(&own, &blank)
     };
     let mut plan = merge_all(&context, &[], &values, &text)?;
@@ -145,7 +153,7 @@ pub(super) async fn add(
     Ok(Prepared {
         text: plan.text.unwrap_or(text),
         entries: plan.entries,
-        has_patches,
+        has_patches: true,
     })
 }
 

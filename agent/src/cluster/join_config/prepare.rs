@@ -105,7 +105,7 @@ pub(crate) async fn configuration(
     if let Some(version) = &version {
         text = versions::with_installer(&text, repository, version).unwrap_or(text);
     }
-    let mut prepared = patches::add(ctx, cluster, machine, machines, text).await?;
+    let mut prepared = patches::add(ctx, cluster, machine, machines, credentials, text).await?;
     if let Some(version) = &version {
         let text = versions::with_installer(&prepared.text, repository, version).map_err(misfit)?;
         if text != prepared.text {
@@ -151,16 +151,25 @@ async fn peer_configuration(
     peers.sort_by_key(|peer| peer.spec.role != machine.spec.role);
     let mut failure = None;
     for peer in peers.into_iter().take(2) {
-        let read = async {
-            let client = ctx.connect(credentials, &peer.spec.address)?;
-            client.configuration().await
-        };
-        match read.await {
+        match running_configuration(ctx, credentials, peer).await {
             Ok(text) => return Ok(Some(text)),
-            Err(error) => failure = Some(Error::Peer(peer.name_any(), error)),
+            Err(error) => failure = Some(error),
         }
     }
     failure.map_or(Ok(None), Err)
+}
+
+pub(super) async fn running_configuration(
+    ctx: &Context,
+    credentials: &TalosConfig,
+    peer: &TalosMachine,
+) -> Result<String, Error> {
+    let read = async {
+        let client = ctx.connect(credentials, &peer.spec.address)?;
+        client.configuration().await
+    };
+    read.await
+        .map_err(|error| Error::Peer(peer.name_any(), error))
 }
 
 fn healthy(machines: &[TalosMachine]) -> impl Iterator<Item = &TalosMachine> {

@@ -3,10 +3,11 @@
 
 use std::collections::HashMap;
 
+use ichor_api::config_patch::DocumentRules;
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosConfigPatch};
 use ichor_machine_config::patch_text::PatchError;
-use ichor_machine_config::{Entries, Said, dormancy, entries, secrets};
+use ichor_machine_config::{Entries, Said, document_rules, dormancy, parse};
 use sha2::{Digest as _, Sha256};
 
 use crate::runtime::context::Context;
@@ -14,8 +15,8 @@ use crate::runtime::context::Context;
 /// The results of the last run.
 #[derive(Default)]
 pub(crate) struct Parser {
-    /// By the digest of the text, and by whether it came from a Secret.
-    parsed: HashMap<(Vec<u8>, bool), Result<Entries, PatchError>>,
+    /// By the digest of the text, by whether it came from a Secret, and by its rules.
+    parsed: HashMap<(Vec<u8>, bool, DocumentRules), Result<Entries, PatchError>>,
     /// The ignored paths of each patch that sets component images, by its UID.
     images: HashMap<Option<String>, Vec<String>>,
 }
@@ -62,14 +63,15 @@ impl Parser {
             return Err(why);
         }
         let (text, is_secret) = (text(ctx, patch).await?, patch.spec.patch_from.is_some());
-        let id = (Sha256::digest(&text).to_vec(), is_secret);
+        let rules = document_rules(patch);
+        let id = (Sha256::digest(&text).to_vec(), is_secret, rules);
         let parsed = if let Some(parsed) = known.parsed.get(&id) {
             parsed.clone()
         } else {
             let ctx = ctx.clone();
-            let task = tokio::task::spawn_blocking(move || match ctx.key.get() {
-                Some(key) if is_secret => secrets(&text, key),
-                _ => entries(&text),
+            let task = tokio::task::spawn_blocking(move || {
+                let key = ctx.key.get().filter(|_| is_secret);
+                parse(&text, rules, key.map(|key| key as _))
             });
             task.await.unwrap_or(Err(PatchError::Internal))
         };

@@ -5,11 +5,13 @@ use std::sync::Arc;
 
 use ichor_api::common::set_condition;
 use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason, PatchReason, READY};
-use ichor_api::config_patch::{PatchState, PatchedMachine, TalosConfigPatchStatus};
+use ichor_api::config_patch::{DocumentRules, PatchState, PatchedMachine, TalosConfigPatchStatus};
 use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::{TalosConfigPatch, TalosMachine};
 use ichor_machine_config::patch_text::PatchError;
-use ichor_machine_config::{Entry, REJECTED_EARLIER, Said, Wanted, boot, is_of, on_record, risk};
+use ichor_machine_config::{
+    Entries, Entry, REJECTED_EARLIER, Said, Wanted, boot, document_rules, is_of, on_record, risk,
+};
 use ichor_rules::deletion::list;
 use ichor_rules::shell::Command;
 use ichor_rules::text;
@@ -112,6 +114,7 @@ pub(super) async fn update(
             list(ignored_images)
         )
     };
+    let (rules, message) = with_legacy_documents(said, message);
     told.truncate(LISTED);
     let generation = patch.metadata.generation;
     let written = write(&ctx.client, patch, |status: &mut TalosConfigPatchStatus| {
@@ -130,6 +133,7 @@ pub(super) async fn update(
         status.staged = Some(staged);
         status.refused = Some(refused);
         status.machines = told;
+        status.document_rules = Some(rules);
         if !is_periodic && without_waits(&before) == without_waits(status) {
             *status = before;
         }
@@ -144,8 +148,25 @@ pub(super) async fn update(
     written.ok()
 }
 
-/// The condition of a patch that sets nothing. `dormancy` reads it back.
-fn inactive(patch: &TalosConfigPatch, why: &PatchError) -> (PatchReason, String) {
+/// The rules to record, which `document_rules` reads back, and `message` with their effect.
+fn with_legacy_documents(said: &Said, message: String) -> (DocumentRules, String) {
+    match said.entries.as_ref().map(Entries::legacy_documents) {
+        Ok(documents) if documents.is_empty() => (DocumentRules::Talos, message),
+        Ok(documents) => (
+            DocumentRules::Legacy,
+            format!(
+                "{message}. Documents that are still read as before the Ichor upgrade, and differently from Talos: {}. To apply them as written, {}",
+                list(&documents),
+                change_spec(&said.patch)
+            ),
+        ),
+        // A Secret may become readable again.
+        Err(_) => (document_rules(&said.patch), message),
+    }
+}
+
+/// How to give `patch` a new generation.
+fn change_spec(patch: &TalosConfigPatch) -> String {
     let edit = Command::new("kubectl edit")
         .object(
             "talosconfigpatch",
@@ -157,8 +178,12 @@ fn inactive(patch: &TalosConfigPatch, why: &PatchError) -> (PatchReason, String)
     } else {
         "adding a comment to spec.patch"
     };
-    let activate =
-        format!("{why}. To activate the patch, change its spec, for example by {example}: {edit}");
+    format!("change the patch's spec, for example by {example}: {edit}")
+}
+
+/// The condition of a patch that sets nothing. `dormancy` reads it back.
+fn inactive(patch: &TalosConfigPatch, why: &PatchError) -> (PatchReason, String) {
+    let activate = format!("{why}. To activate it, {}", change_spec(patch));
     match why {
         PatchError::Dormant => (PatchReason::NotActedOn, activate),
         PatchError::RejectedEarlier => (
@@ -194,10 +219,7 @@ fn contributions<'w>(
     said: &Said,
     wanted: &'w Wanted,
 ) -> impl Iterator<Item = (&'w Entry, &'w (String, String))> {
-    let own = said
-        .entries
-        .iter()
-        .flat_map(ichor_machine_config::Entries::keys);
+    let own = said.entries.iter().flat_map(Entries::keys);
     own.filter_map(|entry| ichor_machine_config::governing(wanted, entry))
         .filter(|(entry, (value, _))| said.contributes(entry, value))
 }
@@ -206,11 +228,7 @@ fn contributions<'w>(
 fn caveats(said: &Said, machines: &[(Arc<TalosMachine>, Wanted)]) -> Vec<String> {
     let reached = machines.iter().filter(|(machine, _)| said.reaches(machine));
     let mut notes: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    for entry in said
-        .entries
-        .iter()
-        .flat_map(ichor_machine_config::Entries::keys)
-    {
+    for entry in said.entries.iter().flat_map(Entries::keys) {
         let risk = risk(&entry.map, &entry.key, None);
         if !risk.note.is_empty()
             && reached

@@ -13,8 +13,10 @@ use super::codec::{self, KeyError, Layer};
 use super::slot::{Content, Slot, Store};
 use super::{applied, owned_value};
 use crate::config::Config;
+use crate::decode::{Decoder, Document, Mode};
 use crate::merge::Rules;
-use crate::schema::Shape;
+use crate::schema::{self, Shape};
+use crate::yaml::Node;
 use crate::{Entry, boot, wanted};
 
 /// Entries that need an unavailable key stay as they are.
@@ -63,6 +65,10 @@ fn single(
     slot.is_secret &= old.is_document();
     let read = |text: &String| -> Result<Content, KeyError> {
         let value = match slot.ty.shape {
+            _ if old.is_document() => slot
+                .open(Some(text))?
+                .value
+                .map(|value| typed(slot.entry, value)),
             _ if slot.entry.is_merged() => slot.open(Some(text))?.value,
             Shape::Any => Some(crate::checks::coerce(slot.entry, text.as_str().into())),
             _ => Some(text.as_str().into()),
@@ -95,6 +101,18 @@ fn single(
     }
     new.saved = slot.save(&[&original, &running], &[actual])?;
     Ok(new)
+}
+
+/// The first format stored documents without their types, such as the string "1" as a number.
+fn typed(entry: &Entry, content: Value) -> Value {
+    let untyped = Document {
+        kind: entry.map.clone(),
+        name: entry.key.clone(),
+        content: content.clone(),
+    };
+    let node = Node::from(&untyped.whole());
+    let document = Decoder::new(Mode::Machine).document(schema::newest(), &node);
+    document.map_or(content, |document| document.content)
 }
 
 /// Combines the entries for the items of one list.

@@ -63,6 +63,11 @@ impl<'a> Store<'a> {
         {
             long.add(&text);
         }
+        let peers = context.peer_configurations.iter();
+        let peers = peers.filter_map(|text| Config::parse(text));
+        for mut content in peers.flat_map(Config::into_contents) {
+            long.shorten(&mut content);
+        }
         Self {
             context,
             patches,

@@ -165,3 +165,62 @@ fn a_patch_that_an_earlier_release_rejected_changes_nothing_until_it_is_edited()
         assert!(Said::by(patch).entries.is_ok());
     }
 }
+
+/// `text` in generation `generation`, with the status that b68d1e0 wrote for generation 1.
+fn applied_earlier(text: &str, generation: i64) -> Said {
+    let mut patch = inline("p", text).patch;
+    patch.metadata.generation = Some(generation);
+    patch.status = serde_json::from_value(json!({"conditions": [{
+        "type": "Ready", "status": "True", "reason": "Applied", "message": "1 machines run with it",
+        "observedGeneration": 1, "lastTransitionTime": "2026-01-01T00:00:00Z",
+    }]}))
+    .unwrap();
+    Said::by(patch)
+}
+
+#[test]
+fn documents_that_an_earlier_release_ignored_change_nothing_until_the_patch_is_edited() {
+    let base = "machine: {type: controlplane}";
+    let link = document("LinkConfig", "name: a, mtu: 1");
+    let kept = link.clone() + &document("ZswapConfig", "") + &document("DHCPv4Config", "name: a");
+    let record = [
+        entry("DHCPv4Config", "a", "{}", None, "p"),
+        entry("LinkConfig", "a", r#"{"mtu":1}"#, None, "p"),
+        entry("ZswapConfig", "", "{}", None, "p"),
+    ];
+    for ignored in [
+        document("KubeCoreDNSConfig", ""),
+        document("KubeCoreDNSConfig", "enabled: null"),
+        document("LinkConfig", "name: a, up: false"),
+    ] {
+        let text = ignored.clone() + &kept;
+        let mut machine = with_record(&(base.to_owned() + &kept), &record);
+        assert_eq!(machine.apply(&[applied_earlier(&text, 1)]), [], "{ignored}");
+        assert_eq!(machine.states(), [Applied; 3]);
+        assert_eq!(machine.apply(&[applied_earlier(&text, 2)]).len(), 1);
+        machine.assert_restores(base);
+    }
+}
+
+#[test]
+fn values_that_an_earlier_release_misread_change_only_when_the_patch_is_edited() {
+    let variables = |values: &str| {
+        "machine: {}".to_owned()
+            + &document("EnvironmentConfig", &format!("variables: {{{values}}}"))
+    };
+    let (value, before) = (
+        r#"{"variables":{"A":true,"B":1.1}}"#,
+        r#"{"variables":{"A":1}}"#,
+    );
+    let record = [entry("EnvironmentConfig", "", value, Some(before), "p")];
+    let mut machine = with_record(&variables("A: true, B: 1.1"), &record);
+    let text = variables("A: on, B: 1.10");
+    assert_eq!(machine.apply(&[applied_earlier(&text, 1)]), []);
+    assert_eq!(machine.states(), [Applied]);
+    machine.apply(&[applied_earlier(&text, 2)]);
+    assert_eq!(
+        machine.get("EnvironmentConfig", ""),
+        json!({"variables": {"A": "on", "B": "1.10"}})
+    );
+    machine.assert_restores(&variables("A: 1"));
+}

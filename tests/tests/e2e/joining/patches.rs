@@ -1,7 +1,7 @@
 //! A new machine receives its established patches in its first configuration.
 
 use ichor_api::ConditionStatus;
-use ichor_api::conditions::CONFIG_APPLIED;
+use ichor_api::conditions::{CONFIG_APPLIED, READY};
 use ichor_talos::ApplyMode;
 use ichor_tests::secrets::MARK;
 use ichor_tests::sim::{Role, configuration};
@@ -27,6 +27,15 @@ async fn settle_quickly(stage: &Stage) {
         .await;
 }
 
+/// Removes a machine and joins it again.
+async fn rejoin(stage: &Stage, name: &str) {
+    stage.delete(name).await;
+    stage.gone(name).await;
+    let mut object = stage.object(name, true);
+    object["spec"]["join"] = json!("Any");
+    stage.create(object).await;
+}
+
 #[test]
 fn a_replaced_worker_starts_with_its_patches_and_can_lose_them_again() {
     on_stage(&BED, async |stage| {
@@ -48,11 +57,7 @@ fn a_replaced_worker_starts_with_its_patches_and_can_lose_them_again() {
         }
         stage.until_unlocked().await;
         let earlier = received(stage, "worker-2");
-        stage.delete("worker-2").await;
-        stage.gone("worker-2").await;
-        let mut object = stage.object("worker-2", true);
-        object["spec"]["join"] = json!("Any");
-        stage.create(object).await;
+        rejoin(stage, "worker-2").await;
         stage
             .until_condition("worker-2", CONFIG_APPLIED, ConditionStatus::True, "Applied")
             .await;
@@ -85,11 +90,7 @@ fn a_held_edit_leaves_a_new_machine_with_the_value_of_the_others() {
         until(stage, "network", "Refused").await;
         stage.until_unlocked().await;
 
-        stage.delete("worker-2").await;
-        stage.gone("worker-2").await;
-        let mut object = stage.object("worker-2", true);
-        object["spec"]["join"] = json!("Any");
-        stage.create(object).await;
+        rejoin(stage, "worker-2").await;
         stage
             .until_condition(
                 "worker-2",
@@ -102,6 +103,61 @@ fn a_held_edit_leaves_a_new_machine_with_the_value_of_the_others() {
         assert!(config.contains("old.example"), "{config}");
         delete(stage, "network").await;
         until_unpatched(stage).await;
+    });
+}
+
+#[test]
+#[ignore = "make proof: a variant of the replaced worker"]
+fn a_new_machine_gets_a_long_value_of_an_unusable_patch_from_another_machine() {
+    on_stage(&BED, async |stage| {
+        settle_quickly(stage).await;
+        let long = MARK.repeat(200);
+        let note = format!("machine: {{nodeAnnotations: {{note: {long}}}}}");
+        apply(stage, &from_secret(stage, "note", &note).await).await;
+        until(stage, "note", "Applied").await;
+        from_secret(stage, "note", "machine: [").await;
+        until(stage, "note", "Unusable").await;
+        stage.until_unlocked().await;
+
+        rejoin(stage, "worker-2").await;
+        stage
+            .until_condition("worker-2", READY, ConditionStatus::True, "Healthy")
+            .await;
+        assert!(stage.machine_of("worker-2").config().contains(&long));
+        delete(stage, "note").await;
+        until_unpatched(stage).await;
+        assert!(!stage.machine_of("worker-2").config().contains(MARK));
+    });
+}
+
+#[test]
+#[ignore = "make proof: a variant of the replaced worker"]
+fn a_value_that_other_machines_adopted_outlives_the_patch_on_a_new_machine() {
+    on_stage(&BED, async |stage| {
+        settle_quickly(stage).await;
+        let workers = ["worker-1", "worker-2"].map(|name| stage.machine_of(name));
+        let mirror = "{apiVersion: v1alpha1, kind: RegistryMirrorConfig, name: a.example, endpoints: [{url: 'https://mirror.example'}]}";
+        let before = workers[0].config();
+        workers[0].reconfigure(format!("{before}---\n{mirror}\n"), ApplyMode::Now);
+        stage.delete("worker-2").await;
+        stage.gone("worker-2").await;
+        let mut adopting = patch("mirror", "worker", mirror);
+        adopting.spec.adopt = true;
+        apply(stage, &adopting).await;
+        until(stage, "mirror", "Applied").await;
+
+        let mut object = stage.object("worker-2", true);
+        object["spec"]["join"] = json!("Any");
+        stage.create(object).await;
+        stage
+            .until_condition("worker-2", CONFIG_APPLIED, ConditionStatus::True, "Applied")
+            .await;
+        delete(stage, "mirror").await;
+        until_unpatched(stage).await;
+        for worker in &workers {
+            assert!(worker.config().contains("mirror.example"));
+            worker.reconfigure(before.clone(), ApplyMode::Now);
+        }
     });
 }
 

@@ -1,0 +1,132 @@
+//! Keeps the meaning that an earlier release gave to a patch until its spec changes, so that
+//! upgrading the agent changes no machine.
+
+use std::collections::BTreeSet;
+
+use ichor_api::TalosConfigPatch;
+use ichor_api::common::{Condition, find_condition};
+use ichor_api::conditions::{PatchReason, READY};
+use ichor_api::config_patch::DocumentRules;
+
+use crate::entry::moved_into;
+use crate::patch_text::{self, PatchError};
+use crate::{Entries, Entry, Seal, entries, read, secrets, yaml};
+
+/// The kinds without a name that b68d1e0 created from a document without fields.
+const CREATED_WITHOUT_FIELDS: [&str; 10] = [
+    "EnvironmentConfig",
+    "EventSinkConfig",
+    "FilesystemTrimConfig",
+    "NetworkDefaultActionConfig",
+    "OOMConfig",
+    "ResolverConfig",
+    "TimeSyncConfig",
+    "UdevRulesConfig",
+    "WatchdogTimerConfig",
+    "ZswapConfig",
+];
+
+/// Ends the message of a patch that stays [`PatchError::RejectedEarlier`]. It is stored, and must not change.
+pub const REJECTED_EARLIER: &str = "[held since upgrade]";
+
+/// The releases that accepted only a list of settings ended the message of an unusable patch in one
+/// of the first two ways. Nothing else in the status tells which release wrote it.
+const REJECTION_ENDINGS: [&str; 3] = [
+    "Machines keep what it set before, and their documents as they are",
+    "Until the patch is fixed, machines keep the values that it set earlier",
+    REJECTED_EARLIER,
+];
+
+/// Why an earlier release did not apply `patch`, if its spec is unchanged since. Upgrading the agent
+/// must not activate such a patch.
+pub fn dormancy(patch: &TalosConfigPatch) -> Option<PatchError> {
+    let ready = current_condition(patch)?;
+    match PatchReason::parse(&ready.reason)? {
+        PatchReason::NotActedOn => Some(PatchError::Dormant),
+        PatchReason::Unusable
+            if REJECTION_ENDINGS
+                .iter()
+                .any(|end| ready.message.ends_with(end)) =>
+        {
+            Some(PatchError::RejectedEarlier)
+        }
+        _ => None,
+    }
+}
+
+/// `Legacy` if an earlier release reported on the current spec of `patch`, until the agent has
+/// recorded that both read it alike.
+pub fn document_rules(patch: &TalosConfigPatch) -> DocumentRules {
+    let recorded = current_condition(patch).and(patch.status.as_ref());
+    recorded.map_or(DocumentRules::Talos, |status| {
+        status.document_rules.unwrap_or(DocumentRules::Legacy)
+    })
+}
+
+/// Whether the status of `patch` affects how its spec is read.
+pub fn depends_on_status(patch: &TalosConfigPatch) -> bool {
+    document_rules(patch) == DocumentRules::Legacy || dormancy(patch).is_some()
+}
+
+/// The `Ready` condition, if it describes the current spec.
+fn current_condition(patch: &TalosConfigPatch) -> Option<&Condition> {
+    let ready = find_condition(&patch.status.as_ref()?.conditions, READY)?;
+    (ready.observed_generation.is_none() || ready.observed_generation == patch.metadata.generation)
+        .then_some(ready)
+}
+
+/// Parses `text` by `rules`. `seal` is given for a patch from a Secret.
+pub fn parse(
+    text: &str,
+    rules: DocumentRules,
+    seal: Option<&dyn Seal>,
+) -> Result<Entries, PatchError> {
+    let legacy = (rules == DocumentRules::Legacy)
+        .then(|| as_read_earlier(text, seal.is_some()))
+        .flatten();
+    let (text, legacy) = legacy.unwrap_or_else(|| (text.to_owned(), BTreeSet::new()));
+    let found = seal.map_or_else(|| entries(&text), |seal| secrets(&text, seal))?;
+    Ok(Entries { legacy, ..found })
+}
+
+/// The patch as b68d1e0 understood it, and the documents in which that differs from `text`, if any.
+///
+/// That release ignored most documents without fields, and all but the last with one kind and name.
+/// It also read values without their field's type, so that `on` became `true`, except in Secrets and
+/// in documents with moved settings.
+fn as_read_earlier(text: &str, is_secret: bool) -> Option<(String, BTreeSet<Entry>)> {
+    patch_text::check(text).ok()?;
+    let (mut kept, mut seen, mut different) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
+    for node in yaml::parse(text).ok()?.iter().rev() {
+        let own = yaml::render(node);
+        let (_, untyped) = patch_text::documents(&own).ok()?.pop().unwrap_or_default();
+        let Some(kind) = untyped["kind"].as_str() else {
+            kept.push(own);
+            continue;
+        };
+        let entry = Entry::new(kind, untyped["name"].as_str().unwrap_or_default());
+        let has_fields = untyped.as_object()?.iter().any(|(key, value)| {
+            !["apiVersion", "kind"].contains(&key.as_str()) && !value.is_null()
+        });
+        if has_fields && moved_into(kind).next().is_some() {
+            kept.push(own);
+        } else if !(has_fields || CREATED_WITHOUT_FIELDS.contains(&kind))
+            || !seen.insert(entry.clone())
+        {
+            different.insert(entry);
+        } else {
+            let earlier = yaml::render_value(&untyped);
+            if is_secret || read(&earlier) == read(&own) {
+                kept.push(own);
+            } else {
+                kept.push(earlier);
+                different.insert(entry);
+            }
+        }
+    }
+    if kept.is_empty() {
+        kept.push("machine: {}\n".to_owned());
+    }
+    kept.reverse();
+    (!different.is_empty()).then(|| (kept.join("---\n"), different))
+}
