@@ -250,9 +250,19 @@ pub async fn observe(
     Observation {
         live,
         contested,
-        leaderless: answered && lists.is_empty(),
+        leaderless: is_leaderless(&answers),
         credentials_refused,
     }
+}
+
+/// A member list can fail although etcd has quorum, because Talos may send the request to any
+/// control plane. A voter's report includes the alarms, which only a working quorum can list.
+fn is_leaderless(answers: &[NodeAnswer]) -> bool {
+    let shows_quorum = |answer: &NodeAnswer| {
+        matches!(answer.list, Some(Ok(_)))
+            || matches!(&answer.report, Ok(report) if report.leader != 0 && !report.learner)
+    };
+    answers.iter().any(NodeAnswer::accepted) && !answers.iter().any(shows_quorum)
 }
 
 fn nobody_has_etcd(answers: &[NodeAnswer]) -> bool {
@@ -380,6 +390,26 @@ fn alarm(alarm: EtcdAlarm) -> Alarm {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_failed_member_list_is_no_loss_of_quorum_while_a_voter_has_a_leader() {
+        for (leader, learner, expected) in [(1, false, false), (1, true, true), (0, false, true)] {
+            let answer = NodeAnswer {
+                machine: "cp-1".to_owned(),
+                address: "192.0.2.1".to_owned(),
+                report: Ok(NodeReport {
+                    member_id: 1,
+                    leader,
+                    term: 2,
+                    applied_index: 3,
+                    learner,
+                    alarms: Vec::new(),
+                }),
+                list: Some(Err(CallError::Unreachable("timed out".to_owned()))),
+            };
+            assert_eq!(is_leaderless(&[answer]), expected);
+        }
+    }
 
     #[test]
     fn quorum_is_lost_where_nodes_answer_without_a_leader_and_not_where_nobody_answers() {

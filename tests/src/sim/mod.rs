@@ -43,6 +43,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use futures::stream::{FuturesUnordered, StreamExt as _};
 use jiff::{SignedDuration, Timestamp};
 
 pub use calls::Call;
@@ -335,11 +336,16 @@ impl Shared {
                 let good = !status.learner && status.leader != 0;
                 good.then_some((name == from.name || Some(status.member_id) == but, url))
             });
-        let mut found: Vec<_> = futures::future::join_all(asked)
-            .await
-            .into_iter()
-            .flatten()
-            .collect();
+        let mut pending: FuturesUnordered<_> = asked.collect();
+        let mut found = Vec::new();
+        while found.is_empty()
+            && let Some(answer) = pending.next().await
+        {
+            found.extend(answer);
+        }
+        // Talos' client uses only connected endpoints, so a member that never responds delays nothing.
+        let rest = pending.take_until(tokio::time::sleep(Duration::from_millis(300)));
+        found.extend(rest.collect::<Vec<_>>().await.into_iter().flatten());
         found.sort();
         found
             .into_iter()

@@ -6,6 +6,8 @@ mod fixture;
 mod refusals;
 mod workstation;
 
+use std::time::Duration;
+
 use futures::{StreamExt as _, TryStreamExt as _};
 use ichor_api::ConditionStatus;
 use ichor_tests::backups::Backups;
@@ -17,7 +19,7 @@ use kube::api::{PostParams, WatchEvent, WatchParams};
 use kube::{Api, ResourceExt as _};
 use serde_json::json;
 
-use self::fixture::{destroy, workstation};
+use self::fixture::{destroy, until_service, workstation};
 use crate::common::{self, Stage};
 
 fn options() -> BedOptions {
@@ -126,6 +128,21 @@ fn kubernetes_recovers_from_the_last_of_three_control_planes() {
             .await;
         run("ichor replace cp-1 --with cp-4 --yes").await;
         stage.until_voters(&["cp-2", "cp-4"]).await;
+
+        // Against the guide, a machine with the old database returns. Its etcd never responds.
+        stage.machine_of("cp-3").power_on().await;
+        until_service(bed.sim(), "cp-3", "Running").await;
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        let earlier = stage.calls_of("EtcdMemberList").len();
+        stage
+            .wait("a member list", async || {
+                let later = stage.calls_of("EtcdMemberList").split_off(earlier);
+                let etcd = stage.cluster().await.status.unwrap().etcd.unwrap();
+                (later.len() > 6 && etcd.healthy == 2)
+                    .then_some(())
+                    .ok_or(format!("{etcd:?}"))
+            })
+            .await;
     });
 }
 
