@@ -36,7 +36,7 @@ pub struct ImportArgs {
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub secrets_file: Option<PathBuf>,
     /// The priority of the first patch. Each later patch for the same machines gets the next one
-    #[arg(long, value_name = "NUMBER", default_value_t = Self::FIRST_PRIORITY, allow_negative_numbers = true, value_parser = clap::value_parser!(i32).range(-1000..=1000))]
+    #[arg(long, value_name = "NUMBER", default_value_t = -100, allow_negative_numbers = true, value_parser = clap::value_parser!(i32).range(-1000..=1000))]
     pub priority: i32,
     /// Start the name of every generated object with this text, so that it differs from those of other imports
     #[arg(long, value_name = "NAME", value_parser = parse_prefix)]
@@ -44,11 +44,6 @@ pub struct ImportArgs {
     /// Print the remaining settings and succeed even if some cannot be imported
     #[arg(long)]
     pub partial: bool,
-}
-
-impl ImportArgs {
-    /// The default of `--priority`.
-    pub const FIRST_PRIORITY: i32 = -100;
 }
 
 /// Arguments of `config plan`.

@@ -69,8 +69,6 @@ pub fn run(
         for patch in &mut patches {
             patch.name = format!("{prefix}-{}", patch.name);
         }
-    } else if args.priority != ImportArgs::FIRST_PRIORITY {
-        project.warnings.insert("these patches replace any patch with the same name, such as one from an earlier import. To keep both, add --prefix NAME.".to_owned());
     }
     report(&project, io);
     if !project.omitted.is_empty() && !args.partial {
@@ -106,6 +104,9 @@ pub fn run(
         ));
     }
     print(&patches, &cluster, args.secrets_file.as_deref(), format, io)?;
+    if args.prefix.is_none() {
+        io.note("They replace any patches with the same names. If you import in several steps, add --prefix NAME.");
+    }
     Ok(exit::DONE)
 }
 

@@ -356,7 +356,7 @@ fn request_headers_appear_only_in_secrets() {
 #[test]
 fn a_second_import_can_avoid_the_names_of_the_first() {
     let files = Files::new(&[("p.yaml", "machine: {env: {TOKEN: a}}")]);
-    let words = "DIR/p.yaml --of demo --role worker --priority -50";
+    let words = "DIR/p.yaml --of demo --role worker";
     assert!(files.import(words).err.contains("add --prefix"));
     let ran = files.import(&format!("{words} --prefix gpu"));
     assert!(!ran.err.contains("--prefix"), "{ran:?}");

@@ -11,7 +11,7 @@ pub enum Problem {
     #[error("the file is not UTF-8 or UTF-16 text")]
     Encoding,
     #[error(
-        "the file is encrypted, and sops could not be started: {0}. Install sops, or pass decrypted variables with --env-file"
+        "the file is encrypted, and sops could not be started: {0}. Install sops. For a file with variables, you can instead pass its values with --env-file"
     )]
     NoSops(std::io::Error),
     #[error("sops could not decrypt the file. To see why: {0}")]
