@@ -274,13 +274,6 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
-              documentRules:
-                description: The rules by which the documents of a patch are read.
-                enum:
-                - Talos
-                - Legacy
-                nullable: true
-                type: string
               machines:
                 description: The state of the patch on each target machine.
                 items:

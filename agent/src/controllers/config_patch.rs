@@ -32,6 +32,8 @@ pub async fn run(ctx: &Context) {
         .boxed();
     let mut found: HashMap<String, TalosConfigPatch> = HashMap::new();
     let mut listed = HashMap::new();
+    // The UIDs of the patches that were last parsed with their status.
+    let mut with_status: BTreeSet<String> = BTreeSet::new();
     let mut told = None;
     let mut parser = Parser::default();
     let mut look = tokio::time::interval(ctx.settings.observe / 6);
@@ -88,13 +90,13 @@ pub async fn run(ctx: &Context) {
                 Some(watcher::Event::Apply(mut patch)) => {
                     patch.metadata.managed_fields = None;
                     let (generation, of) = (patch.metadata.generation, cluster(&patch));
-                    let needs_status = depends_on_status(&patch);
+                    let reads_differently =
+                        depends_on_status(&patch) != with_status.contains(&uid(&patch));
                     let before = found.insert(uid(&patch), patch);
-                    // Its own status is no change.
-                    if before.is_none_or(|before| {
-                        before.metadata.generation != generation
-                            || depends_on_status(&before) != needs_status
-                    }) {
+                    // Any other change of its status needs no new parse.
+                    if reads_differently
+                        || before.is_none_or(|before| before.metadata.generation != generation)
+                    {
                         changed.get_or_insert_default().insert(of);
                     }
                 }
@@ -106,8 +108,11 @@ pub async fn run(ctx: &Context) {
             }
         }
         if let Some(changed) = changed {
+            with_status.clear();
             let all = found.values().cloned().map(|mut patch| {
-                if !depends_on_status(&patch) {
+                if depends_on_status(&patch) {
+                    with_status.insert(uid(&patch));
+                } else {
                     patch.status = None;
                 }
                 patch

@@ -61,6 +61,8 @@ pub const NOT_ACTED_ON: &str = "NotActedOn";
 pub const RESTORED: &str = "Restored";
 /// `UpToDate` on a TalosCluster that requests a version or an installer: every machine runs it.
 pub const UP_TO_DATE: &str = "UpToDate";
+/// `LegacyRules` on a TalosConfigPatch: True while documents keep the meaning that an earlier release gave them.
+pub const LEGACY_RULES: &str = "LegacyRules";
 /// `Schedulable` on a TalosMachine: its Node accepts pods that have no tolerations.
 pub const SCHEDULABLE: &str = "Schedulable";
 
@@ -472,6 +474,16 @@ words! {
         Unusable,
         /// An earlier release stored the patch without applying it. Editing its spec activates it.
         NotActedOn,
+    }
+}
+
+words! {
+    /// Reasons of a TalosConfigPatch's `LegacyRules`.
+    LegacyRulesReason {
+        /// The patch is read as Talos reads it.
+        TalosRules,
+        /// An earlier release read some documents differently, and the spec is unchanged since.
+        UnchangedSinceUpgrade,
     }
 }
 

@@ -105,15 +105,6 @@ pub struct SecretKeyReference {
     pub key: String,
 }
 
-/// The rules by which the documents of a patch are read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
-pub enum DocumentRules {
-    /// Documents are read as Talos reads them.
-    Talos,
-    /// Empty and repeated documents are ignored, and unquoted values are read without their type.
-    Legacy,
-}
-
 /// The state of a patch on one machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum PatchState {
@@ -170,10 +161,6 @@ pub struct TalosConfigPatchStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = kube::core::ListMerge::Map(vec!["name".into()]))]
     pub machines: Vec<PatchedMachine>,
-    /// How the agent reads the documents of the patch. With `Legacy`, they keep the meaning that an
-    /// earlier release gave them until the spec changes.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub document_rules: Option<DocumentRules>,
 }
 
 impl TalosConfigPatch {

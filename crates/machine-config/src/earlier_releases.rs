@@ -3,14 +3,22 @@
 
 use std::collections::BTreeSet;
 
-use ichor_api::TalosConfigPatch;
 use ichor_api::common::{Condition, find_condition};
-use ichor_api::conditions::{PatchReason, READY};
-use ichor_api::config_patch::DocumentRules;
+use ichor_api::conditions::{LEGACY_RULES, PatchReason, READY};
+use ichor_api::{ConditionStatus, TalosConfigPatch};
 
 use crate::entry::moved_into;
 use crate::patch_text::{self, PatchError};
 use crate::{Entries, Entry, Seal, entries, read, secrets, yaml};
+
+/// The rules by which the documents of a patch are read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum DocumentRules {
+    /// As Talos reads them.
+    Talos,
+    /// As b68d1e0 read them.
+    Legacy,
+}
 
 /// The kinds without a name that b68d1e0 created from a document without fields.
 const CREATED_WITHOUT_FIELDS: [&str; 10] = [
@@ -40,7 +48,7 @@ const REJECTION_ENDINGS: [&str; 3] = [
 /// Why an earlier release did not apply `patch`, if its spec is unchanged since. Upgrading the agent
 /// must not activate such a patch.
 pub fn dormancy(patch: &TalosConfigPatch) -> Option<PatchError> {
-    let ready = current_condition(patch)?;
+    let ready = current_condition(patch, READY)?;
     match PatchReason::parse(&ready.reason)? {
         PatchReason::NotActedOn => Some(PatchError::Dormant),
         PatchReason::Unusable
@@ -57,10 +65,13 @@ pub fn dormancy(patch: &TalosConfigPatch) -> Option<PatchError> {
 /// `Legacy` if an earlier release reported on the current spec of `patch`, until the agent has
 /// recorded that both read it alike.
 pub fn document_rules(patch: &TalosConfigPatch) -> DocumentRules {
-    let recorded = current_condition(patch).and(patch.status.as_ref());
-    recorded.map_or(DocumentRules::Talos, |status| {
-        status.document_rules.unwrap_or(DocumentRules::Legacy)
-    })
+    let is_checked = current_condition(patch, LEGACY_RULES)
+        .is_some_and(|legacy| legacy.status == ConditionStatus::False);
+    if is_checked || current_condition(patch, READY).is_none() {
+        DocumentRules::Talos
+    } else {
+        DocumentRules::Legacy
+    }
 }
 
 /// Whether the status of `patch` affects how its spec is read.
@@ -68,11 +79,11 @@ pub fn depends_on_status(patch: &TalosConfigPatch) -> bool {
     document_rules(patch) == DocumentRules::Legacy || dormancy(patch).is_some()
 }
 
-/// The `Ready` condition, if it describes the current spec.
-fn current_condition(patch: &TalosConfigPatch) -> Option<&Condition> {
-    let ready = find_condition(&patch.status.as_ref()?.conditions, READY)?;
-    (ready.observed_generation.is_none() || ready.observed_generation == patch.metadata.generation)
-        .then_some(ready)
+/// A condition, if it describes the current spec.
+fn current_condition<'p>(patch: &'p TalosConfigPatch, type_: &str) -> Option<&'p Condition> {
+    let found = find_condition(&patch.status.as_ref()?.conditions, type_)?;
+    (found.observed_generation.is_none() || found.observed_generation == patch.metadata.generation)
+        .then_some(found)
 }
 
 /// Parses `text` by `rules`. `seal` is given for a patch from a Secret.
@@ -82,7 +93,7 @@ pub fn parse(
     seal: Option<&dyn Seal>,
 ) -> Result<Entries, PatchError> {
     let legacy = (rules == DocumentRules::Legacy)
-        .then(|| as_read_earlier(text, seal.is_some()))
+        .then(|| as_read_earlier(text))
         .flatten();
     let (text, legacy) = legacy.unwrap_or_else(|| (text.to_owned(), BTreeSet::new()));
     let found = seal.map_or_else(|| entries(&text), |seal| secrets(&text, seal))?;
@@ -92,9 +103,9 @@ pub fn parse(
 /// The patch as b68d1e0 understood it, and the documents in which that differs from `text`, if any.
 ///
 /// That release ignored most documents without fields, and all but the last with one kind and name.
-/// It also read values without their field's type, so that `on` became `true`, except in Secrets and
-/// in documents with moved settings.
-fn as_read_earlier(text: &str, is_secret: bool) -> Option<(String, BTreeSet<Entry>)> {
+/// It also read values without their field's type, so that `on` became `true`, except in
+/// documents with moved settings.
+fn as_read_earlier(text: &str) -> Option<(String, BTreeSet<Entry>)> {
     patch_text::check(text).ok()?;
     let (mut kept, mut seen, mut different) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
     for node in yaml::parse(text).ok()?.iter().rev() {
@@ -116,7 +127,7 @@ fn as_read_earlier(text: &str, is_secret: bool) -> Option<(String, BTreeSet<Entr
             different.insert(entry);
         } else {
             let earlier = yaml::render_value(&untyped);
-            if is_secret || read(&earlier) == read(&own) {
+            if read(&earlier) == read(&own) {
                 kept.push(own);
             } else {
                 kept.push(earlier);

@@ -128,6 +128,23 @@ fn the_plan_of_an_edit_shows_what_happens_to_dropped_values() {
 }
 
 #[test]
+fn the_plan_of_an_unchanged_patch_keeps_its_meaning_from_an_earlier_release() {
+    let cluster = Cluster::start();
+    let text = "machine: {sysctls: {a: b}}\n---\n{apiVersion: v1alpha1, kind: SysfsConfig}";
+    cluster.patch(P1, json!({"spec": {"patch": text}}));
+    let ready = json!({
+        "type": "Ready", "status": "True", "reason": "Applied", "message": "1 machines run with it",
+        "observedGeneration": cluster.get(P1)["metadata"]["generation"], "lastTransitionTime": "2026-01-01T00:00:00Z",
+    });
+    cluster.patch(P1, json!({"status": {"conditions": [ready]}}));
+    record(&cluster);
+    let mut patch = cluster.get(P1);
+    assert_eq!(planned(&cluster, &patch, "action")[1], json!(["Unchanged"]));
+    patch["spec"]["priority"] = json!(7);
+    assert!(plan(&cluster, 0, patch, "").out.contains("SysfsConfig"));
+}
+
+#[test]
 fn plans_and_diffs_show_no_secret() {
     let cluster = Cluster::start();
     let text = "machine: {files: [{path: /var/a, op: create, content: classified}]}";

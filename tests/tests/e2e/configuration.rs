@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use ichor_agent::failpoint::POINTS;
-use ichor_api::conditions::CONFIG_APPLIED;
+use ichor_api::common::find_condition;
+use ichor_api::conditions::{CONFIG_APPLIED, LEGACY_RULES};
 use ichor_api::config_patch::PatchedMachine;
 use ichor_api::machine::EntryState;
 use ichor_api::{ConditionStatus, TalosConfigPatch, TalosMachine, names};
@@ -727,7 +728,7 @@ fn a_document_that_an_earlier_release_ignored_stays_ignored_until_the_patch_is_e
         create_after(stage, &patch("old", "worker", &text), "1h").await;
         let agents = stage.bed.agents().unwrap();
         agents.kill(None).await.unwrap();
-        let status = Patch::Merge(json!({"status": {"documentRules": null, "conditions": [{
+        let status = Patch::Merge(json!({"status": {"conditions": [{
             "type": "Ready", "status": "False", "reason": "Pending", "message": "",
             "observedGeneration": 1, "lastTransitionTime": "2026-01-01T00:00:00Z",
         }]}}));
@@ -747,9 +748,12 @@ fn a_document_that_an_earlier_release_ignored_stays_ignored_until_the_patch_is_e
             create(stage, &patch(name, "worker", &sysctl)).await;
             until(stage, name, "Applied").await;
             let message = until(stage, "old", "Applied").await;
+            assert!(message.contains(LEGACY_RULES), "{message}");
+            let status = patches(stage).get("old").await.unwrap().status.unwrap();
+            let legacy = find_condition(&status.conditions, LEGACY_RULES).unwrap();
             assert!(
-                message.contains("from Talos: RegistryMirrorConfig a.example"),
-                "{message}"
+                legacy.message.contains("RegistryMirrorConfig a.example"),
+                "{legacy:?}"
             );
             assert_eq!(has(), [false, true]);
             if name == "a" {
@@ -763,7 +767,7 @@ fn a_document_that_an_earlier_release_ignored_stays_ignored_until_the_patch_is_e
         )
         .await;
         let message = until(stage, "old", "Applied").await;
-        assert!(!message.contains("RegistryMirrorConfig"), "{message}");
+        assert!(!message.contains(LEGACY_RULES), "{message}");
         assert_eq!(has(), [true, true]);
         for name in ["old", "a", "b"] {
             delete(stage, name).await;

@@ -16,6 +16,8 @@ use super::prepare::{Error, Prepared, running_configuration};
 use crate::runtime::context::Context;
 use crate::runtime::seal;
 
+/// How many peers may fail to respond before the join waits. Each costs a timeout.
+const UNREACHABLE_PEERS: usize = 2;
 const FIREWALL: &[&str] = &["NetworkDefaultActionConfig", "NetworkRuleConfig"];
 /// Any one link or DHCP document turns off Talos' default DHCP for all links.
 const LINKS: &[&str] = &[
@@ -109,14 +111,8 @@ pub(super) async fn add(
     models.retain(|peer| boot::is_ready(peer) && peer.spec.role == machine.spec.role);
     // A pending edit must not cost the machine the value that the cluster runs with, such as its CNI.
     let proven: Vec<_> = values.keys().cloned().collect();
-    let mut peer_configurations = Vec::new();
-    for peer in &models {
-        let known = values.len();
-        inherit(&mut values, &patches, &blank, peer);
-        if values.len() > known {
-            peer_configurations.push(running_configuration(ctx, credentials, peer).await?);
-        }
-    }
+    let peer_configurations =
+        inherit_all(ctx, credentials, &mut values, &patches, &blank, &models).await?;
     unproven.retain(|entry| proven.contains(entry));
     drop_partial_groups(&mut values, &own, &blank);
     if values.is_empty() {
@@ -155,6 +151,42 @@ pub(super) async fn add(
         entries: plan.entries,
         has_patches: true,
     })
+}
+
+/// Adds the values that `peers` run, and returns the configurations that hold their long strings.
+/// Fails if only an unreachable peer has a value.
+async fn inherit_all(
+    ctx: &Context,
+    credentials: &TalosConfig,
+    values: &mut Wanted,
+    patches: &[Said],
+    machine: &TalosMachine,
+    peers: &[&TalosMachine],
+) -> Result<Vec<String>, Error> {
+    let (mut configurations, mut failures) = (Vec::new(), Vec::new());
+    let extended = |values: &Wanted, peer| {
+        let mut more = values.clone();
+        inherit(&mut more, patches, machine, peer);
+        (more.len() > values.len()).then_some(more)
+    };
+    for peer in peers {
+        let Some(more) = extended(values, peer) else {
+            continue;
+        };
+        match running_configuration(ctx, credentials, peer).await {
+            Ok(text) => {
+                *values = more;
+                configurations.push(text);
+            }
+            Err(error) if failures.len() >= UNREACHABLE_PEERS => return Err(error),
+            Err(error) => failures.push((peer, error)),
+        }
+    }
+    let mut failures = failures.into_iter();
+    match failures.find(|(peer, _)| extended(values, peer).is_some()) {
+        Some((_, error)) => Err(error),
+        None => Ok(configurations),
+    }
 }
 
 /// Guards protect the values that a cluster runs with. A new machine has none yet, and must match

@@ -3,11 +3,10 @@
 
 use std::collections::HashMap;
 
-use ichor_api::config_patch::DocumentRules;
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosConfigPatch};
 use ichor_machine_config::patch_text::PatchError;
-use ichor_machine_config::{Entries, Said, document_rules, dormancy, parse};
+use ichor_machine_config::{DocumentRules, Entries, Said, document_rules, dormancy, parse};
 use sha2::{Digest as _, Sha256};
 
 use crate::runtime::context::Context;

@@ -4,13 +4,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ichor_api::common::set_condition;
-use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason, PatchReason, READY};
-use ichor_api::config_patch::{DocumentRules, PatchState, PatchedMachine, TalosConfigPatchStatus};
+use ichor_api::conditions::{
+    CONFIG_APPLIED, ConfigurationReason, LEGACY_RULES, LegacyRulesReason, PatchReason, READY,
+};
+use ichor_api::config_patch::{PatchState, PatchedMachine, TalosConfigPatchStatus};
 use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::{TalosConfigPatch, TalosMachine};
 use ichor_machine_config::patch_text::PatchError;
 use ichor_machine_config::{
-    Entries, Entry, REJECTED_EARLIER, Said, Wanted, boot, document_rules, is_of, on_record, risk,
+    DocumentRules, Entries, Entry, REJECTED_EARLIER, Said, Wanted, boot, document_rules, is_of,
+    on_record, risk,
 };
 use ichor_rules::deletion::list;
 use ichor_rules::shell::Command;
@@ -114,7 +117,15 @@ pub(super) async fn update(
             list(ignored_images)
         )
     };
-    let (rules, message) = with_legacy_documents(said, message);
+    let legacy = legacy_rules(said);
+    let message = match &legacy {
+        Some((LegacyRulesReason::UnchangedSinceUpgrade, _)) => {
+            format!(
+                "some documents keep their meaning from before the Ichor upgrade (see the condition {LEGACY_RULES}); {message}"
+            )
+        }
+        _ => message,
+    };
     told.truncate(LISTED);
     let generation = patch.metadata.generation;
     let written = write(&ctx.client, patch, |status: &mut TalosConfigPatchStatus| {
@@ -129,11 +140,22 @@ pub(super) async fn update(
         let so = (reason == PatchReason::Applied).into();
         let (all, now) = (&mut status.conditions, Timestamp::now());
         set_condition(all, READY, so, reason.as_str(), &message, generation, now);
+        if let Some((reason, message)) = &legacy {
+            let so = (*reason != LegacyRulesReason::TalosRules).into();
+            set_condition(
+                all,
+                LEGACY_RULES,
+                so,
+                reason.as_str(),
+                message,
+                generation,
+                now,
+            );
+        }
         status.applied = Some(applied);
         status.staged = Some(staged);
         status.refused = Some(refused);
         status.machines = told;
-        status.document_rules = Some(rules);
         if !is_periodic && without_waits(&before) == without_waits(status) {
             *status = before;
         }
@@ -148,20 +170,22 @@ pub(super) async fn update(
     written.ok()
 }
 
-/// The rules to record, which `document_rules` reads back, and `message` with their effect.
-fn with_legacy_documents(said: &Said, message: String) -> (DocumentRules, String) {
+/// The condition that `document_rules` reads back. `None` while an earlier release's patch cannot be read.
+fn legacy_rules(said: &Said) -> Option<(LegacyRulesReason, String)> {
     match said.entries.as_ref().map(Entries::legacy_documents) {
-        Ok(documents) if documents.is_empty() => (DocumentRules::Talos, message),
-        Ok(documents) => (
-            DocumentRules::Legacy,
+        Ok(documents) if !documents.is_empty() => Some((
+            LegacyRulesReason::UnchangedSinceUpgrade,
             format!(
-                "{message}. Documents that are still read as before the Ichor upgrade, and differently from Talos: {}. To apply them as written, {}",
+                "these documents are still read as before the Ichor upgrade, which differs from Talos: {}. To apply them as written, {}",
                 list(&documents),
                 change_spec(&said.patch)
             ),
-        ),
-        // A Secret may become readable again.
-        Err(_) => (document_rules(&said.patch), message),
+        )),
+        Err(_) if document_rules(&said.patch) == DocumentRules::Legacy => None,
+        _ => Some((
+            LegacyRulesReason::TalosRules,
+            "the patch is read as Talos reads it".to_owned(),
+        )),
     }
 }
 

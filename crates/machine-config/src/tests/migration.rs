@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::machine::{KEY, Machine, document, from_secret, inline};
 use crate::record::codec::sealed;
-use crate::{PlanError, Said};
+use crate::{PlanError, Said, Seal, document_rules, parse};
 
 fn entry(map: &str, key: &str, value: &str, before: Option<&str>, patch: &str) -> Value {
     json!({"map": map, "key": key, "value": value, "before": before, "patch": patch, "state": "Applied"})
@@ -204,23 +204,30 @@ fn documents_that_an_earlier_release_ignored_change_nothing_until_the_patch_is_e
 
 #[test]
 fn values_that_an_earlier_release_misread_change_only_when_the_patch_is_edited() {
-    let variables = |values: &str| {
-        "machine: {}".to_owned()
-            + &document("EnvironmentConfig", &format!("variables: {{{values}}}"))
-    };
-    let (value, before) = (
-        r#"{"variables":{"A":true,"B":1.1}}"#,
-        r#"{"variables":{"A":1}}"#,
-    );
-    let record = [entry("EnvironmentConfig", "", value, Some(before), "p")];
-    let mut machine = with_record(&variables("A: true, B: 1.1"), &record);
-    let text = variables("A: on, B: 1.10");
-    assert_eq!(machine.apply(&[applied_earlier(&text, 1)]), []);
-    assert_eq!(machine.states(), [Applied]);
-    machine.apply(&[applied_earlier(&text, 2)]);
-    assert_eq!(
-        machine.get("EnvironmentConfig", ""),
-        json!({"variables": {"A": "on", "B": "1.10"}})
-    );
-    machine.assert_restores(&variables("A: 1"));
+    for (kind, is_secret) in [("UdevRulesConfig", false), ("EnvironmentConfig", true)] {
+        let fields = |value: &str| match kind {
+            "UdevRulesConfig" => format!(r#""rules":[{value}]"#),
+            _ => format!(r#""variables":{{"A":{value}}}"#),
+        };
+        let config = |value: &str| "machine: {}".to_owned() + &document(kind, &fields(value));
+        let stored = |value: &str| {
+            let text = format!("{{{}}}", fields(value));
+            if is_secret { sealed(&text, &KEY) } else { text }
+        };
+        let text = document(kind, &fields(" 1.10"));
+        let patch = |generation| {
+            let patch = applied_earlier("machine: {}", generation).patch;
+            let key = is_secret.then_some(&KEY as &dyn Seal);
+            let entries = parse(&text, document_rules(&patch), key);
+            [Said { patch, entries }]
+        };
+        // The former value is the string "1.1" too, which that release stored as a number.
+        let record = [entry(kind, "", &stored("1.1"), Some(&stored("1.1")), "p")];
+        let mut machine = with_record(&config(" 1.1"), &record);
+        assert_eq!(machine.apply(&patch(1)), [], "{kind}");
+        assert_eq!(machine.states(), [Applied]);
+        machine.apply(&patch(2));
+        assert!(machine.text.contains("1.10"), "{}", machine.text);
+        machine.assert_restores(&config(" 1.1"));
+    }
 }

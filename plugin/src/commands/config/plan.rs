@@ -36,7 +36,17 @@ pub async fn run(
     let (clusters, machines, stored) = (clusters?, machines?, stored?);
     let mut all = input.patches(&session.namespace, &clusters, args.role)?;
     let mut report = Report::default();
-    for proposed in &all {
+    for proposed in &mut all {
+        // Applying the same spec again does not change how the agent reads it.
+        let unchanged = stored.iter().find(|old| {
+            old.patch.metadata.name == proposed.patch.metadata.name
+                && old.patch.spec == proposed.patch.spec
+        });
+        if let Some(Ok(entries)) = unchanged.map(|old| &old.entries)
+            && !entries.legacy_documents().is_empty()
+        {
+            proposed.entries = Ok(entries.clone());
+        }
         let name = &proposed.patch.spec.cluster_ref.name;
         let Some(cluster) = clusters
             .iter()
