@@ -30,11 +30,21 @@ pub struct Observation {
     pub live: LiveEtcd,
     /// Members that two machines claim.
     pub contested: Vec<Contested>,
-    /// Whether nodes answered and none found a member that has a leader. Where nobody answers,
-    /// nothing is known of one.
-    pub leaderless: bool,
+    /// What the nodes' answers show of a leader.
+    pub leader: Leader,
     /// Why no node accepts our credentials, where one says so and none does.
     pub credentials_refused: Option<String>,
+}
+
+/// Whether etcd has a leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Leader {
+    /// A member list or a voter's report shows one.
+    Present,
+    /// Nodes responded, and none found one.
+    Absent,
+    /// No node responded.
+    Unknown,
 }
 
 impl Observation {
@@ -79,9 +89,11 @@ impl EtcdTimers {
             LiveEtcd::NoList {
                 no_leader_for_long, ..
             } => {
-                if observation.leaderless {
-                    let lasted = self.no_leader.note(&(), true, now).unwrap_or_default();
-                    *no_leader_for_long = lasted >= self.quorum_lost_after;
+                if observation.leader != Leader::Unknown {
+                    let is_absent = observation.leader == Leader::Absent;
+                    let lasted = self.no_leader.note(&(), is_absent, now);
+                    *no_leader_for_long =
+                        is_absent && lasted.unwrap_or_default() >= self.quorum_lost_after;
                 }
             }
         }
@@ -250,19 +262,25 @@ pub async fn observe(
     Observation {
         live,
         contested,
-        leaderless: is_leaderless(&answers),
+        leader: leader(&answers),
         credentials_refused,
     }
 }
 
 /// A member list can fail although etcd has quorum, because Talos may send the request to any
 /// control plane. A voter's report includes the alarms, which only a working quorum can list.
-fn is_leaderless(answers: &[NodeAnswer]) -> bool {
+fn leader(answers: &[NodeAnswer]) -> Leader {
     let shows_quorum = |answer: &NodeAnswer| {
         matches!(answer.list, Some(Ok(_)))
             || matches!(&answer.report, Ok(report) if report.leader != 0 && !report.learner)
     };
-    answers.iter().any(NodeAnswer::accepted) && !answers.iter().any(shows_quorum)
+    if answers.iter().any(shows_quorum) {
+        Leader::Present
+    } else if answers.iter().any(NodeAnswer::accepted) {
+        Leader::Absent
+    } else {
+        Leader::Unknown
+    }
 }
 
 fn nobody_has_etcd(answers: &[NodeAnswer]) -> bool {
@@ -389,11 +407,14 @@ fn alarm(alarm: EtcdAlarm) -> Alarm {
 
 #[cfg(test)]
 mod tests {
+    use super::Leader::{Absent, Present, Unknown};
     use super::*;
 
     #[test]
     fn a_failed_member_list_is_no_loss_of_quorum_while_a_voter_has_a_leader() {
-        for (leader, learner, expected) in [(1, false, false), (1, true, true), (0, false, true)] {
+        for (leader, learner, expected) in
+            [(1, false, Present), (1, true, Absent), (0, false, Absent)]
+        {
             let answer = NodeAnswer {
                 machine: "cp-1".to_owned(),
                 address: "192.0.2.1".to_owned(),
@@ -407,27 +428,31 @@ mod tests {
                 }),
                 list: Some(Err(CallError::Unreachable("timed out".to_owned()))),
             };
-            assert_eq!(is_leaderless(&[answer]), expected);
+            assert_eq!(super::leader(&[answer]), expected);
         }
     }
 
     #[test]
     fn quorum_is_lost_where_nodes_answer_without_a_leader_and_not_where_nobody_answers() {
         const S: fn(u64) -> Duration = Duration::from_secs;
-        for leaderless in [true, false] {
+        for (leaders, expected) in [
+            ([Absent; 3], true),
+            ([Unknown; 3], false),
+            ([Absent, Present, Absent], false),
+        ] {
             let mut timers = EtcdTimers::new(&Settings {
                 quorum_lost_after: S(60),
                 ..Settings::default()
             });
             let mut lost = false;
-            for now in [S(0), S(40), S(80)] {
+            for (now, leader) in [S(0), S(40), S(80)].into_iter().zip(leaders) {
                 let mut seen = Observation {
                     live: LiveEtcd::NoList {
                         endpoints: Vec::new(),
                         no_leader_for_long: false,
                     },
                     contested: Vec::new(),
-                    leaderless,
+                    leader,
                     credentials_refused: None,
                 };
                 timers.note(&mut seen, now);
@@ -439,7 +464,7 @@ mod tests {
                     }
                 );
             }
-            assert_eq!(lost, leaderless);
+            assert_eq!(lost, expected);
         }
     }
 }

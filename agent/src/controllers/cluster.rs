@@ -320,11 +320,11 @@ fn etcd_status(
             status.healthy = 0;
             status.leader = None;
             status.message = format!(
-                "etcd has {}no reachable leader: {}",
+                "{}: {}",
                 if *no_leader_for_long {
-                    "lost quorum and has "
+                    "etcd has lost quorum and has no reachable leader"
                 } else {
-                    ""
+                    "etcd's members cannot be listed"
                 },
                 answers(endpoints)
             );

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use ichor_api::common::{Condition, find_condition};
 use ichor_api::conditions::{LEGACY_RULES, PatchReason, READY};
 use ichor_api::{ConditionStatus, TalosConfigPatch};
+use serde_json::Value;
 
 use crate::entry::moved_into;
 use crate::patch_text::{self, PatchError};
@@ -93,7 +94,7 @@ pub fn parse(
     seal: Option<&dyn Seal>,
 ) -> Result<Entries, PatchError> {
     let legacy = (rules == DocumentRules::Legacy)
-        .then(|| as_read_earlier(text))
+        .then(|| as_read_earlier(text, seal.is_some()))
         .flatten();
     let (text, legacy) = legacy.unwrap_or_else(|| (text.to_owned(), BTreeSet::new()));
     let found = seal.map_or_else(|| entries(&text), |seal| secrets(&text, seal))?;
@@ -105,7 +106,7 @@ pub fn parse(
 /// That release ignored most documents without fields, and all but the last with one kind and name.
 /// It also read values without their field's type, so that `on` became `true`, except in
 /// documents with moved settings.
-fn as_read_earlier(text: &str) -> Option<(String, BTreeSet<Entry>)> {
+fn as_read_earlier(text: &str, is_secret: bool) -> Option<(String, BTreeSet<Entry>)> {
     patch_text::check(text).ok()?;
     let (mut kept, mut seen, mut different) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
     for node in yaml::parse(text).ok()?.iter().rev() {
@@ -127,7 +128,9 @@ fn as_read_earlier(text: &str) -> Option<(String, BTreeSet<Entry>)> {
             different.insert(entry);
         } else {
             let earlier = yaml::render_value(&untyped);
-            if read(&earlier) == read(&own) {
+            // That release would have refused the value, so the Secret was edited since.
+            let is_newer = is_secret && !is_spelled_in(&untyped, &own);
+            if is_newer || read(&earlier) == read(&own) {
                 kept.push(own);
             } else {
                 kept.push(earlier);
@@ -140,4 +143,14 @@ fn as_read_earlier(text: &str) -> Option<(String, BTreeSet<Entry>)> {
     }
     kept.reverse();
     (!different.is_empty()).then(|| (kept.join("---\n"), different))
+}
+
+/// Whether `text` contains every number and boolean of `value`, which b68d1e0 required of Secrets.
+fn is_spelled_in(value: &Value, text: &str) -> bool {
+    match value {
+        Value::Number(_) | Value::Bool(_) => text.contains(&value.to_string()),
+        Value::Array(items) => items.iter().all(|item| is_spelled_in(item, text)),
+        Value::Object(map) => map.values().all(|value| is_spelled_in(value, text)),
+        _ => true,
+    }
 }

@@ -586,7 +586,7 @@ fn no_list(endpoints: &[(String, String)], no_leader_for_long: bool) -> Check {
         BlockedReason::EtcdUnreachable,
         None,
         format!(
-            "etcd's health is unknown because no reachable member reports a leader ({asked}). Check that the control planes are reachable and that etcd is running; the operation then continues automatically"
+            "etcd's health is unknown because its members cannot be listed ({asked}). Check that the control planes are reachable and that etcd is running; the operation then continues automatically"
         ),
     )
 }

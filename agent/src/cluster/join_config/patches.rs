@@ -12,12 +12,10 @@ use ichor_machine_config::{
 };
 use ichor_talos::config::TalosConfig;
 
-use super::prepare::{Error, Prepared, running_configuration};
+use super::prepare::{Error, PEER_ATTEMPTS, Prepared, running_configuration};
 use crate::runtime::context::Context;
 use crate::runtime::seal;
 
-/// How many peers may fail to respond before the join waits. Each costs a timeout.
-const UNREACHABLE_PEERS: usize = 2;
 const FIREWALL: &[&str] = &["NetworkDefaultActionConfig", "NetworkRuleConfig"];
 /// Any one link or DHCP document turns off Talos' default DHCP for all links.
 const LINKS: &[&str] = &[
@@ -178,7 +176,7 @@ async fn inherit_all(
                 *values = more;
                 configurations.push(text);
             }
-            Err(error) if failures.len() >= UNREACHABLE_PEERS => return Err(error),
+            Err(error) if failures.len() + 1 == PEER_ATTEMPTS => return Err(error),
             Err(error) => failures.push((peer, error)),
         }
     }

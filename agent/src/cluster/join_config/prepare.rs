@@ -19,6 +19,9 @@ use crate::cluster::status::is_true;
 use crate::runtime::context::Context;
 use crate::runtime::credentials::CredentialsError;
 
+/// After how many unreachable machines a join waits. Each costs a timeout.
+pub(super) const PEER_ATTEMPTS: usize = 2;
+
 /// Why there is no usable join configuration for a machine.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
@@ -150,7 +153,7 @@ async fn peer_configuration(
         .collect();
     peers.sort_by_key(|peer| peer.spec.role != machine.spec.role);
     let mut failure = None;
-    for peer in peers.into_iter().take(2) {
+    for peer in peers.into_iter().take(PEER_ATTEMPTS) {
         match running_configuration(ctx, credentials, peer).await {
             Ok(text) => return Ok(Some(text)),
             Err(error) => failure = Some(error),

@@ -231,3 +231,18 @@ fn values_that_an_earlier_release_misread_change_only_when_the_patch_is_edited()
         machine.assert_restores(&config(" 1.1"));
     }
 }
+
+#[test]
+fn a_password_that_is_edited_after_the_upgrade_is_read_as_written() {
+    for password in ["yes", "0123456", "12e4"] {
+        let text = document(
+            "RegistryAuthConfig",
+            &format!("name: a, password: {password}"),
+        );
+        let mut patch = applied_earlier("machine: {}", 1);
+        patch.entries = parse(&text, document_rules(&patch.patch), Some(&KEY));
+        let mut machine = Machine::new("machine: {}");
+        machine.apply(&[patch]);
+        assert_eq!(machine.get("RegistryAuthConfig", "a")["password"], password);
+    }
+}
