@@ -94,6 +94,13 @@ impl Cluster {
             client,
         };
         cluster.system_pods_ready(count).await?;
+        // Talos reads the kubelet's pods every 15 seconds, and `doctor` reports Talos' view.
+        let script = format!(
+            "until [ \"$(talosctl -n {} get staticpodstatus | grep -cw True)\" = {} ]; do sleep 1; done",
+            endpoints.join(","),
+            3 * count,
+        );
+        cluster.terminal.run(&script).await?;
         Ok(cluster)
     }
 
