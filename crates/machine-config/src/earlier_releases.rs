@@ -93,12 +93,27 @@ pub fn parse(
     rules: DocumentRules,
     seal: Option<&dyn Seal>,
 ) -> Result<Entries, PatchError> {
-    let legacy = (rules == DocumentRules::Legacy)
-        .then(|| as_read_earlier(text, seal.is_some()))
-        .flatten();
-    let (text, legacy) = legacy.unwrap_or_else(|| (text.to_owned(), BTreeSet::new()));
+    let (text, legacy) = as_read(text, rules, seal.is_some());
     let found = seal.map_or_else(|| entries(&text), |seal| secrets(&text, seal))?;
     Ok(Entries { legacy, ..found })
+}
+
+/// Parses a patch from a Secret by `rules`, without encrypting its values. The result must not be stored.
+pub fn preview_secret(text: &str, rules: DocumentRules) -> Result<Entries, PatchError> {
+    let (text, legacy) = as_read(text, rules, true);
+    let (found, refused) = read(&text)?;
+    if refused.is_empty() {
+        Ok(Entries { legacy, ..found })
+    } else {
+        Err(PatchError::Refused(refused))
+    }
+}
+
+fn as_read(text: &str, rules: DocumentRules, is_secret: bool) -> (String, BTreeSet<Entry>) {
+    (rules == DocumentRules::Legacy)
+        .then(|| as_read_earlier(text, is_secret))
+        .flatten()
+        .unwrap_or_else(|| (text.to_owned(), BTreeSet::new()))
 }
 
 /// The patch as b68d1e0 understood it, and the documents in which that differs from `text`, if any.

@@ -34,19 +34,9 @@ pub async fn run(
     );
     session.tell(io);
     let (clusters, machines, stored) = (clusters?, machines?, stored?);
-    let mut all = input.patches(&session.namespace, &clusters, args.role)?;
+    let mut all = input.patches(&session.namespace, &clusters, &stored, args.role)?;
     let mut report = Report::default();
-    for proposed in &mut all {
-        // Applying the same spec again does not change how the agent reads it.
-        let unchanged = stored.iter().find(|old| {
-            old.patch.metadata.name == proposed.patch.metadata.name
-                && old.patch.spec == proposed.patch.spec
-        });
-        if let Some(Ok(entries)) = unchanged.map(|old| &old.entries)
-            && !entries.legacy_documents().is_empty()
-        {
-            proposed.entries = Ok(entries.clone());
-        }
+    for proposed in &all {
         let name = &proposed.patch.spec.cluster_ref.name;
         let Some(cluster) = clusters
             .iter()

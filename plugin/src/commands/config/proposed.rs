@@ -6,8 +6,7 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use ichor_api::{MachineRole, TalosCluster, TalosConfigPatch};
-use ichor_machine_config::patch_text::PatchError;
-use ichor_machine_config::{Said, read};
+use ichor_machine_config::{DocumentRules, Said, document_rules, dormancy, parse, preview_secret};
 use ichor_rules::text::{decode, printable};
 use k8s_openapi::api::core::v1::Secret;
 use serde_json::{Value, json};
@@ -146,6 +145,7 @@ impl Input {
         &self,
         namespace: &str,
         clusters: &[TalosCluster],
+        stored: &[Said],
         role: Option<MachineRole>,
     ) -> Result<Vec<Said>, Error> {
         let mut patches = self.manifests.clone();
@@ -180,11 +180,22 @@ impl Input {
                 return Err(Error::Usage(format!("the input has a patch in namespace {own}, not {namespace}. Select it with --namespace")));
             }
             patch.status = None;
+            let rules = rules_for(&patch, stored);
             Ok(match self.secret(&patch) {
-                Some(text) => Said { entries: read(text).and_then(|(entries, refused)| if refused.is_empty() { Ok(entries) } else { Err(PatchError::Refused(refused)) }), patch },
-                None => Said::by(patch),
+                Some(text) => Said { entries: preview_secret(text, rules), patch },
+                None if patch.spec.patch_from.is_some() => Said::by(patch),
+                None => Said { entries: parse(&patch.spec.patch, rules, None), patch },
             })
         });
         parsed.collect()
     }
+}
+
+/// Applying the same spec again does not change how the agent reads a patch.
+fn rules_for(proposed: &TalosConfigPatch, stored: &[Said]) -> DocumentRules {
+    let mut stored = stored.iter().map(|said| &said.patch);
+    stored
+        .find(|old| old.metadata.name == proposed.metadata.name && old.spec == proposed.spec)
+        .filter(|old| dormancy(old).is_none())
+        .map_or(DocumentRules::Talos, document_rules)
 }
