@@ -77,7 +77,7 @@ pub(super) fn check_machine(
     }
     let Some(members) = etcd.and_then(Observation::members) else {
         return Err(Unhealthy::Machine(
-            "etcd has no reachable leader".to_owned(),
+            "etcd's members cannot be listed".to_owned(),
         ));
     };
     let failing: Vec<&Member> = members.all.iter().filter(|m| !m.healthy_voter()).collect();

@@ -82,7 +82,7 @@ pub fn identify(machine: &TalosMachine, target: TargetFact, node: &NodeFact) -> 
 /// Checks the etcd member of control plane `name`.
 pub fn check_member(name: &str, observation: Option<&Observation>) -> Result<(), MemberError> {
     let Some(members) = observation.and_then(Observation::members) else {
-        return Err(MemberError::NoLeader);
+        return Err(MemberError::NoList);
     };
     let is_own = |m: &&Member| m.machine.as_deref() == Some(name);
     match members.all.iter().find(is_own) {

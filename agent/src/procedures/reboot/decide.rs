@@ -30,8 +30,8 @@ pub enum Seen {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MemberError {
-    #[error("etcd has no reachable leader")]
-    NoLeader,
+    #[error("etcd's members cannot be listed")]
+    NoList,
     #[error("{0}")]
     Unhealthy(String),
     #[error("the machine is not in etcd's member list")]
