@@ -109,8 +109,8 @@ pub(super) async fn add(
     models.retain(|peer| boot::is_ready(peer) && peer.spec.role == machine.spec.role);
     // A pending edit must not cost the machine the value that the cluster runs with, such as its CNI.
     let proven: Vec<_> = values.keys().cloned().collect();
-    let peer_configurations =
-        inherit_all(ctx, credentials, &mut values, &patches, &blank, &models).await?;
+    let read = |peer| running_configuration(ctx, credentials, peer);
+    let peer_configurations = inherit_all(&mut values, &patches, &blank, &models, read).await?;
     unproven.retain(|entry| proven.contains(entry));
     drop_partial_groups(&mut values, &own, &blank);
     if values.is_empty() {
@@ -153,13 +153,12 @@ pub(super) async fn add(
 
 /// Adds the values that `peers` run, and returns the configurations that hold their long strings.
 /// Fails if only an unreachable peer has a value.
-async fn inherit_all(
-    ctx: &Context,
-    credentials: &TalosConfig,
+async fn inherit_all<'p, F: Future<Output = Result<String, Error>>>(
     values: &mut Wanted,
     patches: &[Said],
     machine: &TalosMachine,
-    peers: &[&TalosMachine],
+    peers: &[&'p TalosMachine],
+    read_configuration: impl Fn(&'p TalosMachine) -> F,
 ) -> Result<Vec<String>, Error> {
     let (mut configurations, mut failures) = (Vec::new(), Vec::new());
     let extended = |values: &Wanted, peer| {
@@ -171,7 +170,7 @@ async fn inherit_all(
         let Some(more) = extended(values, peer) else {
             continue;
         };
-        match running_configuration(ctx, credentials, peer).await {
+        match read_configuration(peer).await {
             Ok(text) => {
                 *values = more;
                 configurations.push(text);
@@ -242,6 +241,41 @@ mod tests {
         Said {
             patch: TalosConfigPatch::new("p", from_value(spec).unwrap()),
             entries: secrets(text, &Plain),
+        }
+    }
+
+    #[tokio::test]
+    async fn values_are_inherited_from_the_first_peer_that_responds() {
+        let (mut patches, machine) = ([from_secret("machine: {sysctls: {a: b}}")], machine());
+        let context = ichor_machine_config::Context {
+            seal: Some(&Plain),
+            ..ichor_machine_config::Context::new(&patches, &machine)
+        };
+        let running = wanted(&patches, &machine);
+        let plan = merge_all(&context, &[], &running, "machine: {}").unwrap();
+        patches[0].entries = secrets("machine: [", &Plain);
+
+        // A peer named `down` does not respond.
+        for (names, expected) in [
+            (&["a", "b"][..], Some("a")),
+            (&["down", "b"], Some("b")),
+            (&["down"], None),
+            (&["down", "down", "c"], None),
+        ] {
+            let peer = |name: &&str| {
+                let mut peer = TalosMachine::new(name, machine.spec.clone());
+                peer.status.get_or_insert_default().configuration = plan.entries.clone();
+                peer
+            };
+            let peers: Vec<_> = names.iter().map(peer).collect();
+            let read = |peer: &TalosMachine| {
+                let name = peer.metadata.name.clone().filter(|name| name != "down");
+                std::future::ready(name.ok_or(Error::PatchesUnknown))
+            };
+            let (mut values, peers) = (Wanted::new(), Vec::from_iter(&peers));
+            let read = inherit_all(&mut values, &patches, &machine, &peers, read).await;
+            assert_eq!(read.ok(), expected.map(|name| vec![name.to_owned()]));
+            assert_eq!(values == running, expected.is_some(), "{names:?}");
         }
     }
 

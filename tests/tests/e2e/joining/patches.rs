@@ -162,6 +162,40 @@ fn a_value_that_other_machines_adopted_outlives_the_patch_on_a_new_machine() {
 }
 
 #[test]
+#[ignore = "make proof: a variant of the replaced worker"]
+fn an_installation_setting_can_be_removed_from_a_machine_with_the_clusters_installer() {
+    on_stage(&BED, async |stage| {
+        settle_quickly(stage).await;
+        stage.delete("worker-2").await;
+        stage.gone("worker-2").await;
+        let node = stage.machine_of("worker-2");
+        node.disk_replaced();
+        let text = "{apiVersion: v1alpha1, kind: UnattendedInstallConfig, reboot: false}";
+        apply(stage, &patch("install", "worker", text)).await;
+        until(stage, "install", "Applied").await;
+        let installers = json!([{"target": {"machines": ["worker-2"]}, "repository": "registry.example/installer"}]);
+        stage.patch_cluster(json!({"spec": {"upgrades": {"installers": installers}, "rollout": {"paused": true}}})).await;
+
+        let mut object = stage.object("worker-2", true);
+        object["spec"]["join"] = json!("Any");
+        stage.create(object).await;
+        stage
+            .until_condition("worker-2", CONFIG_APPLIED, ConditionStatus::True, "Applied")
+            .await;
+        let has = || ["reboot: false", "registry.example"].map(|part| node.config().contains(part));
+        assert_eq!(has(), [true, true]);
+        delete(stage, "install").await;
+        until_unpatched(stage).await;
+        assert_eq!(has(), [false, true]);
+
+        stage
+            .patch_cluster(json!({"spec": {"upgrades": null, "rollout": null}}))
+            .await;
+        node.reconfigure(configuration(Role::Worker), ApplyMode::Now);
+    });
+}
+
+#[test]
 #[ignore = "make proof: reboots a control plane and crashes the agent"]
 fn after_a_crash_a_control_plane_has_only_proven_values_and_the_clusters_installer() {
     on_stage(&BED, async |stage| {
