@@ -517,10 +517,11 @@ spec:
                       description: The TalosConfigPatch that requests the change.
                       type: string
                     reason:
-                      description: "Why the change is held: `Guarded`, `NeedsUpgrade`, `KeyUnavailable` or `Unsupported`."
+                      description: "Why the change is held: `Guarded`, `NeedsUpgrade`, `NeedsFile`, `KeyUnavailable` or `Unsupported`."
                       enum:
                       - Guarded
                       - NeedsUpgrade
+                      - NeedsFile
                       - KeyUnavailable
                       - Unsupported
                       type: string

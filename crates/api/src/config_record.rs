@@ -19,7 +19,7 @@ pub struct HeldChange {
     /// The TalosConfigPatch that requests the change.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub patch: String,
-    /// Why the change is held: `Guarded`, `NeedsUpgrade`, `KeyUnavailable` or `Unsupported`.
+    /// Why the change is held: `Guarded`, `NeedsUpgrade`, `NeedsFile`, `KeyUnavailable` or `Unsupported`.
     pub reason: HeldReason,
     /// A human-readable explanation, with the fix.
     pub message: String,
@@ -32,6 +32,8 @@ pub enum HeldReason {
     Guarded,
     /// Only a newer Talos version has the field.
     NeedsUpgrade,
+    /// The change can refer to a file that `machine.files` creates at the next boot.
+    NeedsFile,
     /// The key that encrypts recorded values is unavailable.
     KeyUnavailable,
     /// The change cannot be applied to this machine, or could not be undone.

@@ -1,5 +1,6 @@
 //! Computes the next configuration for a machine, and the record to write before sending it.
 
+mod files;
 mod holds;
 mod ownership;
 mod step;

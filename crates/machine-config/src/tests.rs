@@ -1,5 +1,6 @@
 mod adoption;
 mod examples;
+mod files;
 mod joining;
 mod machine;
 mod migration;

@@ -7,8 +7,10 @@ use ichor_talos::proto::machine::apply_configuration_request::Mode;
 use serde_json::{Value, json};
 use tonic::Status;
 
+use super::static_pods::extra_args;
 use super::{Node, Role, TalosVersion};
 
+const AUTHENTICATION_ARGUMENTS: [&str; 3] = ["anonymous-auth", "authentication-config", "oidc-"];
 const AUDIT_RULE_FIELDS: &str = "level namespaces nonResourceURLs omitManagedFields omitStages resources userGroups users verbs";
 
 /// The configuration that Talos generates for the simulator's default version.
@@ -27,11 +29,22 @@ pub fn configuration_for(role: Role, version: TalosVersion) -> String {
     text.to_owned()
 }
 
-/// Rejects unknown fields and, as Talos 1.13 does, an immediate change that needs a reboot.
+/// Rejects unknown fields, API server arguments that belong in other documents and, as Talos 1.13
+/// does, an immediate change that needs a reboot.
 pub(super) fn check(node: &Node, config: &str, mode: Mode) -> Result<(), Status> {
     let version = node.version();
     ichor_machine_config::validate(config, version.tag())
         .map_err(|error| Status::invalid_argument(error.to_string()))?;
+    for (name, _) in extra_args(config, "/none", "KubeAPIServerConfig") {
+        if AUTHENTICATION_ARGUMENTS
+            .iter()
+            .any(|start| name.starts_with(start))
+        {
+            return Err(Status::invalid_argument(format!(
+                "kube-apiserver extra argument {name:?} is not allowed: use KubeAuthenticationConfig"
+            )));
+        }
+    }
     let boot_settings = |config: &str| {
         ["/machine/files", "/machine/env", "/machine/udev"].map(|at| find(config, [at]))
     };
@@ -48,7 +61,7 @@ pub(super) fn check(node: &Node, config: &str, mode: Mode) -> Result<(), Status>
 }
 
 /// The first value at one of the JSON pointers, in any document.
-fn find<const N: usize>(config: &str, pointers: [&str; N]) -> Option<Value> {
+pub(super) fn find<const N: usize>(config: &str, pointers: [&str; N]) -> Option<Value> {
     let documents = documents(config).ok()?;
     let mut found = documents
         .iter()

@@ -114,6 +114,7 @@ impl Node {
             inner.events = EventBus::default();
             inner.life = life.clone();
         });
+        lock(&self.static_pods).files = None;
         self.rewire();
         let node = Arc::clone(self);
         tokio::spawn(async move {

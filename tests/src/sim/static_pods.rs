@@ -1,11 +1,13 @@
 //! A control plane's static pods: they restart when their arguments change, and crash with invalid ones.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Instant;
 
 use ichor_machine_config::patch_text::documents;
+use serde_json::Value;
 
+use super::config::find;
 use super::lock;
 use super::node::Node;
 
@@ -26,11 +28,14 @@ const COMPONENTS: [(&str, &str, &str); 2] = [
 pub(super) struct StaticPods {
     pods: [StaticPod; 2],
     api_server_held: bool,
+    /// The paths in `machine.files` when the machine booted. `None` until it is configured.
+    pub(super) files: Option<Vec<PathBuf>>,
 }
 
 #[derive(Debug, Default)]
 struct StaticPod {
     arguments: Vec<(String, String)>,
+    lacks_file: bool,
     crashes: bool,
     /// When the pod stops, and when it is ready again.
     restart: Option<(Instant, Instant)>,
@@ -49,14 +54,24 @@ impl Node {
         let Some(cluster) = self.cluster() else {
             return;
         };
+        let (config, is_configured) = (self.active_config(), self.is_configured());
         let mut state = lock(&self.static_pods);
-        let config = self.active_config();
+        if state.files.is_none() && is_configured {
+            let files = items(&config, "/machine/files");
+            state.files = Some(files.iter().map(|file| path_in(file, "path")).collect());
+        }
+        let files = state.files.clone().unwrap_or_default();
         for (pod, (program, path, kind)) in state.pods.iter_mut().zip(COMPONENTS) {
             let arguments = extra_args(&config, path, kind);
-            if arguments == pod.arguments {
+            let volumes = items(&config, &format!("{path}/extraVolumes"));
+            let lacks_file = arguments.iter().any(|(name, value)| {
+                name == "authentication-config" && !is_mounted(value, &volumes, &files)
+            });
+            if arguments == pod.arguments && lacks_file == pod.lacks_file {
                 continue;
             }
-            let crashes = !accepts(&cluster.options.etcd.with_file_name(program), &arguments);
+            let crashes =
+                lacks_file || !accepts(&cluster.options.etcd.with_file_name(program), &arguments);
             let (now, takes) = (Instant::now(), self.timings().static_pod_restart);
             // The old pod keeps running until the kubelet notices the change.
             let stops = if pod.is_ready(now) {
@@ -66,6 +81,7 @@ impl Node {
             };
             *pod = StaticPod {
                 arguments,
+                lacks_file,
                 crashes,
                 restart: Some((stops, now + takes)),
             };
@@ -94,6 +110,24 @@ impl Node {
     pub fn hold_api_server(&self, hold: bool) {
         lock(&self.static_pods).api_server_held = hold;
     }
+}
+
+/// The items of the list at the JSON pointer `path`.
+fn items(config: &str, path: &str) -> Vec<Value> {
+    let list = find(config, [path]).and_then(|list| list.as_array().cloned());
+    list.unwrap_or_default()
+}
+
+fn path_in(item: &Value, field: &str) -> PathBuf {
+    item[field].as_str().unwrap_or_default().into()
+}
+
+/// Whether one of `volumes` shows one of the host's `files` at `path`.
+fn is_mounted(path: &str, volumes: &[Value], files: &[PathBuf]) -> bool {
+    volumes.iter().any(|volume| {
+        let rest = Path::new(path).strip_prefix(path_in(volume, "mountPath"));
+        rest.is_ok_and(|rest| files.contains(&path_in(volume, "hostPath").join(rest)))
+    })
 }
 
 /// The `extraArgs` at the JSON pointer `path`, or in the document of `kind`.

@@ -9,6 +9,7 @@ use ichor_api::config_patch::PatchedMachine;
 use ichor_api::machine::EntryState;
 use ichor_api::{ConditionStatus, TalosConfigPatch, TalosMachine, names};
 use ichor_talos::ApplyMode;
+use ichor_tests::bed::BedOptions;
 use ichor_tests::bed::objects::NAMESPACE;
 use ichor_tests::secrets::MARK;
 use ichor_tests::shared::SharedBed;
@@ -22,15 +23,18 @@ use crate::common;
 use crate::common::patches::{apply, delete, from_secret, patch, patches, until, until_unpatched};
 use crate::common::{Stage, denied, on_stage};
 
+mod files;
 mod ownership;
 mod risks;
 
-static BED: SharedBed = SharedBed::new(|| {
+static BED: SharedBed = SharedBed::new(options);
+
+fn options() -> BedOptions {
     let mut options = common::options();
     let args = ["--configuration-settle=1s", "--configuration-trial=10s"];
     options.agent_args.extend(args.map(str::to_owned));
     options
-});
+}
 
 async fn create(stage: &Stage, patch: &TalosConfigPatch) {
     create_after(stage, patch, "1s").await;
@@ -713,29 +717,63 @@ fn a_patch_that_an_earlier_release_declined_is_dormant_until_it_is_edited() {
     });
 }
 
+/// Two documents with one name, of which b68d1e0 read only the last.
+fn repeated_mirror() -> String {
+    let mirror = |host| {
+        let fields = format!("name: a.example\nendpoints: [{{url: 'https://{host}'}}]");
+        document("RegistryMirrorConfig", &fields)
+    };
+    ["first.example", "last.example"]
+        .map(mirror)
+        .join("\n---\n")
+}
+
+/// Creates `patch` with the status that b68d1e0 wrote, and leaves the agent stopped.
+async fn create_as_earlier_release(stage: &Stage, patch: &TalosConfigPatch) {
+    create_after(stage, patch, "1h").await;
+    stage.bed.agents().unwrap().kill(None).await.unwrap();
+    let status = Patch::Merge(json!({"status": {"conditions": [{
+        "type": "Ready", "status": "False", "reason": "Pending", "message": "",
+        "observedGeneration": 1, "lastTransitionTime": "2026-01-01T00:00:00Z",
+    }]}}));
+    let name = patch.metadata.name.as_deref().unwrap();
+    patches(stage)
+        .patch_status(name, &PatchParams::default(), &status)
+        .await
+        .unwrap();
+}
+
+#[test]
+#[ignore = "make proof: restarts the agent"]
+fn a_secret_that_both_releases_read_alike_follows_talos_when_it_is_edited() {
+    on_stage(&BED, async |stage| {
+        create_as_earlier_release(stage, &from_secret(stage, "old", SYSCTL).await).await;
+        let agents = stage.bed.agents().unwrap();
+        agents.start_again(None).await.unwrap();
+        agents.wait_ready(1, common::SOON).await.unwrap();
+        let settle = json!({"spec": {"configuration": {"settle": "1s"}}});
+        stage.patch_cluster(settle).await;
+        until(stage, "old", "Applied").await;
+
+        from_secret(stage, "old", &repeated_mirror()).await;
+        let worker = stage.machine_of("worker-1");
+        stage
+            .wait("the edit to arrive", async || {
+                let has_arrived = worker.config().contains("last.example");
+                has_arrived.then_some(()).ok_or_else(String::new)
+            })
+            .await;
+        assert!(worker.config().contains("first.example"));
+        delete(stage, "old").await;
+        until_unpatched(stage).await;
+    });
+}
+
 #[test]
 fn a_document_that_an_earlier_release_ignored_stays_ignored_until_the_patch_is_edited() {
     on_stage(&BED, async |stage| {
-        let mirror = |host: &str| {
-            let fields = format!("name: a.example\nendpoints: [{{url: 'https://{host}'}}]");
-            document("RegistryMirrorConfig", &fields)
-        };
-        let text = format!(
-            "{}\n---\n{}",
-            mirror("first.example"),
-            mirror("last.example")
-        );
-        create_after(stage, &patch("old", "worker", &text), "1h").await;
-        let agents = stage.bed.agents().unwrap();
-        agents.kill(None).await.unwrap();
-        let status = Patch::Merge(json!({"status": {"conditions": [{
-            "type": "Ready", "status": "False", "reason": "Pending", "message": "",
-            "observedGeneration": 1, "lastTransitionTime": "2026-01-01T00:00:00Z",
-        }]}}));
-        patches(stage)
-            .patch_status("old", &PatchParams::default(), &status)
-            .await
-            .unwrap();
+        let (text, agents) = (repeated_mirror(), stage.bed.agents().unwrap());
+        create_as_earlier_release(stage, &patch("old", "worker", &text)).await;
         let has = || {
             let config = stage.machine_of("worker-1").config();
             ["first.example", "last.example"].map(|host| config.contains(host))

@@ -8,6 +8,7 @@ use ichor_api::conditions::{
     CONFIG_APPLIED, ConfigurationReason, LEGACY_RULES, LegacyRulesReason, PatchReason, READY,
 };
 use ichor_api::config_patch::{PatchState, PatchedMachine, TalosConfigPatchStatus};
+use ichor_api::config_record::{HeldChange, HeldReason};
 use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::{TalosConfigPatch, TalosMachine};
 use ichor_machine_config::patch_text::PatchError;
@@ -238,11 +239,11 @@ fn without_waits(status: &TalosConfigPatchStatus) -> TalosConfigPatchStatus {
     status
 }
 
+/// An item of [`Wanted`].
+type Contribution<'w> = (&'w Entry, &'w (String, String));
+
 /// The wanted entries of a machine that the patch sets, and that no other patch overrides.
-fn contributions<'w>(
-    said: &Said,
-    wanted: &'w Wanted,
-) -> impl Iterator<Item = (&'w Entry, &'w (String, String))> {
+fn contributions<'w>(said: &Said, wanted: &'w Wanted) -> impl Iterator<Item = Contribution<'w>> {
     let own = said.entries.iter().flat_map(Entries::keys);
     own.filter_map(|entry| ichor_machine_config::governing(wanted, entry))
         .filter(|(entry, (value, _))| said.contributes(entry, value))
@@ -286,32 +287,60 @@ fn progress(
     wanted: &Wanted,
     failed: &[&TalosMachine],
 ) -> PatchedMachine {
-    let name = machine.metadata.name.clone().unwrap_or_default();
-    let recorded = on_record(machine);
-    let own: Vec<_> = contributions(said, wanted).collect();
-    let own = own.iter().copied();
-    let held = held_changes(machine)
+    let mut own: Vec<_> = contributions(said, wanted).collect();
+    let is_change_of = |change: &HeldChange, (entry, (value, _)): &Contribution<'_>| {
+        entry.map == change.map && entry.key == change.key && change.value.as_ref() == Some(value)
+    };
+    let (need_file, others): (Vec<_>, Vec<_>) = held_changes(machine)
         .iter()
-        .find(|change| match &change.value {
-            Some(held) => own.clone().any(|(entry, (value, _))| {
-                entry.map == change.map && entry.key == change.key && value == held
-            }),
+        .filter(|change| match change.value {
+            Some(_) => own.iter().any(|own| is_change_of(change, own)),
             None => said.patch.metadata.name.as_ref() == Some(&change.patch),
-        });
-    if let Some(change) = held {
-        let reason = held_reason(change);
-        return PatchedMachine {
-            name,
-            state: if reason == ConfigurationReason::Refused {
-                PatchState::Refused
-            } else {
-                PatchState::Pending
-            },
-            reason: reason.as_str().to_owned(),
-            message: change.message.clone(),
-            since: None,
-        };
+        })
+        .partition(|change| change.reason == HeldReason::NeedsFile);
+    if let Some(change) = others.first() {
+        return held(machine, change, held_reason(change));
     }
+    // The file is often in the same patch, and then its state is the cause to report.
+    own.retain(|own| !need_file.iter().any(|change| is_change_of(change, own)));
+    let rest = progress_of(&own, machine, failed);
+    match need_file.first() {
+        Some(change) if rest.state == PatchState::Applied && machine.waits_for_boot() => {
+            held(machine, change, ConfigurationReason::RebootPending)
+        }
+        Some(change) if rest.state == PatchState::Applied => {
+            held(machine, change, held_reason(change))
+        }
+        _ => rest,
+    }
+}
+
+fn held(
+    machine: &TalosMachine,
+    change: &HeldChange,
+    reason: ConfigurationReason,
+) -> PatchedMachine {
+    PatchedMachine {
+        name: machine.metadata.name.clone().unwrap_or_default(),
+        state: if reason == ConfigurationReason::Refused {
+            PatchState::Refused
+        } else {
+            PatchState::Pending
+        },
+        reason: reason.as_str().to_owned(),
+        message: change.message.clone(),
+        since: None,
+    }
+}
+
+/// The state of the entries `own` on `machine`, none of which is held.
+fn progress_of(
+    own: &[Contribution<'_>],
+    machine: &TalosMachine,
+    failed: &[&TalosMachine],
+) -> PatchedMachine {
+    let name = machine.metadata.name.clone().unwrap_or_default();
+    let (recorded, own) = (on_record(machine), own.iter().copied());
     let is_recorded = |entry, value: &String| {
         recorded
             .iter()

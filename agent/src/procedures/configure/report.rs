@@ -154,6 +154,8 @@ pub fn held_changes(machine: &TalosMachine) -> &[HeldChange] {
 pub fn held_reason(change: &HeldChange) -> Reason {
     match change.reason {
         HeldReason::NeedsUpgrade => Reason::NeedsUpgrade,
+        // Not `RebootPending`: if the file itself is blocked, automatic reboots would never end.
+        HeldReason::NeedsFile => Reason::Waiting,
         _ => Reason::Refused,
     }
 }

@@ -2,11 +2,12 @@
 
 use ichor_api::config_record::HeldReason;
 
+use super::files::awaits_file;
 use super::ownership::Ownership;
 use super::step::Planner;
 use crate::entry::{Entry, MOVED, is_within};
 use crate::record::codec::{self, ABSENT, KeyError};
-use crate::{checks, risk};
+use crate::{Class, checks, risk};
 
 /// Why a change is held. The message follows the name of the entry.
 #[derive(Debug, thiserror::Error)]
@@ -15,6 +16,10 @@ pub(super) enum Held {
     Guarded(Vec<&'static str>),
     #[error("it requires Talos {0}. The change is applied after the machine is upgraded")]
     NeedsUpgrade(String),
+    #[error(
+        "it can refer to a new file in machine.files, which Talos writes only during a boot. The change is applied after the machine has booted with that file"
+    )]
+    NeedsFile,
     #[error(
         "its record must be encrypted, but the key is unavailable. Check the Secret ichor-records in the agent's namespace"
     )]
@@ -44,6 +49,7 @@ impl Held {
         match self {
             Self::Guarded(_) => HeldReason::Guarded,
             Self::NeedsUpgrade(_) => HeldReason::NeedsUpgrade,
+            Self::NeedsFile => HeldReason::NeedsFile,
             Self::NoKey | Self::Lost => HeldReason::KeyUnavailable,
             _ => HeldReason::Unsupported,
         }
@@ -146,11 +152,15 @@ pub(super) fn check(
             && !(is_whole && risk::covers(risk::table::VOLUME_ENCRYPTION, guard))
     });
     let guards: Vec<_> = guards.filter(|guard| !is_allowed(guard)).collect();
-    if guards.is_empty() {
-        Ok(())
-    } else {
-        Err(Held::Guarded(guards))
+    if !guards.is_empty() {
+        return Err(Held::Guarded(guards));
     }
+    if risk::of_paths(paths, context.talos_version).class == Class::Service
+        && awaits_file(planner, own)
+    {
+        return Err(Held::NeedsFile);
+    }
+    Ok(())
 }
 
 /// Deleting a document deletes its moved settings, which is wrong if the machine never had it.

@@ -160,12 +160,7 @@ pub const REFUSED: [(&str, &str); 4] = [
 pub const KERNEL_MODULES: &str = "machine.kernel KernelModuleConfig";
 
 /// Arguments that no patch may set or delete: the reason, the maps and the names.
-pub const REFUSED_ARGUMENTS: [(&str, &str, &str); 3] = [
-    (
-        "Ichor does not support replacing the API server's authentication file. Use a KubeAuthenticationConfig document, or the OIDC arguments before Talos 1.14",
-        "cluster.apiServer.extraArgs",
-        "authentication-config",
-    ),
+pub const REFUSED_ARGUMENTS: [(&str, &str, &str); 2] = [
     (
         "Talos manages this argument",
         "machine.kubelet.extraArgs cluster.apiServer.extraArgs cluster.controllerManager.extraArgs \

@@ -176,9 +176,14 @@ impl Machine {
         }
     }
 
-    pub fn reboot(&mut self, patches: &[Said]) {
+    pub fn boot(&mut self) {
         self.boots += 1;
         self.active.clone_from(&self.text);
+    }
+
+    /// Boots, and checks that nothing is left to send.
+    pub fn reboot(&mut self, patches: &[Said]) {
+        self.boot();
         assert_eq!(self.apply(patches), []);
     }
 

@@ -21,10 +21,7 @@ fn refusals_name_every_path_and_no_value() {
             + &document("LinkConfig", ""),
         document("KubeletConfig", "$patch: delete") + &document("SideroLinkConfig", ""),
         document("KubeServiceAccountConfig", "issuer: {privateKey: hunter2}"),
-        document(
-            "KubeAPIServerConfig",
-            "extraArgs: {etcd-servers: hunter2, authentication-config: hunter2}",
-        ),
+        document("KubeAPIServerConfig", "extraArgs: {etcd-servers: hunter2}"),
     ];
     let texts = fields
         .into_iter()

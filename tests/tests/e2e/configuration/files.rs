@@ -1,0 +1,95 @@
+//! One patch adds a file and tells the API server to read it, while the agent runs in the cluster.
+
+use ichor_api::conditions::CONFIG_APPLIED;
+use ichor_api::{ConditionStatus, TalosMachine};
+use ichor_tests::bed::{AgentPlacement, BedOptions};
+use ichor_tests::shared::SharedBed;
+
+use super::{BED, create, trials};
+use crate::common::patches::{delete, patch, until, until_unpatched};
+use crate::common::{SOON, Stage, on_stage};
+
+static ONE_NODE: SharedBed = SharedBed::slow(|| options(1));
+static THREE_NODES: SharedBed = SharedBed::slow(|| options(3));
+
+const ARGUMENT: &str =
+    "cluster: {apiServer: {extraArgs: {authentication-config: /etc/oidc/config.yaml}}}";
+const AUTHENTICATION: &str = "\
+machine:
+  files:
+    - {path: /var/lib/oidc/config.yaml, op: create, permissions: 0o444, content: 'jwt: []'}
+cluster:
+  apiServer:
+    extraArgs: {authentication-config: /etc/oidc/config.yaml}
+    extraVolumes:
+      - {hostPath: /var/lib/oidc, mountPath: /etc/oidc, readonly: true}
+";
+
+fn options(control_planes: usize) -> BedOptions {
+    BedOptions {
+        control_planes,
+        workers: 0,
+        talos: "1.13".to_owned(),
+        agent_placement: AgentPlacement::Nodes,
+        ..super::options()
+    }
+}
+
+async fn is_applied_with_one_reboot(stage: &Stage, names: &[&str], flag: &str) {
+    create(stage, &patch("oidc", "controlplane", AUTHENTICATION)).await;
+    until(stage, "oidc", "RebootPending").await;
+    for name in names {
+        let holds = |machine: &TalosMachine| {
+            let held = &machine.status.as_ref().unwrap().held_changes;
+            (held.len() == 2).then_some(()).ok_or(format!("{held:?}"))
+        };
+        stage.until_machine(name, "hold two changes", holds).await;
+    }
+    assert!(trials(stage).is_empty());
+
+    let ran = stage.kubectl(&["ichor", "reboot", "--pending", flag]).await;
+    assert_eq!(ran.code, 0, "{ran:?}");
+    for name in names {
+        stage
+            .until_condition(name, CONFIG_APPLIED, ConditionStatus::True, "Applied")
+            .await;
+    }
+    until(stage, "oidc", "Applied").await;
+    for name in names {
+        let node = stage.machine_of(name);
+        assert!(node.config().contains("authentication-config") && node.serves_api());
+    }
+    let counts = (stage.calls_of("Reboot").len(), trials(stage).len());
+    assert_eq!(counts, (names.len(), names.len()));
+}
+
+#[test]
+fn one_node_tries_the_argument_after_it_has_booted_with_the_file() {
+    ONE_NODE.run(async |bed| {
+        let stage = &Stage::unrestored(bed).await;
+        bed.agents().unwrap().wait_ready(1, SOON).await.unwrap();
+        is_applied_with_one_reboot(stage, &["cp-1"], "--override").await;
+    });
+}
+
+#[test]
+#[ignore = "make proof: three reboots"]
+fn three_nodes_try_the_argument_after_they_have_booted_with_the_file() {
+    THREE_NODES.run(async |bed| {
+        let stage = &Stage::unrestored(bed).await;
+        bed.agents().unwrap().wait_ready(1, SOON).await.unwrap();
+        is_applied_with_one_reboot(stage, &["cp-1", "cp-2", "cp-3"], "-w").await;
+    });
+}
+
+#[test]
+#[ignore = "make proof: additional scenario"]
+fn talos_refuses_the_argument_if_a_document_configures_authentication() {
+    on_stage(&BED, async |stage| {
+        create(stage, &patch("oidc", "controlplane", ARGUMENT)).await;
+        let message = until(stage, "oidc", "Refused").await;
+        assert!(message.contains("KubeAuthenticationConfig"), "{message}");
+        delete(stage, "oidc").await;
+        until_unpatched(stage).await;
+    });
+}
