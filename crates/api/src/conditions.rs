@@ -378,6 +378,8 @@ words! {
         Refused,
         /// A patch sets a field that requires a newer version of Talos.
         NeedsUpgrade,
+        /// A change depends on a file that `machine.files` creates at the next boot.
+        NeedsFile,
         /// The machine has been unhealthy since a change.
         NotWell,
         /// A boot-time change left this or another machine unhealthy, and is not retried automatically.

@@ -41,5 +41,5 @@ pub use self::record::{is_newer, is_of, is_secret, on_record, undecryptable};
 pub use self::risk::{Class, Effect, Risk, Sensitivity, guarded_paths, risk, risk_of_replacing};
 pub use self::wanted::{
     Change, Difference, Said, Wanted, changes, differences, due, governing, inherit, is_held,
-    wanted,
+    retries, wanted,
 };

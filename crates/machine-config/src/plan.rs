@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use ichor_api::TalosMachine;
-use ichor_api::config_record::HeldChange;
+use ichor_api::config_record::{HeldChange, HeldReason};
 use ichor_api::machine::{ConfigurationEntry, EntryState};
 use serde_json::Value;
 
@@ -309,19 +309,7 @@ fn decide<'e>(
     entries.sort();
     entries.dedup();
     let run = |wanted: &Wanted| {
-        let retries = recorded.iter().any(|(entry, old)| {
-            old.state == EntryState::Failed && !is_still_wanted(wanted, entry, old)
-        });
-        let adopts = store.patches.iter().any(|said| said.patch.spec.adopt);
-        let planner = Planner {
-            store,
-            config,
-            recorded,
-            wanted,
-            boot,
-            retries,
-            adopts,
-        };
+        let planner = Planner::new(store, config, recorded, wanted, boot);
         let mut room = RECORD_LIMIT.saturating_sub(recorded.values().copied().map(size).sum());
         let (mut steps, mut held) = (Vec::with_capacity(entries.len()), Vec::new());
         // All three are sorted, which saves two lookups for each entry.
@@ -372,14 +360,18 @@ fn decide<'e>(
     if held.is_empty() {
         return (steps, held);
     }
+    let planner = Planner::new(store, config, recorded, wanted, boot);
     let mut rest = wanted.clone();
     for change in &held {
-        withhold(
-            &mut rest,
-            &Entry::new(&change.map, &change.key),
-            recorded,
-            current,
-        );
+        let entry = Entry::new(&change.map, &change.key);
+        withhold(&mut rest, &entry, recorded, current);
+        if let Some(old) = recorded.get(&entry)
+            && (old.state, change.reason) == (EntryState::Failed, HeldReason::NeedsFile)
+            && let Ok(running) = files::before_trial(&planner, &entry, old)
+        {
+            rest.remove(&entry);
+            rest.extend(running.map(|value| (entry, value)));
+        }
     }
     (run(&rest).0, held)
 }

@@ -305,6 +305,17 @@ pub(crate) fn is_still_wanted(wanted: &Wanted, entry: &Entry, own: &Configuratio
     wanted.get(entry).map(|(value, _)| value.as_str()) == owned_value(own)
 }
 
+/// Whether the failed entries of a record are tried again. They failed together, so once one of them
+/// is edited the rest may work.
+pub fn retries<'r>(
+    wanted: &Wanted,
+    recorded: impl IntoIterator<Item = &'r ConfigurationEntry>,
+) -> bool {
+    recorded.into_iter().any(|own| {
+        own.state == EntryState::Failed && !is_still_wanted(wanted, &Entry::of(own), own)
+    })
+}
+
 /// An entry and its new value. `None` restores the former value.
 pub type Change = (Entry, Option<String>);
 

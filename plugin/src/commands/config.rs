@@ -126,9 +126,9 @@ pub async fn diff(
     let here = session.given.at(namespace);
     if waits {
         let text = "To reboot the machines that require it:";
-        io.out_lines(
-            Advice::run(text, Command::new("kubectl ichor reboot --pending"), &here).lines(),
-        );
+        let command =
+            ichor_machine_config::boot::reboot_command(&others, TalosMachine::waits_for_boot);
+        io.out_lines(Advice::run(text, command, &here).lines());
     }
     if let Some(name) = theirs {
         let text = format!("To overwrite the changes made outside Ichor on {name}:");

@@ -161,6 +161,18 @@ fn the_plan_of_an_unchanged_patch_keeps_its_meaning_from_an_earlier_release() {
 }
 
 #[test]
+fn the_plan_warns_that_a_component_can_wait_for_a_new_file() {
+    let cluster = Cluster::start();
+    let kubelet = "kubelet: {extraArgs: {a: /var/a}}";
+    let files = "files: [{path: /var/a, op: create, content: a}]";
+    let warns = |fields: String| {
+        let out = plan(&cluster, 0, format!("machine: {{{fields}}}"), "").out;
+        out.contains("follows the reboot")
+    };
+    assert!(warns(format!("{kubelet}, {files}")) && !warns(kubelet.to_owned()));
+}
+
+#[test]
 fn plans_and_diffs_show_no_secret() {
     let cluster = Cluster::start();
     let text = "machine: {files: [{path: /var/a, op: create, content: classified}]}";

@@ -114,7 +114,7 @@ impl Node {
             inner.events = EventBus::default();
             inner.life = life.clone();
         });
-        lock(&self.static_pods).files = None;
+        lock(&self.static_pods).has_written_files = false;
         self.rewire();
         let node = Arc::clone(self);
         tokio::spawn(async move {
@@ -464,6 +464,9 @@ impl Node {
             }
             inner.start = Start::Join;
         });
+        if !lock(&self.inner).disk.ephemeral {
+            lock(&self.static_pods).files.clear();
+        }
         if whole || (dedicated && wiped("ETCD")) || (!dedicated && wiped("EPHEMERAL")) {
             self.etcd.wipe();
         }

@@ -28,8 +28,10 @@ const COMPONENTS: [(&str, &str, &str); 2] = [
 pub(super) struct StaticPods {
     pods: [StaticPod; 2],
     api_server_held: bool,
-    /// The paths in `machine.files` when the machine booted. `None` until it is configured.
-    pub(super) files: Option<Vec<PathBuf>>,
+    /// The paths that `machine.files` has created since EPHEMERAL was last wiped.
+    pub(super) files: Vec<PathBuf>,
+    /// Whether Talos has written the files during this boot.
+    pub(super) has_written_files: bool,
 }
 
 #[derive(Debug, Default)]
@@ -56,11 +58,13 @@ impl Node {
         };
         let (config, is_configured) = (self.active_config(), self.is_configured());
         let mut state = lock(&self.static_pods);
-        if state.files.is_none() && is_configured {
+        if is_configured && !std::mem::replace(&mut state.has_written_files, true) {
             let files = items(&config, "/machine/files");
-            state.files = Some(files.iter().map(|file| path_in(file, "path")).collect());
+            state
+                .files
+                .extend(files.iter().map(|file| path_in(file, "path")));
         }
-        let files = state.files.clone().unwrap_or_default();
+        let files = state.files.clone();
         for (pod, (program, path, kind)) in state.pods.iter_mut().zip(COMPONENTS) {
             let arguments = extra_args(&config, path, kind);
             let volumes = items(&config, &format!("{path}/extraVolumes"));

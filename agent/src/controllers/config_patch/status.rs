@@ -14,7 +14,7 @@ use ichor_api::{TalosConfigPatch, TalosMachine};
 use ichor_machine_config::patch_text::PatchError;
 use ichor_machine_config::{
     DocumentRules, Entries, Entry, REJECTED_EARLIER, Said, Wanted, boot, document_rules, is_of,
-    on_record, risk,
+    on_record, retries, risk,
 };
 use ichor_rules::deletion::list;
 use ichor_rules::shell::Command;
@@ -94,9 +94,15 @@ pub(super) async fn update(
         }
         Ok(_) if refused > 0 => (PatchReason::Refused, first(PatchState::Refused)),
         Ok(_) if rebooting > 0 && applied + rebooting == meant => {
+            let all: Vec<_> = machines.iter().map(|(m, _)| m.as_ref()).collect();
+            let command = boot::reboot_command(&all, |machine| {
+                let mut pending = told.iter().filter(needs_reboot);
+                said.reaches(machine)
+                    && pending.any(|m| machine.metadata.name.as_ref() == Some(&m.name))
+            });
             let message = format!(
                 "reboot required on {rebooting} of {total} (staged on {staged}). To reboot: {}",
-                Command::new("kubectl ichor reboot --pending").namespace(namespace)
+                command.namespace(namespace)
             );
             (PatchReason::RebootPending, message)
         }
@@ -303,7 +309,7 @@ fn progress(
     }
     // The file is often in the same patch, and then its state is the cause to report.
     own.retain(|own| !need_file.iter().any(|change| is_change_of(change, own)));
-    let rest = progress_of(&own, machine, failed);
+    let rest = progress_of(&own, machine, wanted, failed);
     match need_file.first() {
         Some(change) if rest.state == PatchState::Applied && machine.waits_for_boot() => {
             held(machine, change, ConfigurationReason::RebootPending)
@@ -337,6 +343,7 @@ fn held(
 fn progress_of(
     own: &[Contribution<'_>],
     machine: &TalosMachine,
+    wanted: &Wanted,
     failed: &[&TalosMachine],
 ) -> PatchedMachine {
     let name = machine.metadata.name.clone().unwrap_or_default();
@@ -369,9 +376,12 @@ fn progress_of(
             since: None,
         };
     }
+    let is_retried = retries(wanted, recorded);
     let own = own.map(|(entry, (value, _))| {
         let mut recorded = recorded.iter();
-        recorded.find(|r| is_of(r, entry) && r.value == *value && !r.patch.is_empty())
+        recorded
+            .find(|r| is_of(r, entry) && r.value == *value && !r.patch.is_empty())
+            .filter(|r| !(is_retried && r.state == EntryState::Failed))
     });
     let own: Vec<Option<&ConfigurationEntry>> = own.collect();
     if let Some((reason, message)) = own.iter().flatten().find_map(|own| refusal(own, machine)) {
@@ -449,12 +459,35 @@ fn progress_of(
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
+    fn a_value_that_failed_with_a_corrected_one_is_pending_again() {
+        let failed = |key| json!({"map": "cluster.apiServer.extraArgs", "key": key, "value": "old", "patch": "p", "state": "Failed", "version": 2});
+        let machine: TalosMachine = serde_json::from_value(json!({
+            "metadata": {"name": "cp-1"},
+            "spec": {"clusterRef": {"name": "demo"}, "role": "controlplane", "address": "192.0.2.1"},
+            "status": {"configuration": [failed("a"), failed("b")]},
+        }))
+        .unwrap();
+        for (b, expected) in [("old", PatchState::Refused), ("new", PatchState::Pending)] {
+            let text = format!("cluster: {{apiServer: {{extraArgs: {{a: old, b: {b}}}}}}}");
+            let spec = json!({"clusterRef": {"name": "demo"}, "target": {"role": "controlplane"}, "patch": text});
+            let patch = TalosConfigPatch::new("p", serde_json::from_value(spec).unwrap());
+            let patches = [Said::by(patch)];
+            let wanted = ichor_machine_config::wanted(&patches, &machine);
+            assert_eq!(
+                progress(&patches[0], &machine, &wanted, &[]).state,
+                expected
+            );
+        }
+    }
+
+    #[test]
     fn the_reported_condition_keeps_only_dormant_patches_dormant() {
-        let spec =
-            serde_json::json!({"clusterRef": {"name": "demo"}, "target": {"role": "worker"}});
+        let spec = json!({"clusterRef": {"name": "demo"}, "target": {"role": "worker"}});
         let mut patch = TalosConfigPatch::new("p", serde_json::from_value(spec).unwrap());
         for (why, stays) in [
             (PatchError::Dormant, true),

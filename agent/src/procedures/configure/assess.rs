@@ -188,6 +188,7 @@ pub(super) fn assess(
     );
     let watch = settings.configuration_watch.min(read.settle);
     let watched = watch.saturating_sub(monitored.unwrap_or_default());
+    let is_partial = read.wanted != ichor_machine_config::wanted(read.patches, &machine);
     let observed = Observed {
         order,
         snapshot: Snapshot {
@@ -219,8 +220,8 @@ pub(super) fn assess(
         withheld: Withheld {
             hold,
             reverted: boot::rejected_by(read.patches, &machine, read.all).and_then(reverted),
-            by_trial: !is_verifying
-                && read.wanted != ichor_machine_config::wanted(read.patches, &machine),
+            by_trial: is_partial && !is_verifying,
+            by_boot: is_partial && is_verifying,
         },
         record,
         warning,

@@ -23,6 +23,8 @@ pub(super) struct Withheld {
     pub reverted: Option<String>,
     /// A value has failed its trial on another machine.
     pub by_trial: bool,
+    /// Other changes wait until the machine's boot is verified.
+    pub by_boot: bool,
 }
 
 pub fn titles(changes: &[BootChange]) -> String {
@@ -132,8 +134,14 @@ pub(super) fn verdict(
         );
     }
     // After the reboots, because automatic reboots select machines by their reason.
-    if let Some(change) = held_changes(machine).first() {
+    // With no reboot pending, the file that a change needs is usually held itself.
+    let held = held_changes(machine).iter();
+    if let Some(change) = held.min_by_key(|change| change.reason == HeldReason::NeedsFile) {
         return (held_reason(change), change.message.clone());
+    }
+    if withheld.by_boot {
+        let message = "the machine is healthy after its reboot; the remaining changes follow";
+        return (Reason::Waiting, message.to_owned());
     }
     let except = if withheld.by_trial {
         ", except for changes that failed on another machine"
@@ -154,8 +162,7 @@ pub fn held_changes(machine: &TalosMachine) -> &[HeldChange] {
 pub fn held_reason(change: &HeldChange) -> Reason {
     match change.reason {
         HeldReason::NeedsUpgrade => Reason::NeedsUpgrade,
-        // Not `RebootPending`: if the file itself is blocked, automatic reboots would never end.
-        HeldReason::NeedsFile => Reason::Waiting,
+        HeldReason::NeedsFile => Reason::NeedsFile,
         _ => Reason::Refused,
     }
 }

@@ -10,6 +10,8 @@ use ichor_api::machine::{BootChange, ConfigurationEntry, EntryState};
 use ichor_api::operation::{NodeAction, OperationPhase};
 use ichor_api::{ConditionStatus, TalosMachine, TalosOperation};
 use ichor_rules::count::{counts_as_approved, recorded_as_no_voter};
+use ichor_rules::shell::Command;
+use ichor_rules::unique::is_of_one_cluster;
 use kube::ResourceExt as _;
 
 use super::{in_flight, is_reverting, is_superseded, last_working};
@@ -64,6 +66,29 @@ impl Reboots {
         }
         reboots
     }
+}
+
+/// The command that reboots the machines among `all` for which `is_pending` holds. The only control
+/// plane of a cluster comes first, because `--pending` alone would stay blocked on it.
+pub fn reboot_command(
+    all: &[&TalosMachine],
+    is_pending: impl Fn(&TalosMachine) -> bool,
+) -> Command {
+    let voters: Vec<_> = all.iter().filter(|m| is_voter(m)).collect();
+    let sole = voters.iter().find(|machine| {
+        let peers = voters.iter().filter(|m| is_of_one_cluster(m, machine));
+        peers.count() == 1 && is_pending(machine)
+    });
+    match sole {
+        Some(machine) => Command::new("kubectl ichor reboot")
+            .arg(machine.name_any())
+            .words("--override"),
+        None => Command::new("kubectl ichor reboot --pending"),
+    }
+}
+
+fn is_voter(machine: &TalosMachine) -> bool {
+    counts_as_approved(machine) && !recorded_as_no_voter(machine)
 }
 
 /// Why a boot-time change is not staged on a machine.
@@ -139,9 +164,7 @@ pub fn hold(
     if reboots.upgrade_due && !is_staged {
         return Some(Hold::Upgrade);
     }
-    let voters = all
-        .iter()
-        .filter(|m| counts_as_approved(m) && !recorded_as_no_voter(m));
+    let voters = all.iter().filter(|m| is_voter(m));
     if machine.is_control_plane() {
         if voters.clone().count() == 1 {
             return (!reboots.overridden.contains(&name)).then_some(Hold::SoleControlPlane);

@@ -4,51 +4,61 @@
 //! its trial, and mounting a missing file creates a directory in its place.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use ichor_api::machine::ConfigurationEntry;
 use serde_json::Value;
 
 use super::ownership::Ownership;
 use super::step::Planner;
+use crate::entry::MOVED;
+use crate::record::codec::{self, KeyError};
 use crate::record::slot::Content;
-use crate::{Entry, Wanted, wanted};
+use crate::{Class, Entry, Wanted, risk, wanted};
 
-/// The lists that mount host paths into a component, and the field with the host path.
-const MOUNTS: [(&str, &str, &str); 4] = [
-    ("machine.kubelet", "extraMounts", "source"),
-    ("cluster.apiServer", "extraVolumes", "hostPath"),
-    ("cluster.controllerManager", "extraVolumes", "hostPath"),
-    ("cluster.scheduler", "extraVolumes", "hostPath"),
-];
+const FILES: &str = "machine.files";
 
-/// Whether the change of `own` adds a path that can lead to a file which the machine does not have yet.
-pub(super) fn awaits_file(planner: &Planner<'_>, own: &Ownership<'_>) -> bool {
-    let added = &absolute_paths(own.target.get()) - &absolute_paths(own.actual.get());
-    if added.is_empty() {
-        return false;
+/// The entries whose changes wait: those that start to use a missing file, and their companions.
+pub(super) fn waiting(planner: &Planner<'_>) -> BTreeSet<Entry> {
+    let missing = missing_files(planner);
+    if missing.is_empty() {
+        return BTreeSet::new();
     }
-    // The planner's own values lack the files while they wait for a canary.
-    let requested = wanted(planner.store.context.patches, planner.store.context.machine);
-    let missing = missing_files(planner, &requested);
-    // An argument names the path inside the container, and the component's mounts change as a whole.
-    let mounted = MOUNTS
+    let entries = planner.wanted.keys().chain(planner.recorded.keys());
+    let entries: Vec<_> = entries
+        .filter(|entry| risk(&entry.map, &entry.key, None).class == Class::Service)
+        .collect();
+    let users: Vec<_> = entries
         .iter()
-        .filter(|(component, ..)| crate::entry::is_within(&own.slot.entry.map, component))
-        .flat_map(|(component, list, field)| {
-            let mounts = Entry::new(format!("{component}.{list}"), "");
-            fields(&patched(planner, &mounts, &requested), field)
-        });
-    let mounted: Vec<_> = mounted.collect();
-    missing.iter().any(|file| {
-        added.contains(file.as_str()) || mounted.iter().any(|at| Path::new(file).starts_with(at))
-    })
+        .filter(|entry| uses_any(planner, entry, &missing))
+        .collect();
+    let waits = |entry: &&Entry| users.iter().any(|user| belongs_with(planner, entry, user));
+    entries.iter().copied().filter(waits).cloned().collect()
+}
+
+/// The patch value that describes what the machine runs after the failed trial `old`, if any.
+///
+/// That trial lacked the file, so its failure is forgotten.
+pub(super) fn before_trial(
+    planner: &Planner<'_>,
+    entry: &Entry,
+    old: &ConfigurationEntry,
+) -> Result<Option<(String, String)>, KeyError> {
+    let slot = planner.store.slot(entry, Some(old));
+    let own = Ownership::resolve(slot, Some(old), planner.wanted.get(entry), planner.config)?;
+    let previous = slot.previous(&own.original, &own.actual, None, &old.patch)?;
+    Ok(previous.value.map(|value| (value, previous.patch)))
 }
 
 /// The paths in `machine.files` that patches request, but that the machine has not booted with.
-fn missing_files(planner: &Planner<'_>, requested: &Wanted) -> BTreeSet<String> {
-    let entry = Entry::new("machine.files", "");
+fn missing_files(planner: &Planner<'_>) -> BTreeSet<PathBuf> {
+    let (entry, store) = (Entry::new(FILES, ""), planner.store);
+    let mut patches = store.patches.iter().flat_map(|said| &said.entries);
+    if !planner.wanted.contains_key(&entry) && !patches.any(|all| all.contains_key(&entry)) {
+        return BTreeSet::new();
+    }
     let old = planner.recorded.get(&entry).copied();
-    let slot = planner.store.slot(&entry, old);
+    let slot = store.slot(&entry, old);
     let written = match old.and_then(|old| Some((old, old.previous.as_ref()?))) {
         // A joining machine boots with its first configuration.
         _ if planner.boot.is_none() => patched(planner, &entry, planner.wanted),
@@ -58,7 +68,82 @@ fn missing_files(planner: &Planner<'_>, requested: &Wanted) -> BTreeSet<String> 
             .unwrap_or_else(|_| slot.content(None)),
         None => slot.read(planner.config),
     };
-    &fields(&patched(planner, &entry, requested), "path") - &fields(&written, "path")
+    // The planner's own values lack the files while they wait for a canary.
+    let requested = wanted(store.context.patches, store.context.machine);
+    let paths = |files: &Content| -> BTreeSet<_> {
+        items(files).filter_map(|file| path(file, "path")).collect()
+    };
+    &paths(&patched(planner, &entry, &requested)) - &paths(&written)
+}
+
+/// Whether the wanted value of `entry` adds a path that leads to one of `files`.
+fn uses_any(planner: &Planner<'_>, entry: &Entry, files: &BTreeSet<PathBuf>) -> bool {
+    if !planner.wanted.contains_key(entry) {
+        return false;
+    }
+    let actual = planner.config.get(entry);
+    let target = patched(planner, entry, planner.wanted);
+    let added = &absolute_paths(target.get()) - &absolute_paths(actual.as_ref());
+    if added.is_empty() {
+        return false;
+    }
+    let mounts = mounts(planner, &component(entry));
+    let mut on_host = added.iter().flat_map(|path| {
+        let mounted = mounts
+            .iter()
+            .filter_map(|(host, inside)| Some(host.join(path.strip_prefix(inside).ok()?)));
+        mounted.chain([path.to_path_buf()])
+    });
+    // Other machines already run a joining machine's values without the new files of a directory.
+    let reads_directories = planner.boot.is_some();
+    on_host.any(|path| {
+        files.contains(&path)
+            || (reads_directories
+                && path.parent().is_some()
+                && files.iter().any(|file| file.starts_with(&path)))
+    })
+}
+
+/// Whether applying `entry` without `user` could break their component, or lock its users out.
+fn belongs_with(planner: &Planner<'_>, entry: &Entry, user: &Entry) -> bool {
+    let authors = |entry: &Entry| -> BTreeSet<_> {
+        let new = planner.wanted.get(entry).map(|(value, by)| (value, by));
+        let old = planner
+            .recorded
+            .get(entry)
+            .map(|old| (&old.value, &old.patch));
+        let layers = new
+            .or(old)
+            .into_iter()
+            .flat_map(|(value, by)| codec::layers(value, by));
+        layers.map(|layer| layer.patch).collect()
+    };
+    // Kubernetes accepts only one of these two forms, so one replaces the other.
+    let is_replaced = user.key == "authentication-config" && entry.key.starts_with("oidc-");
+    component(entry) == component(user)
+        && (is_replaced || !authors(entry).is_disjoint(&authors(user)))
+}
+
+/// The section or document of the program that `entry` configures, such as `cluster.apiServer`.
+fn component(entry: &Entry) -> String {
+    let moved = MOVED.iter().find(|(_, kind, _)| *kind == entry.map);
+    let path = moved.map_or_else(|| entry.path(), |(path, ..)| (*path).to_owned());
+    path.split('.').take(2).collect::<Vec<_>>().join(".")
+}
+
+/// The host path and the container path of each wanted mount of `component`.
+fn mounts(planner: &Planner<'_>, component: &str) -> Vec<(PathBuf, PathBuf)> {
+    let (list, host, inside) = match component {
+        "machine.kubelet" => ("extraMounts", "source", "destination"),
+        "cluster.apiServer" | "cluster.controllerManager" | "cluster.scheduler" => {
+            ("extraVolumes", "hostPath", "mountPath")
+        }
+        _ => return Vec::new(),
+    };
+    let entry = Entry::new(format!("{component}.{list}"), "");
+    items(&patched(planner, &entry, planner.wanted))
+        .filter_map(|mount| path(mount, host).zip(path(mount, inside)))
+        .collect()
 }
 
 /// The value of `entry` with `values`, or its current value if they cannot be decrypted.
@@ -69,20 +154,21 @@ fn patched(planner: &Planner<'_>, entry: &Entry, values: &Wanted) -> Content {
         .map_or_else(|_| slot.read(planner.config), |own| own.target)
 }
 
-/// The values of `field` in the items of `list`.
-fn fields(list: &Content, field: &str) -> BTreeSet<String> {
-    let items = list.get().and_then(Value::as_array).into_iter().flatten();
-    items
-        .filter_map(|item| Some(item[field].as_str()?.to_owned()))
-        .collect()
+fn items(list: &Content) -> impl Iterator<Item = &Value> {
+    list.get().and_then(Value::as_array).into_iter().flatten()
+}
+
+fn path(item: &Value, field: &str) -> Option<PathBuf> {
+    item[field].as_str().map(PathBuf::from)
 }
 
 /// The absolute paths in `value`, including those of arguments such as `--config=/var/a`.
-fn absolute_paths(value: Option<&Value>) -> BTreeSet<&str> {
+fn absolute_paths(value: Option<&Value>) -> BTreeSet<&Path> {
     match value {
         Some(Value::String(text)) => text
             .split('=')
             .filter(|part| part.starts_with('/'))
+            .map(Path::new)
             .collect(),
         Some(Value::Array(items)) => items.iter().map(Some).flat_map(absolute_paths).collect(),
         Some(Value::Object(map)) => map.values().map(Some).flat_map(absolute_paths).collect(),

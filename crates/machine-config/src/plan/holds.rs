@@ -2,12 +2,11 @@
 
 use ichor_api::config_record::HeldReason;
 
-use super::files::awaits_file;
 use super::ownership::Ownership;
 use super::step::Planner;
 use crate::entry::{Entry, MOVED, is_within};
 use crate::record::codec::{self, ABSENT, KeyError};
-use crate::{Class, checks, risk};
+use crate::{checks, risk};
 
 /// Why a change is held. The message follows the name of the entry.
 #[derive(Debug, thiserror::Error)]
@@ -17,7 +16,7 @@ pub(super) enum Held {
     #[error("it requires Talos {0}. The change is applied after the machine is upgraded")]
     NeedsUpgrade(String),
     #[error(
-        "it can refer to a new file in machine.files, which Talos writes only during a boot. The change is applied after the machine has booted with that file"
+        "the new settings of this component use a file that machine.files creates at the next boot. They are applied after that reboot"
     )]
     NeedsFile,
     #[error(
@@ -155,9 +154,7 @@ pub(super) fn check(
     if !guards.is_empty() {
         return Err(Held::Guarded(guards));
     }
-    if risk::of_paths(paths, context.talos_version).class == Class::Service
-        && awaits_file(planner, own)
-    {
+    if planner.awaits_file(entry) {
         return Err(Held::NeedsFile);
     }
     Ok(())

@@ -1,9 +1,13 @@
 //! Decides the next state of one entry.
 
+use std::cell::OnceCell;
+use std::collections::BTreeSet;
+
 use ichor_api::machine::EntryState::{Applied, Conflict, Failed, Sending, Staged, TakenBack};
 use ichor_api::machine::{ConfigurationEntry, PreviousValue};
 use serde_json::Value;
 
+use super::files;
 use super::holds::{self, Held};
 use super::ownership::Ownership;
 use crate::config::Config;
@@ -11,7 +15,7 @@ use crate::record::codec::{self, ABSENT, KeyError};
 use crate::record::slot::{Content, Store};
 use crate::record::{Record, applied, is_secret};
 use crate::risk::{self, Class, Effect};
-use crate::{Entry, Wanted, boot};
+use crate::{Entry, Wanted, boot, retries};
 
 pub(super) struct Planner<'p> {
     pub store: &'p Store<'p>,
@@ -20,11 +24,12 @@ pub(super) struct Planner<'p> {
     pub wanted: &'p Wanted,
     /// The current boot ID. `None` for a machine that has not joined yet.
     pub boot: Option<&'p str>,
-    /// Whether failed entries are tried again. They failed together, so once one of them is edited
-    /// the rest may work.
-    pub retries: bool,
+    /// Whether failed entries are tried again.
+    retries: bool,
     /// Whether any patch has `spec.adopt`.
-    pub adopts: bool,
+    adopts: bool,
+    /// The entries that wait for a new file. Computed when the first change is found.
+    awaiting_file: OnceCell<BTreeSet<Entry>>,
 }
 
 /// Changes of one batch are sent together. Restarts come after other live changes, because a paused
@@ -45,7 +50,26 @@ pub(super) struct Step {
     pub is_released: bool,
 }
 
-impl Planner<'_> {
+impl<'p> Planner<'p> {
+    pub fn new(
+        store: &'p Store<'p>,
+        config: &'p Config,
+        recorded: &'p Record<'p>,
+        wanted: &'p Wanted,
+        boot: Option<&'p str>,
+    ) -> Self {
+        Self {
+            store,
+            config,
+            recorded,
+            wanted,
+            boot,
+            retries: retries(wanted, recorded.values().copied()),
+            adopts: store.patches.iter().any(|said| said.patch.spec.adopt),
+            awaiting_file: OnceCell::new(),
+        }
+    }
+
     pub fn step(
         &self,
         entry: &Entry,
@@ -123,7 +147,7 @@ impl Planner<'_> {
             }
             new.found = slot.close(&own.actual)?;
             Conflict
-        } else if was == Some(Failed) && !self.retries {
+        } else if was == Some(Failed) && !self.retries && !self.awaits_file(entry) {
             Failed
         } else {
             let paths = slot.differing(&own.actual, &own.target);
@@ -182,6 +206,11 @@ impl Planner<'_> {
         }
         step.record = Some(new);
         Ok(step)
+    }
+
+    pub fn awaits_file(&self, entry: &Entry) -> bool {
+        let waiting = self.awaiting_file.get_or_init(|| files::waiting(self));
+        waiting.contains(entry)
     }
 
     /// The common case, decided without decoding anything: a string that the machine has as recorded.

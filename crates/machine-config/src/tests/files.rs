@@ -1,9 +1,10 @@
 //! A component receives the path of a new file only after the machine has booted with that file.
 
 use ichor_api::config_record::HeldReason::NeedsFile;
+use ichor_api::machine::EntryState::Failed;
 
 use super::machine::{KEY, Machine, adopting, assert_equivalent, from_secret, inline, object};
-use crate::Effect::{AtBoot, Tried};
+use crate::Effect::{AtBoot, Live, Tried};
 use crate::{Context, Entry, merge_all, wanted};
 
 const ORIGINAL: &str = "machine: {type: controlplane}";
@@ -30,6 +31,10 @@ fn the_users_of_a_new_file_are_tried_after_the_boot() {
         ),
         (
             "machine: {pods: [{spec: {containers: [{args: [--config=/var/lib/oidc/auth.yaml]}]}}]}".to_owned(),
+            1,
+        ),
+        (
+            "machine: {pods: [{spec: {volumes: [{hostPath: {path: /var/lib/oidc}}]}}]}".to_owned(),
             1,
         ),
     ];
@@ -71,6 +76,7 @@ fn other_changes_do_not_wait_for_a_new_file() {
     for other in [
         "cluster: {apiServer: {extraArgs: {audit-log-path: /var/log/a}}}".to_owned(),
         api_server("/var/lib/oidc-other", "/etc/oidc"),
+        "machine: {pods: [{spec: {volumes: [{hostPath: {path: /}}]}}]}".to_owned(),
     ] {
         let mut machine = Machine::new(ORIGINAL);
         let sent = machine.apply(&[inline("file", FILE), inline("other", &other)]);
@@ -96,4 +102,78 @@ fn a_file_that_the_machine_has_delays_nothing() {
     let mut machine = Machine::new(FILE);
     let edited = adopting("p", &both.replace("content: a", "content: b"));
     assert_eq!(machine.apply(&[edited]), [Tried, AtBoot]);
+}
+
+#[test]
+fn a_second_file_in_a_mounted_directory_delays_only_its_own_users() {
+    let mut machine = Machine::new(&format!("{FILE}\n{}", usual()));
+    let argument = |name, text| {
+        inline(
+            name,
+            &format!("cluster: {{apiServer: {{extraArgs: {text}}}}}"),
+        )
+    };
+    let patches = [
+        inline("file", &FILE.replace("auth.yaml", "ca.pem")),
+        argument("log", "{audit-log-path: /var/log/a}"),
+        argument("user", "{kubelet-certificate-authority: /etc/oidc/ca.pem}"),
+    ];
+    assert_eq!(machine.apply(&patches), [Tried, AtBoot]);
+    assert!(machine.active.contains("audit-log-path"));
+    assert_eq!(machine.held(), [NeedsFile]);
+}
+
+#[test]
+fn a_joining_machine_gets_a_mount_although_a_second_file_in_it_is_pending() {
+    let running = [inline("file", FILE), inline("user", &usual())];
+    let pending = inline("second", &FILE.replace("auth.yaml", "ca.pem"));
+    let (machine, values) = (object(), wanted(&running, &object()));
+    let patches: Vec<_> = running.into_iter().chain([pending]).collect();
+    let joined = merge_all(&Context::new(&patches, &machine), &[], &values, ORIGINAL).unwrap();
+    assert_eq!((joined.held.len(), joined.entries.len()), (0, 3));
+}
+
+#[test]
+fn arguments_that_the_file_replaces_stay_until_the_boot() {
+    for (name, argument) in [("user", "token-auth-file"), ("other", "oidc-issuer-url")] {
+        let old = format!("cluster: {{apiServer: {{extraArgs: {{{argument}: a}}}}}}");
+        let mut machine = Machine::new(ORIGINAL);
+        machine.apply(&[inline(name, &old)]);
+        let patches = [inline("file", FILE), inline("user", &usual())];
+        assert_eq!(machine.apply(&patches), [AtBoot]);
+        assert!(machine.active.contains(argument));
+        machine.boot();
+        // The removal comes first, because the API server does not start with both forms.
+        assert_eq!(machine.apply(&patches), [Live, Tried]);
+        assert!(!machine.text.contains(argument) && machine.text.contains("authentication-config"));
+        machine.assert_restores(ORIGINAL);
+    }
+}
+
+#[test]
+fn a_trial_that_failed_without_the_file_is_repeated_with_it() {
+    for earlier in [None, Some(api_server("/var/lib/old", "/etc/old"))] {
+        let mut machine = Machine::new(ORIGINAL);
+        if let Some(earlier) = &earlier {
+            machine.apply(&[inline("user", earlier)]);
+        }
+        let before = machine.active.clone();
+        machine.fail_trial(&[inline("user", &usual())]);
+
+        let patches = [inline("file", FILE), inline("user", &usual())];
+        assert_eq!(machine.apply(&patches), [AtBoot]);
+        assert_equivalent(&machine.active, &before);
+        assert!(!machine.states().contains(&Failed));
+        machine.boot();
+        assert_eq!(machine.apply(&patches), [Tried]);
+        assert_equivalent(
+            &machine.text,
+            &format!(
+                "{}\n{}",
+                FILE.replace("{files", "{type: controlplane, files"),
+                usual()
+            ),
+        );
+        machine.assert_restores(ORIGINAL);
+    }
 }

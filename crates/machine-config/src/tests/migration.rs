@@ -233,6 +233,16 @@ fn values_that_an_earlier_release_misread_change_only_when_the_patch_is_edited()
 }
 
 #[test]
+fn a_former_value_that_was_stored_without_its_type_is_restored() {
+    let variable = |value| document("EnvironmentConfig", &format!("variables: {{A: {value}}}"));
+    let (value, before) = (r#"{"variables":{"A":"new"}}"#, r#"{"variables":{"A":1}}"#);
+    let record = [entry("EnvironmentConfig", "", value, Some(before), "p")];
+    let mut machine = with_record(&("machine: {}".to_owned() + &variable("new")), &record);
+    assert_eq!(machine.apply(&[applied_earlier(&variable("new"), 1)]), []);
+    machine.assert_restores(&("machine: {}".to_owned() + &variable("'1'")));
+}
+
+#[test]
 fn a_password_that_is_edited_after_the_upgrade_is_read_as_written() {
     for password in ["yes", "0123456", "12e4"] {
         let text = document(

@@ -1,6 +1,6 @@
 //! `kubectl ichor status` and `why` for a TalosConfigPatch.
 
-use ichor_api::TalosConfigPatch;
+use ichor_api::{TalosConfigPatch, TalosMachine};
 use kube::api::Api;
 use kube::runtime::watcher;
 use serde_json::json;
@@ -19,7 +19,12 @@ pub async fn get(session: &Session, name: &str) -> Result<TalosConfigPatch, Erro
     resources::object(session, "talosconfigpatches", "TalosConfigPatch", name).await
 }
 
-async fn warn_if_stale(session: &Session, patch: &TalosConfigPatch, io: &mut Io<'_>) -> bool {
+/// The machines of the patch's cluster, or none if they cannot be listed.
+async fn machines(
+    session: &Session,
+    patch: &TalosConfigPatch,
+    io: &mut Io<'_>,
+) -> Vec<TalosMachine> {
     let machines = resources::machines(
         session,
         Some(&session.namespace),
@@ -27,7 +32,7 @@ async fn warn_if_stale(session: &Session, patch: &TalosConfigPatch, io: &mut Io<
     )
     .await;
     session.tell(io);
-    super::warn_if_stale(session, &machines.unwrap_or_default(), io).await
+    machines.unwrap_or_default()
 }
 
 pub async fn status(
@@ -37,11 +42,12 @@ pub async fn status(
     output: Option<Output>,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    warn_if_stale(session, patch, io).await;
+    let machines = machines(session, patch, io).await;
+    super::warn_if_stale(session, &machines, io).await;
     let (name, namespace) = (name_of(&patch.metadata), &session.namespace);
     let here = session.given.at(namespace);
     if !watch {
-        let report = Report::new(patch, &here);
+        let report = Report::new(patch, &machines, &here);
         match output {
             Some(form @ (Output::Json | Output::Yaml)) => output::document(io, form, &report)?,
             Some(Output::Name) => output::name(io, patch),
@@ -67,7 +73,10 @@ pub async fn status(
             return Frame::NotYet;
         };
         match (
-            found.values().next().map(|patch| Report::new(patch, &here)),
+            found
+                .values()
+                .next()
+                .map(|patch| Report::new(patch, &machines, &here)),
             form,
         ) {
             (Some(report), Some(form)) => Frame::document(form, &report),
@@ -87,8 +96,10 @@ pub async fn why(
     output: Option<Output>,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    let report = Report::new(patch, &session.given.at(&session.namespace));
-    let needs_attention = warn_if_stale(session, patch, io).await || report.needs_attention;
+    let machines = machines(session, patch, io).await;
+    let report = Report::new(patch, &machines, &session.given.at(&session.namespace));
+    let needs_attention =
+        super::warn_if_stale(session, &machines, io).await || report.needs_attention;
     match output {
         Some(form) => output::document(
             io,

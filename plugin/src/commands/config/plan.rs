@@ -136,6 +136,10 @@ fn add_changes(report: &mut Report, all: &[Said], replaced: &[Said], machine: &T
             .iter()
             .any(|own| is_of(own, entry) && own.value == value && own.state == EntryState::Applied)
     };
+    let files = Entry::new("machine.files", "");
+    let changes_files = wanted
+        .get(&files)
+        .is_some_and(|(value, _)| !is_current(&files, value));
     for (patch, proposed) in report
         .patches
         .iter_mut()
@@ -176,6 +180,10 @@ fn add_changes(report: &mut Report, all: &[Said], replaced: &[Said], machine: &T
                     change.notes.extend(
                         guards.map(|guard| format!("a new value requires {guard} in spec.allow")),
                     );
+                    if changes_files && preview.risk.class == Class::Service {
+                        let note = "follows the reboot if the component uses a new file";
+                        change.notes.push(note.to_owned());
+                    }
                     change.notes.extend(
                         preview
                             .needs_talos

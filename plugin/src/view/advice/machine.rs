@@ -4,6 +4,7 @@ use ichor_api::conditions::{
     BlockedReason, ConfigurationReason, JOINING, MachineReadyReason as Ready, READY,
 };
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, names};
+use ichor_machine_config::boot::reboot_command;
 use ichor_rules::shell::Command;
 
 use super::etcd::{has_left_etcd, rejoin};
@@ -164,7 +165,7 @@ impl Advisor<'_> {
         match ConfigurationReason::parse(reason) {
             Some(ConfigurationReason::RebootPending) => self.run(
                 "To reboot the machines that require it:",
-                Command::new("kubectl ichor reboot --pending"),
+                reboot_command(&self.group.machines, TalosMachine::waits_for_boot),
             ),
             Some(ConfigurationReason::Conflict) => self.run(
                 "Remove the setting from the patch, or overwrite the change made outside Ichor. To compare the values:",

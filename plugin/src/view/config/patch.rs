@@ -1,9 +1,10 @@
 //! Renders the rollout of one TalosConfigPatch for `status` and `why`.
 
-use ichor_api::TalosConfigPatch;
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{ConfigurationReason, PatchReason, READY};
 use ichor_api::config_patch::{PatchState, PatchedMachine};
+use ichor_api::{TalosConfigPatch, TalosMachine};
+use ichor_machine_config::boot::reboot_command;
 use ichor_rules::shell::Command;
 use serde::Serialize;
 
@@ -28,8 +29,8 @@ pub struct Report<'a> {
 }
 
 impl<'a> Report<'a> {
-    /// `here` holds the flags for suggested commands.
-    pub fn new(patch: &'a TalosConfigPatch, here: &str) -> Self {
+    /// `all` are the cluster's machines, and `here` holds the flags for suggested commands.
+    pub fn new(patch: &'a TalosConfigPatch, all: &[TalosMachine], here: &str) -> Self {
         // The status of an earlier generation says nothing about the current spec.
         let current = patch.status.as_ref().and_then(|status| {
             let ready = find_condition(&status.conditions, READY)?;
@@ -57,7 +58,10 @@ impl<'a> Report<'a> {
             )),
             (Some(PatchReason::RebootPending), _) => Some((
                 "To reboot the machines that require it:",
-                Command::new("kubectl ichor reboot --pending"),
+                reboot_command(&Vec::from_iter(all), |machine| {
+                    let mut pending = machines.iter().filter(|m| m.state != PatchState::Applied);
+                    pending.any(|m| m.name == name_of(&machine.metadata))
+                }),
             )),
             (Some(PatchReason::Conflict), _) => Some((
                 "Remove the setting from the patch, or overwrite the change made outside Ichor. To compare the values:",

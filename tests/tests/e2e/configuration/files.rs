@@ -35,9 +35,10 @@ fn options(control_planes: usize) -> BedOptions {
     }
 }
 
-async fn is_applied_with_one_reboot(stage: &Stage, names: &[&str], flag: &str) {
+async fn is_applied_with_one_reboot(stage: &Stage, names: &[&str], reboot: &str) {
     create(stage, &patch("oidc", "controlplane", AUTHENTICATION)).await;
-    until(stage, "oidc", "RebootPending").await;
+    let message = until(stage, "oidc", "RebootPending").await;
+    assert!(message.contains(reboot), "{message}");
     for name in names {
         let holds = |machine: &TalosMachine| {
             let held = &machine.status.as_ref().unwrap().held_changes;
@@ -47,18 +48,24 @@ async fn is_applied_with_one_reboot(stage: &Stage, names: &[&str], flag: &str) {
     }
     assert!(trials(stage).is_empty());
 
-    let ran = stage.kubectl(&["ichor", "reboot", "--pending", flag]).await;
+    for command in [&["why"][..], &["why", "tcp/oidc"], &["config", "diff"]] {
+        let ran = stage.kubectl(&[&["ichor"], command].concat()).await;
+        let last = ran
+            .stdout
+            .lines()
+            .rfind(|line| line.contains("kubectl ichor reboot"));
+        assert!(last.is_some_and(|line| line.contains(reboot)), "{ran:?}");
+    }
+    let ran = stage.kubectl(&reboot.split(' ').collect::<Vec<_>>()).await;
     assert_eq!(ran.code, 0, "{ran:?}");
     for name in names {
         stage
             .until_condition(name, CONFIG_APPLIED, ConditionStatus::True, "Applied")
             .await;
-    }
-    until(stage, "oidc", "Applied").await;
-    for name in names {
         let node = stage.machine_of(name);
         assert!(node.config().contains("authentication-config") && node.serves_api());
     }
+    until(stage, "oidc", "Applied").await;
     let counts = (stage.calls_of("Reboot").len(), trials(stage).len());
     assert_eq!(counts, (names.len(), names.len()));
 }
@@ -68,7 +75,7 @@ fn one_node_tries_the_argument_after_it_has_booted_with_the_file() {
     ONE_NODE.run(async |bed| {
         let stage = &Stage::unrestored(bed).await;
         bed.agents().unwrap().wait_ready(1, SOON).await.unwrap();
-        is_applied_with_one_reboot(stage, &["cp-1"], "--override").await;
+        is_applied_with_one_reboot(stage, &["cp-1"], "ichor reboot cp-1 --override").await;
     });
 }
 
@@ -78,7 +85,8 @@ fn three_nodes_try_the_argument_after_they_have_booted_with_the_file() {
     THREE_NODES.run(async |bed| {
         let stage = &Stage::unrestored(bed).await;
         bed.agents().unwrap().wait_ready(1, SOON).await.unwrap();
-        is_applied_with_one_reboot(stage, &["cp-1", "cp-2", "cp-3"], "-w").await;
+        is_applied_with_one_reboot(stage, &["cp-1", "cp-2", "cp-3"], "ichor reboot --pending")
+            .await;
     });
 }
 
