@@ -378,7 +378,7 @@ words! {
         Refused,
         /// A patch sets a field that requires a newer version of Talos.
         NeedsUpgrade,
-        /// A change depends on a file that `machine.files` creates at the next boot.
+        /// A change depends on a file that `machine.files` writes at the next boot.
         NeedsFile,
         /// The machine has been unhealthy since a change.
         NotWell,

@@ -32,7 +32,7 @@ pub enum HeldReason {
     Guarded,
     /// Only a newer Talos version has the field.
     NeedsUpgrade,
-    /// The change depends on a file that `machine.files` creates at the next boot.
+    /// The change depends on a file that `machine.files` writes at the next boot.
     NeedsFile,
     /// The key that encrypts recorded values is unavailable.
     KeyUnavailable,

@@ -1,4 +1,4 @@
-//! Finds the changes that must wait for a new item of `machine.files`.
+//! Finds the changes that must wait for a new or edited item of `machine.files`.
 //!
 //! Talos writes these files only during a boot. A component that is started without its file fails
 //! its trial, and mounting a missing file creates a directory in its place.
@@ -14,26 +14,56 @@ use super::step::Planner;
 use crate::entry::MOVED;
 use crate::record::codec::{self, KeyError};
 use crate::record::slot::Content;
-use crate::{Class, Entry, Wanted, risk, wanted};
+use crate::{Class, Entry, Wanted, compare, risk, wanted};
 
 const FILES: &str = "machine.files";
+const REPLACES_OIDC: &str = "authentication-config";
 
 /// The entries whose changes wait: those that start to use a missing file, and their companions.
 pub(super) fn waiting(planner: &Planner<'_>) -> BTreeSet<Entry> {
-    let missing = missing_files(planner);
+    let (files, store) = (Entry::new(FILES, ""), planner.store);
+    let mut patches = store.patches.iter().flat_map(|said| &said.entries);
+    if !planner.wanted.contains_key(&files) && !patches.any(|all| all.contains_key(&files)) {
+        return BTreeSet::new();
+    }
+    // The planner's own values lack whatever waits for a canary, or has failed on one.
+    let requested = wanted(store.context.patches, store.context.machine);
+    let missing = missing_files(planner, &requested);
     if missing.is_empty() {
         return BTreeSet::new();
     }
-    let entries = planner.wanted.keys().chain(planner.recorded.keys());
-    let entries: Vec<_> = entries
-        .filter(|entry| risk(&entry.map, &entry.key, None).class == Class::Service)
+    let values = planner.boot.map_or(planner.wanted, |_| &requested);
+    let planner = &Planner::new(
+        store,
+        planner.config,
+        planner.recorded,
+        values,
+        planner.boot,
+    );
+    let mut changing: BTreeSet<_> = values.keys().chain(planner.recorded.keys()).collect();
+    changing.retain(|entry| {
+        risk(&entry.map, &entry.key, None).class == Class::Service
+            && patched(planner, entry, values) != store.slot(entry, None).read(planner.config)
+    });
+    let mut found: Vec<_> = changing
+        .extract_if(.., |entry| uses_any(planner, entry, &missing))
         .collect();
-    let users: Vec<_> = entries
-        .iter()
-        .filter(|entry| uses_any(planner, entry, &missing))
-        .collect();
-    let waits = |entry: &&Entry| users.iter().any(|user| belongs_with(planner, entry, user));
-    entries.iter().copied().filter(waits).cloned().collect()
+    let mut waiting = BTreeSet::new();
+    while let Some(next) = found.pop() {
+        found.extend(changing.extract_if(.., |entry| belongs_with(planner, entry, next)));
+        waiting.insert(next.clone());
+    }
+    waiting
+}
+
+/// Whether `entry` is an OIDC argument that the wanted `authentication-config` is about to replace.
+///
+/// Kubernetes accepts only one of the two forms, and with neither, OIDC users are locked out.
+pub(super) fn is_being_replaced(planner: &Planner<'_>, entry: &Entry) -> bool {
+    let replacement = Entry::new(&entry.map, REPLACES_OIDC);
+    entry.key.starts_with("oidc-")
+        && planner.wanted.contains_key(&replacement)
+        && planner.config.get(&replacement).is_none()
 }
 
 /// The patch value that describes what the machine runs after the failed trial `old`, if any.
@@ -50,13 +80,9 @@ pub(super) fn before_trial(
     Ok(previous.value.map(|value| (value, previous.patch)))
 }
 
-/// The paths in `machine.files` that patches request, but that the machine has not booted with.
-fn missing_files(planner: &Planner<'_>) -> BTreeSet<PathBuf> {
+/// The paths of the `requested` files that the machine has not booted with.
+fn missing_files(planner: &Planner<'_>, requested: &Wanted) -> BTreeSet<PathBuf> {
     let (entry, store) = (Entry::new(FILES, ""), planner.store);
-    let mut patches = store.patches.iter().flat_map(|said| &said.entries);
-    if !planner.wanted.contains_key(&entry) && !patches.any(|all| all.contains_key(&entry)) {
-        return BTreeSet::new();
-    }
     let old = planner.recorded.get(&entry).copied();
     let slot = store.slot(&entry, old);
     let written = match old.and_then(|old| Some((old, old.previous.as_ref()?))) {
@@ -68,12 +94,17 @@ fn missing_files(planner: &Planner<'_>) -> BTreeSet<PathBuf> {
             .unwrap_or_else(|_| slot.content(None)),
         None => slot.read(planner.config),
     };
-    // The planner's own values lack the files while they wait for a canary.
-    let requested = wanted(store.context.patches, store.context.machine);
-    let paths = |files: &Content| -> BTreeSet<_> {
-        items(files).filter_map(|file| path(file, "path")).collect()
+    // Other machines already run a joining machine's values with the file's earlier content.
+    let is_written = |file: &Value| {
+        items(&written).any(|old| match planner.boot {
+            Some(_) => compare::same(slot.ty.element(), Some(old), Some(file)),
+            None => old["path"] == file["path"],
+        })
     };
-    &paths(&patched(planner, &entry, &requested)) - &paths(&written)
+    items(&patched(planner, &entry, requested))
+        .filter(|file| !is_written(file))
+        .filter_map(|file| path(file, "path"))
+        .collect()
 }
 
 /// Whether the wanted value of `entry` adds a path that leads to one of `files`.
@@ -113,13 +144,12 @@ fn belongs_with(planner: &Planner<'_>, entry: &Entry, user: &Entry) -> bool {
             .get(entry)
             .map(|old| (&old.value, &old.patch));
         let layers = new
-            .or(old)
             .into_iter()
+            .chain(old)
             .flat_map(|(value, by)| codec::layers(value, by));
         layers.map(|layer| layer.patch).collect()
     };
-    // Kubernetes accepts only one of these two forms, so one replaces the other.
-    let is_replaced = user.key == "authentication-config" && entry.key.starts_with("oidc-");
+    let is_replaced = user.key == REPLACES_OIDC && is_being_replaced(planner, entry);
     component(entry) == component(user)
         && (is_replaced || !authors(entry).is_disjoint(&authors(user)))
 }

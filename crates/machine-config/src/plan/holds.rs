@@ -16,7 +16,7 @@ pub(super) enum Held {
     #[error("it requires Talos {0}. The change is applied after the machine is upgraded")]
     NeedsUpgrade(String),
     #[error(
-        "the new settings of this component use a file that machine.files creates at the next boot. They are applied after that reboot"
+        "the new settings of this component use a file that machine.files writes at the next boot. They are applied after that reboot"
     )]
     NeedsFile,
     #[error(
@@ -154,7 +154,10 @@ pub(super) fn check(
     if !guards.is_empty() {
         return Err(Held::Guarded(guards));
     }
-    if planner.awaits_file(entry) {
+    // An unverified value may be the reason why the machine is too unhealthy to receive the file.
+    let is_repair =
+        own.target == own.original && planner.recorded.get(entry).is_some_and(|old| old.is_open());
+    if !is_repair && planner.awaits_file(entry) {
         return Err(Held::NeedsFile);
     }
     Ok(())

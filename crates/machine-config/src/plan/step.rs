@@ -147,7 +147,10 @@ impl<'p> Planner<'p> {
             }
             new.found = slot.close(&own.actual)?;
             Conflict
-        } else if was == Some(Failed) && !self.retries && !self.awaits_file(entry) {
+        } else if was == Some(Failed) && !self.retries {
+            if self.awaits_file(entry) {
+                return Err(Held::NeedsFile);
+            }
             Failed
         } else {
             let paths = slot.differing(&own.actual, &own.target);
@@ -170,6 +173,7 @@ impl<'p> Planner<'p> {
             let effect = match old {
                 _ if at_boot => Effect::AtBoot,
                 _ if previous.is_some() => Effect::Live,
+                _ if files::is_being_replaced(self, entry) => Effect::Tried,
                 Some(old) if wanted.is_none() && is_safe_to_restore(&own, old, risk.class) => {
                     Effect::Live
                 }

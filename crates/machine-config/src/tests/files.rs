@@ -1,11 +1,11 @@
 //! A component receives the path of a new file only after the machine has booted with that file.
 
 use ichor_api::config_record::HeldReason::NeedsFile;
-use ichor_api::machine::EntryState::Failed;
+use ichor_api::machine::EntryState::{Failed, Sending};
 
 use super::machine::{KEY, Machine, adopting, assert_equivalent, from_secret, inline, object};
 use crate::Effect::{AtBoot, Live, Tried};
-use crate::{Context, Entry, merge_all, wanted};
+use crate::{Context, Entry, Said, due, merge_all, wanted};
 
 const ORIGINAL: &str = "machine: {type: controlplane}";
 const FILE: &str = "machine: {files: [{path: /var/lib/oidc/auth.yaml, op: create, content: a}]}";
@@ -100,8 +100,7 @@ fn a_file_that_the_machine_has_delays_nothing() {
     assert_equivalent(&machine.text, &both);
 
     let mut machine = Machine::new(FILE);
-    let edited = adopting("p", &both.replace("content: a", "content: b"));
-    assert_eq!(machine.apply(&[edited]), [Tried, AtBoot]);
+    assert_eq!(machine.apply(&[adopting("p", &both)]), [Tried]);
 }
 
 #[test]
@@ -135,7 +134,10 @@ fn a_joining_machine_gets_a_mount_although_a_second_file_in_it_is_pending() {
 
 #[test]
 fn arguments_that_the_file_replaces_stay_until_the_boot() {
-    for (name, argument) in [("user", "token-auth-file"), ("other", "oidc-issuer-url")] {
+    for (name, argument, effects) in [
+        ("user", "token-auth-file", &[Live, Tried][..]),
+        ("other", "oidc-issuer-url", &[Tried]),
+    ] {
         let old = format!("cluster: {{apiServer: {{extraArgs: {{{argument}: a}}}}}}");
         let mut machine = Machine::new(ORIGINAL);
         machine.apply(&[inline(name, &old)]);
@@ -143,8 +145,7 @@ fn arguments_that_the_file_replaces_stay_until_the_boot() {
         assert_eq!(machine.apply(&patches), [AtBoot]);
         assert!(machine.active.contains(argument));
         machine.boot();
-        // The removal comes first, because the API server does not start with both forms.
-        assert_eq!(machine.apply(&patches), [Live, Tried]);
+        assert_eq!(machine.apply(&patches), effects);
         assert!(!machine.text.contains(argument) && machine.text.contains("authentication-config"));
         machine.assert_restores(ORIGINAL);
     }
@@ -176,4 +177,83 @@ fn a_trial_that_failed_without_the_file_is_repeated_with_it() {
         );
         machine.assert_restores(ORIGINAL);
     }
+}
+
+fn arguments(name: &str, text: &str) -> Said {
+    inline(name, &format!("cluster: {{apiServer: {text}}}"))
+}
+
+#[test]
+fn a_wrong_file_leaves_every_machine_with_its_oidc_arguments_until_it_is_corrected() {
+    let old = || arguments("user", "{extraArgs: {oidc-issuer-url: a}}");
+    let patches = |content| {
+        [
+            inline("file", &FILE.replace("content: a", content)),
+            inline("user", &usual()),
+        ]
+    };
+    let (wrong, right) = (patches("content: wrong"), patches("content: right"));
+    let [mut canary, mut waiting, mut booted] = [(); 3].map(|()| Machine::new(ORIGINAL));
+    for machine in [&mut canary, &mut waiting, &mut booted] {
+        machine.apply(&[old()]);
+        machine.apply(&wrong);
+    }
+    for machine in [&mut canary, &mut booted] {
+        machine.boot();
+        // The agent changes nothing else until it has verified the boot.
+        let [file, _] = patches("content: wrong");
+        assert_eq!(machine.apply(&[file, old()]), []);
+    }
+    canary.fail_trial(&wrong);
+    assert_eq!(canary.apply(&wrong), []);
+    canary.object.metadata.uid = Some("canary".to_owned());
+    for peer in [&mut waiting, &mut booted] {
+        peer.plan(&wrong).unwrap();
+        let values = due(&wrong, &peer.object, &[&canary.object]);
+        let context = Context {
+            seal: Some(&KEY),
+            ..Context::new(&wrong, &peer.object)
+        };
+        let boot = u8::from(peer.active == peer.text).to_string();
+        let plan = crate::plan(
+            &context,
+            &peer.record,
+            &values,
+            &peer.active,
+            &peer.text,
+            &boot,
+        );
+        assert_eq!(plan.unwrap().text, None);
+    }
+
+    assert_eq!(canary.apply(&right), [AtBoot]);
+    assert!(canary.active.contains("oidc-issuer-url"));
+    canary.boot();
+    assert_eq!(canary.apply(&right), [Tried]);
+    assert!(
+        !canary.text.contains("oidc-issuer-url") && canary.text.contains("authentication-config")
+    );
+    canary.assert_restores(ORIGINAL);
+}
+
+#[test]
+fn an_argument_waits_with_its_mount_if_another_patch_delays_the_list() {
+    let other = "{extraArgs: {a: /b/c}, extraVolumes: [{hostPath: /var/b, mountPath: /b}]}";
+    let patches = [
+        inline("file", FILE),
+        inline("user", &usual()),
+        arguments("other", other),
+    ];
+    let mut machine = Machine::new(ORIGINAL);
+    assert_eq!(machine.apply(&patches), [AtBoot]);
+    assert_eq!(machine.held(), [NeedsFile; 3]);
+}
+
+#[test]
+fn an_unverified_value_is_removed_without_waiting_for_the_file() {
+    let mut machine = Machine::new(ORIGINAL);
+    machine.apply(&[arguments("user", "{extraArgs: {harmful: a}}")]);
+    machine.record[0].state = Sending;
+    machine.apply(&[inline("file", FILE), inline("user", &usual())]);
+    assert!(!machine.active.contains("harmful"));
 }
