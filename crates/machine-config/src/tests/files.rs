@@ -239,12 +239,14 @@ fn a_wrong_file_leaves_every_machine_with_its_oidc_arguments_until_it_is_correct
 #[test]
 fn an_argument_waits_with_its_mount_if_another_patch_delays_the_list() {
     let other = "{extraArgs: {a: /b/c}, extraVolumes: [{hostPath: /var/b, mountPath: /b}]}";
+    let mount = "extraVolumes: [{hostPath: /var/lib/oidc, mountPath: /etc/oidc}]";
+    let mut machine = Machine::new(ORIGINAL);
+    machine.apply(&[arguments("user", &format!("{{{mount}}}"))]);
     let patches = [
         inline("file", FILE),
         inline("user", &usual()),
         arguments("other", other),
     ];
-    let mut machine = Machine::new(ORIGINAL);
     assert_eq!(machine.apply(&patches), [AtBoot]);
     assert_eq!(machine.held(), [NeedsFile; 3]);
 }

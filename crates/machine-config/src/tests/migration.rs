@@ -234,12 +234,32 @@ fn values_that_an_earlier_release_misread_change_only_when_the_patch_is_edited()
 
 #[test]
 fn a_former_value_that_was_stored_without_its_type_is_restored() {
-    let variable = |value| document("EnvironmentConfig", &format!("variables: {{A: {value}}}"));
-    let (value, before) = (r#"{"variables":{"A":"new"}}"#, r#"{"variables":{"A":1}}"#);
-    let record = [entry("EnvironmentConfig", "", value, Some(before), "p")];
-    let mut machine = with_record(&("machine: {}".to_owned() + &variable("new")), &record);
-    assert_eq!(machine.apply(&[applied_earlier(&variable("new"), 1)]), []);
-    machine.assert_restores(&("machine: {}".to_owned() + &variable("'1'")));
+    for (kind, shape) in [
+        ("EnvironmentConfig", r#""variables": {"A": VALUE}"#),
+        ("UdevRulesConfig", r#""rules": [VALUE]"#),
+    ] {
+        for former in ["1", "1.5", "true"] {
+            let fields = |value: &str| shape.replace("VALUE", value);
+            let config = |value: &str| "machine: {}".to_owned() + &document(kind, &fields(value));
+            let stored = |value| format!("{{{}}}", fields(value));
+            let now = if shape.contains('[') {
+                format!("{former}, new")
+            } else {
+                "new".to_owned()
+            };
+            let record = [entry(
+                kind,
+                "",
+                &stored(r#""new""#),
+                Some(&stored(former)),
+                "p",
+            )];
+            let mut machine = with_record(&config(&now), &record);
+            let patch = applied_earlier(&document(kind, &fields("new")), 1);
+            assert_eq!(machine.apply(&[patch]), [], "{kind} {former}");
+            machine.assert_restores(&config(&format!("'{former}'")));
+        }
+    }
 }
 
 #[test]
