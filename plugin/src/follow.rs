@@ -14,6 +14,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::Resource;
 use kube::api::Api;
 use kube::runtime::WatchStreamExt as _;
+use kube::runtime::utils::Backoff;
 use kube::runtime::watcher::{self, watcher};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -33,6 +34,28 @@ const SILENCE: i64 = 3;
 /// A restarted API server answers 403 or 404 until it has loaded roles and CRDs. Those answers
 /// are retried for this long after an outage.
 const RESTART: Duration = Duration::from_mins(2);
+
+/// The longest delay before a watch is retried. A person is waiting for the result.
+const RECONNECT: Duration = Duration::from_secs(2);
+
+/// Delays that double up to [`RECONNECT`].
+#[derive(Default)]
+struct Reconnect(Duration);
+
+impl Iterator for Reconnect {
+    type Item = Duration;
+
+    fn next(&mut self) -> Option<Duration> {
+        self.0 = (self.0 * 2).clamp(RECONNECT / 4, RECONNECT);
+        Some(self.0)
+    }
+}
+
+impl Backoff for Reconnect {
+    fn reset(&mut self) {
+        self.0 = Duration::ZERO;
+    }
+}
 
 /// What a watch tells.
 #[derive(Debug)]
@@ -73,7 +96,7 @@ where
     let mut listed: Vec<K> = Vec::new();
     let mut outage: Option<Instant> = None;
     watcher(api, config)
-        .default_backoff()
+        .backoff(Reconnect::default())
         .filter_map(move |event| {
             let change = match event {
                 Ok(watcher::Event::Init) => {
@@ -87,6 +110,8 @@ where
                 Ok(watcher::Event::InitDone) => Some(Ok(Change::All(std::mem::take(&mut listed)))),
                 Ok(watcher::Event::Apply(object)) => Some(Ok(Change::Applied(object))),
                 Ok(watcher::Event::Delete(object)) => Some(Ok(Change::Gone(object))),
+                // A restarted API server cannot resume a watch. The watcher lists again.
+                Err(watcher::Error::WatchError(status)) if status.code == 410 => None,
                 Err(error) => Some(match trouble(error, &list, &watch) {
                     Ok(transient) => {
                         outage = Some(Instant::now());
@@ -347,6 +372,28 @@ mod tests {
 
     fn lines(text: &str) -> Vec<String> {
         text.lines().map(str::to_owned).collect()
+    }
+
+    #[tokio::test]
+    async fn an_expired_watch_is_listed_again_promptly_and_without_a_warning() {
+        assert_eq!(Reconnect::default().take(100).max(), Some(RECONNECT));
+
+        let service = tower::service_fn(async |request: http::Request<kube::client::Body>| {
+            let body = if request.uri().to_string().contains("watch=true") {
+                r#"{"type": "ERROR", "object": {"status": "Failure", "reason": "Expired", "message": "too old", "code": 410}}"#
+            } else {
+                r#"{"metadata": {"resourceVersion": "1"}, "items": []}"#
+            };
+            let body = kube::client::Body::from(format!("{body}\n").into_bytes());
+            Ok::<_, std::convert::Infallible>(http::Response::new(body))
+        });
+        let api: Api<ichor_api::TalosOperation> = Api::all(kube::Client::new(service, "default"));
+        let watch = changes(api, watcher::Config::default(), "talosoperations", None);
+        let seen: Vec<_> = watch.take(2).map(Result::unwrap).collect().await;
+        assert!(
+            matches!(seen[..], [Change::All(_), Change::All(_)]),
+            "{seen:?}"
+        );
     }
 
     #[test]
