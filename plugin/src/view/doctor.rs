@@ -3,6 +3,7 @@
 mod admission;
 mod backup;
 mod credentials;
+mod election;
 mod health_checks;
 mod installation;
 mod machines;
@@ -22,6 +23,7 @@ use ichor_rules::shell::Command;
 use ichor_rules::text::printable;
 use k8s_openapi::api::admissionregistration::v1::ValidatingWebhookConfiguration;
 use k8s_openapi::api::apps::v1::Deployment;
+use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Node, Pod, ServiceAccount};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use serde::Serialize;
@@ -87,6 +89,8 @@ pub struct Found {
 pub struct Evidence {
     /// The pods in the agent's namespace.
     pub pods: Vec<Pod>,
+    /// The Lease that the leading agent renews.
+    pub election: Option<Lease>,
     /// The Nodes of those pods.
     pub nodes: Vec<Node>,
     /// Kind and metadata of the patches and operations that have no status.

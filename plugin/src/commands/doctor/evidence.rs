@@ -26,7 +26,9 @@ pub(super) async fn gather(
     clusters: &Seen<Vec<TalosCluster>>,
     machines: &Seen<Vec<TalosMachine>>,
 ) -> Evidence {
-    let (pods, patches, operations) = tokio::join!(
+    let reader = session.reader();
+    let (election, pods, patches, operations) = tokio::join!(
+        reader.get(names::AGENT_NAMESPACE, names::AGENT_APP),
         pods(session, names::AGENT_NAMESPACE, ""),
         without_status(session, "TalosConfigPatch", "talosconfigpatches", PATCHES),
         without_status(session, "TalosOperation", "talosoperations", OPERATIONS),
@@ -34,6 +36,7 @@ pub(super) async fn gather(
     let mut evidence = Evidence {
         nodes: nodes(session, &pods).await,
         pods,
+        election: election.ok().flatten(),
         tuppr: tuppr(session).await,
         without_status: [patches, operations].concat(),
         ..Evidence::default()

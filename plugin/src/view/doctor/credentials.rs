@@ -8,7 +8,9 @@ use ichor_api::conditions::{ClusterReason, READY};
 use ichor_rules::shell::Command;
 use serde_json::Value;
 
-use super::{Check, Found, RELOAD, RESTART, Seen, State, check, is_recent, lasts, starting, wrong};
+use super::{
+    Check, Found, RELOAD, RESTART, Seen, State, check, election, is_recent, lasts, starting, wrong,
+};
 use crate::age::{Clock, seconds_between};
 use crate::resources::{name_of, namespace_of};
 use crate::view::status::ETCD_STALE_AFTER;
@@ -129,7 +131,11 @@ fn talosconfig(found: &Found, cluster: &TalosCluster, clock: Clock) -> Check {
                 "{message}, but the agent last updated the cluster's status {}",
                 clock.ago(&at)
             );
-            wrong(title, told, found.kubectl(RESTART))
+            match election::vacant_since(found, clock) {
+                // The agent's own check reports the cause.
+                Some(_) => check(title, State::Unknown, told),
+                None => wrong(title, told, found.kubectl(RESTART)),
+            }
         }
         _ => check(title, state, message),
     }

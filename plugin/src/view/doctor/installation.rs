@@ -5,7 +5,7 @@ use ichor_rules::text::printable;
 use k8s_openapi::api::apps::v1::Deployment;
 use serde_json::Value;
 
-use super::{Check, Found, INSTALL, OWN, State, check, is_recent, pods, starting, wrong};
+use super::{Check, Found, INSTALL, OWN, State, check, election, is_recent, pods, starting, wrong};
 use crate::age::Clock;
 use crate::resources::agent_container;
 
@@ -106,6 +106,9 @@ pub(super) fn agent(found: &Found, clock: Clock) -> Check {
             told,
             found.kubectl("describe -n ichor-system deployment/ichor-agent"),
         );
+    }
+    if let Some(leaderless) = election::check(found, NAME, &told, clock) {
+        return leaderless;
     }
     let theirs = version(image);
     if theirs.is_some() && theirs != version(OWN) {

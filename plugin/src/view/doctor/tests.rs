@@ -67,6 +67,21 @@ fn an_installation_with_which_all_is_well() {
 }
 
 #[test]
+fn ready_pods_without_a_leader_are_reported_instead_of_the_talosconfig() {
+    let mut found = well();
+    let lease = json!({"spec": {"renewTime": k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime(ago(600).0), "leaseDurationSeconds": 15}});
+    found.evidence.election = Some(from(lease));
+    let clusters = found.clusters.as_mut().unwrap().as_mut().unwrap();
+    let etcd = clusters[0].status.as_mut().unwrap().etcd.as_mut().unwrap();
+    etcd.observed_at = Some(ago(600));
+    let mut checks = checks(&found, clock());
+    checks.retain(|check| check.state == State::Wrong);
+    assert_eq!(checks.len(), 1, "{checks:?}");
+    assert_eq!(checks[0].check, "agent");
+    assert!(checks[0].commands[0].starts_with("kubectl logs -n ichor-system"));
+}
+
+#[test]
 fn what_is_wrong_comes_first_with_the_command_that_mends_it() {
     fn there<T>(seen: &mut Seen<T>) -> &mut T {
         seen.as_mut().unwrap().as_mut().unwrap()
