@@ -2,6 +2,7 @@
 
 pub mod abandoned;
 pub mod activity;
+pub mod authority;
 pub mod commands;
 pub mod components;
 pub mod control_plane;

@@ -1,7 +1,5 @@
 //! Decides, without I/O, whether the control planes can run a snapshot.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use ichor_backup::contents::{Contents, Member, Objects};
 use ichor_backup::encryption_at_rest::Keys;
 use ichor_talos::proto::specs::VolumeType;
@@ -12,6 +10,7 @@ use serde_json::Value;
 use super::error::Refusal;
 use super::members::host;
 use super::survey::Machine;
+use crate::cluster::authority::Authority;
 
 const DEFAULT_QUOTA: u64 = 2 << 30;
 
@@ -128,15 +127,9 @@ fn certificates(pem: &[u8]) -> Vec<CertificateDer<'static>> {
 
 /// The Kubernetes CA in a machine configuration.
 fn authority(documents: &[Value]) -> Option<CertificateDer<'static>> {
-    let pem = documents.iter().find_map(|document| {
-        if document["kind"] == "KubeAPIServerCAConfig" {
-            return Some(document["issuingCA"]["cert"].as_str()?.as_bytes().to_vec());
-        }
-        STANDARD
-            .decode(document["cluster"]["ca"]["crt"].as_str()?)
-            .ok()
-    });
-    certificates(&pem?).into_iter().next()
+    certificates(&Authority::of(documents).issuing?)
+        .into_iter()
+        .next()
 }
 
 /// Uses the best available evidence: the Kubernetes CA, the UID of `kube-system` on the

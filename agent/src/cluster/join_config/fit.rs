@@ -10,13 +10,8 @@ use ichor_yaml_edit::File;
 use serde_json::Value;
 
 use super::versions::{installer, with_images};
+use crate::cluster::authority::Authority;
 
-/// Fields that have the same value on every machine of a cluster.
-const CLUSTER_IDENTITY: [&[&str]; 3] = [
-    &["machine", "ca", "crt"],
-    &["cluster", "ca", "crt"],
-    &["cluster", "id"],
-];
 const DISK_SELECTORS: [&str; 9] = [
     "busPath", "modalias", "model", "name", "serial", "size", "type", "uuid", "wwid",
 ];
@@ -56,7 +51,7 @@ pub enum Misfit {
     #[error(
         "{0} differs from the running machines, so the configuration is outdated or belongs to another cluster"
     )]
-    Cluster(String),
+    Cluster(&'static str),
     #[error("the install disk is {wanted}, but the machine has only {found}")]
     Disk { wanted: String, found: String },
     #[error("the installer image is for Talos v{installer}, but the cluster runs v{running}")]
@@ -111,14 +106,26 @@ fn field<'f>(file: &'f File<'_>, kind: Option<&str>, path: &[&str]) -> Option<&'
 }
 
 fn check_cluster(file: &File<'_>, running: &File<'_>) -> Result<(), Misfit> {
-    for path in CLUSTER_IDENTITY {
-        if let (Some(own), Some(expected)) = (field(file, None, path), field(running, None, path))
-            && own != expected
-        {
-            return Err(Misfit::Cluster(path.join(".")));
-        }
-    }
-    Ok(())
+    let differs = |read: for<'f> fn(&'f File<'_>) -> Option<&'f str>| {
+        read(file)
+            .zip(read(running))
+            .is_some_and(|(own, expected)| own != expected)
+    };
+    let setting = if differs(|file| field(file, None, &["machine", "ca", "crt"])) {
+        "the Talos CA (machine.ca)"
+    } else if Authority::of(&file.values()).conflicts_with(&Authority::of(&running.values())) {
+        "the Kubernetes CA (cluster.ca or KubeAPIServerCAConfig)"
+    } else if differs(cluster_id) {
+        "the cluster ID (cluster.id or DiscoveryIdentityConfig)"
+    } else {
+        return Ok(());
+    };
+    Err(Misfit::Cluster(setting))
+}
+
+fn cluster_id<'f>(file: &'f File<'_>) -> Option<&'f str> {
+    field(file, Some("DiscoveryIdentityConfig"), &["clusterID"])
+        .or_else(|| field(file, None, &["cluster", "id"]))
 }
 
 fn check_installation(file: &File<'_>, fit: &Fit<'_>) -> Result<(), Misfit> {
@@ -324,7 +331,11 @@ mod tests {
 
     #[test]
     fn a_configuration_of_another_cluster_is_refused() {
-        for path in CLUSTER_IDENTITY {
+        for (path, name) in [
+            (&["machine", "ca", "crt"][..], "machine.ca"),
+            (&["cluster", "ca", "crt"], "cluster.ca"),
+            (&["cluster", "id"], "cluster.id"),
+        ] {
             let with = |value: &str| {
                 File::read(OLD)
                     .unwrap()
@@ -334,10 +345,8 @@ mod tests {
             let running = with("ours");
             let fit = fit(&[], Some(&running));
             assert_eq!(fitted(&running, &fit).err(), None);
-            assert_eq!(
-                fitted(&with("theirs"), &fit),
-                Err(Misfit::Cluster(path.join(".")))
-            );
+            let refused = fitted(&with("theirs"), &fit);
+            assert!(matches!(refused, Err(Misfit::Cluster(setting)) if setting.contains(name)));
         }
     }
 
