@@ -149,10 +149,34 @@ impl Admin {
         }
         if is_complete {
             for id in self.inventory.difference(&seen) {
-                applied.report(&id.to_string(), UnappliedReason::Obsolete);
+                let manager = self.manager_of(id).await.map_err(failed(id))?;
+                applied.report(
+                    &id.to_string(),
+                    manager.unwrap_or(UnappliedReason::Obsolete),
+                );
             }
         }
         Ok(applied)
+    }
+
+    /// The tool that has taken over an object that Talos no longer generates.
+    async fn manager_of(&self, id: &Id) -> kube::Result<Option<UnappliedReason>> {
+        let group = match kube::discovery::group(&self.client, &id.group).await {
+            Err(kube::Error::Discovery(_)) => return Ok(None),
+            group => group?,
+        };
+        let Some((resource, capabilities)) = group.recommended_kind(&id.kind) else {
+            return Ok(None);
+        };
+        let api: Api<DynamicObject> = match capabilities.scope {
+            Scope::Namespaced => {
+                Api::namespaced_with(self.client.clone(), &id.namespace, &resource)
+            }
+            Scope::Cluster => Api::all_with(self.client.clone(), &resource),
+        };
+        let unlabeled = DynamicObject::new(&id.name, &resource);
+        let live = api.get_opt(&id.name).await?;
+        Ok(live.and_then(|live| foreign_manager(&live, &unlabeled)))
     }
 
     /// The object's API and identity, unless the cluster does not serve its kind.

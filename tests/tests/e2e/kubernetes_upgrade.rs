@@ -117,7 +117,9 @@ fn checks_and_pulls_come_first_and_then_every_component_in_order() {
             "label configmap coredns kustomize.toolkit.fluxcd.io/name=dns",
             "create configmap inline --from-literal=by=user",
             "create configmap flannel",
-            "create configmap talos-bootstrap-manifests-inventory --from-literal=kube-system_flannel__ConfigMap=",
+            "create role cilium --verb=get --resource=pods",
+            "label role cilium helm.toolkit.fluxcd.io/name=cilium",
+            "create configmap talos-bootstrap-manifests-inventory --from-literal=kube-system_flannel__ConfigMap= --from-literal=kube-system_cilium_rbac.authorization.k8s.io_Role=",
         ] {
             system(stage, line).await;
         }
@@ -214,6 +216,7 @@ fn checks_and_pulls_come_first_and_then_every_component_in_order() {
                     UnappliedReason::UserManifest
                 ),
                 ("ConfigMap kube-system/coredns", UnappliedReason::Flux),
+                ("Role kube-system/cilium", UnappliedReason::Flux),
                 ("ConfigMap kube-system/flannel", UnappliedReason::Obsolete),
             ]
         );
