@@ -676,8 +676,8 @@ spec:
                     type: string
                   endangeredKernelArgs:
                     description: >-
-                      The names of the entries of `machine.install.extraKernelArgs` that an upgrade
-                      would drop.
+                      The names of the kernel arguments that an upgrade would drop, from
+                      `machine.install.extraKernelArgs` and the schematic.
                     items:
                       type: string
                     type: array
@@ -696,16 +696,34 @@ spec:
                     description: The address of the Image Factory that built the running system.
                     nullable: true
                     type: string
+                  ignoresSchematicKernelArgs:
+                    description: >-
+                      Whether the installer ignores a schematic's kernel arguments, because the
+                      machine boots with GRUB and lacks `machine.install.grubUseUKICmdline`.
+                    type: boolean
                   installedImage:
                     description: The image from which Ichor installed the running system.
                     nullable: true
                     type: string
+                  outdatedEtcdArgs:
+                    description: >-
+                      The names of the entries of `cluster.etcd.extraArgs` with which etcd 3.7 does
+                      not start on Talos.
+                    items:
+                      type: string
+                    type: array
                   schematic:
                     description: The ID of the running Image Factory schematic.
                     nullable: true
                     type: string
                   secureBoot:
                     description: Whether the machine booted with Secure Boot.
+                    type: boolean
+                  signedImage:
+                    description: >-
+                      Whether the running image has the key that unseals TPM-encrypted disks, which
+                      only Secure Boot images have.
+                    nullable: true
                     type: boolean
                   stagedConfiguration:
                     description: Whether the configuration for the next boot differs from the running one.

@@ -4,10 +4,10 @@ use ichor_api::common::one_line;
 use ichor_api::installation::Installation;
 use ichor_api::installation::InstallationState::{Booted, Failed, FellBack};
 use ichor_api::upgrade::InstallerFacts;
-use ichor_api::{TalosMachine, TalosMachineStatus};
+use ichor_api::{TalosCluster, TalosMachine, TalosMachineStatus};
 use ichor_talos::{CallError, TalosClient};
 use ichor_upgrade::compatibility::release;
-use ichor_upgrade::{Installer, Version, running};
+use ichor_upgrade::{Installer, Version, etcd, running};
 use serde_json::Value;
 
 use super::components::{ComponentError, documents};
@@ -66,6 +66,18 @@ impl System {
             .extensions
             .iter()
             .filter(|_| image.schematic.is_none());
+        // Without `machine.install`, the installer takes the command line from the image.
+        let has_legacy_command_line = !image.uki
+            && unattended.is_none()
+            && install.is_object()
+            && install["grubUseUKICmdline"] != true;
+        let etcd_arguments = documents
+            .iter()
+            .find_map(|d| d.pointer("/cluster/etcd/extraArgs")?.as_object());
+        let etcd_arguments = etcd_arguments
+            .into_iter()
+            .flatten()
+            .map(|(name, _)| name.as_str());
         let facts = InstallerFacts {
             boot_id: one_line(boot_id, 128),
             extensions: bounded(extensions.map(String::as_str)),
@@ -76,11 +88,16 @@ impl System {
                 .as_str()
                 .filter(|image| !image.is_empty())
                 .map(|image| one_line(image, 512)),
-            endangered_kernel_args: if image.uki {
-                Vec::new()
+            signed_image: Some(image.signed),
+            endangered_kernel_args: if has_legacy_command_line {
+                endangered(install, &image.schematic_text)
             } else {
-                endangered(install)
+                Vec::new()
             },
+            ignores_schematic_kernel_args: has_legacy_command_line,
+            outdated_etcd_args: bounded(
+                etcd_arguments.filter(|name| etcd::is_outdated_argument(name)),
+            ),
             staged_configuration: persistent.is_some_and(|persistent| persistent != active),
             ..InstallerFacts::default()
         };
@@ -98,6 +115,7 @@ impl System {
     /// Reads the system only if the machine has booted, or its status has a fact that is expected to change.
     pub async fn refresh(
         talos: &TalosClient,
+        cluster: &TalosCluster,
         machine: &TalosMachine,
         answer: &Answer,
     ) -> Option<Self> {
@@ -105,7 +123,11 @@ impl System {
         let is_current = machine.installer_facts().is_some_and(|facts| {
             facts.boot_id == answer.boot_id
                 && !facts.staged_configuration
+                // Earlier releases recorded fewer facts.
+                && facts.signed_image.is_some()
                 && facts.endangered_kernel_args.is_empty()
+                && facts.outdated_etcd_args.is_empty()
+                && !(facts.ignores_schematic_kernel_args && cluster.installer_for(machine).is_some())
                 && (!has_etcd || is_storage_final(machine, facts))
         });
         if is_current {
@@ -119,7 +141,7 @@ impl System {
         Some(system)
     }
 
-    /// Whether the version and the schematic are those that `image` names.
+    /// Whether the version, the schematic and the platform are those that `image` names.
     pub fn runs(&self, image: &str) -> bool {
         let installer = Installer::parse(image);
         let tag = installer
@@ -130,6 +152,9 @@ impl System {
         tag.strip_prefix(&self.version)
             .is_some_and(|suffix| suffix.is_empty() || suffix == installer.variant())
             && (installer.schematic.is_none() || installer.schematic == self.facts.schematic)
+            && installer
+                .platform()
+                .is_none_or(|platform| platform == self.platform)
     }
 
     /// `talosctl rollback` can undo an installation without changing the version. That counts as a
@@ -191,12 +216,14 @@ fn is_storage_final(machine: &TalosMachine, facts: &InstallerFacts) -> bool {
 }
 
 /// The names of the arguments that the installer would drop from GRUB's command line. Values may be secret.
-fn endangered(install: &Value) -> Vec<String> {
-    let arguments = install["extraKernelArgs"]
-        .as_array()
-        .filter(|_| install["grubUseUKICmdline"] != true);
+fn endangered(install: &Value, schematic: &str) -> Vec<String> {
+    let schematic = documents(schematic).unwrap_or_default();
+    let sources = schematic
+        .iter()
+        .map(|d| &d["customization"])
+        .chain([install]);
+    let arguments = sources.filter_map(|source| source["extraKernelArgs"].as_array());
     let names = arguments
-        .into_iter()
         .flatten()
         .filter_map(|argument| argument.as_str()?.split('=').next());
     bounded(names.filter(|name| !PRESERVED_ARGUMENTS.contains(name)))
@@ -269,13 +296,17 @@ mod tests {
         let running = system("new", "v1.14.1", "a");
         assert!(running.runs("registry.test/installer:v1.14.1-nvidia"));
         assert!(!running.runs("registry.test/installer:v1.14.1-rc.1"));
+        for (kind, expected) in [("installer", true), ("nocloud-installer", false)] {
+            let image = format!("factory.test/{kind}/{}:v1.14.1", "a".repeat(64));
+            assert_eq!(running.runs(&image), expected);
+        }
     }
 
     #[test]
     fn endangered_arguments_omit_values_and_what_talos_preserves() {
-        let mut install = json!({"extraKernelArgs": ["net.ifnames=0", "token=secret", "nosmt"]});
-        assert_eq!(endangered(&install), ["token", "nosmt"]);
-        install["grubUseUKICmdline"] = json!(true);
-        assert!(endangered(&install).is_empty());
+        let install = json!({"extraKernelArgs": ["net.ifnames=0", "token=secret", "nosmt"]});
+        assert_eq!(endangered(&install, ""), ["token", "nosmt"]);
+        let schematic = "customization:\n  extraKernelArgs: [net.ifnames=0, iommu=pt]\n";
+        assert_eq!(endangered(&json!({}), schematic), ["iommu"]);
     }
 }

@@ -441,7 +441,7 @@ async fn look(ctx: &Context, key: &Key, machine: &TalosMachine) -> Result<Found,
         unread.as_deref(),
         &answered,
     );
-    let system = Box::pin(System::refresh(&client, machine, &answered)).await;
+    let system = Box::pin(System::refresh(&client, &cluster, machine, &answered)).await;
     let (version, source) = tokio::join!(client.version(), client.platform());
     let (version, platform) = version.ok().map(|v| (v.tag, v.platform)).unzip();
     if reason == Reason::Healthy && identity.hardware_uuid.is_none() {

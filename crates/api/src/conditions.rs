@@ -139,6 +139,8 @@ words! {
         ConfigurationStaged,
         /// A new minor version requires a backup, and `spec.backup` is not set.
         BackupRequired,
+        /// The etcd of the new Talos version cannot start with a control plane's etcd version or arguments.
+        EtcdIncompatible,
     }
 }
 

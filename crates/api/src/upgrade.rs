@@ -82,6 +82,9 @@ pub struct InstallerFacts {
     /// Whether the machine booted with Secure Boot.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub secure_boot: bool,
+    /// Whether the running image has the key that unseals TPM-encrypted disks, which only Secure Boot images have.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signed_image: Option<bool>,
     /// The system extensions of a machine that has no schematic.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub extensions: Vec<String>,
@@ -91,15 +94,28 @@ pub struct InstallerFacts {
     /// The image from which Ichor installed the running system.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub installed_image: Option<String>,
-    /// The names of the entries of `machine.install.extraKernelArgs` that an upgrade would drop.
+    /// The names of the kernel arguments that an upgrade would drop, from `machine.install.extraKernelArgs` and the schematic.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub endangered_kernel_args: Vec<String>,
+    /// Whether the installer ignores a schematic's kernel arguments, because the machine boots with GRUB and lacks `machine.install.grubUseUKICmdline`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub ignores_schematic_kernel_args: bool,
+    /// The names of the entries of `cluster.etcd.extraArgs` with which etcd 3.7 does not start on Talos.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub outdated_etcd_args: Vec<String>,
     /// Whether the configuration for the next boot differs from the running one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub staged_configuration: bool,
     /// The storage version of the machine's etcd member. An older etcd cannot read its data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etcd_storage_version: Option<String>,
+}
+
+impl InstallerFacts {
+    /// Whether the machine needs a `-secureboot` installer, to boot or to open its disks.
+    pub fn needs_signed_image(&self) -> bool {
+        self.secure_boot || self.signed_image == Some(true)
+    }
 }
 
 /// The software that an upgrade changes.

@@ -57,6 +57,10 @@ pub struct BootedImage {
     pub extensions: Vec<String>,
     /// Whether the firmware enforces Secure Boot.
     pub secure_boot: bool,
+    /// Whether the image has the key that unseals TPM-encrypted disks. Only Secure Boot images do.
+    pub signed: bool,
+    /// The schematic's YAML, if the image has it. Its kernel arguments may be secret.
+    pub schematic_text: String,
     /// Whether the machine booted a unified kernel image rather than through GRUB.
     pub uki: bool,
 }
@@ -167,6 +171,7 @@ impl TalosClient {
         })?;
         let mut image = BootedImage {
             secure_boot: security.secure_boot,
+            signed: !security.pcr_signing_key_fingerprint.is_empty(),
             uki: security.booted_with_uki,
             ..BootedImage::default()
         };
@@ -176,6 +181,7 @@ impl TalosClient {
             if extension.name == "schematic" {
                 image.factory = factory(&extension.author);
                 image.schematic = Some(extension.version);
+                image.schematic_text = extension.extra_info;
             } else {
                 image.extensions.push(extension.name);
             }

@@ -7,9 +7,9 @@ use ichor_api::{TalosCluster, TalosMachine};
 use ichor_rules::shell::Command;
 
 use crate::compatibility::{OLDEST_UPGRADABLE, release};
-use crate::image::FactoryRepository;
+use crate::image::{FactoryRepository, METAL};
 use crate::running::{self, name};
-use crate::{Blocker, Installer, Minor, Version};
+use crate::{Blocker, Installer, Minor, Version, etcd};
 
 /// Whether `installer` may be installed on `machine` now.
 pub fn check_install(machine: &TalosMachine, installer: &Installer) -> Result<(), Blocker> {
@@ -24,6 +24,7 @@ pub fn check_install(machine: &TalosMachine, installer: &Installer) -> Result<()
     if to.minor() > from.minor().next() {
         return Err(skips(Component::Talos, machine, &from, to));
     }
+    etcd::check(machine, &from, to)?;
     if to.minor() < from.minor() {
         check_downgrade(machine, &from, to)?;
     }
@@ -38,7 +39,7 @@ pub fn check_install(machine: &TalosMachine, installer: &Installer) -> Result<()
 
 /// The part of [`check_install`] that earlier steps of a plan do not change.
 pub(crate) fn check_machine(machine: &TalosMachine, installer: &Installer) -> Result<(), Blocker> {
-    let (name, version) = (name(machine), running::talos(machine)?);
+    let name = name(machine);
     let platform = machine.status.as_ref().and_then(|s| s.platform.as_deref());
     if platform == Some("container") {
         return Err(Blocker::new(
@@ -48,31 +49,28 @@ pub(crate) fn check_machine(machine: &TalosMachine, installer: &Installer) -> Re
             ),
         ));
     }
-    if version.minor() < OLDEST_UPGRADABLE {
-        return Err(Blocker::new(
-            Reason::NotUpgradable,
-            format!(
-                "{name} runs Talos {version}, and Ichor requires {OLDEST_UPGRADABLE} or later. Upgrade it with talosctl first"
-            ),
-        ));
-    }
+    check_talos_api(machine)?;
     let facts = machine
         .installer_facts()
         .ok_or_else(|| Blocker::unknown(machine, "its schematic and platform"))?;
     if let Some(given) = FactoryRepository::parse(&installer.repository) {
         let fitting = FactoryRepository {
-            platform: given.platform.and(platform),
-            secure_boot: facts.secure_boot,
+            platform: platform.filter(|name| given.platform.is_some() || *name != METAL),
+            secure_boot: facts.needs_signed_image(),
             ..given
         };
         if fitting.to_string() != installer.repository {
             return Err(Blocker::new(
                 Reason::InstallerMismatch,
                 format!(
-                    "{} does not fit {name}, which runs on the platform {} {} Secure Boot. Use {fitting}",
+                    "{} does not fit {name}, which runs on the platform {} {} a Secure Boot image. Use {fitting}",
                     installer.repository,
                     platform.unwrap_or("unknown"),
-                    if facts.secure_boot { "with" } else { "without" },
+                    if facts.needs_signed_image() {
+                        "with"
+                    } else {
+                        "without"
+                    },
                 ),
             ));
         }
@@ -81,7 +79,7 @@ pub(crate) fn check_machine(machine: &TalosMachine, installer: &Installer) -> Re
         return Err(Blocker::new(
             Reason::KernelArgsEndangered,
             format!(
-                "an upgrade would drop these kernel arguments of {name}: {}. Add them to a schematic in spec.upgrades.installers, then remove machine.install.extraKernelArgs and set machine.install.grubUseUKICmdline to true",
+                "an upgrade would drop these kernel arguments of {name}: {}. Add any that its schematic lacks to one in spec.upgrades.installers. Then remove machine.install.extraKernelArgs, and set machine.install.grubUseUKICmdline to true",
                 facts.endangered_kernel_args.join(", ")
             ),
         ));
@@ -90,6 +88,21 @@ pub(crate) fn check_machine(machine: &TalosMachine, installer: &Installer) -> Re
         return Err(staged(machine));
     }
     Ok(())
+}
+
+/// Older versions cannot pull an image or run an installer on request.
+fn check_talos_api(machine: &TalosMachine) -> Result<(), Blocker> {
+    let version = running::talos(machine)?;
+    if version.minor() >= OLDEST_UPGRADABLE {
+        return Ok(());
+    }
+    Err(Blocker::new(
+        Reason::NotUpgradable,
+        format!(
+            "{} runs Talos {version}, and Ichor requires {OLDEST_UPGRADABLE} or later. Upgrade it with talosctl first",
+            name(machine)
+        ),
+    ))
 }
 
 fn staged(machine: &TalosMachine) -> Blocker {
@@ -179,6 +192,7 @@ pub fn check_kubernetes<'m>(
 ) -> Result<(), Blocker> {
     let mut versions = Vec::new();
     for machine in machines.into_iter().filter(|m| running::is_member(m)) {
+        check_talos_api(machine)?;
         check_pair(running::talos(machine)?.minor(), to.minor())?;
         let (lowest, highest) = running::kubernetes(machine)?;
         if highest.minor() > to.minor() {

@@ -5,12 +5,17 @@ use ichor_api::upgrade::InstallerFacts;
 use ichor_api::{TalosCluster, TalosMachine};
 
 use crate::running::{self, name};
-use crate::{Blocker, Version};
+use crate::{Blocker, Minor, Version};
 
 const DEFAULT_FACTORY: &str = "factory.talos.dev";
 const PRE_RELEASES: [&str; 3] = ["-alpha", "-beta", "-rc"];
 /// The ID of the schematic without customizations, which replaces the generic installer.
 const EMPTY_SCHEMATIC: &str = "376567988ad370138ad8b2698212367b8edcb69b5fd68c80be1f2ec7d603b4ba";
+/// The generic installer's repository, without its registry.
+const GENERIC: &str = "/siderolabs/installer";
+/// The last Talos version for which the generic installer is published.
+const LAST_GENERIC: Minor = Minor(1, 13);
+pub(crate) const METAL: &str = "metal";
 
 /// An installer image, and what its name implies about the system that it installs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,7 +33,7 @@ pub struct Installer {
 /// The parts of `FACTORY/[PLATFORM-]installer[-secureboot]/SCHEMATIC`.
 pub(crate) struct FactoryRepository<'a> {
     pub factory: &'a str,
-    /// Absent in the older form, which keeps the running platform.
+    /// Absent in the older form, which is the image for `metal`.
     pub platform: Option<&'a str>,
     pub secure_boot: bool,
     pub schematic: &'a str,
@@ -96,6 +101,28 @@ impl Installer {
         Self::parse(&format!("{repository}:{version}{variant}"))
     }
 
+    /// The platform that the installed system runs on, if the name determines it.
+    pub fn platform(&self) -> Option<&str> {
+        FactoryRepository::parse(&self.repository).map(|r| r.platform.unwrap_or(METAL))
+    }
+
+    /// Whether this is the generic installer of a version for which it is not published.
+    pub fn is_discontinued(&self) -> bool {
+        let version = self.version.as_ref();
+        self.repository.ends_with(GENERIC) && version.is_some_and(|v| v.minor() > LAST_GENERIC)
+    }
+
+    /// The Image Factory's equivalent of the generic installer.
+    pub fn without_customizations(platform: &str, version: &Version) -> Self {
+        let repository = FactoryRepository {
+            factory: DEFAULT_FACTORY,
+            platform: Some(platform),
+            secure_boot: false,
+            schematic: EMPTY_SCHEMATIC,
+        };
+        Self::parse(&format!("{repository}:{version}"))
+    }
+
     /// Whether the tag names `version`, or a variant of it.
     pub fn installs(&self, version: &Version) -> bool {
         self.at(&self.repository, version).version == self.version
@@ -147,7 +174,9 @@ impl Installer {
 enum Underivable {
     #[error("it has the extensions {0} but no schematic")]
     Extensions(String),
-    #[error("it uses Secure Boot but has no schematic, so its image may be privately signed")]
+    #[error(
+        "it runs a Secure Boot image but has no schematic, so the image may be privately signed"
+    )]
     PrivatelySigned,
     #[error("it has no schematic and is configured with the custom installer {0}")]
     Custom(String),
@@ -157,8 +186,7 @@ enum Underivable {
 
 fn derive(facts: &InstallerFacts, platform: &str) -> Result<String, Underivable> {
     let is_custom = |repository: &&str| {
-        FactoryRepository::parse(repository).is_none()
-            && !repository.ends_with("/siderolabs/installer")
+        FactoryRepository::parse(repository).is_none() && !repository.ends_with(GENERIC)
     };
     let [installed, configured] = [&facts.installed_image, &facts.configured_image]
         .map(|image| Some(split(image.as_deref()?).0));
@@ -170,7 +198,7 @@ fn derive(facts: &InstallerFacts, platform: &str) -> Result<String, Underivable>
         _ if !facts.extensions.is_empty() => {
             return Err(Underivable::Extensions(facts.extensions.join(", ")));
         }
-        _ if facts.secure_boot => return Err(Underivable::PrivatelySigned),
+        _ if facts.needs_signed_image() => return Err(Underivable::PrivatelySigned),
         (None, Some(custom)) => return Err(Underivable::Custom(custom.to_owned())),
         (None, None) => EMPTY_SCHEMATIC,
     };
@@ -190,7 +218,7 @@ fn derive(facts: &InstallerFacts, platform: &str) -> Result<String, Underivable>
             .or(reported)
             .unwrap_or(DEFAULT_FACTORY),
         platform: Some(platform),
-        secure_boot: facts.secure_boot,
+        secure_boot: facts.needs_signed_image(),
         schematic,
     }
     .to_string();

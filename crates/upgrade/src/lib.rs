@@ -6,6 +6,7 @@
 mod blocker;
 mod checks;
 pub mod compatibility;
+pub mod etcd;
 mod image;
 pub mod kubernetes;
 mod plan;

@@ -11,7 +11,7 @@ use serde::Serialize;
 use crate::checks::{check_backup, check_kubernetes, check_machine, check_pair};
 use crate::compatibility::{release, releases};
 use crate::running::{self, name};
-use crate::{Blocker, Minor, Version, installer, needs_install};
+use crate::{Blocker, Minor, Version, etcd, installer, needs_install};
 
 /// The work that brings a cluster to its targets. Nothing starts while it has a blocker.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -348,6 +348,8 @@ impl Planner<'_> {
             if let Some(image) = &image {
                 self.plan.require(check_machine(member.machine, image));
             }
+            self.plan
+                .require(etcd::check(member.machine, &member.talos, &to));
             if member.machine.is_control_plane()
                 && let (Some(old), Some(new)) = (release(member.talos.minor()), release(to.minor()))
                 && old.etcd < new.etcd

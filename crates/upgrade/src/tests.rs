@@ -102,6 +102,63 @@ fn the_installer_keeps_the_running_platform_and_secure_boot() {
 }
 
 #[test]
+fn a_secure_boot_image_is_kept_although_the_firmware_does_not_enforce_it() {
+    let status = json!({"installer": {"signedImage": true}});
+    let signed = "factory.talos.dev/metal-installer-secureboot/RUNNING";
+    assert_eq!(image(&status), ids(&format!("{signed}:v1.14.1")));
+    assert_eq!(reasons(&planned(&installers(signed), &status)), []);
+    let unsigned = installers("factory.talos.dev/metal-installer/RUNNING");
+    assert_eq!(
+        reasons(&planned(&unsigned, &status)),
+        [Reason::InstallerMismatch]
+    );
+}
+
+#[test]
+fn the_older_factory_name_fits_only_metal() {
+    let spec = installers("factory.talos.dev/installer/RUNNING");
+    assert_eq!(reasons(&planned(&spec, &json!({}))), []);
+    let blockers = planned(&spec, &json!({"platform": "nocloud"})).blockers;
+    assert_eq!(blockers[0].reason, Reason::InstallerMismatch);
+    assert!(
+        blockers[0]
+            .message
+            .ends_with(&ids("/nocloud-installer/RUNNING"))
+    );
+}
+
+#[test]
+fn etcd_3_7_needs_a_recent_predecessor_and_current_arguments() {
+    let first = json!({"talosVersion": "v1.13.0"});
+    let arguments = json!({"installer": {"outdatedEtcdArgs": ["cipher-suites"]}});
+    let installer = Installer::parse("registry.test/installer:v1.14.1");
+    for status in [&first, &arguments] {
+        assert_eq!(
+            reasons(&planned(&json!({}), status)),
+            [Reason::EtcdIncompatible]
+        );
+        let refusal = check_install(&machine("cp-1", status), &installer).unwrap_err();
+        assert_eq!(refusal.reason, Reason::EtcdIncompatible);
+        check_install(&machine("worker-1", status), &installer).unwrap();
+    }
+    let via = json!({"upgrades": {"via": {"talos": ["v1.13.1"]}}});
+    assert_eq!(
+        hops(&planned(&via, &first)),
+        ["v1.13.1 [cp-1]", "v1.14.1 [cp-1]"]
+    );
+}
+
+#[test]
+fn kubernetes_is_not_upgraded_on_a_talos_that_cannot_pull_images() {
+    let old = machine(
+        "cp-1",
+        &json!({"talosVersion": "v1.12.4", "kubernetesVersion": "v1.34.1"}),
+    );
+    let refusal = check_kubernetes([&old], &"v1.35.0".parse().unwrap()).unwrap_err();
+    assert_eq!(refusal.reason, Reason::NotUpgradable);
+}
+
+#[test]
 fn the_running_schematic_counts_and_not_the_configured_one() {
     let status = json!({"installer": {"factory": "https://own.example/", "configuredImage": "factory.talos.dev/installer/OTHER:v1.13.9"}});
     assert_eq!(
@@ -361,7 +418,8 @@ proptest! {
             "upgrades": {"via": {"kubernetes": via}},
         }));
         let first = plan(&cluster, &machines);
-        let is_possible = supports(talos, base + raise) && running.iter().all(|m| m.0 <= talos);
+        let has_old_etcd = talos == 14 && running.iter().step_by(2).any(|cp| (cp.0, cp.1) == (13, 0));
+        let is_possible = !has_old_etcd && supports(talos, base + raise) && running.iter().all(|m| m.0 <= talos);
         prop_assert_eq!(first.blockers.is_empty(), is_possible, "{:?}", first);
         for (index, hop) in first.hops.iter().enumerate().filter(|_| is_possible) {
             if hop.component == Component::Kubernetes {

@@ -198,7 +198,18 @@ fn notes(cluster: &TalosCluster, members: &[&TalosMachine], plan: &Plan) -> Vec<
         .hops
         .iter()
         .any(|hop| hop.component == Component::Kubernetes);
+    let ignoring = members.iter().filter(|m| {
+        m.installer_facts()
+            .is_some_and(|facts| facts.ignores_schematic_kernel_args)
+            && cluster.installer_for(m).is_some()
+    });
+    let ignoring: Vec<_> = ignoring.map(|m| name_of(&m.metadata)).collect();
+    let ignores = format!(
+        "Warning: kernel arguments from the schematics in spec.upgrades.installers have no effect on {}. To apply them, set machine.install.grubUseUKICmdline to true first.",
+        abridged(&ignoring, SHOWN)
+    );
     let notes = [
+        (!ignoring.is_empty() && plan.reboots() > 0, ignores.as_str()),
         (!unready.is_empty(), waits.as_str()),
         (
             rollout.paused,

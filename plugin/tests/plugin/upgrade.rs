@@ -57,6 +57,24 @@ fn the_plan_shows_hops_images_blockers_and_the_point_of_no_return() {
 }
 
 #[test]
+fn the_plan_warns_if_a_machine_would_ignore_its_schematics_kernel_arguments() {
+    let cluster = cluster();
+    let repository = format!("factory.talos.dev/metal-installer/{}", "b".repeat(64));
+    let installers = json!([{"target": {"role": "worker"}, "repository": repository}]);
+    cluster.patch(
+        DEMO,
+        json!({"spec": {"upgrades": {"installers": installers}}}),
+    );
+    let plan = || cluster.exits(0, "plan upgrade").out;
+    assert!(!plan().contains("grubUseUKICmdline"));
+    for name in ["cp-1", "w-1"] {
+        let status = json!({"installer": {"ignoresSchematicKernelArgs": true}});
+        cluster.patch(&format!("talosmachines/{name}"), json!({"status": status}));
+    }
+    assert!(plan().contains("no effect on w-1. "), "{}", plan());
+}
+
+#[test]
 fn an_invalid_blocked_or_declined_request_writes_nothing() {
     let cluster = cluster();
     for words in [

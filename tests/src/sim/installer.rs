@@ -23,7 +23,9 @@ pub const EMPTY_SCHEMATIC: &str =
 const LOG_LINES: usize = 1000;
 
 /// What is wrong with an image.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, serde::Serialize, serde::Deserialize,
+)]
 pub enum ImageFault {
     /// The registry does not have it.
     Missing,
@@ -31,11 +33,13 @@ pub enum ImageFault {
     InstallerHangs,
     /// Its installer fails before it writes anything.
     InstallerFails,
+    /// Its installer fails after it has made the image the default for the next boot.
+    InstallerFailsLate,
     /// Its first boot fails, and Talos returns to the other slot.
     FallsBack,
 }
 
-/// Serves every image that has no fault.
+/// Serves every image that is published and has no fault.
 #[derive(Debug, Default)]
 pub struct Registry(Mutex<BTreeMap<String, ImageFault>>);
 
@@ -69,8 +73,12 @@ pub struct System {
     pub extensions: Vec<String>,
     /// Such as `metal` or `aws`.
     pub platform: String,
-    /// Whether it is signed for Secure Boot.
+    /// Whether the firmware enforces Secure Boot.
     pub secure_boot: bool,
+    /// Whether it is a Secure Boot image, which also boots if the firmware does not enforce that.
+    pub signed: bool,
+    /// The `extraKernelArgs` of its schematic.
+    pub kernel_args: Vec<String>,
     /// Whether it boots with systemd-boot rather than GRUB.
     pub uki: bool,
 }
@@ -98,7 +106,9 @@ impl System {
             platform: platform
                 .map_or("metal", |(platform, _)| platform)
                 .to_owned(),
-            secure_boot: repository.contains("-secureboot"),
+            secure_boot: self.secure_boot,
+            signed: repository.contains("-secureboot"),
+            kernel_args: self.kernel_args.clone(),
             uki: self.uki,
         }
     }
@@ -133,6 +143,8 @@ impl Boot {
             extensions: Vec::new(),
             platform: "metal".to_owned(),
             secure_boot: false,
+            signed: false,
+            kernel_args: Vec::new(),
             uki: true,
         };
         Self {
@@ -226,7 +238,8 @@ impl Node {
     /// Pulls `image`, and returns its name with a digest.
     pub fn pull(&self, image: &str) -> Result<String, Status> {
         if !self.pulled().iter().any(|pulled| pulled == image) {
-            if self.image_fault(image) == Some(ImageFault::Missing) {
+            let is_unpublished = image.contains("/siderolabs/installer:v1.14.");
+            if is_unpublished || self.image_fault(image) == Some(ImageFault::Missing) {
                 return Err(Status::not_found(format!(
                     "error pulling image: {image}: not found"
                 )));
@@ -234,6 +247,13 @@ impl Node {
             lock(&self.boot).pulled.push(image.to_owned());
         }
         Ok(with_digest(image))
+    }
+
+    /// Whether a machine that was booted from a medium can get the installer that `config` names.
+    pub(super) fn can_install(&self, config: &str) -> bool {
+        let image = super::config::find(config, ["/machine/install/image", "/installer/image"]);
+        let image = image.as_ref().and_then(|image| image.as_str());
+        image.is_none_or(|image| self.pull(image).is_ok())
     }
 
     /// Starts the installer of a pulled image. It ends early only if the machine goes down; otherwise
@@ -297,6 +317,9 @@ impl Node {
         boot.slots.reverse();
         boot.slots[0] = system;
         boot.falls_back = fault == Some(ImageFault::FallsBack);
+        if fault == Some(ImageFault::InstallerFailsLate) {
+            return (1, "failed to write META: input/output error".to_owned());
+        }
         (0, output)
     }
 

@@ -210,6 +210,15 @@ impl Node {
 
     /// Gives a machine in maintenance its configuration; it goes on booting without a restart.
     pub(super) fn configure(self: &Arc<Self>, config: Option<String>) {
+        let is_installed = lock(&self.inner).disk.installed;
+        // After a failed installation, the machine boots its medium again.
+        if !is_installed
+            && config
+                .as_deref()
+                .is_some_and(|text| !self.can_install(text))
+        {
+            return;
+        }
         let life = self.update(|inner| {
             inner.host_name = config.as_deref().and_then(super::network::host_name);
             inner.disk.config = config;

@@ -31,6 +31,8 @@ pub(crate) enum Error {
     Misfit { secret: String, cause: Misfit },
     #[error("cannot read the machine's disks: {0}")]
     Disks(CallError),
+    #[error("cannot read the machine's platform: {0}")]
+    Platform(CallError),
     #[error(transparent)]
     Maintenance(#[from] ProbeError),
     #[error("cannot compare the join configuration with that of {0}: {1}")]
@@ -103,14 +105,19 @@ pub(crate) async fn configuration(
         .min();
     let is_managed = repository.is_some() || cluster.target_version(Component::Talos).is_some();
     let version = running.filter(|_| is_managed && fit.installs());
+    let platform = match version {
+        Some(_) => client.version().await.map_err(Error::Platform)?.platform,
+        None => String::new(),
+    };
     let mut text = adapt(&text, &fit).map_err(misfit)?;
     // Before the patches too, so that those that leave the installer alone keep their record.
     if let Some(version) = &version {
-        text = versions::with_installer(&text, repository, version).unwrap_or(text);
+        text = versions::with_installer(&text, repository, version, &platform).unwrap_or(text);
     }
     let mut prepared = patches::add(ctx, cluster, machine, machines, credentials, text).await?;
     if let Some(version) = &version {
-        let text = versions::with_installer(&prepared.text, repository, version).map_err(misfit)?;
+        let text = versions::with_installer(&prepared.text, repository, version, &platform)
+            .map_err(misfit)?;
         if text != prepared.text {
             // A patched installer would count as a conflict. It is set after the join instead.
             prepared.entries.retain(|own| {

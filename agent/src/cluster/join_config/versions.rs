@@ -53,15 +53,19 @@ pub(super) fn with_installer(
     text: &str,
     repository: Option<&str>,
     version: &Version,
+    platform: &str,
 ) -> Result<String, Misfit> {
     let file = File::read(text).ok_or(Misfit::Unreadable)?;
     let (document, path) = installer_path(&file).ok_or(Misfit::Unreadable)?;
     let own = installer(&file);
-    let wanted = match (repository, &own) {
+    let mut wanted = match (repository, &own) {
         (Some(repository), _) => Installer::parse(&format!("{repository}:{version}")),
         (None, Some(own)) => own.at(&own.repository, version),
         (None, None) => return Ok(text.to_owned()),
     };
+    if repository.is_none() && wanted.is_discontinued() {
+        wanted = Installer::without_customizations(platform, version);
+    }
     // A matching image keeps its digest.
     if own.is_some_and(|own| own.repository == wanted.repository && own.version == wanted.version) {
         return Ok(text.to_owned());
@@ -93,6 +97,13 @@ mod tests {
                 ),
                 ("a:v1.14.1@sha256:ab", None, Some("a:v1.14.1@sha256:ab")),
                 ("a:v1.14.1", Some("b"), Some("b:v1.14.1")),
+                (
+                    "ghcr.io/siderolabs/installer:v1.13.9",
+                    None,
+                    Some(
+                        "factory.talos.dev/aws-installer/376567988ad370138ad8b2698212367b8edcb69b5fd68c80be1f2ec7d603b4ba:v1.14.1",
+                    ),
+                ),
                 ("", Some("b"), Some("b:v1.14.1")),
                 ("", None, None),
             ] {
@@ -100,6 +111,7 @@ mod tests {
                     &format!("{layout}'{own}'\n"),
                     repository,
                     &"v1.14.1".parse().unwrap(),
+                    "aws",
                 )
                 .unwrap();
                 let image = installer(&File::read(&text).unwrap()).map(|found| found.image);

@@ -87,6 +87,7 @@ pub(super) fn resources(node: &Node, kind: &str) -> Option<Vec<(String, Vec<u8>)
         "SecurityStates.talos.dev" => {
             let spec = specs::SecurityState {
                 secure_boot: system.secure_boot,
+                pcr_signing_key_fingerprint: if system.signed { "AB:CD" } else { "" }.to_owned(),
                 booted_with_uki: system.uki,
             };
             vec![("securitystate".to_owned(), spec.encode_to_vec())]
@@ -107,6 +108,8 @@ pub(super) fn resources(node: &Node, kind: &str) -> Option<Vec<(String, Vec<u8>)
                 name: "schematic".to_owned(),
                 version,
                 author: format!("Image Factory (https://{}/)", system.factory),
+                extra_info: json!({"customization": {"extraKernelArgs": system.kernel_args}})
+                    .to_string(),
             });
             let all = extensions.chain(schematic).map(Some).enumerate();
             all.map(|(id, metadata)| {

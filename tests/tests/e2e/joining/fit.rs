@@ -2,6 +2,7 @@
 
 use ichor_api::names;
 use ichor_tests::bed::objects::{CONFIGURATIONS, NAMESPACE};
+use ichor_tests::sim::installer::EMPTY_SCHEMATIC;
 use ichor_tests::sim::{Role, configuration};
 use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
@@ -61,6 +62,31 @@ fn a_blank_machine_joins_with_a_legacy_configuration_once_its_installer_is_curre
 }
 
 #[test]
+fn a_blank_machine_gets_the_factorys_installer_where_the_generic_one_is_not_published() {
+    on_stage(&BED, async |stage| {
+        let (name, spare) = (&stage.spare, stage.machine_of(&stage.spare));
+        spare.disk_replaced();
+        fingerprint(stage).await;
+        let install = "disk: /dev/sda, image: 'ghcr.io/siderolabs/installer:v1.13.9'";
+        store(stage, name, Some(&legacy("controlplane", install))).await;
+        let version = |version: Option<&str>| json!({"spec": {"talos": {"version": version}}});
+        stage.patch_cluster(version(Some("v1.14.1"))).await;
+        let join = json!({"spec": {"approved": true, "join": "Any", "nodeName": name}});
+        stage.patch(name, join).await;
+        until_healthy(stage).await;
+        let image = format!("factory.talos.dev/metal-installer/{EMPTY_SCHEMATIC}:v1.14.1");
+        assert!(spare.config().contains(&image), "{}", spare.config());
+
+        stage.patch_cluster(version(None)).await;
+        store(stage, name, None).await;
+        spare.reconfigure(
+            configuration(Role::ControlPlane),
+            ichor_talos::ApplyMode::Now,
+        );
+    });
+}
+
+#[test]
 fn replace_deletes_nothing_until_the_machine_can_rejoin() {
     on_stage(&BED, async |stage| {
         let worker = configuration(Role::Worker);
@@ -71,6 +97,14 @@ fn replace_deletes_nothing_until_the_machine_can_rejoin() {
             (
                 Some(worker.replace("auto: stable", "hostname: worker-1")),
                 "worker-1",
+            ),
+            (
+                Some(worker.replace("acceptedCAs:\n    - ", "acceptedCAs:\n    - another ")),
+                "Kubernetes CA",
+            ),
+            (
+                Some(worker.replace("clusterID: ", "clusterID: YW5v")),
+                "cluster ID",
             ),
         ] {
             store(stage, "worker", text.as_deref()).await;

@@ -63,15 +63,17 @@ pub fn fell_back(machine: &TalosMachine) -> Refusal {
         .status
         .as_ref()
         .and_then(|s| s.talos_version.as_deref());
+    let platform = machine.status.as_ref().and_then(|s| s.platform.as_deref());
     let schematic = machine
         .installer_facts()
         .and_then(|facts| facts.schematic.as_deref());
     let message = format!(
-        "{} booted Talos {} with the schematic {} instead of the installed image. Check its console for the cause. \
+        "{} booted Talos {} with the schematic {} on the platform {} instead of the installed image. Check its console for the cause. \
          A retry installs again. If you chose the old boot entry by hand, that can overwrite it, so first run \"{}\"",
         machine.name_any(),
         version.unwrap_or("unknown"),
         schematic.unwrap_or("none"),
+        platform.unwrap_or("unknown"),
         talosctl(machine).words("rollback"),
     );
     refusal(InstallReason::FallbackBoot, message)
