@@ -745,6 +745,34 @@ spec:
                         agent from sending the request twice.
                       nullable: true
                       type: string
+                    daemonSets:
+                      description: >-
+                        The DaemonSets that had a Ready pod on this machine before its reboot. After
+                        the machine has finished, those whose pod did not become Ready again.
+                      items:
+                        description: A DaemonSet that had a Ready pod on a machine before its reboot.
+                        properties:
+                          containers:
+                            description: >-
+                              A digest of the pod's containers. A pod with the same digest has not restarted
+                              since the reboot.
+                            type: string
+                          name:
+                            description: The name of the DaemonSet.
+                            type: string
+                          namespace:
+                            description: The namespace of the DaemonSet.
+                            type: string
+                          revision:
+                            description: The pod's `controller-revision-hash` label.
+                            type: string
+                        required:
+                        - containers
+                        - name
+                        - namespace
+                        - revision
+                        type: object
+                      type: array
                     finishedAt:
                       description: When work on this machine ended.
                       format: date-time
@@ -769,6 +797,11 @@ spec:
                       description: >-
                         A stable CamelCase identifier for the current step, or for the cause of a delay
                         or failure.
+                      type: string
+                    recoveredAt:
+                      description: When the machine was healthy again and the wait for its DaemonSets began.
+                      format: date-time
+                      nullable: true
                       type: string
                     retried:
                       description: Whether an earlier reboot of this machine in this operation failed.

@@ -1,6 +1,9 @@
 //! Determines why a PodDisruptionBudget allows no eviction, so that a fix can be suggested.
 
 use ichor_api::machine::DrainPodStatus;
+use ichor_rules::drain::Operator;
+use k8s_openapi::api::core::v1::Pod;
+use serde::Deserialize as _;
 use serde_json::Value;
 
 use crate::error::Request;
@@ -37,6 +40,9 @@ async fn seen_hold(session: &Session, pod: &DrainPodStatus) -> Option<Hold> {
         get("/api/v1", "pods", &pod.name),
     );
     let (budget, pod) = (budget?, pod?);
+    if let Some(operator) = Pod::deserialize(&pod).ok().as_ref().and_then(Operator::of) {
+        return Some(Hold::Operator(operator));
+    }
     let count = |field: &str| budget["status"][field].as_i64();
     if count("currentHealthy") < count("expectedPods") {
         return Some(Hold::Sick);

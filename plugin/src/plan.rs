@@ -113,9 +113,9 @@ pub struct PlanPod {
     /// The same for a person, with the numbers.
     #[serde(skip)]
     pub detail: String,
-    /// Whether it keeps files in a directory of the machine.
+    /// Whether the short plan shows `detail` although nothing blocks the pod.
     #[serde(skip)]
-    pub has_local_files: bool,
+    pub has_note: bool,
     /// Whether several PodDisruptionBudgets cover the pod.
     #[serde(skip)]
     pub overlapping_budgets: bool,

@@ -1,7 +1,8 @@
 //! A minimal scheduler, so that the replacements of evicted pods start on another Node.
 //!
-//! It knows cordons, taints, `nodeSelector` and where volumes are, spreads the pods of one
-//! owner, and nothing else (no resources, no affinity). It binds no claims: that is the
+//! It knows cordons, taints and their tolerations, `nodeSelector`, the Node of a DaemonSet's pod and
+//! where volumes are, and spreads the pods of one owner. It ignores resources and other affinities.
+//! It binds no claims: that is the
 //! controller manager's work, so a volume names its claim beforehand.
 
 use std::collections::HashMap;
@@ -191,6 +192,11 @@ fn fits(pod: &Pod, node: &Node) -> bool {
     let taints = of_node
         .and_then(|s| s.taints.as_deref())
         .unwrap_or_default();
+    let cordon = Taint {
+        key: "node.kubernetes.io/unschedulable".to_owned(),
+        effect: "NoSchedule".to_owned(),
+        ..Taint::default()
+    };
     let selected = spec
         .node_selector
         .iter()
@@ -202,13 +208,33 @@ fn fits(pod: &Pod, node: &Node) -> bool {
         .flat_map(|s| s.conditions.iter().flatten())
         .any(|c| c.type_ == "Ready" && c.status == "True");
     ready
-        && !cordoned
+        && is_pinned_here(pod, node)
+        && (!cordoned || tolerations.iter().any(|by| tolerates(by, &cordon)))
         && selected
         && node.metadata.deletion_timestamp.is_none()
         && taints
             .iter()
             .filter(|t| t.effect != "PreferNoSchedule")
             .all(|t| tolerations.iter().any(|by| tolerates(by, t)))
+}
+
+/// The DaemonSet controller pins each pod to its Node by a required affinity to the Node's name.
+fn is_pinned_here(pod: &Pod, node: &Node) -> bool {
+    let required = pod.spec.as_ref().and_then(|spec| {
+        let affinity = spec.affinity.as_ref()?.node_affinity.as_ref()?;
+        affinity
+            .required_during_scheduling_ignored_during_execution
+            .as_ref()
+    });
+    let terms = required.iter().flat_map(|r| &r.node_selector_terms);
+    let mut fields = terms.flat_map(|term| term.match_fields.iter().flatten());
+    fields.all(|field| {
+        field
+            .values
+            .iter()
+            .flatten()
+            .any(|name| *name == node.name_any())
+    })
 }
 
 fn tolerates(by: &Toleration, taint: &Taint) -> bool {

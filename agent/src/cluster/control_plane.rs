@@ -4,6 +4,10 @@ use std::time::Duration;
 
 use ichor_api::ConditionStatus;
 use ichor_api::conditions::ControlPlaneReason;
+use ichor_rules::drain::is_ready;
+use ichor_rules::text::printable;
+use ichor_talos::{CallError, TalosClient};
+use ichor_upgrade::kubernetes::Component;
 use k8s_openapi::api::core::v1::Pod;
 use kube::Client;
 use kube::api::{Api, ListParams};
@@ -30,6 +34,8 @@ pub enum NotReady {
     List(Box<kube::Error>),
     #[error("failed to list the API server pods within {DEADLINE:?}")]
     Timeout,
+    #[error("cannot read the static pods from Talos: {}", printable(&.0.to_string()))]
+    Talos(#[from] CallError),
 }
 
 impl NotReady {
@@ -49,6 +55,31 @@ pub async fn check(client: &Client, node: &str, answer: &Answer) -> Result<(), N
         .map_err(|_| NotReady::Timeout)?
         .map_err(|error| NotReady::List(Box::new(error)))?;
     api_server(&listed.items, node)
+}
+
+/// Like [`check`], for a control plane that has just booted. Its mirror pods may still describe the
+/// previous boot, and Talos does not miss a pod that the kubelet has not started.
+pub async fn recovered(
+    client: &Client,
+    talos: &TalosClient,
+    node: &str,
+    answer: &Answer,
+) -> Result<(), NotReady> {
+    check(client, node, answer).await?;
+    for component in Component::ALL.into_iter().filter(|c| c.is_static_pod()) {
+        let name = format!("{component}-{node}");
+        let pod = Pod {
+            status: talos.static_pod_status(&name).await?,
+            ..Pod::default()
+        };
+        // A disabled component has no image.
+        if !is_ready(&pod) && talos.kubernetes_image(component.name()).await?.is_some() {
+            return Err(NotReady::StaticPods(format!(
+                "no Ready pod kube-system/{name}"
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Status, reason and message of the `ControlPlaneReady` condition.

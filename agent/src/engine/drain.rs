@@ -23,6 +23,8 @@ pub struct DrainState {
     pub fact: DrainFact,
     /// The start of `spec.drain.timeout`.
     pub started: Option<Duration>,
+    /// The result of the last pass, for a procedure that does not store it.
+    pub progress: Option<DrainStatus>,
     /// The start of the wait for volumes to detach.
     pub volumes_since: Option<Duration>,
     /// The start of the wait for a standby replica on another Node.
@@ -34,6 +36,7 @@ impl DrainState {
     pub fn restart(&mut self) {
         self.fact = DrainFact::Open;
         self.started = None;
+        self.progress = None;
     }
 }
 
@@ -101,6 +104,7 @@ impl Drain<'_> {
             let pass = drain::pass(held, client, request).boxed().await?;
             failpoint::hit(R::FAIL_POINT);
             self.state.fact = DrainFact::Open;
+            self.state.progress = Some(pass.status.clone());
             match pass.outcome.clone() {
                 DrainOutcome::Progressing => report.report_drain(ctx, &pass, None).await?,
                 DrainOutcome::Drained | DrainOutcome::NodeMissing => {
@@ -186,6 +190,7 @@ impl Drain<'_> {
 pub(crate) fn limits(ctx: &Context) -> DrainLimits {
     DrainLimits {
         retry: ctx.settings.drain_retry,
+        operator_wait: ctx.settings.drain_retry * 8,
         ..DrainLimits::default()
     }
 }

@@ -1,5 +1,6 @@
 //! Runs procedures, and implements the steps that they share: lock, drain, send, settle, wait and block.
 
+mod backoff;
 pub mod drain;
 pub mod intent;
 pub mod lock;

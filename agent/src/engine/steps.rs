@@ -10,6 +10,7 @@ use ichor_talos::TalosClient;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use super::Outcome;
+use super::backoff::Backoff;
 use super::intent::IntentLog;
 use super::lock::{self, LockState, Refused};
 use super::share::{Pool, Share};
@@ -24,6 +25,7 @@ pub struct Run<S> {
     pub lock: OwnedMutexGuard<LockState>,
     pub intents: OwnedMutexGuard<IntentLog>,
     pub state: OwnedMutexGuard<S>,
+    backoff: OwnedMutexGuard<Backoff>,
     /// Set if several machines share the lock.
     pool: Option<Arc<Mutex<Pool>>>,
 }
@@ -70,6 +72,7 @@ impl<S: ObjectState> Run<S> {
             lock: ctx.state(uid).lock_owned().await,
             intents: ctx.state(uid).lock_owned().await,
             state: ctx.state(uid).lock_owned().await,
+            backoff: ctx.state(uid).lock_owned().await,
             cluster: cluster.to_owned(),
             operation,
             pool: None,
@@ -141,7 +144,9 @@ impl<S: ObjectState> Run<S> {
         report: impl Future<Output = kube::Result<T>>,
     ) -> Result<Outcome, PassError> {
         self.wait(ctx, report, WhileWaiting::Release).await?;
-        Ok(Outcome::After(ctx.settings.retry))
+        Ok(Outcome::After(
+            self.backoff.next(&ctx.settings, ctx.clock.now()),
+        ))
     }
 
     /// Reports what the work waits for, then keeps or releases the lock.

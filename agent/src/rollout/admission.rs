@@ -52,6 +52,7 @@ impl<'a> Admission<'a> {
             operations(ctx, &namespace, &name)
         );
         let operations = operations.map_err(|error| unreadable(&error))?;
+        survey.note_recovering(&operations);
         let rival = survey
             .machines()
             .filter_map(|m| rival(m, &operations))

@@ -175,6 +175,7 @@ impl Rollout for Member {
                 reason,
                 message,
                 ended_boot: None,
+                daemon_sets: None,
             };
             apply(status, subject, new);
             // An earlier attempt has already evicted some of them.

@@ -16,7 +16,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
 use crate::cluster::status::Conditions;
-use crate::procedures::reboot::{Progress, Refusal, SKIPPED, STAGING};
+use crate::procedures::reboot::{AWAITING_DAEMON_SETS, Progress, Refusal, SKIPPED, STAGING};
 use crate::runtime::time::{deadline, elapsed, minutes};
 
 pub fn pending(name: String) -> OperationMachine {
@@ -105,7 +105,13 @@ pub fn record(status: &mut TalosOperationStatus, operation: &TalosOperation, new
     if pauses {
         sentences.push(format!("To resume: {}", resume(operation, None)));
     }
-    if is_rollout && (has_failed || (phase == Pending && counts_as_blocked(reason))) {
+    // Skipping a healthy machine does not end a wait for another machine or request.
+    let waits_for_other = matches!(
+        BlockedReason::parse(reason),
+        Some(BlockedReason::OtherMayLeave | BlockedReason::OutcomeUnknown)
+    );
+    let is_obstacle = phase == Pending && counts_as_blocked(reason) && !waits_for_other;
+    if is_rollout && (has_failed || is_obstacle) {
         sentences.push(skip_advice(operation, name));
     }
     let message = sentences.join(". ");
@@ -121,6 +127,12 @@ pub fn record(status: &mut TalosOperationStatus, operation: &TalosOperation, new
     machine.finished_at = phase.is_over().then(|| now.clone());
     if let Some(boot_id) = new.ended_boot {
         machine.boot_id = Some(boot_id.to_owned());
+    }
+    if let Some(daemon_sets) = new.daemon_sets {
+        machine.daemon_sets = daemon_sets.to_vec();
+    }
+    if reason == AWAITING_DAEMON_SETS {
+        machine.recovered_at.get_or_insert(now.clone());
     }
     if is_rollout {
         note_blocked(&mut machine.blocked_since, phase, reason);

@@ -1,5 +1,7 @@
 //! Interprets a user's requests to pause, resume and skip. No I/O.
 
+use std::time::Duration;
+
 use ichor_api::installation::InstallReason;
 use ichor_api::operation::OperationPhase::{Complete, Failed, Paused, Pending, Running};
 use ichor_api::operation::{OperationMachine, TalosOperationStatus};
@@ -7,6 +9,7 @@ use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 
 use super::progress;
 use crate::procedures::reboot::{COMING_BACK, Pause, Progress, SKIPPED, Subject};
+use crate::runtime::time::deadline;
 
 /// The token of the failure that paused the operation.
 pub fn hold(operation: &TalosOperation) -> Option<&str> {
@@ -79,12 +82,15 @@ fn is_committed(
         return entry.phase == Running;
     }
     let pending = machine.pending_installation();
-    (entry.boot_id.is_some() && !has_fallen_back(entry))
+    let is_rolled_back = machine.installation().is_some_and(|record| {
+        record.rollback && Some(&record.operation_uid) != operation.metadata.uid.as_ref()
+    });
+    (entry.boot_id.is_some() && !has_fallen_back(entry) && !is_rolled_back)
         || pending
             .is_some_and(|record| Some(&record.operation_uid) == operation.metadata.uid.as_ref())
 }
 
-fn has_fallen_back(entry: &OperationMachine) -> bool {
+pub(super) fn has_fallen_back(entry: &OperationMachine) -> bool {
     entry.reason == InstallReason::FallbackBoot.as_str()
 }
 
@@ -107,6 +113,7 @@ pub fn apply(status: &mut TalosOperationStatus, operation: &TalosOperation) -> V
             reason: SKIPPED,
             message,
             ended_boot: None,
+            daemon_sets: Some(&[]),
         };
         progress::record(status, operation, new);
     }
@@ -116,6 +123,10 @@ pub fn apply(status: &mut TalosOperationStatus, operation: &TalosOperation) -> V
             match (machine.phase, &machine.boot_id) {
                 (Paused, Some(_)) if !has_fallen_back(machine) => {
                     machine.phase = Running;
+                    machine.recovered_at = machine
+                        .recovered_at
+                        .take()
+                        .map(|_| deadline(Duration::ZERO));
                     COMING_BACK.clone_into(&mut machine.reason);
                     "resumed; waiting for the machine".clone_into(&mut machine.message);
                 }

@@ -205,7 +205,7 @@ impl Runner<'_> {
             let is_sent = schedule
                 .machines
                 .iter()
-                .any(|m| m.state.is_in_flight() && m.state != State::Draining);
+                .any(|m| matches!(m.state, State::Sending | State::Leaving | State::Booting));
             // The machines report a refusal themselves.
             let _ = self.run.acquire(self.ctx, is_sent).await;
         }

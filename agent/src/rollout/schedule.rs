@@ -22,6 +22,8 @@ pub enum State {
     Leaving,
     /// The previous boot has ended, and the machine is not healthy yet.
     Booting,
+    /// The machine is healthy and uncordoned, and its DaemonSet pods are not Ready yet.
+    Recovering,
     Healthy {
         /// It finished after the last skip, so it counts as a canary.
         proves: bool,
@@ -34,7 +36,10 @@ pub enum State {
 
 impl State {
     fn is_sent(self) -> bool {
-        matches!(self, Self::Sending | Self::Leaving | Self::Booting)
+        matches!(
+            self,
+            Self::Sending | Self::Leaving | Self::Booting | Self::Recovering
+        )
     }
 
     pub fn is_in_flight(self) -> bool {

@@ -79,6 +79,22 @@ impl Survey {
         Ok(client)
     }
 
+    /// Counts a machine as down while any of `operations` waits for its DaemonSets.
+    pub fn note_recovering(&mut self, operations: &[TalosOperation]) {
+        let unfinished = operations.iter().filter(|o| !o.phase().is_over());
+        for entry in unfinished.flat_map(progress::entries) {
+            if entry.recovered_at.is_some()
+                && !entry.phase.is_over()
+                && !requests::has_fallen_back(entry)
+                && let Some(node) = self.node_of(&entry.name)
+                && let Some((health @ Health::Available, _)) =
+                    self.nodes.as_mut().and_then(|nodes| nodes.get_mut(&node))
+            {
+                *health = Health::Unknown;
+            }
+        }
+    }
+
     /// Checks the cluster's health and storage, and finds the Nodes that restart alone.
     pub async fn pass_gates(
         &mut self,
@@ -171,6 +187,7 @@ impl Survey {
             },
             OperationPhase::Failed | OperationPhase::Paused => State::Failed,
             _ if is_sending(entry) => State::Sending,
+            _ if entry.recovered_at.is_some() => State::Recovering,
             // The procedure reports a pause only after the previous boot has ended.
             _ if entry.boot_id.is_some()
                 && entry.reason == RolloutReason::RolloutPaused.as_str() =>

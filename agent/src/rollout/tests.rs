@@ -38,6 +38,7 @@ fn report(operation: &mut TalosOperation, machine: &str, phase: OperationPhase, 
         reason,
         message: "",
         ended_boot: None,
+        daemon_sets: None,
     };
     progress::record(operation.status.as_mut().unwrap(), &before, new);
 }

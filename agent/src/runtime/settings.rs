@@ -143,6 +143,12 @@ settings! {
     power_off_wait: "300s",
     /// Maximum time for a machine to come back after a reboot.
     return_wait: "900s",
+    /// Time after which a rollout pauses if a rebooted machine's DaemonSet pod is not Ready.
+    daemon_set_wait: "3600s",
+    /// Replaces --daemon-set-wait for a pod that is absent, and for the reboot of a single machine. The operation then continues with a warning.
+    daemon_set_grace: "300s",
+    /// Time for which the DaemonSet pods of a rebooted machine must stay Ready. A crashing pod without probes is briefly Ready.
+    daemon_set_steady: "10s",
     /// Timeout for pulling one image on a machine.
     pull_deadline: "1200s",
     /// Timeout for the Talos installer.

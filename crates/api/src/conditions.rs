@@ -91,6 +91,8 @@ words! {
         BackingUp,
         /// The backup that an upgrade requires has failed, or is not configured.
         BackupUnavailable,
+        /// A DaemonSet's pod was Ready before a machine's reboot, and is not Ready an hour after it.
+        DaemonSetNotReady,
     }
 }
 

@@ -324,6 +324,12 @@ pub struct OperationMachine {
     /// The workloads that had Ready pods on this machine. Cleared once they are Ready again, or after five minutes of waiting.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub workloads: Vec<crate::rollout::EvictedWorkload>,
+    /// The DaemonSets that had a Ready pod on this machine before its reboot. After the machine has finished, those whose pod did not become Ready again.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub daemon_sets: Vec<crate::rollout::AwaitedDaemonSet>,
+    /// When the machine was healthy again and the wait for its DaemonSets began.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovered_at: Option<Time>,
     /// Whether an earlier reboot of this machine in this operation failed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub retried: bool,

@@ -130,6 +130,20 @@ pub struct EvictedWorkload {
     pub ready: i32,
 }
 
+/// A DaemonSet that had a Ready pod on a machine before its reboot.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct AwaitedDaemonSet {
+    /// The namespace of the DaemonSet.
+    pub namespace: String,
+    /// The name of the DaemonSet.
+    pub name: String,
+    /// The pod's `controller-revision-hash` label.
+    pub revision: String,
+    /// A digest of the pod's containers. A pod with the same digest has not restarted since the reboot.
+    pub containers: String,
+}
+
 impl TalosCluster {
     /// The value of `spec.rollout`, or its defaults.
     pub fn rollout(&self) -> &RolloutSpec {

@@ -4,9 +4,13 @@
 //! agent's drain and the plugin's plan share these functions.
 
 mod budget;
+mod cordon;
 mod selector;
 
-pub use budget::{Forecast, blocked_by, budgets_of, explain, forecast, ignores_budgets, is_ready};
+pub use budget::{
+    Forecast, blocked_by, budgets_of, explain, explain_for, forecast, ignores_budgets, is_ready,
+};
+pub use cordon::{Operator, cordoned_at, has_returned};
 pub use selector::{LabelQuery, SelectorError};
 
 use ichor_api::common::{DrainOptions, EmptyDirPolicy, UnmanagedPolicy};

@@ -9,7 +9,7 @@ use ichor_api::operation::NodeAction;
 use ichor_api::{MachineRole, TalosCluster, TalosMachine, names};
 use ichor_rules::belonging::{Belonging, belonging};
 use ichor_rules::count::{Basis, count, counts_as_approved};
-use ichor_rules::drain::DrainPolicy;
+use ichor_rules::drain::{DrainPolicy, Operator};
 use ichor_rules::etcd::nobody_else_leaves;
 use ichor_rules::local_data::{self, Seen as Kept};
 use ichor_rules::reader::{DirectReader, FreshMachines, ReadError};
@@ -441,10 +441,33 @@ async fn try_budgets(
     let (Some(pods), Some(budgets)) = (&seen.pods, &seen.budgets) else {
         return BTreeMap::new();
     };
-    let tries = pods::worth_trying(pods, budgets, policy)
-        .into_iter()
-        .map(|(budget, pod)| async move { Some((budget, try_eviction(session, pod).await?)) });
+    let tries =
+        pods::worth_trying(pods, budgets, policy)
+            .into_iter()
+            .map(|(budget, pod)| async move {
+                let tried = match releasing_operator(session, pod).await {
+                    Some(operator) => Tried::UntilCordon(operator),
+                    None => try_eviction(session, pod).await?,
+                };
+                Some((budget, tried))
+            });
     join_all(tries).await.into_iter().flatten().collect()
+}
+
+/// The operator that will allow the eviction of `pod` in response to the cordon. On a Node that is
+/// already cordoned, it has had its chance.
+async fn releasing_operator(session: &Session, pod: &Pod) -> Option<Operator> {
+    let (operator, reader) = (Operator::of(pod)?, session.reader());
+    let (node, others) = tokio::join!(
+        reader.get_cluster::<Node>(pod.spec.as_ref()?.node_name.as_deref()?),
+        reader.list::<Pod>(pod.metadata.namespace.as_deref()?, None),
+    );
+    let is_cordoned = node
+        .ok()
+        .flatten()
+        .and_then(|node| node.spec?.unschedulable)
+        == Some(true);
+    (!is_cordoned && operator.can_release(pod, &others.unwrap_or_default())).then_some(operator)
 }
 
 async fn try_eviction(session: &Session, pod: &Pod) -> Option<Tried> {

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use ichor_api::common::DrainOptions;
 use ichor_rules::Verdict;
 use ichor_rules::drain::{
-    Disposition, DrainContext, DrainPolicy, Forecast, blocked_by, budgets_of, classify, explain,
-    forecast, is_agent_pod,
+    Disposition, DrainContext, DrainPolicy, Forecast, Operator, blocked_by, budgets_of, classify,
+    explain_for, forecast, is_agent_pod,
 };
 use ichor_rules::text;
 use k8s_openapi::api::core::v1::Pod;
@@ -27,6 +27,8 @@ pub enum Tried {
     Allowed,
     /// It would not.
     Refused,
+    /// It would not, but this operator allows it once the Node is cordoned.
+    UntilCordon(Operator),
 }
 
 /// What could be seen of the Node.
@@ -121,7 +123,7 @@ fn judge_pod(
     tried: &BTreeMap<BudgetKey, Tried>,
     policy: &DrainPolicy,
 ) -> PlanPod {
-    let mut has_local_files = false;
+    let mut has_note = false;
     let (action, blocked_by_name, detail) = match classify(pod, policy, DrainContext::default()) {
         Disposition::Skip(why) => ("Skip", None, format!("not evicted: {}", why.as_str())),
         Disposition::Gone => ("Skip", None, "already deleted".to_owned()),
@@ -133,8 +135,9 @@ fn judge_pod(
         ),
         Disposition::Evict => {
             let (blocked, mut detail) = eviction(pod, budgets, tried);
+            has_note = Operator::of(pod).is_some() && !detail.is_empty();
             if let Some(path) = own_directory(pod) {
-                has_local_files = true;
+                has_note = true;
                 let end = if detail.is_empty() { "" } else { "; " };
                 detail = format!(
                     "{detail}{end}its files in hostPath {path} do not move to another Node"
@@ -148,7 +151,7 @@ fn judge_pod(
         namespace: pod.metadata.namespace.clone().unwrap_or_default(),
         name: pod.metadata.name.clone().unwrap_or_default(),
         action,
-        has_local_files,
+        has_note,
         overlapping_budgets: action == "Evict"
             && blocked_by_name.is_some()
             && budgets_of(pod, budgets).len() > 1,
@@ -208,9 +211,10 @@ fn eviction(
         }
         Forecast::Blocked(budget) => match tried.get(&key(budget)) {
             Some(Tried::Allowed) => (None, String::new()),
+            Some(Tried::UntilCordon(operator)) => (None, operator.action().to_owned()),
             _ => (
                 Some(key(budget).1),
-                format!("blocked by {}", explain(budget)),
+                format!("blocked by {}", explain_for(pod, budget)),
             ),
         },
         Forecast::SeveralBudgets(covering) => {

@@ -75,7 +75,7 @@ pub fn answer_for(plan: &Plan, done: &str, format: &Format, wide: bool) -> Vec<S
         lines.extend(worth_knowing.map(|check| format!("{}.", check.message)));
         let mut named: Vec<(&str, Vec<String>)> = Vec::new();
         for pod in &plan.pods {
-            if pod.blocked_by.is_none() && !pod.has_local_files {
+            if pod.blocked_by.is_none() && !pod.has_note {
                 continue;
             }
             let name = format!("{}/{}", pod.namespace, pod.name);

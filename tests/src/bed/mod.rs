@@ -5,6 +5,7 @@ mod nodes;
 pub mod objects;
 mod options;
 mod restore;
+pub mod workloads;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -199,6 +200,9 @@ impl Bed {
             Box::new(move |pod| (placed_aside && is_agent(pod)).then(|| AGENT_NODE.to_owned())),
         );
 
+        let (pods, nodes) = (kubelets.pods().clone(), kubelets.nodes().clone());
+        let longhorn = workloads::release_instance_managers(client.clone(), pods, nodes);
+
         let spare_name = format!("cp-{}", options.control_planes + 1);
         let (aside, nodes): (Vec<_>, Vec<_>) = sim
             .nodes()
@@ -239,7 +243,7 @@ impl Bed {
             agents: None,
             publisher: None,
             real_gitops,
-            tasks: vec![scheduler],
+            tasks: vec![scheduler, longhorn],
             kubelets,
             proxy,
             egress,

@@ -125,6 +125,7 @@ impl Bed {
                 };
                 node.etcd_alarm(alarm, !disarm).await?;
             }
+            NodeAction::HoldStaticPods { release } => node.hold_static_pods(!release),
             NodeAction::DiskGone => node.disk_gone(),
             NodeAction::Uuid { uuid } => node.tell_hardware_uuid(match uuid {
                 Uuid::Own => Some(&node.hardware_uuid),

@@ -28,6 +28,8 @@ pub(crate) use pods::{finish, has_failed, report};
 
 /// Annotation on a pod: `"false"` keeps it from becoming ready.
 pub const READY: &str = "ichor-bed/ready";
+/// Annotation on a pod: it is not ready while its Node's OS image contains this text, such as `v1.14`.
+pub const BROKEN_ON: &str = "ichor-bed/broken-on";
 /// Annotation on a pod: `"never"` keeps it from ending when it is deleted.
 pub const ENDS: &str = "ichor-bed/ends";
 
@@ -68,12 +70,20 @@ struct Shared {
     client: Client,
     options: KubeletOptions,
     running: Mutex<HashMap<String, Heartbeat>>,
+    /// The last identity of each node's kubelet.
+    identities: Mutex<HashMap<String, NodeIdentity>>,
     work: pods::Work,
 }
 
 impl Shared {
     fn runs(&self, node: &str) -> bool {
         self.running().contains_key(node)
+    }
+
+    fn identities(&self) -> std::sync::MutexGuard<'_, HashMap<String, NodeIdentity>> {
+        self.identities
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     fn running(&self) -> std::sync::MutexGuard<'_, HashMap<String, Heartbeat>> {
@@ -95,6 +105,7 @@ impl Kubelets {
             client: client.clone(),
             options,
             running: Mutex::default(),
+            identities: Mutex::default(),
         });
 
         let watch = watcher::Config::default();
@@ -167,6 +178,9 @@ impl Kubelets {
     pub async fn run(&self, identity: NodeIdentity) -> Result<()> {
         let name = identity.name.clone();
         node::register(&self.shared.client, &identity).await?;
+        self.shared
+            .identities()
+            .insert(name.clone(), identity.clone());
         let task = tokio::spawn(node::beat(
             self.shared.client.clone(),
             identity,
@@ -252,8 +266,9 @@ impl Kubelets {
 impl Shared {
     fn look_at(&self, pod: &Pod, elsewhere: Elsewhere) {
         let node = pod.spec.as_ref().and_then(|s| s.node_name.as_deref());
-        if node.is_some_and(|node| self.runs(node)) && !elsewhere(pod) {
-            self.work.look_at(pod);
+        let running = node.filter(|node| self.runs(node) && !elsewhere(pod));
+        if let Some(identity) = running.and_then(|node| self.identities().get(node).cloned()) {
+            self.work.look_at(pod, &identity);
         }
     }
 }

@@ -11,7 +11,7 @@ use kube::{Api, Client, ResourceExt as _};
 use serde_json::json;
 use tokio::sync::Semaphore;
 
-use super::{ENDS, READY};
+use super::{BROKEN_ON, ENDS, NodeIdentity, READY};
 use crate::wait::bounded;
 
 /// How many requests are in flight at once: 200 pods are ready in a few seconds, and
@@ -41,14 +41,14 @@ impl Work {
     }
 
     /// Does what this pod needs, in the background, where that is not under way already.
-    pub fn look_at(&self, pod: &Pod) {
+    pub fn look_at(&self, pod: &Pod, node: &NodeIdentity) {
         let Some(uid) = pod.uid() else { return };
         let ending = pod.metadata.deletion_timestamp.is_some();
         if ending {
             if pod.annotations().get(ENDS).is_some_and(|v| v == "never") {
                 return;
             }
-        } else if is_as_it_should_be(pod) {
+        } else if is_as_it_should_be(pod, node) {
             return;
         }
         let key = (uid.clone(), ending);
@@ -58,7 +58,7 @@ impl Work {
         let work = self.clone();
         let (name, namespace) = (pod.name_any(), pod.namespace().unwrap_or_default());
         let grace = pod.metadata.deletion_grace_period_seconds.unwrap_or(0);
-        let patch = (!ending).then(|| running(pod));
+        let patch = (!ending).then(|| running(pod, node));
         tokio::spawn(async move {
             let api: Api<Pod> = Api::namespaced(work.client.clone(), &namespace);
             let result = if let Some(patch) = patch {
@@ -131,11 +131,18 @@ pub(crate) fn has_failed(pod: &Pod) -> bool {
     pod.status.as_ref().and_then(|s| s.phase.as_deref()) == Some("Failed")
 }
 
-fn wants_ready(pod: &Pod) -> bool {
-    pod.annotations().get(READY).is_none_or(|v| v != "false")
+fn wants_ready(pod: &Pod, node: &NodeIdentity) -> bool {
+    let annotation = |key| pod.annotations().get(key);
+    annotation(READY).is_none_or(|v| v != "false")
+        && annotation(BROKEN_ON).is_none_or(|part| !node.os_image.contains(part))
 }
 
-fn is_as_it_should_be(pod: &Pod) -> bool {
+/// Every boot starts new containers.
+fn container_id(node: &NodeIdentity) -> String {
+    format!("containerd://{}", node.boot_id)
+}
+
+fn is_as_it_should_be(pod: &Pod, node: &NodeIdentity) -> bool {
     let Some(status) = &pod.status else {
         return false;
     };
@@ -148,12 +155,23 @@ fn is_as_it_should_be(pod: &Pod) -> bool {
         .iter()
         .flatten()
         .any(|c| c.type_ == "Ready" && c.status == "True");
-    phase == "Running" && ready == wants_ready(pod)
+    let mut containers = status.container_statuses.iter().flatten();
+    let is_stale = containers.any(|c| {
+        c.container_id
+            .as_ref()
+            .is_some_and(|id| *id != container_id(node))
+    });
+    phase == "Running" && ready == wants_ready(pod, node) && !is_stale
 }
 
 /// The status of a pod whose containers run.
-fn running(pod: &Pod) -> serde_json::Value {
-    status(pod, wants_ready(pod), 0)
+fn running(pod: &Pod, node: &NodeIdentity) -> serde_json::Value {
+    let mut patch = status(pod, wants_ready(pod, node), 0);
+    let containers = patch["status"]["containerStatuses"].as_array_mut();
+    for container in containers.into_iter().flatten() {
+        container["containerID"] = json!(container_id(node));
+    }
+    patch
 }
 
 /// Writes that a pod's containers run, `ready` or not, after so many restarts.

@@ -6,6 +6,8 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 use serde::{Deserialize, Serialize};
 
+use crate::sim::installer::ImageFault;
+
 /// One command to a running playground.
 #[derive(Clone, Debug, Subcommand, Serialize, Deserialize)]
 pub enum Command {
@@ -49,6 +51,19 @@ pub enum Command {
         #[arg(long, num_args = 2, value_names = ["OLD", "NEW"])]
         replace: Vec<String>,
     },
+    /// Give images a fault, or clear it.
+    Image {
+        /// Affect the images whose name contains this text, such as v1.14.1.
+        part: String,
+        /// The fault. Without one, the images work again.
+        fault: Option<ImageFault>,
+    },
+    /// Start a workload that complicates drains or reboots, in the namespace default.
+    Workload {
+        /// The workload.
+        #[command(subcommand)]
+        workload: Workload,
+    },
     /// List or merge pull requests, or sync the cluster from Git.
     Git {
         /// What to do.
@@ -60,6 +75,27 @@ pub enum Command {
         /// What to ask.
         #[command(subcommand)]
         action: EtcdAction,
+    },
+}
+
+/// Imitations of common software.
+#[derive(Clone, Debug, Subcommand, Serialize, Deserialize)]
+pub enum Workload {
+    /// A DaemonSet that tolerates everything, like a pod network.
+    Network {
+        /// Its pod is not Ready on Talos versions that contain this text, such as v1.14.
+        #[arg(long, value_name = "VERSION", default_value = "none")]
+        broken_on: String,
+    },
+    /// A Deployment that tolerates the cordon, and so returns to its Node during a drain.
+    Returning {
+        /// Name of the Node.
+        node: String,
+    },
+    /// A pod whose PodDisruptionBudget is deleted after the cordon, like Longhorn's instance manager.
+    InstanceManager {
+        /// Name of the Node.
+        node: String,
     },
 }
 
@@ -118,6 +154,12 @@ pub enum NodeAction {
         /// Disarm the alarm.
         #[arg(long)]
         disarm: bool,
+    },
+    /// Keep a control plane's static pods from starting after its next boot.
+    HoldStaticPods {
+        /// Let the pods start.
+        #[arg(long)]
+        release: bool,
     },
     /// Make the machine's system disk fail.
     DiskGone,

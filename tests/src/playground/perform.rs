@@ -33,6 +33,13 @@ pub(super) async fn perform(bed: &Bed, command: Command) -> Result<String> {
             }
             Ok(node.config())
         }
+        Command::Image { part, fault } => {
+            bed.sim().registry().set_fault(&part, fault);
+            Ok(String::new())
+        }
+        Command::Workload { workload } => {
+            Ok(format!("{} applied\n", bed.add_workload(&workload).await?))
+        }
         Command::Git { action } => git(bed, action).await,
         Command::Etcd { action } => match action {
             EtcdAction::Members { output } => members(bed, output.output).await,

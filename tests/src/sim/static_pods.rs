@@ -28,6 +28,8 @@ const COMPONENTS: [(&str, &str, &str); 2] = [
 pub(super) struct StaticPods {
     pods: [StaticPod; 2],
     api_server_held: bool,
+    /// The boot in which the pods last started, while the kubelet is kept from starting them again.
+    last_started_in: Option<String>,
     /// The paths that `machine.files` has created since EPHEMERAL was last wiped.
     pub(super) files: Vec<PathBuf>,
     /// Whether Talos has written the files during this boot.
@@ -107,7 +109,20 @@ impl Node {
     pub fn serves_api(&self) -> bool {
         self.is_control_plane()
             && self.now().in_cluster
+            && self.has_static_pods()
             && !self.unready_pods().contains(&API_SERVER)
+    }
+
+    /// Keeps the kubelet of the next boot from starting the static pods while `hold` is set. Talos
+    /// then has no status for them, and reports nothing as unmet.
+    pub fn hold_static_pods(&self, hold: bool) {
+        let boot_id = hold.then(|| self.now().boot_id);
+        lock(&self.static_pods).last_started_in = boot_id;
+    }
+
+    pub(super) fn has_static_pods(&self) -> bool {
+        let last = lock(&self.static_pods).last_started_in.clone();
+        last.is_none_or(|boot_id| boot_id == self.now().boot_id)
     }
 
     /// Keeps the machine's API server from becoming ready while `hold` is set.

@@ -240,6 +240,38 @@ fn a_playground_does_what_its_help_says() {
     }
 }
 
+#[test]
+#[ignore = "make proof: tests the test bed itself"]
+fn a_playground_injects_image_and_workload_faults() {
+    let playground = Playground::up(&["--divide-durations", "10"]);
+    let until = |command: &str, part: &str| {
+        let words: Vec<_> = command.split(' ').collect();
+        wait_until(command, || {
+            String::from_utf8_lossy(&playground.kubectl(&words).stdout).contains(part)
+        });
+    };
+    playground.told(&["workload", "instance-manager", "worker-1"]);
+    until("ichor plan reboot worker-1", "Longhorn");
+    playground.told(&["workload", "returning", "worker-1"]);
+    until(
+        "get pods -A --field-selector spec.nodeName=worker-1",
+        "operator-worker-1",
+    );
+
+    playground.told(&["image", "v1.14.2", "missing"]);
+    until("ichor upgrade --talos v1.14.2 --yes", "v1.14.2");
+    until("get top -o yaml", "InstallerUnavailable");
+    playground.told(&["image", "v1.14.2", "installer-fails-late"]);
+    until("get top -o yaml", "failed to write META");
+    // The failed installer has already changed the next boot.
+    for action in ["power-off", "power-on"] {
+        for node in ["cp-1", "cp-2", "cp-3"] {
+            playground.told(&["node", node, action]);
+        }
+    }
+    until("get tm -o jsonpath={..talosVersion}", "v1.14.2");
+}
+
 fn says_what_there_is(playground: &Playground) {
     let ready = &playground.ready;
     let nodes: Vec<_> = ready["nodes"]

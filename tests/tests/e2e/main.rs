@@ -47,3 +47,4 @@ mod teardown;
 mod together;
 mod unknown_state;
 mod upgrade_planner;
+mod workloads;

@@ -23,7 +23,7 @@ pub async fn kubectl(stage: &Stage, line: &str) -> String {
 }
 
 /// Requests a reboot, and returns the name of its operation.
-async fn reboot(stage: &Stage, arguments: &str) -> String {
+pub async fn reboot(stage: &Stage, arguments: &str) -> String {
     let line = format!("ichor reboot {arguments} --queue -o name");
     let ran = stage.kubectl(&line.split(' ').collect::<Vec<_>>()).await;
     let Some((_, name)) = ran.stdout.trim().split_once('/') else {
@@ -68,7 +68,7 @@ pub async fn until_complete(stage: &Stage, name: &str) -> Vec<String> {
 }
 
 /// The receiver of each reboot call, sorted.
-fn rebooted(stage: &Stage) -> Vec<String> {
+pub fn rebooted(stage: &Stage) -> Vec<String> {
     let mut names: Vec<_> = stage
         .calls_of("Reboot")
         .into_iter()

@@ -1,6 +1,8 @@
 //! Tests the installation of Talos by `upgrade` and `rollback` operations.
 
+mod daemon_sets;
 mod failures;
+mod installers;
 mod interruptions;
 
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -26,7 +28,9 @@ use crate::rollout::{kubectl, until, until_complete, until_reason};
 const WORKER: &str = "worker-1";
 
 /// Only one test changes the minor version. The others work with either.
-static BED: SharedBed = SharedBed::slow(|| {
+static BED: SharedBed = SharedBed::slow(options);
+
+fn options() -> BedOptions {
     let mut options = BedOptions {
         talos: "1.13".to_owned(),
         ..common::options()
@@ -41,7 +45,7 @@ static BED: SharedBed = SharedBed::slow(|| {
         .map(str::to_owned),
     );
     options
-});
+}
 
 fn on_bed(test: impl AsyncFnOnce(&Stage)) {
     BED.run(async |bed| {
@@ -195,6 +199,7 @@ fn a_minor_upgrade_pulls_first_keeps_each_image_and_cannot_be_rolled_back_below_
         worker.edit_system(|system| {
             (system.schematic, system.platform, system.secure_boot) =
                 (Some(schematic.clone()), "aws".to_owned(), true);
+            system.signed = true;
         });
         worker.power_cycle().await;
         let is_reported = async || {

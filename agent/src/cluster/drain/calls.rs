@@ -87,7 +87,7 @@ where
 }
 
 /// The pods of a Node, by namespace and name.
-pub(super) async fn pods_on(
+pub async fn pods_on(
     client: &Client,
     node: &str,
     limit: Duration,

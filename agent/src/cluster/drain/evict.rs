@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use kube::Client;
-use kube::api::{Api, DeleteParams, EvictParams, Preconditions};
+use kube::api::{Api, DeleteParams, EvictParams, PostParams, Preconditions};
 use kube::core::Status;
 
 /// Cause type of a budget's refusal, and of a namespace on its way out.
@@ -25,6 +25,8 @@ pub(super) enum Answer {
     SeveralBudgets,
     /// The API server turns requests away, or is in contention over the budget.
     Throttled(String),
+    /// An admission webhook refuses for now, as KubeVirt's does until it has migrated a machine.
+    Denied(String),
     /// Its namespace is being deleted, and the pod will be with it.
     NamespaceTerminating,
     /// Anything else; the others go on.
@@ -39,10 +41,26 @@ pub(super) async fn evict(
     grace_period_seconds: Option<u32>,
     limit: Duration,
 ) -> Answer {
+    request(client, pod, grace_period_seconds, false, limit).await
+}
+
+/// The response that an eviction would get.
+pub(super) async fn dry_run(client: &Client, pod: &Pod, limit: Duration) -> Answer {
+    request(client, pod, None, true, limit).await
+}
+
+async fn request(
+    client: &Client,
+    pod: &Pod,
+    grace_period_seconds: Option<u32>,
+    dry_run: bool,
+    limit: Duration,
+) -> Answer {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let name = pod.metadata.name.as_deref().unwrap_or_default();
     let params = EvictParams {
         delete_options: Some(DeleteParams {
+            dry_run,
             grace_period_seconds,
             preconditions: Some(Preconditions {
                 uid: pod.metadata.uid.clone(),
@@ -50,7 +68,10 @@ pub(super) async fn evict(
             }),
             ..DeleteParams::default()
         }),
-        ..EvictParams::default()
+        post_options: PostParams {
+            dry_run,
+            ..PostParams::default()
+        },
     };
     let pods: Api<Pod> = Api::namespaced(client.clone(), namespace);
     let call = pods.evict(name, &params);
@@ -87,6 +108,8 @@ pub(super) fn read(status: &Status) -> Answer {
     match status.code {
         404 => Answer::Gone,
         409 if status.message.contains("UID in the precondition") => Answer::Gone,
+        // The API server gives a webhook's refusal no cause or reason of its own.
+        429 if status.message.starts_with("admission webhook ") => Answer::Denied(message()),
         429 => {
             let budget = causes(status, DISRUPTION_BUDGET);
             if budget.is_empty() {

@@ -11,6 +11,7 @@ mod event;
 mod evict;
 mod pass;
 mod report;
+mod returned;
 mod settle;
 #[cfg(test)]
 mod tests;
@@ -24,7 +25,7 @@ use ichor_api::machine::DrainStatus;
 use ichor_rules::drain::SelectorError;
 use k8s_openapi::jiff::Timestamp;
 
-pub use calls::is_only_node;
+pub use calls::{is_only_node, pods_on};
 pub use cordon::{Uncordon, uncordon};
 pub use event::{announce_blocked, blocked_note};
 pub use pass::{delete_agent_pod, pass};
@@ -96,6 +97,8 @@ pub struct DrainLimits {
     pub poll: Duration,
     /// How soon to try again while nothing moves, and at the latest otherwise.
     pub retry: Duration,
+    /// How long an operator may take to allow the eviction of its pod before the drain is blocked.
+    pub operator_wait: Duration,
 }
 
 impl Default for DrainLimits {
@@ -110,6 +113,7 @@ impl Default for DrainLimits {
             begin_within: Duration::from_secs(30),
             poll: Duration::from_secs(1),
             retry: Duration::from_secs(15),
+            operator_wait: Duration::from_mins(2),
         }
     }
 }

@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use ichor_lock::HeldLock;
 use ichor_rules::drain::{
-    Disposition, DrainContext, DrainPolicy, blocked_by, budgets_of, classify, is_agent_pod,
+    Disposition, DrainContext, DrainPolicy, blocked_by, budgets_of, classify, cordoned_at,
+    has_returned, is_agent_pod,
 };
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use k8s_openapi::jiff::Timestamp;
 use kube::api::Api;
 use kube::{Client, ResourceExt as _};
 
@@ -19,6 +21,7 @@ use super::report::{Left, came_back, sentence, status};
 use super::wave::{Sent, send};
 use super::{
     AgentPod, DrainError, DrainLimits, DrainOutcome, DrainPass, DrainRequest, Held, cordon,
+    returned,
 };
 use crate::cluster::finalizers::delete_by_uid;
 
@@ -46,16 +49,24 @@ struct Scene<'p> {
     /// Pods that must go, in order; the agent's own, unless they terminate already, apart.
     must_go: Vec<(&'p Pod, Disposition)>,
     agents: Vec<&'p Pod>,
+    /// Pods that came despite the cordon, and stay.
+    returned: Vec<&'p Pod>,
 }
 
 impl<'p> Scene<'p> {
-    fn of(pods: &'p [Pod], policy: &DrainPolicy, request: &DrainRequest<'_>) -> Self {
+    fn of(
+        pods: &'p [Pod],
+        policy: &DrainPolicy,
+        request: &DrainRequest<'_>,
+        cordoned_at: Option<Timestamp>,
+    ) -> Self {
         let context = DrainContext {
             node_dead: request.dead,
         };
         let mut scene = Self {
             must_go: Vec::new(),
             agents: Vec::new(),
+            returned: Vec::new(),
         };
         for pod in pods {
             let disposition = classify(pod, policy, context);
@@ -65,6 +76,10 @@ impl<'p> Scene<'p> {
             let own = is_agent_pod(pod, request.agent_namespace);
             if own && disposition != Disposition::Terminating {
                 scene.agents.push(pod);
+            } else if disposition == Disposition::Evict
+                && cordoned_at.is_some_and(|at| has_returned(pod, at))
+            {
+                scene.returned.push(pod);
             } else {
                 scene.must_go.push((pod, disposition));
             }
@@ -89,7 +104,7 @@ impl<'p> Scene<'p> {
             .previous
             .iter()
             .flat_map(|s| &s.pods)
-            .filter(|p| matches!(p.reason.as_str(), "Error" | "Throttled"))
+            .filter(|p| matches!(p.reason.as_str(), "Error" | "Throttled" | "Denied"))
             .map(|p| (p.namespace.as_str(), p.name.as_str()))
             .collect();
         let mut pods: Vec<_> = self
@@ -127,7 +142,7 @@ impl<'p> Scene<'p> {
                     pod,
                     pod.uid().and_then(|uid| sent.get(&uid)),
                     budgets,
-                    request.dead,
+                    request,
                 ),
             })
             .collect();
@@ -156,8 +171,9 @@ pub(super) async fn run(
             resource_version: None,
         });
     }
+    let cordoned_at = cordoned.as_ref().and_then(cordoned_at);
     let (mut pods, mut resource_version) = pods_on(client, request.node, limits.read).await?;
-    let first = Scene::of(&pods, &policy, request);
+    let first = Scene::of(&pods, &policy, request, cordoned_at);
     let before = first.len();
 
     let mut sent = HashMap::new();
@@ -206,10 +222,16 @@ pub(super) async fn run(
         (pods, resource_version) = pods_on(client, request.node, limits.read).await?;
     }
 
-    let scene = Scene::of(&pods, &policy, request);
-    let left = scene.left(&sent, &known, request);
+    let scene = Scene::of(&pods, &policy, request, cordoned_at);
+    let mut left = scene.left(&sent, &known, request);
+    let mut is_cleared = scene.must_go.is_empty();
+    if is_cleared && !scene.returned.is_empty() {
+        let protected = returned::protected(client, &scene.returned, request).await?;
+        is_cleared = protected.is_empty();
+        left.extend(protected);
+    }
     let status = status(request, before, &left);
-    let came_back = came_back(&status, &left);
+    let came_back = came_back(&status, &left, cordoned_at);
     // Its machine lives, so that its pods do: they are bound to its name until somebody deletes
     // them.
     let no_node = cordoned.is_none().then(|| {
@@ -227,7 +249,7 @@ pub(super) async fn run(
     };
     let mut outcome = if left.is_empty() {
         DrainOutcome::Drained
-    } else if scene.must_go.is_empty() {
+    } else if is_cleared {
         DrainOutcome::OnlyAgentPods {
             pods: scene.agents.iter().map(|pod| AgentPod::of(pod)).collect(),
         }

@@ -4,7 +4,9 @@ use std::collections::HashMap;
 
 use ichor_api::common::{MESSAGE, one_line};
 use ichor_api::machine::{BudgetStatus, DrainPodStatus, DrainStatus};
-use ichor_rules::drain::{RefuseReason, blocked_by, budgets_of, controller, explain, pod_name};
+use ichor_rules::drain::{
+    Operator, RefuseReason, blocked_by, budgets_of, controller, explain_for, has_returned, pod_name,
+};
 use ichor_rules::text::printable;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -133,21 +135,21 @@ impl<'p> Left<'p> {
         pod: &'p Pod,
         sent: Option<&Sent>,
         budgets: &[PodDisruptionBudget],
-        node_dead: bool,
+        request: &DrainRequest<'_>,
     ) -> Self {
         let answer = match sent {
             None | Some(Sent::NotYet | Sent::Answered(Answer::Admitted | Answer::Gone)) => {
                 return Self::new(pod, "Waiting", "queued for eviction").set_progressing();
             }
             Some(Sent::SeveralBudgets(names)) => return Self::several_budgets(pod, names),
-            Some(Sent::SameBudget(text)) => return Self::budget(pod, text, budgets, node_dead),
+            Some(Sent::SameBudget(text)) => return Self::budget(pod, text, budgets, request),
             Some(Sent::Answered(answer)) => answer,
         };
         match answer {
             Answer::Admitted | Answer::Gone => {
                 Self::new(pod, "Waiting", "queued for eviction").set_progressing()
             }
-            Answer::Budget { text, .. } => Self::budget(pod, text, budgets, node_dead),
+            Answer::Budget { text, .. } => Self::budget(pod, text, budgets, request),
             Answer::SeveralBudgets => {
                 let names: Vec<_> = budgets_of(pod, budgets)
                     .iter()
@@ -159,6 +161,11 @@ impl<'p> Left<'p> {
                 pod,
                 "Throttled",
                 format!("the API server throttled the eviction, which will be retried: {text}"),
+            ),
+            Answer::Denied(text) => Self::new(
+                pod,
+                "Denied",
+                format!("the eviction was denied, and will be retried: {text}"),
             ),
             Answer::NamespaceTerminating => Self::new(
                 pod,
@@ -182,7 +189,12 @@ impl<'p> Left<'p> {
         )
     }
 
-    fn budget(pod: &'p Pod, text: &str, budgets: &[PodDisruptionBudget], node_dead: bool) -> Self {
+    fn budget(
+        pod: &'p Pod,
+        text: &str,
+        budgets: &[PodDisruptionBudget],
+        request: &DrainRequest<'_>,
+    ) -> Self {
         let covering = budgets_of(pod, budgets);
         let Some(budget) = covering.first() else {
             return Self::new(
@@ -192,14 +204,15 @@ impl<'p> Left<'p> {
             );
         };
         let numbers = blocked_by(budget);
-        let mut why = format!("blocked by {}", explain(budget));
-        if node_dead && numbers.current == 0 {
+        let mut why = format!("blocked by {}", explain_for(pod, budget));
+        if request.dead && numbers.current == 0 {
             why.push_str(
                 ". The Node is unreachable, so the pod cannot recover. Start replicas on other Nodes, set the PodDisruptionBudget's unhealthyPodEvictionPolicy to AlwaysAllow, or run: kubectl delete pod POD -n NAMESPACE --force",
             );
         }
         Self {
             budget: Some(numbers),
+            moves: Operator::of(pod).is_some() && request.elapsed < request.limits.operator_wait,
             ..Self::new(pod, "Budget", why)
         }
     }
@@ -259,11 +272,16 @@ pub(super) fn status(request: &DrainRequest<'_>, before: usize, left: &[Left<'_>
 
 /// Those of `left` that came after the Node was cordoned, in a sentence: a drain that gets
 /// its pods back goes on for ever and would look like one that is slow.
-pub(super) fn came_back(status: &DrainStatus, left: &[Left<'_>]) -> Option<String> {
-    let cordoned = status.started_at.as_ref()?.0;
+pub(super) fn came_back(
+    status: &DrainStatus,
+    left: &[Left<'_>],
+    cordoned_at: Option<Timestamp>,
+) -> Option<String> {
+    let started = status.started_at.as_ref()?.0;
     let late = |pod: &Pod| {
         let created = pod.metadata.creation_timestamp.as_ref();
-        created.is_some_and(|created| created.0.duration_since(cordoned) > SKEW)
+        created.is_some_and(|created| created.0.duration_since(started) > SKEW)
+            || cordoned_at.is_some_and(|at| has_returned(pod, at))
     };
     let names: Vec<_> = left
         .iter()

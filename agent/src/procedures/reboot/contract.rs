@@ -1,6 +1,7 @@
 //! What a reboot needs from the rollout that runs it.
 
 use ichor_api::operation::{NodeOperation, OperationPhase};
+use ichor_api::rollout::AwaitedDaemonSet;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
@@ -12,6 +13,7 @@ use crate::runtime::timers::Timers;
 pub const STAGING: &str = "Staging";
 pub const DRAIN: &str = "Drain";
 pub const COMING_BACK: &str = "ComingBack";
+pub const AWAITING_DAEMON_SETS: &str = "AwaitingDaemonSets";
 pub const SKIPPED: &str = "Skipped";
 
 /// The objects of one pass.
@@ -106,6 +108,8 @@ pub struct Progress<'a> {
     pub message: &'a str,
     /// The boot that the call ended, when that becomes known.
     pub ended_boot: Option<&'a str>,
+    /// Replaces the machine's recorded DaemonSets.
+    pub daemon_sets: Option<&'a [AwaitedDaemonSet]>,
 }
 
 /// The result of the boot-time changes that a reboot has activated.

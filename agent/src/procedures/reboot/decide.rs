@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use ichor_api::conditions::BlockedReason;
+use ichor_api::conditions::{BlockedReason, IntentStep};
 use ichor_api::operation::OperationPhase;
 use ichor_rules::Check;
 use ichor_talos::Stage;
@@ -38,6 +38,17 @@ pub enum MemberError {
     NotListed,
 }
 
+/// The state of the DaemonSets that had a Ready pod on the machine before its reboot.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum DaemonSetFact {
+    #[default]
+    Ready,
+    Starting(String),
+    /// A pod has not recovered in time, which only deserves a warning.
+    Excused(String),
+    Failed(String),
+}
+
 /// The facts for one decision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Snapshot {
@@ -62,6 +73,11 @@ pub struct Snapshot {
     pub node_ready: Option<bool>,
     /// What is wrong with the machine's etcd member, if it is to have one.
     pub member: Result<(), MemberError>,
+    /// Why a rebooted control plane's static pods have not recovered, if they have not.
+    pub static_pods: Option<String>,
+    /// Whether the machine was healthy after its reboot, so that only its DaemonSets are awaited.
+    pub recovered: bool,
+    pub daemon_sets: DaemonSetFact,
     /// Whether it tries another configuration at this moment.
     pub tries: bool,
     /// Why the reboot waits for configuration changes to be staged, if it does.
@@ -140,6 +156,16 @@ pub enum Step {
     },
     /// Wait with the lock held.
     Wait {
+        message: String,
+    },
+    /// Uncordon the Node and wait without the lock. In a rollout, the machine keeps its slot.
+    AwaitDaemonSets {
+        message: String,
+    },
+    /// Uncordon the Node of a machine that lacks only DaemonSet pods, and stay paused.
+    UncordonWhilePaused,
+    /// Pause, because a DaemonSet has not recovered.
+    PauseForDaemonSet {
         message: String,
     },
     /// Release the lock and finish.
@@ -248,7 +274,11 @@ pub fn next(s: &Snapshot) -> Step {
 }
 
 fn begin(s: &Snapshot) -> Step {
-    if s.intent.is_some() {
+    if let Some((intent, _)) = &s.intent {
+        // The request is the staging that this reboot waits for.
+        if let (IntentStep::Configure, Some(message)) = (intent.call, s.staging.clone()) {
+            return Step::AwaitStaging { message };
+        }
         return blocked(
             BlockedReason::OutcomeUnknown,
             "waiting to learn the outcome of another operation's request to this machine",
@@ -375,6 +405,7 @@ fn settle(s: &Snapshot, intent: &IntentFacts) -> Step {
 /// Whether the machine has done what it was told, `left` being the boot that it was to end.
 fn back(s: &Snapshot, left: &str) -> Step {
     use OperationPhase::{Complete, Failed};
+    let mut recovered = s.recovered;
     let missing = match &s.seen {
         Seen::Machine(answer) if answer.boot_id == left => {
             if answer.running && s.away >= s.limits.leave_boot {
@@ -433,7 +464,21 @@ fn back(s: &Snapshot, left: &str) -> Step {
         Seen::Machine(_) => match &s.member {
             Ok(()) if let BootOutcome::Verifying(message) = &s.boot => message.clone(),
             Ok(()) if let InstallFact::Blocked(refusal) = &s.install => refusal.message.clone(),
-            Ok(()) => return end(Complete, "the machine has rebooted and is healthy"),
+            Ok(()) if let Some(why) = &s.static_pods => {
+                format!("waiting for the control plane's static pods: {why}")
+            }
+            Ok(()) => match &s.daemon_sets {
+                DaemonSetFact::Ready => {
+                    return end(Complete, "the machine has rebooted and is healthy");
+                }
+                DaemonSetFact::Excused(why) => {
+                    return end(Complete, format!("the machine has rebooted, but {why}"));
+                }
+                DaemonSetFact::Starting(why) | DaemonSetFact::Failed(why) => {
+                    recovered = true;
+                    why.clone()
+                }
+            },
             Err(why) => format!("waiting for the machine's etcd member to become healthy: {why}"),
         },
         Seen::Silent(_) if s.shutdown => {
@@ -458,21 +503,40 @@ fn back(s: &Snapshot, left: &str) -> Step {
         );
     }
     if s.paused {
-        return Step::Paused;
+        return if recovered && !s.recovered {
+            Step::UncordonWhilePaused
+        } else {
+            Step::Paused
+        };
+    }
+    if recovered {
+        // The machine may go down again meanwhile, for example for its rollback.
+        return match s.daemon_sets.clone() {
+            DaemonSetFact::Failed(message) => Step::PauseForDaemonSet { message },
+            DaemonSetFact::Starting(message) => Step::AwaitDaemonSets { message },
+            _ if s.away < s.limits.come_back => Step::AwaitDaemonSets { message: missing },
+            _ => unhealthy(s, &missing),
+        };
     }
     if s.away >= s.limits.come_back {
-        let reason = match s.seen {
-            Seen::Other(_) => BlockedReason::IdentityMismatch,
-            _ => BlockedReason::NodeUnreachable,
-        };
-        return Step::Pause {
-            reason,
-            message: format!(
-                "{} is not healthy {} after the request ({missing}). Its Node stays cordoned until the machine recovers",
-                s.machine,
-                minutes(s.limits.come_back)
-            ),
-        };
+        return unhealthy(s, &missing);
     }
     Step::Wait { message: missing }
+}
+
+fn unhealthy(s: &Snapshot, missing: &str) -> Step {
+    let reason = match s.seen {
+        Seen::Other(_) => BlockedReason::IdentityMismatch,
+        _ => BlockedReason::NodeUnreachable,
+    };
+    let cordon = if s.recovered {
+        ""
+    } else {
+        ". Its Node stays cordoned until the machine recovers"
+    };
+    let (machine, limit) = (&s.machine, minutes(s.limits.come_back));
+    Step::Pause {
+        reason,
+        message: format!("{machine} is not healthy {limit} after the request ({missing}){cordon}"),
+    }
 }

@@ -29,8 +29,9 @@ impl DrainReport for Observed {
     ) -> kube::Result<()> {
         let message = detaching.unwrap_or_else(|| {
             let node = self.node.as_deref().unwrap_or_default();
-            let (evicted, total) = (pass.status.evicted, count(pass.status.total, "pod"));
-            format!("draining Node {node}: {evicted} of {total} evicted")
+            // No total: a replica that takes over during the drain would not know it.
+            let remaining = count(pass.status.remaining, "pod");
+            format!("draining Node {node}: {remaining} left")
         });
         self.operation = report(ctx, self, Running, DRAIN, &message, None).await?;
         Ok(())
@@ -60,7 +61,7 @@ pub(super) async fn drain(
         options: cluster.drain_options(machine),
         dead: false,
         agent_namespace: own_namespace(ctx, Some(cluster)),
-        previous: None,
+        previous: run.state.drain.progress.clone(),
         state: &mut run.state.drain,
     };
     let (pass, message) = match step.run(ctx, &run.lock, observed).await? {

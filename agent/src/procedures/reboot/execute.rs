@@ -6,14 +6,16 @@ use ichor_api::conditions::{BlockedReason, RolloutReason};
 use ichor_api::operation::OperationPhase::{self, Complete, Paused, Pending, Running};
 
 use super::assess::node_ready;
-use super::contract::{COMING_BACK, DRAIN, Rollout, SKIPPED, STAGING};
-use super::decide::{Seen, Step, next};
+use super::contract::{
+    AWAITING_DAEMON_SETS, COMING_BACK, DRAIN, Progress, Rollout, SKIPPED, STAGING,
+};
+use super::decide::{DaemonSetFact, Seen, Step, next};
 use super::drain::{drain, undo_cordon};
 use super::observe::{Observed, observe};
-use super::report::report;
+use super::report::{record, report};
 use super::send::EndBoot;
 use super::state::State;
-use super::{downtime, install};
+use super::{daemon_sets, downtime, install, refresh};
 use crate::cluster::error::PassError;
 use crate::cluster::events;
 use crate::cluster::facts::{Answer, TargetFact};
@@ -168,8 +170,14 @@ async fn execute(
         }
         Step::Send => {
             if let Some(message) = &observed.orders.call_waits {
+                // Pods that have returned are checked just before the call.
+                run.state.drained = false;
                 report(ctx, observed, Running, DRAIN, message, None).await?;
                 return Ok(soon);
+            }
+            if !note_daemon_sets(ctx, observed).await? {
+                let reason = BlockedReason::OutcomeUnknown.as_str();
+                return block(ctx, run, observed, Paused, reason, OUTDATED_CRD).await;
             }
             downtime::announce(ctx, observed).await?;
             // Before the call, which may stop the API server.
@@ -204,6 +212,23 @@ async fn execute(
             let left = observed.snapshot.left_boot.as_deref().or(sent_to);
             Ok(await_boot(ctx, observed, left.unwrap_or_default()).await)
         }
+        Step::AwaitDaemonSets { message } => {
+            undo_cordon(observed).await?;
+            let status = report(ctx, observed, Running, AWAITING_DAEMON_SETS, &message, None);
+            run.wait(ctx, status, WhileWaiting::Release).await?;
+            let pause = observed.snapshot.away / 50;
+            Ok(Outcome::After(
+                pause.max(ctx.settings.wipe_poll * 2).min(retry),
+            ))
+        }
+        Step::UncordonWhilePaused => {
+            undo_cordon(observed).await?;
+            Box::pin(execute(ctx, run, observed, Step::Paused)).await
+        }
+        Step::PauseForDaemonSet { message } => {
+            let reason = RolloutReason::DaemonSetNotReady.as_str();
+            block(ctx, run, observed, Paused, reason, &message).await
+        }
         Step::End {
             phase,
             uncordon,
@@ -216,15 +241,49 @@ async fn execute(
             failpoint::hit("reboot-after-uncordon");
             // A finished operation is not run again, so release first.
             run.release(ctx).await;
+            if phase == Complete && uncordon {
+                Box::pin(refresh::statuses(ctx, observed)).await;
+                if let DaemonSetFact::Excused(why) = &observed.snapshot.daemon_sets {
+                    let (operation, name) = (&observed.operation, &observed.snapshot.machine);
+                    let reason = RolloutReason::DaemonSetNotReady.as_str();
+                    events::rollout_warning(ctx, operation, name, reason, why).await;
+                }
+            }
             report(ctx, observed, phase, phase.as_str(), &message, None).await?;
             if let Some(machine) = &observed.machine {
                 events::operation_ended(ctx, machine, &observed.operation, phase, &message).await;
-                // The machine's status still reports it as down.
                 ctx.wake(machine);
             }
             Ok(Outcome::Done)
         }
     }
+}
+
+const OUTDATED_CRD: &str = "the reboot was not requested because the installed TalosOperation CRD is older than the agent and cannot record the machine's DaemonSets. \
+    Update the CRDs; for the command, run: kubectl ichor doctor";
+
+/// Records the DaemonSets to wait for after the reboot. Only a working Node has any. Returns false
+/// if the API server dropped the record.
+async fn note_daemon_sets(ctx: &Context, observed: &mut Observed) -> Result<bool, PassError> {
+    if observed.snapshot.shutdown || observed.snapshot.node_ready != Some(true) {
+        return Ok(true);
+    }
+    let running = daemon_sets::running(ctx, observed).await?;
+    let is_recorded = |observed: &Observed| {
+        observed.entry().map_or(&[][..], |entry| &entry.daemon_sets) == running
+    };
+    if !is_recorded(observed) {
+        let progress = Progress {
+            machine: &observed.snapshot.machine,
+            phase: Running,
+            reason: DRAIN,
+            message: "requesting the reboot",
+            ended_boot: None,
+            daemon_sets: Some(&running),
+        };
+        observed.operation = record(ctx, observed, progress).await?;
+    }
+    Ok(is_recorded(observed))
 }
 
 pub(super) async fn not_sent(
@@ -282,7 +341,7 @@ pub(super) async fn block(
     let outcome = run.block(ctx, status).await?;
     run.state.was_paused |= phase == Paused;
     if is_unsent {
-        run.state.drain.started = None;
+        (run.state.drain.started, run.state.drain.progress) = (None, None);
         undo_cordon(observed).await?;
     }
     Ok(outcome)

@@ -3,6 +3,7 @@
 
 mod assess;
 mod contract;
+mod daemon_sets;
 pub mod decide;
 mod downtime;
 mod drain;
@@ -10,6 +11,7 @@ mod execute;
 mod expiry;
 mod install;
 mod observe;
+mod refresh;
 mod report;
 mod send;
 mod state;
@@ -17,8 +19,8 @@ mod state;
 mod tests;
 
 pub use contract::{
-    BootOutcome, COMING_BACK, Checkpoint, DRAIN, Orders, Pause, Progress, Refusal, Rollout,
-    SKIPPED, STAGING, Subject,
+    AWAITING_DAEMON_SETS, BootOutcome, COMING_BACK, Checkpoint, DRAIN, Orders, Pause, Progress,
+    Refusal, Rollout, SKIPPED, STAGING, Subject,
 };
 pub use execute::Reboot;
 pub use install::{has_work, prepare};

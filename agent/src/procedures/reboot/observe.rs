@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ichor_api::machine::{EntryState, MachineIdentity};
-use ichor_api::operation::{NodeAction, OperationPhase};
+use ichor_api::operation::{NodeAction, OperationMachine, OperationPhase};
+use ichor_api::rollout::AwaitedDaemonSet;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_machine_config::boot::is_reverting;
 use ichor_rules::Check;
@@ -16,10 +17,10 @@ use kube::Client;
 
 use super::assess::{away_checks, check_member, identify, impossible, node_ready};
 use super::contract::{BootOutcome, Checkpoint, Orders, Pause, Rollout, Subject};
-use super::decide::{InstallFact, Limits, Seen, Snapshot};
+use super::decide::{DaemonSetFact, InstallFact, Limits, Seen, Snapshot};
 use super::expiry::has_expired;
-use super::install;
 use super::state::{State, Timer};
+use super::{daemon_sets, install};
 use crate::cluster::activity::waits_for_lock;
 use crate::cluster::error::PassError;
 use crate::cluster::etcd::{self, Observation, ever_listed};
@@ -27,7 +28,7 @@ use crate::cluster::facts::{DrainFact, NodeFact};
 use crate::cluster::owner::{self, Owner, duplicate_cluster};
 use crate::cluster::peers::leaving;
 use crate::cluster::probe::{complete, look, node_name, read_node};
-use crate::cluster::{last_worker, machines};
+use crate::cluster::{control_plane, last_worker, machines};
 use crate::engine::steps::Run;
 use crate::runtime::context::Context;
 use crate::runtime::time::elapsed;
@@ -52,20 +53,20 @@ pub struct Inputs {
     /// Whether the machine is etcd's only voter.
     pub is_sole_voter: bool,
     pub install: Box<install::Details>,
+    /// The DaemonSets that have not recovered from the reboot.
+    pub lost: Vec<AwaitedDaemonSet>,
 }
 
 impl Inputs {
+    /// The machine's entry in the operation's status.
+    pub fn entry(&self) -> Option<&OperationMachine> {
+        let mut entries = self.operation.status.as_ref()?.machines.iter();
+        entries.find(|m| m.name == self.snapshot.machine)
+    }
+
     pub fn is_paused_for(&self, reason: &str) -> bool {
-        let mut entries = self
-            .operation
-            .status
-            .iter()
-            .flat_map(|status| &status.machines);
-        entries.any(|m| {
-            m.name == self.snapshot.machine
-                && m.phase == OperationPhase::Paused
-                && m.reason == reason
-        })
+        self.entry()
+            .is_some_and(|m| m.phase == OperationPhase::Paused && m.reason == reason)
     }
 
     pub fn subject(&self) -> Subject<'_> {
@@ -99,6 +100,7 @@ pub(super) async fn observe(
         .as_ref()
         .and_then(|s| s.machines.iter().find(|m| m.name == name));
     let left_boot = entry.and_then(|m| m.boot_id.clone());
+    let recovered = entry.is_some_and(|m| m.recovered_at.is_some());
 
     // The final check before a call also appears to have no lock.
     let asks = left_boot.is_none() && (!run.lock.is_held() || run.state.contested);
@@ -151,6 +153,9 @@ pub(super) async fn observe(
         seen: Seen::Silent("the machine was not probed".into()),
         node_ready: None,
         member: Ok(()),
+        static_pods: None,
+        recovered,
+        daemon_sets: DaemonSetFact::Ready,
         tries: false,
         staging: None,
         boot: BootOutcome::Settled,
@@ -187,9 +192,15 @@ pub(super) async fn observe(
         node: None,
         is_sole_voter: false,
         install: Box::default(),
+        lost: Vec::new(),
     });
     Box::pin(probe(ctx, run, &mut observed, &machines, now)).await?;
     Box::pin(install::observe(ctx, &mut observed)).await;
+    if observed.snapshot.left_boot.is_some()
+        && (recovered || observed.snapshot.node_ready == Some(true))
+    {
+        Box::pin(daemon_sets::observe(ctx, &mut run.state, &mut observed)).await;
+    }
     if run.state.drain.started.is_some()
         && !run.state.drained
         && observed.snapshot.left_boot.is_none()
@@ -305,6 +316,14 @@ async fn probe(
     }
     if found.is_control_plane() {
         snapshot.member = check_member(&snapshot.machine, observation.as_ref());
+        if let (Seen::Machine(answer), NodeFact::Present { name, .. }) = (&snapshot.seen, &node)
+            && let (Some(talos), Ok(client)) = (&talos, &kubernetes)
+            && snapshot.left_boot.is_some()
+            && snapshot.node_ready == Some(true)
+        {
+            let checked = Box::pin(control_plane::recovered(client, talos, name, answer)).await;
+            snapshot.static_pods = checked.err().map(|cause| cause.to_string());
+        }
     }
     let own = run.operation.to_string();
     let intent = found.intent();

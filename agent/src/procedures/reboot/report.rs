@@ -26,7 +26,17 @@ pub(super) async fn report(
         reason,
         message,
         ended_boot,
+        // Only those that a finished machine has lost stay on record.
+        daemon_sets: phase.is_over().then_some(&observed.lost),
     };
+    record(ctx, observed, progress).await
+}
+
+pub(super) async fn record(
+    ctx: &Context,
+    observed: &Observed,
+    progress: Progress<'_>,
+) -> kube::Result<TalosOperation> {
     observed
         .rollout
         .record(ctx, observed.subject(), progress)

@@ -45,6 +45,9 @@ pub fn ready() -> Snapshot {
         seen: answers("boot-1"),
         node_ready: Some(true),
         member: Ok(()),
+        static_pods: None,
+        recovered: false,
+        daemon_sets: super::decide::DaemonSetFact::Ready,
         tries: false,
         staging: None,
         install: super::decide::InstallFact::Settled,
@@ -374,4 +377,32 @@ fn a_machine_that_may_still_go_down_is_not_skipped() {
         seen: Seen::Silent(String::new()),
         ..leaving
     }));
+}
+
+#[test]
+fn the_request_that_stages_the_configuration_is_a_wait_and_not_a_block() {
+    let message = "staging".to_owned();
+    let staging = |call| Snapshot {
+        staging: Some(message.clone()),
+        intent: sent(|intent| intent.call = call)
+            .intent
+            .map(|(intent, _)| (intent, false)),
+        ..ready()
+    };
+    let wait = Step::AwaitStaging {
+        message: message.clone(),
+    };
+    assert_eq!(next(&staging(IntentStep::Configure)), wait);
+    assert_ne!(next(&staging(IntentStep::Reset)), wait);
+}
+
+#[test]
+fn a_machine_that_recovers_during_a_pause_is_uncordoned() {
+    let paused = |seen| Snapshot {
+        paused: true,
+        daemon_sets: super::decide::DaemonSetFact::Starting(String::new()),
+        ..told(seen)
+    };
+    assert_eq!(next(&paused(answers("boot-2"))), Step::UncordonWhilePaused);
+    assert_eq!(next(&paused(Seen::Silent(String::new()))), Step::Paused);
 }

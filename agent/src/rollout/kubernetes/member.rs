@@ -126,6 +126,7 @@ impl Rollout for StepMember {
             reason,
             message,
             ended_boot: None,
+            daemon_sets: None,
         };
         let operation = Member.record(ctx, borrowed(subject), progress).await?;
         if matches!(report, Report::Paused(_) | Report::Skipped(_)) {

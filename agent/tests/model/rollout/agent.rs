@@ -111,6 +111,9 @@ impl Rollout {
             },
             node_ready: Some(node.is_ready()),
             member: Ok(()),
+            static_pods: None,
+            recovered: false,
+            daemon_sets: ichor_agent::reboot::decide::DaemonSetFact::Ready,
             tries: false,
             staging: None,
             install: ichor_agent::reboot::decide::InstallFact::Settled,
@@ -196,7 +199,12 @@ impl Rollout {
                 ..
             } => node.entry = Entry::Complete { proves: true },
             Step::End { .. } => node.entry = Entry::Failed,
-            step @ (Step::Forfeit | Step::AwaitStaging { .. } | Step::Install(_)) => {
+            step @ (Step::Forfeit
+            | Step::AwaitStaging { .. }
+            | Step::Install(_)
+            | Step::AwaitDaemonSets { .. }
+            | Step::UncordonWhilePaused
+            | Step::PauseForDaemonSet { .. }) => {
                 unreachable!("{step:?} is not modeled")
             }
         }

@@ -7,6 +7,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::core::{Selector, SelectorExt as _};
 
+use super::Operator;
 use crate::text::{count, printable};
 
 /// Whether the pod's condition `Ready` is true: what a budget calls healthy.
@@ -123,6 +124,20 @@ pub fn forecast<'b>(pod: &Pod, budgets: &'b [PodDisruptionBudget]) -> Forecast<'
     } else {
         Forecast::Blocked(budget)
     }
+}
+
+/// Like [`explain`], but never suggests relaxing a PodDisruptionBudget that an operator manages.
+pub fn explain_for(pod: &Pod, budget: &PodDisruptionBudget) -> String {
+    let Some(operator) = Operator::of(pod) else {
+        return explain(budget);
+    };
+    let namespace = budget.metadata.namespace.as_deref().unwrap_or_default();
+    let name = blocked_by(budget).name;
+    format!(
+        "PodDisruptionBudget {namespace}/{}. {}",
+        printable(&name),
+        operator.action()
+    )
 }
 
 /// Why `budget` holds its pods and what to do about it, with its numbers: one sentence

@@ -1,6 +1,7 @@
 //! Advice for a pod that blocks a drain.
 
 use ichor_api::machine::DrainPodStatus;
+use ichor_rules::drain::Operator;
 use ichor_rules::shell::Command;
 use serde_json::json;
 
@@ -16,6 +17,8 @@ pub enum Hold {
     Number(String, i64),
     /// It allows no disruption at any number of replicas.
     Always,
+    /// An operator manages it, and has not released the pod.
+    Operator(Operator),
     /// The cause is different or unknown.
     Other,
 }
@@ -60,6 +63,18 @@ pub fn drain(pod: &DrainPodStatus, hold: &Hold, format: &Format) -> Advice {
             Command::new("kubectl patch")
                 .object("pdb", name)
                 .merge_patch(&json!({"spec": {"maxUnavailable": 1, "minAvailable": null}})),
+        ),
+        Hold::Operator(Operator::Longhorn) => run(
+            &format!(
+                "Longhorn keeps PodDisruptionBudget {name} while a volume is attached to the Node, or has its last healthy replica there. To find that volume:"
+            ),
+            Command::new("kubectl get volumes.longhorn.io"),
+        ),
+        Hold::Operator(Operator::CloudNativePg) => run(
+            &format!(
+                "CloudNativePG keeps PodDisruptionBudget {name} on the primary until a Ready replica on another Node can take over. To check the instances:"
+            ),
+            Command::new("kubectl get clusters.postgresql.cnpg.io"),
         ),
         Hold::Other => run(
             &format!("To see what PodDisruptionBudget {name} requires:"),

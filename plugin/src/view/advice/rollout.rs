@@ -1,8 +1,10 @@
 //! Advice for a rollout that is waiting, paused or canceled.
 
 use ichor_api::conditions::RolloutReason as Reason;
+use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosCluster, TalosOperation, names};
 use ichor_rules::shell::Command;
+use serde_json::json;
 
 use super::{AUTOMATIC, Advice, Advisor, ichor};
 use crate::resources::name_of;
@@ -36,10 +38,43 @@ impl Advisor<'_> {
                 Command::new("kubectl annotate talosoperation").arg(name).arg(format_args!("{}=true", names::SKIP_STORAGE_WAIT)),
             ),
             Reason::WorkloadsNotReady | Reason::Delay | Reason::BackingUp => Advice::note(AUTOMATIC),
+            Reason::DaemonSetNotReady => self.daemon_set(operation),
             Reason::MaxUnavailable => self.run(
                 "Raise spec.workers.maxUnavailable, or repair the unavailable workers. To stop counting one of them:",
                 ichor("resume", name).words("--skip MACHINE"),
             ),
+        }
+    }
+
+    /// Offers the rollback if a Talos upgrade has broken a DaemonSet.
+    fn daemon_set(&self, operation: &TalosOperation) -> Advice {
+        let resume = self.run(
+            "If you fix the pod, resume:",
+            ichor("resume", name_of(&operation.metadata)),
+        );
+        let mut entries = rollout::entries(operation).iter();
+        let failed = entries.find(|entry| entry.phase == OperationPhase::Paused);
+        let Some(machine) = failed.map(|entry| &entry.name) else {
+            return resume;
+        };
+        if operation.spec.upgrade.is_none() {
+            let steps = vec![self.skip(operation, machine)];
+            return Advice { steps, ..resume };
+        }
+        let rollback = json!({
+            "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosOperation",
+            "metadata": {"generateName": "rollback-"},
+            "spec": {"clusterRef": operation.spec.cluster_ref, "rollback": {"target": {"machines": [machine]}}},
+        });
+        let create = Command::new("echo")
+            .arg(rollback)
+            .words("| kubectl create -f -");
+        let text = format!(
+            "If the new Talos image broke the pod, roll {machine} back, which requires the RBAC verb override:"
+        );
+        Advice {
+            steps: vec![self.run(text, create)],
+            ..resume
         }
     }
 

@@ -65,6 +65,7 @@ fn why_gives_the_cause_of_every_wait() {
             MaxUnavailable,
             StorageUnknown,
             RolloutReason::BackupUnavailable,
+            RolloutReason::DaemonSetNotReady,
         ]
         .contains(reason);
         let code = if needs_action { 4 } else { 0 };

@@ -16,7 +16,7 @@ pub(super) fn resources(node: &Node, namespace: &str, kind: &str) -> Option<Vec<
     Some(match (namespace, kind) {
         ("k8s", "StaticPodStatuses.kubernetes.talos.dev") => {
             let statuses = Component::ALL.into_iter().filter_map(|component| {
-                let (image, has_started) = node.running_image(component)?;
+                let (image, has_started) = node.running_image(component).filter(|_| node.has_static_pods())?;
                 let ready = has_started && !node.unready_pods().contains(&component.name());
                 let status = json!({
                     "conditions": [{"type": "Ready", "status": if ready { "True" } else { "False" }}],

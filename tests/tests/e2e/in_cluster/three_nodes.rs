@@ -95,12 +95,17 @@ fn a_reboot_waits_for_the_api_servers_of_the_other_control_planes() {
                 .then_some(())
                 .ok_or(format!("{:?}", o.status))
         };
+        let awaits_pods = |o: &TalosOperation| {
+            let message = o.status.clone().unwrap_or_default().message;
+            let is_waiting = message.contains("waiting for the control plane's static pods");
+            is_waiting.then_some(()).ok_or(message)
+        };
+        history.ever(stage, &name, "the boot", awaits_pods).await;
+        stage.machine_of("cp-3").hold_api_server(false);
         history
             .ever(stage, &name, "the reboot to complete", is_complete)
             .await;
-        for name in ["cp-2", "cp-3"] {
-            stage.machine_of(name).hold_api_server(false);
-        }
+        stage.machine_of("cp-2").hold_api_server(false);
     });
 }
 

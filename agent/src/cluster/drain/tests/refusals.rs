@@ -260,3 +260,12 @@ async fn on_an_unreachable_node_a_budget_at_zero_healthy_is_explained_not_bypass
     // Reachable: the ordinary words.
     assert!(!blocked(&run(&fake).await).contains("unreachable"));
 }
+
+#[test]
+fn a_webhooks_refusal_is_not_throttling() {
+    use crate::cluster::drain::evict::{Answer, read};
+    let denial = r#"admission webhook "virt-launcher-eviction-interceptor.kubevirt.io" denied the request: VMI vm is not live-migratable"#;
+    let answer = |message| read(&kube::core::Status::failure(message, "").with_code(429));
+    assert_eq!(answer(denial), Answer::Denied(denial.to_owned()));
+    assert!(matches!(answer("Too many requests"), Answer::Throttled(_)));
+}

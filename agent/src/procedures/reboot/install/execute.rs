@@ -71,7 +71,11 @@ pub async fn execute(
             }
             let message = format!("installing {}", observed.install.planned.image);
             observed.operation = report(ctx, observed, Running, installing, &message, None).await?;
-            match Box::pin(send(ctx, run, &Install, observed)).await? {
+            let sent = Box::pin(send(ctx, run, &Install, observed)).await?;
+            // The installer takes minutes, in which pods that tolerate the cordon may arrive.
+            run.state.drained = false;
+            run.state.drain.restart();
+            match sent {
                 Ok((now, Some(exit))) => {
                     settle(ctx, run, &now, |status| {
                         conclude(status, Evidence::Exited(exit.code), &exit.output);

@@ -1,0 +1,322 @@
+//! Waits until each DaemonSet that had a Ready pod on a machine has one again after its reboot.
+//!
+//! A Node is Ready without its network, proxy and storage pods, so these are the only evidence that
+//! the machine can run workloads.
+
+use std::time::Duration;
+
+use ichor_api::operation::OperationMachine;
+use ichor_api::rollout::AwaitedDaemonSet;
+use ichor_rules::drain::{controller, is_ready, pod_name};
+use ichor_rules::shell::Command;
+use ichor_rules::text::printable;
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt as _;
+use sha2::{Digest as _, Sha256};
+
+use super::decide::DaemonSetFact;
+use super::observe::Observed;
+use super::state::State;
+use crate::cluster::drain::{self, DrainError};
+use crate::engine::drain::limits;
+use crate::runtime::context::Context;
+use crate::runtime::settings::Settings;
+use crate::runtime::time::{elapsed, minutes};
+
+/// The most DaemonSets in the status of one machine.
+const LIMIT: usize = 64;
+
+/// The DaemonSets that have a Ready pod on the machine now.
+pub(super) async fn running(
+    ctx: &Context,
+    observed: &Observed,
+) -> Result<Vec<AwaitedDaemonSet>, DrainError> {
+    let pods = pods(ctx, observed).await?;
+    let ready = pods.iter().filter(|pod| is_running(pod));
+    Ok(ready.filter_map(describe).take(LIMIT).collect())
+}
+
+/// Sets `snapshot.daemon_sets`, and `observed.lost` to the DaemonSets that have not recovered.
+pub(super) async fn observe(ctx: &Context, state: &mut State, observed: &mut Observed) {
+    let Some(entry) = observed.entry().filter(|e| !e.daemon_sets.is_empty()) else {
+        return;
+    };
+    let waited = entry.recovered_at.as_ref().map(elapsed).unwrap_or_default();
+    let rollout = observed.operation.status.as_ref();
+    let rollout = rollout.filter(|_| observed.operation.is_rollout());
+    let wait = Wait {
+        entry,
+        rollout: rollout.map(|status| status.machines.as_slice()),
+        waited,
+        settings: &ctx.settings,
+    };
+    let (fact, lost) = match pods(ctx, observed).await {
+        Ok(pods) => {
+            // The same pods must be Ready, without a restart, for some time.
+            let ready = pods
+                .iter()
+                .filter(|pod| is_running(pod))
+                .filter_map(describe);
+            let ready: Vec<String> = ready.map(|set| set.containers).collect();
+            state.steady.retain(|digest| ready.contains(digest));
+            for digest in &ready {
+                state.steady.note(digest, true, ctx.clock.now());
+            }
+            let steady = Some(ctx.settings.daemon_set_steady);
+            // A pod is also absent for a moment whenever it is replaced.
+            let present: Vec<_> = pods.iter().filter_map(describe).collect();
+            for set in &entry.daemon_sets {
+                let is_absent = !present.iter().any(|other| is_same(other, set));
+                state.absent.note(&key(set), is_absent, ctx.clock.now());
+            }
+            wait.judge(
+                &pods,
+                |digest| state.steady.lasted(digest) >= steady,
+                |set| state.absent.lasted(&key(set)).unwrap_or_default(),
+            )
+        }
+        Err(error) => (wait.unreadable(&error), entry.daemon_sets.clone()),
+    };
+    (observed.snapshot.daemon_sets, observed.lost) = (fact, lost);
+}
+
+async fn pods(ctx: &Context, observed: &Observed) -> Result<Vec<Pod>, DrainError> {
+    let (Some(client), Some(node)) = (&observed.kubernetes, &observed.node) else {
+        return Ok(Vec::new());
+    };
+    Ok(drain::pods_on(client, node, limits(ctx).read).await?.0)
+}
+
+fn is_running(pod: &Pod) -> bool {
+    let phase = pod.status.as_ref().and_then(|s| s.phase.as_deref());
+    let has_ended = matches!(phase, Some("Failed" | "Succeeded"));
+    is_ready(pod) && !has_ended && pod.metadata.deletion_timestamp.is_none()
+}
+
+/// The DaemonSet of a pod, if it has one.
+fn describe(pod: &Pod) -> Option<AwaitedDaemonSet> {
+    let owner = controller(pod).filter(|owner| owner.kind == "DaemonSet")?;
+    let status = pod.status.clone().unwrap_or_default();
+    let mut digest = Sha256::new_with_prefix(pod.uid().unwrap_or_default());
+    for container in status.container_statuses.into_iter().flatten() {
+        digest.update(container.container_id.unwrap_or_default());
+    }
+    let revision = pod.labels().get("controller-revision-hash");
+    Some(AwaitedDaemonSet {
+        namespace: pod.namespace().unwrap_or_default(),
+        // Kubernetes does not limit the length of this field.
+        name: owner.name.chars().take(253).collect(),
+        revision: revision.cloned().unwrap_or_default(),
+        containers: format!("{:.16x}", digest.finalize()),
+    })
+}
+
+fn key(set: &AwaitedDaemonSet) -> (String, String) {
+    (set.namespace.clone(), set.name.clone())
+}
+
+fn is_same(a: &AwaitedDaemonSet, b: &AwaitedDaemonSet) -> bool {
+    (&a.namespace, &a.name) == (&b.namespace, &b.name)
+}
+
+/// One machine's wait. No I/O.
+struct Wait<'a> {
+    entry: &'a OperationMachine,
+    /// All machines of the operation, if it is a rollout.
+    rollout: Option<&'a [OperationMachine]>,
+    waited: Duration,
+    settings: &'a Settings,
+}
+
+/// What follows when a DaemonSet does not recover in time, from the most to the least severe.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Outcome {
+    Pause,
+    Wait,
+    Warn,
+}
+
+impl Wait<'_> {
+    fn judge(
+        &self,
+        pods: &[Pod],
+        is_steady: impl Fn(&String) -> bool,
+        absent_for: impl Fn(&AwaitedDaemonSet) -> Duration,
+    ) -> (DaemonSetFact, Vec<AwaitedDaemonSet>) {
+        let mut problems = Vec::new();
+        for before in &self.entry.daemon_sets {
+            let described = pods.iter().filter_map(|pod| Some((pod, describe(pod)?)));
+            let own: Vec<_> = described.filter(|(_, now)| is_same(now, before)).collect();
+            // A pod keeps its old status until the kubelet reports from the new boot.
+            let has_recovered = |(pod, now): &(&Pod, AwaitedDaemonSet)| {
+                is_running(pod) && now.containers != before.containers && is_steady(&now.containers)
+            };
+            if !own.iter().any(has_recovered) {
+                let newest = own.iter().max_by_key(|(pod, _)| pod.creation_timestamp());
+                problems.push((self.problem(before, newest, absent_for(before)), before));
+            }
+        }
+        let lost = problems.iter().map(|(_, set)| (*set).clone()).collect();
+        let worst = problems.into_iter().map(|(problem, _)| problem).min();
+        (worst.map_or(DaemonSetFact::Ready, fact), lost)
+    }
+
+    fn problem(
+        &self,
+        before: &AwaitedDaemonSet,
+        found: Option<&(&Pod, AwaitedDaemonSet)>,
+        absent_for: Duration,
+    ) -> (Outcome, String) {
+        let (machine, settings) = (&self.entry.name, self.settings);
+        let set =
+            printable(&format!("DaemonSet {}/{}", before.namespace, before.name)).into_owned();
+        let Some((pod, now)) = found else {
+            return if self.waited.min(absent_for) < settings.daemon_set_grace {
+                (
+                    Outcome::Wait,
+                    format!("waiting for {set} to create its pod"),
+                )
+            } else {
+                let list = Command::new("kubectl describe").object("daemonset", &before.name);
+                let list = list.namespace(&before.namespace);
+                let message =
+                    format!("{set} has no pod on {machine} since its reboot. For details: {list}");
+                (Outcome::Warn, message)
+            };
+        };
+        let (limit, name) = (self.limit(), pod_name(pod));
+        if self.waited < limit {
+            let message = format!(
+                "waiting up to {} for pod {name} of {set} to become Ready",
+                minutes(limit)
+            );
+            return (Outcome::Wait, message);
+        }
+        let is_updated = now.revision != before.revision;
+        let (outcome, cause) = match (self.rollout, self.earlier_loss(before)) {
+            (Some(_), _) if !is_updated => (Outcome::Pause, String::new()),
+            (None, _) if !is_updated => (Outcome::Warn, String::new()),
+            // Each reboot replaces a working pod, so the rollout itself spreads the outage.
+            (_, Some(other)) => (
+                Outcome::Pause,
+                format!(". The DaemonSet was updated, and its new pod also failed on {other}"),
+            ),
+            _ => (
+                Outcome::Warn,
+                ". The DaemonSet was updated, which may be the cause".to_owned(),
+            ),
+        };
+        let describe = Command::new("kubectl describe").object("pod", pod.name_any());
+        let message = format!(
+            "pod {name} of {set} is not Ready {} after {machine} rebooted, although the DaemonSet ran there before{cause}. For details: {}",
+            minutes(limit),
+            describe.namespace(&before.namespace)
+        );
+        (outcome, message)
+    }
+
+    fn limit(&self) -> Duration {
+        match self.rollout {
+            Some(_) => self.settings.daemon_set_wait,
+            None => self.settings.daemon_set_grace,
+        }
+    }
+
+    /// A machine that the rollout has finished although `set` did not recover there.
+    fn earlier_loss(&self, set: &AwaitedDaemonSet) -> Option<&str> {
+        let mut finished = self.rollout?.iter().filter(|m| m.phase.is_over());
+        let found = finished.find(|m| m.daemon_sets.iter().any(|lost| is_same(lost, set)))?;
+        Some(&found.name)
+    }
+
+    fn unreadable(&self, error: &DrainError) -> DaemonSetFact {
+        let outcome = match self.rollout {
+            _ if self.waited < self.limit() => Outcome::Wait,
+            Some(_) => Outcome::Pause,
+            None => Outcome::Warn,
+        };
+        fact((
+            outcome,
+            format!("cannot check the machine's DaemonSets: {error}"),
+        ))
+    }
+}
+
+fn fact((outcome, message): (Outcome, String)) -> DaemonSetFact {
+    match outcome {
+        Outcome::Pause => DaemonSetFact::Failed(message),
+        Outcome::Wait => DaemonSetFact::Starting(message),
+        Outcome::Warn => DaemonSetFact::Excused(message),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ichor_api::operation::OperationPhase;
+    use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+    use serde_json::json;
+
+    use super::*;
+
+    fn pod(container: &str, revision: &str, ready: &str) -> Pod {
+        let owner = json!({"apiVersion": "apps/v1", "kind": "DaemonSet", "name": "cni", "uid": "1", "controller": true});
+        serde_json::from_value(json!({
+            "metadata": {"namespace": "net", "name": "cni-x", "uid": "2", "labels": {"controller-revision-hash": revision}, "ownerReferences": [owner]},
+            "status": {
+                "conditions": [{"type": "Ready", "status": ready}],
+                "containerStatuses": [{"name": "c", "image": "i", "imageID": "", "ready": true, "restartCount": 0, "containerID": container}],
+            },
+        }))
+        .unwrap()
+    }
+
+    #[test]
+    fn only_a_steady_pod_from_the_new_boot_ends_the_wait() {
+        let entry = OperationMachine {
+            name: "worker-1".into(),
+            daemon_sets: Vec::from_iter(describe(&pod("old", "a", "True"))),
+            ..OperationMachine::default()
+        };
+        let lost = [OperationMachine {
+            phase: OperationPhase::Complete,
+            ..entry.clone()
+        }];
+        let (single, first, second) = (None, Some(&[][..]), Some(&lost[..]));
+        let mut deleted = pod("new", "a", "True");
+        deleted.metadata.deletion_timestamp = Some(Time(jiff::Timestamp::UNIX_EPOCH));
+        for (pod, is_steady, rollout, minutes, expected) in [
+            (Some(pod("new", "a", "True")), true, first, 0, "Ready"),
+            (Some(pod("new", "b", "True")), true, second, 0, "Ready"),
+            (Some(pod("new", "a", "True")), false, first, 0, "Starting"),
+            (Some(pod("old", "a", "True")), true, first, 0, "Starting"),
+            (Some(pod("new", "a", "False")), true, first, 59, "Starting"),
+            (Some(pod("new", "a", "False")), true, first, 60, "Failed"),
+            (Some(pod("new", "a", "False")), true, single, 4, "Starting"),
+            (Some(pod("new", "a", "False")), true, single, 5, "Excused"),
+            (Some(pod("new", "b", "False")), true, first, 60, "Excused"),
+            (Some(pod("new", "b", "False")), true, second, 60, "Failed"),
+            (Some(deleted), true, first, 30, "Starting"),
+            (None, false, first, 30, "Starting"),
+            (None, true, first, 4, "Starting"),
+            (None, true, second, 5, "Excused"),
+        ] {
+            let wait = Wait {
+                entry: &entry,
+                rollout,
+                waited: Duration::from_mins(minutes),
+                settings: &Settings::default(),
+            };
+            let lasted = if is_steady {
+                wait.waited
+            } else {
+                Duration::ZERO
+            };
+            let (fact, lost) = wait.judge(pod.as_slice(), |_| is_steady, |_| lasted);
+            assert!(
+                format!("{fact:?}").starts_with(expected),
+                "{fact:?}: {pod:?} {minutes}"
+            );
+            assert_eq!(lost.is_empty(), expected == "Ready");
+        }
+    }
+}
