@@ -2,16 +2,20 @@
 
 .PHONY: lab lab-release cluster cluster-test real-talos real-talos-metal
 
-# How many clusters `make cluster-test` runs at a time.
-CLUSTER_JOBS ?= 4
+# The most clusters that `make cluster-test` runs at a time. The number of cores also limits them.
+CLUSTER_JOBS ?= 16
 # An existing archive from `make image`. By default, the image is built.
 CLUSTER_IMAGE ?=
 # The number of control planes for `make cluster`.
 CLUSTER_NODES ?= 3
+# More options for `make cluster`: --workers N, and --previous for Talos 1.13 with Kubernetes 1.33.
+CLUSTER_FLAGS ?=
 
 LAB := $(CURDIR)/target/lab
 LAB_TESTS := $(WITH_PROGRAMS) $(TESTS) --test extended -- --ignored --nocapture --test-threads=1
-WITH_CLUSTER := ICHOR_KUBERNETES="$$(tests/go/build-cluster.sh)" ICHOR_RELEASE="$(LAB)/release"
+WITH_CLUSTER := ICHOR_RELEASE="$(LAB)/release" ICHOR_ADDONS="$$(tests/go/build-addons.sh)" \
+	ICHOR_KUBERNETES="$$(tests/go/build-cluster.sh)" ICHOR_PREVIOUS_KUBERNETES="$$(tests/go/build-cluster.sh 1.33.4)" \
+	ICHOR_PREVIOUS_TALOS="$$(tests/go/build-talos-release.sh 1.13)"
 
 # Checks the host before anything is built.
 lab:
@@ -19,21 +23,24 @@ lab:
 
 lab-release: lab
 	@tests/go/build-cluster.sh > /dev/null
+	@tests/go/build-cluster.sh 1.33.4 > /dev/null
 	@tests/go/build-talos.sh > /dev/null
-	$(PROGRAMS)
+	@tests/go/build-talos-release.sh 1.13 > /dev/null
+	@tests/go/build-addons.sh > /dev/null
+	$(PROGRAMS) --test extended
 	PATH="$$(tests/go/build-cluster.sh)/bin:$$PATH" tests/go/talos/release.sh "$(LAB)/release" $(CLUSTER_IMAGE)
 
 cluster: lab-release
-	$(WITH_CLUSTER) target/debug/cluster $(CLUSTER_NODES)
+	$(WITH_CLUSTER) target/debug/cluster $(CLUSTER_NODES) $(CLUSTER_FLAGS)
 
 cluster-test: lab-release
-	previous=$$(tests/go/build-cluster.sh 1.33.4) && ICHOR_PREVIOUS_KUBERNETES=$$previous \
 	$(WITH_CLUSTER) $(TESTS) --test extended -- --ignored --nocapture --test-threads=$(CLUSTER_JOBS) cluster::$(FILTER) $(REPORT)
 	@sed -n 's/^proof:/ /p' "$(LAB)"/cluster-$(subst ::,-,$(FILTER))*/transcript.txt
 
-# `make lint` skips the packages that import Talos, because it would have to compile Talos.
+# `make lint` skips the packages that import Talos or CoreDNS, because it would have to compile them.
 real-talos: lab programs
 	cd tests/go/talos && CGO_ENABLED=0 go vet -trimpath -tags tcell_minimal,grpcnotrace ./lab ./talosctl
+	cd tests/go/addons && CGO_ENABLED=0 go vet -trimpath ./coredns
 	$(LAB_TESTS) real_talos::$(FILTER) --skip real_talos::metal:: $(REPORT)
 
 # A machine in an emulator, which can also reboot and wipe itself. Not part of `make proof`.

@@ -1,10 +1,12 @@
-//! Real Talos control planes with one etcd, in namespaces of this program's own: Talos'
-//! container mode, which does all but wipe, restart, and tell the hardware's names.
+//! Real Talos nodes in this program's own namespaces. They run in Talos' container mode, which
+//! cannot wipe or restart a node, or report a hardware UUID.
 //!
-//! Node `cp-1` answers at 10.77.0.11, and with a hardware UUID at 10.77.0.21; and so on to 8.
+//! Nodes 1 to 5 are the control planes `cp-1` to `cp-5`, and nodes 6 to 8 are `worker-1` to
+//! `worker-3`. Node N responds at 10.77.0.1N.
 
 mod emulator;
 mod isolation;
+mod power;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -18,7 +20,6 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio_util::task::AbortOnDropHandle;
 
 pub use self::isolation::{isolated, isolated_test};
-use crate::assets::workspace_root;
 use crate::bed::NodeInfo;
 use crate::error::{BedError, Result};
 use crate::kubelet::{Kubelets, NodeIdentity, NodeRole};
@@ -28,14 +29,18 @@ use crate::wait::until;
 const REGISTRY: &str = "10.77.0.1:5000";
 const DISCOVERY: &str = "10.77.0.1:3000";
 const MOST: usize = 8;
+/// The number of the node `worker-1`.
+pub const FIRST_WORKER: usize = 6;
 
 /// What the nodes need to run Kubernetes.
 #[derive(Debug)]
 pub(crate) struct Kubernetes {
-    /// The output of `tests/go/build-cluster.sh`.
-    pub files: PathBuf,
-    /// The same for an older version, which the nodes start with.
-    pub previous: Option<PathBuf>,
+    /// Outputs of `tests/go/build-cluster.sh`. The nodes start with the first.
+    pub versions: Vec<PathBuf>,
+    /// The output of `tests/go/build-talos-release.sh`, if the nodes start with an older Talos.
+    pub previous_talos: Option<PathBuf>,
+    /// The output of `tests/go/build-addons.sh`.
+    pub addons: PathBuf,
     /// The output of `tests/go/talos/release.sh`.
     pub release: PathBuf,
 }
@@ -48,6 +53,7 @@ pub struct RealTalos {
     kubernetes: Option<Kubernetes>,
     supervisor: Arc<Supervisor>,
     running: Mutex<BTreeMap<usize, Process>>,
+    supplies: Mutex<BTreeMap<usize, power::Supply>>,
     around: Mutex<Vec<Process>>,
     stopped: Mutex<BTreeMap<usize, AbortOnDropHandle<()>>>,
 }
@@ -75,6 +81,7 @@ impl RealTalos {
             programs: variable("ICHOR_TALOS")?.into(),
             cgroup: variable("ICHOR_CGROUP")?,
             running: Mutex::default(),
+            supplies: Mutex::default(),
             around: Mutex::default(),
             stopped: Mutex::default(),
             kubernetes,
@@ -83,22 +90,18 @@ impl RealTalos {
         });
         let mut serve = nodes.lab("serve");
         let mut addresses: Vec<_> = (1..=MOST).map(address).collect();
-        if let Some(Kubernetes {
-            files,
-            previous,
-            release,
-        }) = &nodes.kubernetes
-        {
-            if let Some(previous) = previous {
-                serve.arg("-previous").arg(previous);
+        for release in nodes.releases() {
+            serve.arg("-talos").arg(release);
+        }
+        if let Some(kubernetes) = &nodes.kubernetes {
+            for version in &kubernetes.versions {
+                serve.arg("-kubernetes").arg(version);
             }
-            serve
-                .arg("-kubernetes")
-                .arg(files)
-                .arg("-release")
-                .arg(release);
+            serve.arg("-addons").arg(&kubernetes.addons);
+            serve.arg("-release").arg(&kubernetes.release);
+            tokio::spawn(Self::watch_buttons(Arc::downgrade(&nodes)));
         } else {
-            addresses.extend((1..=MOST).map(shimmed));
+            addresses.extend((1..=MOST).map(proxied));
         }
         serve.arg(REGISTRY).arg(DISCOVERY).args(addresses);
         nodes.keep("lab", serve)?;
@@ -124,6 +127,12 @@ impl RealTalos {
             nodes.voters(node).await?;
         }
         Ok(nodes)
+    }
+
+    /// The Talos releases that a node can boot. The nodes start with the first.
+    fn releases(&self) -> impl Iterator<Item = &PathBuf> {
+        let previous = self.kubernetes.iter().flat_map(|k| &k.previous_talos);
+        previous.chain([&self.programs])
     }
 
     fn lab(&self, what: &str) -> Command {
@@ -162,73 +171,6 @@ impl RealTalos {
         let config = TalosConfig::parse(&self.talosconfig()?, Timestamp::now())
             .map_err(|error| refused(&error))?;
         TalosClient::connect(&config, &address(node)).map_err(|error| refused(&error))
-    }
-
-    /// Starts a node with the disk that it had; one without configuration waits for that.
-    pub async fn power_on(&self, node: usize) -> Result<()> {
-        let (name, line, ip) = (name(node), format!("v{node}"), address(node));
-        let dir = self.dir.join(&name);
-        std::fs::create_dir_all(&dir).map_err(|e| BedError::file(&dir, e))?;
-        // Hard links where that goes: a node costs no space of its own.
-        shell(&format!(
-            "set -e
-            ip netns add {name}; ip -n {name} link set lo up
-            ip link add {line} type veth peer name eth0 address 02:00:00:77:00:0{node} netns {name}; ip link set {line} master br0 up
-            ip -n {name} addr add {ip}/24 dev eth0; ip -n {name} link set eth0 up; ip -n {name} route add default via 10.77.0.1
-            cd {dir}; rm -rf root; cp -al {root} root 2>/dev/null || {{ rm -rf root; cp -a {root} root; }}
-            echo {name} >root/etc/hostname; echo nameserver 10.77.0.1 >root/etc/resolv.conf; echo 127.0.0.1 localhost >root/etc/hosts",
-            dir = dir.display(),
-            root = self.programs.join("root").display(),
-        ))
-        .await?;
-        if let Some(kubernetes) = &self.kubernetes {
-            // The root's files are hard links into the cache, so they must not be overwritten.
-            let mut copy = Command::new("cp");
-            copy.args(["-a", "--remove-destination"]);
-            copy.arg(kubernetes.files.join("overlay/.")).arg(&dir);
-            run(copy).await?;
-        }
-        // The clock and the kernel modules are the host's.
-        let mut command = Command::new("setpriv");
-        command.args(["--bounding-set", "-sys_time,-sys_module"]);
-        command.arg(self.programs.join("node"));
-        command.arg(&name).arg(&dir).arg(&name);
-        command.arg(format!("{}-{name}", self.cgroup));
-        let process = self.supervisor.spawn(&name, command)?;
-        let pid = process.id();
-        lock(&self.running).insert(node, process);
-        if self.kubernetes.is_some() {
-            let mut network = self.with_tools("timeout")?;
-            network
-                .arg("3m")
-                .arg(workspace_root().join("tests/go/talos/pod-network.sh"));
-            network.args([node.to_string(), pid.to_string()]);
-            run(network).await?;
-        }
-        Ok(())
-    }
-
-    /// A command that finds `nft`, if the nodes run Kubernetes.
-    fn with_tools(&self, program: &str) -> Result<Command> {
-        let mut command = Command::new(program);
-        if let Some(Kubernetes { files, .. }) = &self.kubernetes {
-            command.env(
-                "PATH",
-                format!("{}/bin:{}", files.display(), variable("PATH")?),
-            );
-        }
-        Ok(command)
-    }
-
-    /// Takes a node's power away.
-    pub async fn power_off(&self, node: usize) -> Result<()> {
-        // Disconnect first, or the kernel would close the node's connections cleanly.
-        shell(&format!("ip link del v{node}")).await?;
-        let process = lock(&self.running).remove(&node);
-        if let Some(process) = process {
-            process.kill().await?;
-        }
-        shell(&format!("ip netns del {}", name(node))).await
     }
 
     /// Gives a node that waits for it its configuration.
@@ -289,35 +231,18 @@ impl RealTalos {
         lock(&self.stopped).remove(&node);
     }
 
-    /// Where a node answers with a hardware UUID, which Talos does not tell in a container.
+    /// Starts a proxy that adds a hardware UUID to a node's API, and returns its address. A node
+    /// that runs Kubernetes already has one at its own address.
     pub async fn with_uuid(&self, node: usize) -> Result<String> {
-        let ip = shimmed(node);
+        let ip = proxied(node);
         shell(&format!("ip addr add {ip}/24 dev br0")).await?;
-        let mut shim = self.lab("shim");
-        shim.arg(format!("{ip}:50000"));
-        shim.arg(format!("{}:50000", address(node))).arg(uuid(node));
-        self.keep(&format!("shim-{node}"), shim)?;
+        let mut proxy = self.lab("proxy");
+        proxy.arg(format!("{ip}:50000"));
+        proxy
+            .arg(format!("{}:50000", address(node)))
+            .arg(uuid(node));
+        self.keep(&format!("proxy-{}", name(node)), proxy)?;
         Ok(ip)
-    }
-
-    /// Makes a configured Kubernetes node report a hardware UUID at its own address, until it is
-    /// powered off. Ichor removes no machine without one.
-    pub async fn add_uuid(&self, node: usize) -> Result<()> {
-        let (name, ip) = (name(node), address(node));
-        let mut shim = Command::new("ip");
-        shim.args(["netns", "exec", &name])
-            .arg(self.programs.join("lab"))
-            .arg("shim")
-            .arg(&self.dir);
-        shim.args([format!("{ip}:20002"), format!("{ip}:50000"), uuid(node)]);
-        self.keep(&format!("shim-{node}"), shim)?;
-        // Only pods use the shim; the test and the other nodes reach Talos directly.
-        let mut redirect = self.with_tools("ip")?;
-        redirect.args(["netns", "exec", &name, "nft"]).arg(format!(
-            "add chain ip pods shim {{ type nat hook prerouting priority -101; }}; \
-             add rule ip pods shim ip saddr 10.244.0.0/16 ip daddr {ip} tcp dport 50000 dnat to {ip}:20002"
-        ));
-        run(redirect).await
     }
 
     /// As a TalosMachine declares it.
@@ -393,12 +318,16 @@ pub fn address(node: usize) -> String {
     format!("10.77.0.1{node}")
 }
 
-fn shimmed(node: usize) -> String {
+fn proxied(node: usize) -> String {
     format!("10.77.0.2{node}")
 }
 
-fn name(node: usize) -> String {
-    format!("cp-{node}")
+/// A node's host name.
+pub fn name(node: usize) -> String {
+    match node.checked_sub(FIRST_WORKER) {
+        Some(index) => format!("worker-{}", index + 1),
+        None => format!("cp-{node}"),
+    }
 }
 
 fn uuid(node: usize) -> String {

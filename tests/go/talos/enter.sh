@@ -24,7 +24,7 @@ end() {
     sleep 0.1
   done
   if [ -n "${ICHOR_LAB_LOGS:-}" ]; then
-    (cd "$TMPDIR/nodes" && cp -r logs/. "$ICHOR_LAB_LOGS" && cp -r --parents cp-*/var/log/*.log "$ICHOR_LAB_LOGS") 2>/dev/null
+    (cd "$TMPDIR/nodes" && cp -r logs/. "$ICHOR_LAB_LOGS" && cp -r --parents -t "$ICHOR_LAB_LOGS" ./{cp,worker}-*/var/log/*.log) 2>/dev/null
   fi
   rm -rf "$TMPDIR"
 }

@@ -1,5 +1,5 @@
-//! A Kubernetes cluster on [real Talos nodes](crate::real_talos), with real kubelets, static pods
-//! and kube-proxy. Every node is a control plane that also runs workloads.
+//! A Kubernetes cluster on [real Talos nodes](crate::real_talos), with real kubelets, static pods,
+//! kube-proxy, Flannel and CoreDNS. The control planes also run workloads, and share a virtual IP.
 
 mod install;
 mod terminal;
@@ -19,10 +19,41 @@ use serde::de::DeserializeOwned;
 
 pub use self::terminal::Terminal;
 use crate::error::{BedError, Result};
-use crate::real_talos::{Kubernetes, RealTalos, address, variable};
+use crate::real_talos::{FIRST_WORKER, Kubernetes, RealTalos, address, variable};
 
 /// The unit of every timeout in a real cluster.
 pub const MINUTE: Duration = Duration::from_mins(1);
+
+/// The address that moves between the control planes.
+pub const VIRTUAL_IP: &str = "10.77.0.100";
+
+/// The nodes of a new cluster, and the versions that they start with.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Layout {
+    /// The number of control planes.
+    pub control_planes: usize,
+    /// The number of workers.
+    pub workers: usize,
+    /// Starts with Talos 1.13 instead of 1.14. The registry has the installers of both.
+    pub previous_talos: bool,
+    /// Starts with Kubernetes 1.33 instead of 1.34. The registry has the images of both.
+    pub previous_kubernetes: bool,
+}
+
+impl Layout {
+    /// Only control planes, with the current versions.
+    pub fn control_planes(count: usize) -> Self {
+        Self {
+            control_planes: count,
+            ..Self::default()
+        }
+    }
+
+    /// The numbers of the nodes.
+    pub fn nodes(self) -> impl Iterator<Item = usize> {
+        (1..=self.control_planes).chain(FIRST_WORKER..FIRST_WORKER + self.workers)
+    }
+}
 
 /// A running cluster. It ends with the lab.
 pub struct Cluster {
@@ -34,38 +65,44 @@ pub struct Cluster {
     pub logs: PathBuf,
     /// The administrator's client.
     pub client: Client,
+    /// The nodes that the cluster started with.
+    pub layout: Layout,
 }
 
 impl Cluster {
-    /// Starts `count` nodes and waits for their system pods. Ichor is not installed yet.
+    /// Starts the nodes and waits for their system pods. Ichor is not installed yet.
     /// Call it within [`isolated`](crate::real_talos::isolated).
-    pub async fn start(count: usize) -> Result<Self> {
-        Self::start_from(count, None).await
-    }
-
-    /// Like [`start`](Self::start), but with the older Kubernetes in `previous`, a directory from
-    /// `build-cluster.sh`. The registry has the images of both versions.
-    pub async fn start_from(count: usize, previous: Option<PathBuf>) -> Result<Self> {
-        let kubernetes = Kubernetes {
-            previous,
-            files: variable("ICHOR_KUBERNETES")?.into(),
-            release: variable("ICHOR_RELEASE")?.into(),
-        };
-        let logs = PathBuf::from(variable("ICHOR_LAB_LOGS")?);
+    pub async fn start(layout: Layout) -> Result<Self> {
+        let directory = |name: &str| variable(name).map(PathBuf::from);
+        let optional = |wanted: bool, name: &str| wanted.then(|| directory(name)).transpose();
+        let (current, addons) = (directory("ICHOR_KUBERNETES")?, directory("ICHOR_ADDONS")?);
+        let logs = directory("ICHOR_LAB_LOGS")?;
         let terminal = Terminal::new(
             std::env::temp_dir().join("home"),
-            &kubernetes.files.join("bin"),
+            &[current.join("bin"), addons.join("bin")],
         )?;
+        let older = optional(layout.previous_kubernetes, "ICHOR_PREVIOUS_KUBERNETES")?;
+        let kubernetes = Kubernetes {
+            versions: older.into_iter().chain([current]).collect(),
+            previous_talos: optional(layout.previous_talos, "ICHOR_PREVIOUS_TALOS")?,
+            addons,
+            release: directory("ICHOR_RELEASE")?,
+        };
         terminal.write_launcher(&logs.join("shell"))?;
-        terminal.log(format_args!("starting a {count}-node cluster"));
+        terminal.log(format_args!("starting a cluster: {layout:?}"));
+        let count = layout.control_planes;
         let nodes = RealTalos::start_with(count, Some(kubernetes)).await?;
+        for worker in layout.nodes().skip(count) {
+            nodes.power_on(worker).await?;
+            nodes.configure(worker).await?;
+        }
 
         // The kubelet deletes the logs of deleted pods; hard links preserve them.
         let mut preserve = Command::new("bash");
         preserve.current_dir(nodes.dir());
         preserve.args([
             "-c",
-            "while sleep 3; do cp -aln cp-*/var/log/pods logs 2>/dev/null; done",
+            "while sleep 3; do cp -aln */var/log/pods logs 2>/dev/null; done",
         ]);
         nodes.keep("preserve-pod-logs", preserve)?;
 
@@ -76,24 +113,15 @@ impl Cluster {
             address(1),
         );
         terminal.run(&script).await?;
-        let _ = rustls::crypto::ring::default_provider().install_default();
-        let invalid = |e| BedError::Refused(format!("the kubeconfig is invalid: {e}"));
-        let kubeconfig =
-            Kubeconfig::read_from(terminal.home().join(".kube/config")).map_err(invalid)?;
-        let options = kube::config::KubeConfigOptions::default();
-        let mut config = kube::Config::from_custom_kubeconfig(kubeconfig, &options)
-            .await
-            .map_err(invalid)?;
-        config.proxy_url = None;
-        let client =
-            Client::try_from(config).map_err(|e| BedError::api("failed to create a client", e))?;
+        let client = connect(&terminal, None).await?;
         let cluster = Self {
             nodes,
             terminal,
             logs,
             client,
+            layout,
         };
-        cluster.system_pods_ready(count).await?;
+        cluster.system_pods_ready().await?;
         // Talos reads the kubelet's pods every 15 seconds, and `doctor` reports Talos' view.
         let script = format!(
             "until [ \"$(talosctl -n {} get staticpodstatus | grep -cw True)\" = {} ]; do sleep 1; done",
@@ -117,17 +145,24 @@ impl Cluster {
             "until {talosctl} service etcd 2>&1 | grep Preparing >/dev/null; do sleep 1; done; {talosctl} bootstrap"
         );
         self.terminal.run(&script).await?;
-        self.system_pods_ready(1).await
+        self.system_pods_ready().await
     }
 
-    /// Waits until `count` nodes each have three ready static pods and kube-proxy.
-    pub async fn system_pods_ready(&self, count: usize) -> Result<()> {
+    /// The administrator's client for the API server that has the virtual IP.
+    pub async fn client_of_virtual_ip(&self) -> Result<Client> {
+        connect(&self.terminal, Some(VIRTUAL_IP)).await
+    }
+
+    /// Waits for each control plane's static pods, each node's kube-proxy and Flannel, and CoreDNS.
+    pub async fn system_pods_ready(&self) -> Result<()> {
+        let layout = self.layout;
+        let expected = 3 * layout.control_planes + 2 * layout.nodes().count() + 2;
         self.until(
             "the system pods to be ready",
             10 * MINUTE,
             "kube-system",
             |pods: &[Pod]| {
-                (pods.iter().filter(|pod| is_ready(pod)).count() == 4 * count).then_some(())
+                (pods.iter().filter(|pod| is_ready(pod)).count() == expected).then_some(())
             },
         )
         .await
@@ -178,6 +213,23 @@ impl Cluster {
         );
         let _ = self.terminal.run(&script).await;
     }
+}
+
+/// Reads the terminal's kubeconfig. `host` replaces the server in it.
+async fn connect(terminal: &Terminal, host: Option<&str>) -> Result<Client> {
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let invalid = |e| BedError::Refused(format!("the kubeconfig is invalid: {e}"));
+    let mut kubeconfig =
+        Kubeconfig::read_from(terminal.home().join(".kube/config")).map_err(invalid)?;
+    if let Some((host, cluster)) = host.zip(kubeconfig.clusters[0].cluster.as_mut()) {
+        cluster.server = Some(format!("https://{host}:6443"));
+    }
+    let options = kube::config::KubeConfigOptions::default();
+    let mut config = kube::Config::from_custom_kubeconfig(kubeconfig, &options)
+        .await
+        .map_err(invalid)?;
+    config.proxy_url = None;
+    Client::try_from(config).map_err(|e| BedError::api("failed to create a client", e))
 }
 
 /// Whether a pod is ready and not being deleted.

@@ -19,9 +19,10 @@ pub struct Terminal {
 }
 
 impl Terminal {
-    pub(super) fn new(home: PathBuf, tools: &Path) -> Result<Self> {
+    pub(super) fn new(home: PathBuf, tools: &[PathBuf]) -> Result<Self> {
         fs::create_dir_all(&home).map_err(|e| BedError::file(&home, e))?;
-        let (dir, tools) = (home.display(), tools.display());
+        let tools: Vec<_> = tools.iter().map(|dir| dir.to_string_lossy()).collect();
+        let (dir, tools) = (home.display(), tools.join(":"));
         let (talos, path) = (variable("ICHOR_TALOS")?, variable("PATH")?);
         let environment = vec![
             format!("HOME={dir}"),

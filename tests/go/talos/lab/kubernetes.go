@@ -11,34 +11,48 @@ import (
 	"github.com/siderolabs/talos/pkg/machinery/config"
 	"github.com/siderolabs/talos/pkg/machinery/config/container"
 	"github.com/siderolabs/talos/pkg/machinery/config/types/k8s"
+	"github.com/siderolabs/talos/pkg/machinery/config/types/network"
+	"github.com/siderolabs/talos/pkg/machinery/config/types/v1alpha1"
 )
 
-// adaptKubernetes changes the settings that cannot work in the lab.
+// virtualIP moves between the control planes. tests/src/cluster has the same address.
+const virtualIP = "10.77.0.100"
+
+// adaptKubernetes changes the settings that cannot work in the lab, in the form that the
+// configuration has them, and gives a control plane the virtual IP.
 func adaptKubernetes(generated config.Provider) config.Provider {
+	// In nftables mode, kube-proxy loses Services with nft 1.0.6.
+	const proxyMode = "iptables"
+	kubelet := map[string]any{
+		// cgroup v1 may own the controllers.
+		"cgroupsPerQOS":          false,
+		"enforceNodeAllocatable": []any{"none"},
+		// The nodes share the host's disk, so percentages of it have no meaning.
+		"evictionHard":                map[string]any{"nodefs.available": "500Mi"},
+		"imageGCHighThresholdPercent": 100,
+	}
 	documents := generated.Documents()
-	kept := documents[:0]
 	for _, document := range documents {
 		switch document := document.(type) {
-		case *k8s.KubeFlannelCNIConfigV1Alpha1:
-			continue // replaced by pod-network.sh
-		case *k8s.KubeCoreDNSConfigV1Alpha1:
-			document.PodEnabled = new(false)
 		case *k8s.KubeProxyConfigV1Alpha1:
-			// In nftables mode, kube-proxy loses Services with nft 1.0.6.
-			document.ProxyMode = "iptables"
+			document.ProxyMode = proxyMode
 		case *k8s.KubeletConfigV1Alpha1:
-			document.KubeletConfig.Object = map[string]any{
-				// cgroup v1 may own the controllers.
-				"cgroupsPerQOS":          false,
-				"enforceNodeAllocatable": []any{"none"},
-				// The nodes share the host's disk, so percentages of it have no meaning.
-				"evictionHard":                map[string]any{"nodefs.available": "500Mi"},
-				"imageGCHighThresholdPercent": 100,
+			document.KubeletConfig.Object = kubelet
+		case *v1alpha1.Config:
+			if settings := document.MachineConfig.MachineKubelet; settings != nil { //nolint:staticcheck // Talos 1.13
+				settings.KubeletExtraConfig.Object = kubelet
+			}
+			if settings := document.ClusterConfig.ProxyConfig; settings != nil { //nolint:staticcheck // Talos 1.13
+				settings.ModeConfig = proxyMode
 			}
 		}
-		kept = append(kept, document)
 	}
-	return get(container.New(kept...))
+	if generated.Machine().Type().IsControlPlane() {
+		vip := network.NewLayer2VIPConfigV1Alpha1(virtualIP)
+		vip.LinkName = "eth0"
+		documents = append(documents, vip)
+	}
+	return get(container.New(documents...))
 }
 
 // balance serves the cluster endpoint: it forwards each connection to the first ready API server.

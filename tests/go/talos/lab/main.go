@@ -30,6 +30,11 @@ func must(err error) {
 	}
 }
 
+func get[T any](value T, err error) T {
+	must(err)
+	return value
+}
+
 func main() {
 	log.SetFlags(log.Ltime)
 	switch args := os.Args[2:]; os.Args[1] {
@@ -50,10 +55,10 @@ func main() {
 		})
 	case "push": // DIR REGISTRY REFERENCE LAYER
 		mirror(args[1]).pushLayer(args[2], get(os.ReadFile(args[3])), v1.Config{})
-	case "shim":
-		shim(args[0], args[1], args[2], args[3])
+	case "proxy":
+		runProxy(args[0], args[1:])
 	default:
-		log.Fatal("serve, join, bootstrap, push or shim")
+		log.Fatal("serve, join, bootstrap, push or proxy")
 	}
 }
 
@@ -70,35 +75,36 @@ func until(what string, done func(context.Context) error) {
 	log.Fatalf("waited in vain for %s: %v", what, err)
 }
 
-// generated writes a control plane configuration and a talosconfig. An empty version means that
+// generated writes controlplane.yaml, worker.yaml and a talosconfig. An empty version means that
 // the nodes do not run Kubernetes.
-func generated(dir, mirror, discovery, endpoint, version string, ips []string) {
-	contract := config.TalosVersionCurrent
+func generated(dir, mirror, discovery, endpoint, talos, version string, ips []string) {
+	contract := get(config.ParseContractFromVersion(talos))
 	bundle, err := secrets.NewBundle(secrets.NewFixedClock(time.Now().Add(-time.Hour)), contract)
 	must(err)
 	options := []generate.Option{
 		generate.WithVersionContract(contract), generate.WithSecretsBundle(bundle),
-		generate.WithEndpointList(ips), generate.WithAdditionalSubjectAltNames(ips),
+		generate.WithEndpointList(ips), generate.WithAdditionalSubjectAltNames(append([]string{virtualIP}, ips...)),
 		generate.WithClusterDiscovery(true), generate.WithSkipUnattendedInstallConfig(true),
 		generate.WithAllowSchedulingOnControlPlanes(version != ""),
 	}
-	for _, image := range []string{constants.EtcdImage, constants.KubeletImage, "factory.test/installer"} {
+	for _, image := range []string{constants.EtcdImage, constants.KubeletImage, installerRepository} {
 		host, _, _ := strings.Cut(image, "/")
 		options = append(options, generate.WithRegistryMirror(host, "http://"+mirror))
 	}
 	input, err := generate.NewInput("lab", "https://"+endpoint+":6443", cmp.Or(version, constants.DefaultKubernetesVersion), options...)
 	must(err)
-	made, err := input.Config(role.TypeControlPlane)
-	must(err)
-	if version != "" {
-		made = adaptKubernetes(made)
+	for _, kind := range []role.Type{role.TypeControlPlane, role.TypeWorker} {
+		made := get(input.Config(kind))
+		if version != "" {
+			made = adaptKubernetes(made)
+		}
+		// Talos would wait for a time server.
+		text := append(get(made.Bytes()), "---\napiVersion: v1alpha1\nkind: TimeSyncConfig\nenabled: false\n"...)
+		text = bytes.ReplaceAll(text, []byte(constants.DefaultDiscoveryServiceEndpoint), []byte("http://"+discovery+"/"))
+		// A configuration for Talos 1.13 leaves the default endpoint out.
+		text = bytes.Replace(text, []byte("service: {}"), []byte("service: {endpoint: 'http://"+discovery+"/'}"), 1)
+		must(os.WriteFile(filepath.Join(dir, kind.String()+".yaml"), text, 0o600))
 	}
-	text, err := made.Bytes()
-	must(err)
-	// Talos would wait for a time server.
-	text = append(text, "---\napiVersion: v1alpha1\nkind: TimeSyncConfig\nenabled: false\n"...)
-	text = bytes.ReplaceAll(text, []byte(constants.DefaultDiscoveryServiceEndpoint), []byte("http://"+discovery+"/"))
-	must(os.WriteFile(filepath.Join(dir, "controlplane.yaml"), text, 0o600))
 	talosconfig, err := input.Talosconfig()
 	must(err)
 	must(talosconfig.Save(filepath.Join(dir, "talosconfig")))
@@ -106,7 +112,11 @@ func generated(dir, mirror, discovery, endpoint, version string, ips []string) {
 
 // join gives a node in maintenance mode its configuration.
 func join(dir, hostname, ip string) {
-	text, err := os.ReadFile(filepath.Join(dir, "controlplane.yaml"))
+	file := "controlplane.yaml"
+	if strings.HasPrefix(hostname, "worker") {
+		file = "worker.yaml"
+	}
+	text, err := os.ReadFile(filepath.Join(dir, file))
 	must(err)
 	text = bytes.Replace(text, []byte("auto: stable"), []byte("hostname: "+hostname), 1)
 	until(hostname+" to take its configuration", func(ctx context.Context) error {
@@ -120,29 +130,42 @@ func join(dir, hostname, ip string) {
 
 // serve runs the services that the nodes depend on, and writes DIR/talosconfig once they are ready.
 //
-//	lab serve DIR [-kubernetes DIR -release DIR] REGISTRY DISCOVERY NODE...
+//	lab serve DIR -talos DIR [-kubernetes DIR -addons DIR -release DIR] REGISTRY DISCOVERY NODE...
 func serve(dir string, args []string) {
-	kubernetes := flag.String("kubernetes", "", "output of build-cluster.sh; without it, the kubelet is a stub")
-	previous := flag.String("previous", "", "output of build-cluster.sh for an older version, which the nodes start with")
+	var talos, kubernetes []string
+	collect := func(dirs *[]string) func(string) error {
+		return func(dir string) error { *dirs = append(*dirs, dir); return nil }
+	}
+	flag.Func("talos", "output of build-talos-release.sh; may be repeated, and the nodes start with the first", collect(&talos))
+	flag.Func("kubernetes", "output of build-cluster.sh, likewise; without it, the kubelet is a stub", collect(&kubernetes))
+	addons := flag.String("addons", "", "output of build-addons.sh")
 	release := flag.String("release", "", "output of release.sh, served at /release/")
 	must(flag.CommandLine.Parse(args))
 	address, discovery, ips := flag.Arg(0), flag.Arg(1), flag.Args()[2:]
 
 	images := startMirror(address)
-	images.pushProgram(constants.EtcdImage+":"+constants.DefaultEtcdVersion, "etcd")
+	for _, dir := range talos {
+		images.pushTalos(dir)
+	}
 	endpoint, version := ips[0], ""
-	if *kubernetes == "" {
-		images.pushProgram(constants.KubeletImage+":v"+constants.DefaultKubernetesVersion, "kubelet")
+	if kubernetes == nil {
+		images.pushProgram(constants.KubeletImage+":v"+constants.DefaultKubernetesVersion, filepath.Join(filepath.Dir(get(os.Executable())), "kubelet"))
 	} else {
-		version = images.pushKubernetes(*kubernetes)
-		if *previous != "" {
-			version = images.pushKubernetes(*previous)
+		version = versionOf(kubernetes[0])
+		for _, dir := range kubernetes {
+			images.pushKubernetes(dir)
 		}
+		images.pushAddons(*addons)
 		images.pushArchive(filepath.Join(*release, "image.tar"))
 		http.Handle("/release/", http.StripPrefix("/release/", http.FileServer(http.Dir(*release))))
 		endpoint, _, _ = strings.Cut(address, ":")
 		go balance(endpoint, ips)
 	}
-	generated(dir, address, discovery, endpoint, version, ips)
+	generated(dir, address, discovery, endpoint, versionOf(talos[0]), version, ips)
 	select {}
+}
+
+// versionOf returns the version in the output of a build script.
+func versionOf(dir string) string {
+	return strings.TrimSpace(string(get(os.ReadFile(filepath.Join(dir, "version")))))
 }

@@ -1,9 +1,10 @@
 // The programs of a node that Talos' image does not have, in one that acts by its name:
 //
-//	node NETNS DIR NAME CGROUP   runs one Talos node in the foreground, as a privileged container would run it;
-//	                             DIR holds its files: root (a copy of the root file system), state, var, opt
-//	runc                         goes before runc and takes out what a container may not ask for here
-//	kubelet                      runs nothing and says that it is well
+//	node NAME DIR CGROUP TREE...  runs one Talos node in the foreground, in the network namespace NAME.
+//	                              The TREEs are merged into its root. DIR holds what survives a reboot.
+//	runc                          removes what a container may not request here, then executes runc
+//	kubelet                       runs no pods, and reports that it is healthy
+//	flannel                       replaces Flannel's CNI plugin
 package main
 
 import (
@@ -33,14 +34,16 @@ func main() {
 		runc()
 	case "kubelet":
 		must(http.ListenAndServe("127.0.0.1:10248", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("ok")) })))
+	case "flannel":
+		flannel()
 	case "inside":
-		inside(os.Args[1], os.Args[2])
+		inside(os.Args[1], os.Args[2], os.Args[3:])
 	default:
-		outside(os.Args[1], os.Args[2], os.Args[3], os.Args[4])
+		outside(os.Args[1], os.Args[2], os.Args[3], os.Args[4:])
 	}
 }
 
-func outside(netns, dir, name, own string) {
+func outside(name, dir, own string, trees []string) {
 	// The node's cgroup namespace begins where this process is when it forks. What is there is of a life before.
 	for range 20 {
 		_ = filepath.WalkDir(own, func(path string, d fs.DirEntry, _ error) error {
@@ -53,11 +56,11 @@ func outside(netns, dir, name, own string) {
 	must(os.MkdirAll(own, 0o755))
 	must(os.WriteFile(own+"/cgroup.procs", []byte("0"), 0))
 
-	ns, err := os.Open("/run/netns/" + netns)
+	ns, err := os.Open("/run/netns/" + name)
 	must(err)
 	must(unix.Setns(int(ns.Fd()), unix.CLONE_NEWNET))
 	node := exec.Command("/proc/self/exe")
-	node.Args = []string{"inside", dir, name}
+	node.Args = append([]string{"inside", dir, name}, trees...)
 	node.Stdout, node.Stderr = os.Stdout, os.Stderr
 	node.SysProcAttr = &syscall.SysProcAttr{
 		// The end of PID 1 is the end of all that runs there.
@@ -71,7 +74,7 @@ func outside(netns, dir, name, own string) {
 }
 
 // inside is PID 1 of the node, until it becomes machined.
-func inside(dir, name string) {
+func inside(dir, name string, trees []string) {
 	root := dir + "/root"
 	must(unix.Sethostname([]byte(name)))
 	must(unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""))
@@ -86,7 +89,18 @@ func inside(dir, name string) {
 			log.Fatalf("%s on %s: %v", from, at, err)
 		}
 	}
-	bind(root, "")
+
+	// When machined exits, it unmounts everything whose source is in /dev. Linux handles that call
+	// on a process's own root by remounting the file system read-only, so it must not be the host's.
+	mount("tmpfs", "", "mode=755", 0)
+	for _, tree := range trees {
+		if output, err := exec.Command("cp", "-a", "--remove-destination", tree+"/.", root).CombinedOutput(); err != nil {
+			log.Fatalf("failed to copy %s: %v: %s", tree, err, output)
+		}
+	}
+	for file, content := range map[string]string{"hostname": name, "resolv.conf": "nameserver 10.77.0.1", "hosts": "127.0.0.1 localhost"} {
+		must(os.WriteFile(root+"/etc/"+file, []byte(content+"\n"), 0o644))
+	}
 	mount("proc", "/proc", "", 0)
 
 	// Talos sets sysctls of the whole machine: it gets copies of them.
@@ -130,7 +144,8 @@ func inside(dir, name string) {
 		mount("tmpfs", at, "mode=755", 0)
 	}
 	must(os.Mkdir(root+"/system/state", 0o755))
-	for from, at := range map[string]string{"state": "/system/state", "var": "/var", "opt": "/opt"} {
+	// /etc/cni survives a reboot of Talos 1.13. Talos 1.14 mounts a tmpfs over it.
+	for from, at := range map[string]string{"state": "/system/state", "var": "/var", "opt": "/opt", "cni": "/etc/cni"} {
 		must(os.MkdirAll(dir+"/"+from, 0o755))
 		bind(dir+"/"+from, at)
 	}

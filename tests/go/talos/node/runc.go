@@ -71,7 +71,10 @@ func protectHost(spec object) {
 	linux := spec["linux"].(object)
 	kubelet := list(spec["process"].(object)["args"])[0] == "/usr/local/bin/kubelet"
 	readOnly := []any{"/proc/sysrq-trigger", "/proc/sys/user", "/proc/sys/dev", "/proc/sys/debug", "/proc/sys/abi"}
-	if !kubelet {
+	if kubelet {
+		// The kubelet does not start without this device, and the real one is the host's.
+		_ = os.Symlink("null", "/dev/kmsg")
+	} else {
 		readOnly = append(readOnly, "/proc/sys/kernel", "/proc/sys/vm", "/proc/sys/fs")
 	}
 	linux["readonlyPaths"] = append(list(linux["readonlyPaths"]), readOnly...)

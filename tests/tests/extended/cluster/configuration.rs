@@ -53,9 +53,7 @@ fn one_node_reverts_a_misspelled_flag() {
 const LAB_PATCH: &str = "\
 machine: {certSANs: [ADDRESS]}
 ---
-{apiVersion: v1alpha1, kind: KubeFlannelCNIConfig, $patch: delete}
----
-{apiVersion: v1alpha1, kind: KubeCoreDNSConfig, enabled: false}
+{apiVersion: v1alpha1, kind: Layer2VIPConfig, name: 10.77.0.100, link: eth0}
 ---
 {apiVersion: v1alpha1, kind: KubeProxyConfig, mode: iptables}
 ---
@@ -208,7 +206,7 @@ async fn reverts(cluster: &Cluster, flag: &str, text: &str) {
         let refused = |machines: &[TalosMachine]| machines.iter().any(is_refused);
         until_machines(cluster, "the patch to be refused", 15 * MINUTE, refused).await;
         report(&format!("{flag} reverted and refused"), started);
-        cluster.system_pods_ready(1).await.unwrap();
+        cluster.system_pods_ready().await.unwrap();
         // This also proves that the kubelet and the control plane work again.
         restart_agents(cluster).await;
         // Longer than the agent's retry and observation intervals.

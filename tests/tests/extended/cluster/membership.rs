@@ -24,9 +24,6 @@ fn control_planes_join_leave_and_lose_power() {
     scenario(3, async |cluster| {
         let addresses = [1, 2, 3].map(address).join(",");
         cluster.enable_talos_api_access(&addresses).await.unwrap();
-        for node in 1..=3 {
-            cluster.nodes.add_uuid(node).await.unwrap();
-        }
         install(cluster).await;
         run(
             cluster,
@@ -221,8 +218,8 @@ async fn connect_agents_to(cluster: &Cluster, server: usize) {
     };
     // This takes precedence over kube-proxy's random choice. Open connections outlive the rule.
     on_all_nodes(&format!(
-        "add chain ip pods pin {{ type nat hook prerouting priority -110; }}; \
-         add rule ip pods pin ip daddr 10.96.0.1 tcp dport 443 dnat to {}:6443",
+        "add chain ip lab pin {{ type nat hook prerouting priority -110; }}; \
+         add rule ip lab pin ip daddr 10.96.0.1 tcp dport 443 dnat to {}:6443",
         address(server)
     ))
     .await;
@@ -238,17 +235,15 @@ async fn connect_agents_to(cluster: &Cluster, server: usize) {
     );
     run(cluster, &script).await;
     let ip = leader.status.unwrap().pod_ip.unwrap();
+    // The pod's node records the API server that each connection reached as its second source.
     let list = format!(
-        "for n in $(ls /run/netns); do ss -N $n -Htn state established sport = :6443 dst {ip}; done"
+        "ip netns exec {} grep -oP 'ESTABLISHED src={ip} dst=10.96.0.1 .*? src=\\K\\S+' /proc/net/nf_conntrack",
+        leader.spec.unwrap().node_name.unwrap()
     );
     let connections = run(cluster, &list).await;
     assert!(!connections.is_empty());
-    assert!(
-        connections
-            .lines()
-            .all(|line| line.contains(&address(server)))
-    );
-    on_all_nodes("flush chain ip pods pin").await;
+    assert!(connections.lines().all(|line| line == address(server)));
+    on_all_nodes("flush chain ip lab pin").await;
 }
 
 /// Asserts that etcd's members are the four nodes except `removed`, and that all of them vote.

@@ -2,19 +2,22 @@
 //!
 //! Each test has its own cluster. The agent runs with its default durations.
 
+mod capacity;
+mod clients;
 mod configuration;
 mod membership;
+mod reboot;
 mod recovery;
+mod talos_upgrade;
 mod upgrade;
 
 use std::panic::{AssertUnwindSafe, resume_unwind};
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
-use ichor_api::TalosMachine;
 use ichor_api::names::{AGENT_NAMESPACE, CLUSTERS_NAMESPACE};
-use ichor_tests::cluster::{Cluster, MINUTE, is_ready};
+use ichor_api::{TalosMachine, TalosOperation};
+use ichor_tests::cluster::{Cluster, Layout, MINUTE, is_ready};
 use ichor_tests::real_talos::isolated_test;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Pod;
@@ -23,13 +26,13 @@ use serde_json::Value;
 
 /// Runs a test against a new cluster with `nodes` control planes.
 fn scenario(nodes: usize, test: impl AsyncFnOnce(&Cluster)) {
-    scenario_from(nodes, None, test);
+    scenario_with(Layout::control_planes(nodes), test);
 }
 
-/// Like [`scenario`], but starts with the older Kubernetes in the directory `previous`.
-fn scenario_from(nodes: usize, previous: Option<PathBuf>, test: impl AsyncFnOnce(&Cluster)) {
+fn scenario_with(layout: Layout, test: impl AsyncFnOnce(&Cluster)) {
+    let _room = capacity::reserve(layout.nodes().count());
     isolated_test(async || {
-        let cluster = Cluster::start_from(nodes, previous).await.unwrap();
+        let cluster = Cluster::start(layout).await.unwrap();
         let result = AssertUnwindSafe(Box::pin(test(&cluster)))
             .catch_unwind()
             .await;
@@ -144,6 +147,37 @@ async fn until_machines(
         .until(what, limit, CLUSTERS_NAMESPACE, observe)
         .await
         .unwrap();
+}
+
+/// Waits until `check` accepts the TalosOperations, and logs each change of their messages.
+async fn until_operations(
+    cluster: &Cluster,
+    what: &str,
+    limit: Duration,
+    check: impl Fn(&[TalosOperation]) -> bool,
+) {
+    let mut messages = std::collections::BTreeMap::new();
+    let observe = |operations: &[TalosOperation]| {
+        for operation in operations {
+            let (name, message) = (operation.name_any(), message(operation).to_owned());
+            let line = format!("  {name} {:?}: {message}", operation.phase());
+            if messages.insert(name, message.clone()) != Some(message) {
+                cluster.terminal.log(line);
+            }
+        }
+        check(operations).then_some(())
+    };
+    cluster
+        .until(what, limit, CLUSTERS_NAMESPACE, observe)
+        .await
+        .unwrap();
+}
+
+fn message(operation: &TalosOperation) -> &str {
+    operation
+        .status
+        .as_ref()
+        .map_or("", |status| &status.message)
 }
 
 fn reason<'a>(machine: &'a TalosMachine, condition: &str) -> Option<&'a str> {

@@ -5,12 +5,12 @@ use std::time::Instant;
 use ichor_api::TalosOperation;
 use ichor_api::names::CLUSTERS_NAMESPACE;
 use ichor_api::operation::OperationPhase;
-use ichor_tests::cluster::{Cluster, MINUTE};
+use ichor_tests::cluster::{Cluster, Layout, MINUTE};
 use ichor_tests::real_talos::address;
 use ichor_yaml_edit::File;
 use serde_json::{Value, json};
 
-use super::{agents, install, report, run, scenario_from};
+use super::{agents, install, report, run, scenario_with};
 
 #[test]
 #[ignore = "make cluster-test"]
@@ -28,53 +28,53 @@ fn one_minor_version_gives_the_same_configuration_as_talosctl() {
         version("ICHOR_PREVIOUS_KUBERNETES"),
         version("ICHOR_KUBERNETES"),
     );
-    scenario_from(
-        1,
-        Some(directory("ICHOR_PREVIOUS_KUBERNETES").into()),
-        async |cluster| {
-            install(cluster).await;
-            runs(cluster, &old).await;
-            let started = Instant::now();
-            let patch = json!({"spec": {"kubernetes": {"version": new}, "rollout": {"allowDowntime": true}, "upgrades": {"backup": "Skip"}}});
-            run(
-                cluster,
-                &format!("kubectl patch tcl main --type merge -p '{patch}'"),
-            )
-            .await;
-            until_upgraded(cluster).await;
-            report(&format!("Kubernetes {old} to {new} with Ichor"), started);
-            runs(cluster, &new).await;
-            agents(cluster).await;
-            run(
-                cluster,
-                "kubectl wait tcl/main --for=condition=UpToDate --timeout=2m",
-            )
-            .await;
-            let ours = configuration(cluster).await;
+    let layout = Layout {
+        previous_kubernetes: true,
+        ..Layout::control_planes(1)
+    };
+    scenario_with(layout, async |cluster| {
+        install(cluster).await;
+        runs(cluster, &old).await;
+        let started = Instant::now();
+        let patch = json!({"spec": {"kubernetes": {"version": new}, "rollout": {"allowDowntime": true}, "upgrades": {"backup": "Skip"}}});
+        run(
+            cluster,
+            &format!("kubectl patch tcl main --type merge -p '{patch}'"),
+        )
+        .await;
+        until_upgraded(cluster).await;
+        report(&format!("Kubernetes {old} to {new} with Ichor"), started);
+        runs(cluster, &new).await;
+        agents(cluster).await;
+        run(
+            cluster,
+            "kubectl wait tcl/main --for=condition=UpToDate --timeout=2m",
+        )
+        .await;
+        let ours = configuration(cluster).await;
 
-            // Without a mirror pod, the agent relies on Talos' copy of the status.
-            let talos = cluster.nodes.client(1).unwrap();
-            let status = talos
-                .static_pod_status::<k8s_openapi::api::core::v1::PodStatus>("kube-apiserver-cp-1")
-                .await;
-            assert!(
-                status.unwrap().unwrap().container_statuses.unwrap()[0]
-                    .image
-                    .ends_with(&new)
-            );
-
-            cluster.recreate_single_node().await.unwrap();
-            runs(cluster, &old).await;
-            let started = Instant::now();
-            run(
-                cluster,
-                &format!("talosctl -n {} upgrade-k8s --to {new}", address(1)),
-            )
+        // Without a mirror pod, the agent relies on Talos' copy of the status.
+        let talos = cluster.nodes.client(1).unwrap();
+        let status = talos
+            .static_pod_status::<k8s_openapi::api::core::v1::PodStatus>("kube-apiserver-cp-1")
             .await;
-            report(&format!("Kubernetes {old} to {new} with talosctl"), started);
-            assert_eq!(ours, configuration(cluster).await);
-        },
-    );
+        assert!(
+            status.unwrap().unwrap().container_statuses.unwrap()[0]
+                .image
+                .ends_with(&new)
+        );
+
+        cluster.recreate_single_node().await.unwrap();
+        runs(cluster, &old).await;
+        let started = Instant::now();
+        run(
+            cluster,
+            &format!("talosctl -n {} upgrade-k8s --to {new}", address(1)),
+        )
+        .await;
+        report(&format!("Kubernetes {old} to {new} with talosctl"), started);
+        assert_eq!(ours, configuration(cluster).await);
+    });
 }
 
 async fn until_upgraded(cluster: &Cluster) {
@@ -100,7 +100,7 @@ async fn until_upgraded(cluster: &Cluster) {
 
 /// Checks the kubelet, the three static pods and kube-proxy.
 async fn runs(cluster: &Cluster, version: &str) {
-    let script = "kubectl get nodes,pods -n kube-system -o jsonpath='{..kubeletVersion} {..containerStatuses[*].image}'; echo";
+    let script = "kubectl get nodes,pods -n kube-system -l 'k8s-app notin (flannel,kube-dns)' -o jsonpath='{..kubeletVersion} {..containerStatuses[*].image}'; echo";
     let found = run(cluster, script).await;
     let tags: Vec<_> = found
         .split_whitespace()
