@@ -259,7 +259,7 @@ fn a_playground_injects_image_and_workload_faults() {
     );
 
     playground.told(&["image", "v1.14.2", "missing"]);
-    until("ichor upgrade --talos v1.14.2 --yes", "v1.14.2");
+    until("ichor upgrade --talos v1.14.2 --yes", "updated");
     until("get top -o yaml", "InstallerUnavailable");
     playground.told(&["image", "v1.14.2", "installer-fails-late"]);
     until("get top -o yaml", "failed to write META");
