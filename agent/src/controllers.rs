@@ -34,22 +34,22 @@ use crate::runtime::context::Context;
 use crate::runtime::errors;
 use crate::runtime::lease::{self, LOCK_LABEL};
 
-/// What wakes the controllers besides their watches.
+/// Reconcile triggers other than the controllers' watches.
 pub struct Wakes {
     pub machines: mpsc::UnboundedReceiver<ObjectRef<TalosMachine>>,
     pub clusters: mpsc::UnboundedReceiver<ObjectRef<TalosCluster>>,
 }
 
-/// At most this many machines and clusters are worked on at once.
+/// The maximum number of concurrent reconciles of machines, and of clusters.
 const CONCURRENCY: u16 = 64;
 
-/// How long a leader may go without a first list of machines and clusters: another replica,
-/// or another connection, may get one.
+/// How long a leader waits for the initial lists of machines and clusters before it steps down.
+/// Another replica or connection may succeed.
 const LISTED_WITHIN: Duration = Duration::from_secs(60);
 
 pub(crate) type Ended = Result<Action, PassError>;
 
-/// One pass. One that panics breaks off like any other: it does not end those of other objects.
+/// Runs one reconcile. A panic becomes an error and does not affect other objects.
 pub(crate) fn pass(
     work: impl Future<Output = Result<Option<Duration>, PassError>> + Send + 'static,
 ) -> BoxFuture<'static, Ended> {
@@ -95,8 +95,8 @@ pub(crate) fn on_error<K: kube::Resource<DynamicType = ()>>(
     Action::requeue(ctx.settings.retry.min(Duration::from_secs(5)))
 }
 
-/// What people write, as one number: a change of it is looked at now. What the agent
-/// writes into a status is not, or it would wake itself for ever.
+/// Hashes the user-written fields, whose changes trigger a reconcile. The agent's own status writes
+/// are excluded, or they would trigger reconciles forever.
 #[allow(clippy::unnecessary_wraps)] // the shape that predicates have
 pub(crate) fn changed<K: kube::Resource>(object: &K, status: Option<&str>) -> Option<u64> {
     use std::hash::{DefaultHasher, Hash, Hasher};
@@ -110,8 +110,8 @@ pub(crate) fn changed<K: kube::Resource>(object: &K, status: Option<&str>) -> Op
     Some(hasher.finish())
 }
 
-/// The webhook's note of who waived the last-worker rule is the one entry of a machine's
-/// status that somebody else writes; steps of a removal that nobody has begun are nobody's.
+/// Also detects two status changes that the agent did not make: the webhook recording who waived
+/// the last-worker rule, and removal steps on a machine that is not being deleted.
 fn machine_changed(machine: &TalosMachine) -> Option<u64> {
     let status = machine.status.as_ref();
     let waiver = status.and_then(TalosMachineStatus::waiver);
@@ -120,8 +120,8 @@ fn machine_changed(machine: &TalosMachine) -> Option<u64> {
     changed(machine, begun.then_some("begun").or(waived.as_deref()))
 }
 
-/// An event with the object as it should be, or nothing: an object that cannot be read (of
-/// another release, say) keeps nobody from the others.
+/// Drops an event whose object cannot be deserialized, for example because another release wrote
+/// it. One such object must not block the others.
 fn readable<K: kube::Resource<DynamicType = ()>>(
     event: watcher::Event<DeserializeGuard<K>>,
 ) -> Option<watcher::Event<K>> {
@@ -149,7 +149,7 @@ fn readable<K: kube::Resource<DynamicType = ()>>(
     })
 }
 
-/// Every object of one kind, and those whose `key` has changed.
+/// Returns a cache of all objects of one kind, and a stream of those whose `key` changed.
 pub(crate) fn watched<K>(
     ctx: &Context,
     key: fn(&K) -> Option<u64>,
@@ -164,8 +164,7 @@ where
         + 'static,
 {
     let (store, writer) = reflector::store();
-    // Small pages and no managedFields: a thousand machines are not held twice over, and
-    // nothing here asks who wrote which field.
+    // Use small pages and drop the unused managedFields to save memory in large clusters.
     let stream = watcher(
         Api::<DeserializeGuard<K>>::all(ctx.client.clone()),
         watcher::Config::default().page_size(100),
@@ -180,8 +179,8 @@ where
     (store, stream)
 }
 
-/// Drives a controller of `K`, and tells what keeps it from seeing its objects. One that ends
-/// by itself ends the term: an agent that leads works.
+/// Drives a controller of `K` and logs its watch errors. If the controller stops unexpectedly, the
+/// leadership term ends, so that a leader is never idle.
 pub(crate) async fn drive<K: kube::Resource<DynamicType = ()>, T>(
     ctx: &Context,
     passes: impl Stream<Item = Result<(ObjectRef<K>, T), controller::Error<PassError, watcher::Error>>>,
@@ -196,7 +195,7 @@ pub(crate) async fn drive<K: kube::Resource<DynamicType = ()>, T>(
                 tracing::error!(%kind, %error, "the controller has failed");
             }
             Ok((object, _)) => tracing::debug!(name = object.name, %kind, "reconciled"),
-            // Of a pass that broke off `on_error` tells.
+            // `on_error` reports failed reconciles.
             Err(_) => {}
         })
         .await;
@@ -206,7 +205,7 @@ pub(crate) async fn drive<K: kube::Resource<DynamicType = ()>, T>(
     }
 }
 
-/// Lets another replica lead where the first lists do not come.
+/// Gives up leadership if the initial lists time out.
 async fn until_listed(ctx: &Context, machines: Store<TalosMachine>, clusters: Store<TalosCluster>) {
     let listed = async { tokio::join!(machines.wait_until_ready(), clusters.wait_until_ready()) };
     tokio::select! {
@@ -219,7 +218,7 @@ async fn until_listed(ctx: &Context, machines: Store<TalosMachine>, clusters: St
     }
 }
 
-/// Runs until `ctx.stopping` is set and every pass that was running has ended.
+/// Runs until `ctx.stopping` is set and all running reconciles have finished.
 pub async fn run(ctx: Context, wakes: Wakes) {
     let shared = Arc::new(ctx.clone());
     let (machines, stream) = watched::<TalosMachine>(&ctx, machine_changed);
@@ -233,7 +232,7 @@ pub async fn run(ctx: Context, wakes: Wakes) {
             {
                 let ctx = ctx.clone();
                 move |cluster| {
-                    // Removals wait for many things of their cluster.
+                    // Many changes to a TalosCluster can unblock a removal.
                     activity::wake_removals(
                         &ctx,
                         cluster.metadata.namespace.as_deref().unwrap_or_default(),
@@ -266,8 +265,8 @@ pub async fn run(ctx: Context, wakes: Wakes) {
     );
 }
 
-/// A lock that is released wakes those who wait for it; and a lock that stands
-/// unchanged is watched expiring.
+/// Watches the cluster locks, to wake waiters when a lock is released and to track the expiry of
+/// locks that are not renewed.
 async fn watch_locks(ctx: Context) {
     let api: Api<DynamicObject> = Api::all_with(ctx.client.clone(), &lease::resource());
     let mut events = watcher(api, watcher::Config::default().labels(LOCK_LABEL))
@@ -316,7 +315,7 @@ async fn watch_locks(ctx: Context) {
         }
         let before = holders.insert(LeaseKey::new(&namespace, &name), holder.clone());
         if before != Some(holder) {
-            // Its status says who holds the lock.
+            // The TalosCluster's status reports the lock holder.
             ctx.wake_cluster(&namespace, cluster);
         }
     }

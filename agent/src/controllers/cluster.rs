@@ -36,14 +36,14 @@ use crate::engine::orphans::clear_vanished;
 use crate::rollout;
 use crate::runtime::context::Context;
 
-/// One look at one cluster; answers when to look again.
+/// Reconciles a cluster and returns the requeue delay.
 pub async fn reconcile(ctx: &Context, seen: &TalosCluster) -> Result<Option<Duration>, PassError> {
     if let Some(wait) = ctx.look_may_wait(seen) {
         return Ok(Some(wait));
     }
     let namespace = seen.metadata.namespace.clone().unwrap_or_default();
     let name = seen.metadata.name.clone().unwrap_or_default();
-    // All of them, since two of one etcd must not be missed.
+    // List all TalosClusters to detect two that refer to the same etcd.
     let mut clusters = ctx.reader.list_all::<TalosCluster>().await?;
     let own = clusters.iter().position(|c| {
         c.metadata.namespace == seen.metadata.namespace && c.metadata.name == seen.metadata.name
@@ -91,7 +91,7 @@ pub async fn reconcile(ctx: &Context, seen: &TalosCluster) -> Result<Option<Dura
     let seen_machines = abandoned::machines_left(ctx, &cluster, &machines).await;
     let upgrade = Box::pin(UpgradeCheck::read(ctx, &cluster, &machines)).await?;
     let written = write(&ctx.client, &cluster, |status| {
-        // What expired stands there until it is replaced.
+        // Keep reporting an expired talosconfig until it is replaced.
         if let Some(config) = talosconfig {
             status.talosconfig_expires_at = Some(Time(config.expires_at));
         }
@@ -118,7 +118,7 @@ pub async fn reconcile(ctx: &Context, seen: &TalosCluster) -> Result<Option<Dura
     })
     .await?;
     restored.react(ctx, &cluster, &written).await;
-    // What was left behind is on record now, so its lock may go.
+    // Abandoned removals are now recorded in status, so their lock can be cleared.
     clear_vanished(ctx, &cluster, &machines, lease.as_ref()).await;
     let changed = |of: &TalosCluster| {
         of.status.as_ref().and_then(|s| {
@@ -363,7 +363,7 @@ fn lock_status(lease: &LeaseRecord, cluster: &TalosCluster) -> Option<LockStatus
     })
 }
 
-/// What it means that no member list could be had.
+/// The reason to report when etcd's members cannot be listed.
 fn without_list(observation: Option<&Observation>) -> ClusterReason {
     match observation.map(|o| &o.live) {
         Some(LiveEtcd::NoList {

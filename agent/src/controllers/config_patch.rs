@@ -25,7 +25,7 @@ use crate::runtime::errors;
 pub async fn run(ctx: &Context) {
     let api = Api::<DeserializeGuard<TalosConfigPatch>>::all(ctx.client.clone());
     let config = watcher::Config::default().page_size(100);
-    // Many may be applied at once, and all of them are laid together anew.
+    // Batch the events: many patches may be applied at once, and each batch merges all again.
     let mut events = watcher(api, config)
         .default_backoff()
         .ready_chunks(1000)
@@ -42,7 +42,7 @@ pub async fn run(ctx: &Context) {
     again.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let events = tokio::select! {
-            // What is new comes first: a status that stands on anything older is refused.
+            // Handle events first: a status write based on a stale object is rejected.
             biased;
             () = ctx.stopping.cancelled() => return,
             events = events.next() => events,
@@ -62,7 +62,7 @@ pub async fn run(ctx: &Context) {
         let mut changed: Option<BTreeSet<_>> = None;
         for event in events {
             let event = match event {
-                // What cannot be read can still go.
+                // An object that cannot be deserialized can still be deleted.
                 Ok(watcher::Event::Delete(DeserializeGuard(Err(gone)))) => {
                     let gone = found.remove(&gone.metadata.uid.unwrap_or_default());
                     let of = gone.as_ref().map(cluster);
@@ -131,7 +131,7 @@ fn uid(patch: &TalosConfigPatch) -> String {
     patch.metadata.uid.clone().unwrap_or_default()
 }
 
-/// Keeps what patches say, and has the machines of `clusters` looked at.
+/// Caches the parsed patches and requeues the machines of `clusters`.
 fn keep(ctx: &Context, all: Vec<Said>, clusters: BTreeSet<(String, String)>) {
     let mut patches = ctx.patches.write().unwrap_or_else(PoisonError::into_inner);
     *patches = Some(Arc::new(all));
@@ -156,8 +156,8 @@ async fn read_again(ctx: &Context, parser: &mut Parser) {
     keep(ctx, all, changed);
 }
 
-/// Writes how far each patch has come, by what was last watched of its machines. Nothing is worked out where those
-/// stand as they did when all was `told`; what only waits for another thing is written where it `tells_more`.
+/// Updates each patch's status from the cached machines, unless their versions still match `told`.
+/// A change to only the reason for waiting is written only if `tells_more` is set.
 async fn tell_all(
     ctx: &Context,
     parser: &Parser,
@@ -168,7 +168,7 @@ async fn tell_all(
     let Some(patches) = ctx.patches() else {
         return;
     };
-    // Before the machines are listed each patch would seem to reach none.
+    // Until the machines are listed, every patch would appear to match none.
     let listed = ctx.machines.get();
     if listed
         .and_then(|all| all.wait_until_ready().now_or_never())

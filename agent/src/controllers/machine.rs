@@ -34,7 +34,7 @@ use crate::rollout;
 use crate::runtime::context::Context;
 use crate::runtime::failpoint;
 
-/// One look at one machine; answers when to look again.
+/// Reconciles a machine and returns the requeue delay.
 pub async fn reconcile(
     ctx: &Context,
     machine: &TalosMachine,
@@ -88,7 +88,7 @@ async fn remove(ctx: &Context, machine: &TalosMachine) -> Result<Option<Duration
     Ok(outcome.requeue())
 }
 
-/// Sees which machine it is that was given its configuration and is to be removed.
+/// Records the identity of a machine that was deleted just after receiving its first configuration.
 async fn identify(ctx: &Context, key: &Key, machine: &TalosMachine) -> Result<(), PassError> {
     let found = look(ctx, key, machine).await?;
     let has_none =
@@ -107,7 +107,7 @@ async fn identify(ctx: &Context, key: &Key, machine: &TalosMachine) -> Result<()
     Ok(())
 }
 
-/// What a look found, before it is written.
+/// The result of probing a machine, before it is written to status.
 struct Found {
     ready: ConditionStatus,
     reason: MachineReadyReason,
@@ -150,8 +150,8 @@ impl Found {
         }
     }
 
-    /// Another TalosMachine has the machine: this one keeps no record of it, by which it could
-    /// be taken for the owner.
+    /// Another TalosMachine manages the machine. This one drops the shared identity so that it
+    /// cannot be mistaken for the owner.
     fn duplicate(machine: &TalosMachine, other: Owner) -> Self {
         let message = match other.same {
             Same::Machine => format!(
@@ -167,7 +167,7 @@ impl Found {
                 owner::uuid_override(&machine.spec.address)
             ),
         };
-        // What it has recorded is no longer its own: it does not count as a voter.
+        // The recorded identity belongs to the other TalosMachine, so this is not a voter.
         let joined = (other.left.node_id.is_none() && machine.is_control_plane()).then(|| {
             (
                 ConditionStatus::False,
@@ -189,7 +189,7 @@ async fn observe(
     machine: &TalosMachine,
 ) -> Result<Option<Duration>, PassError> {
     let found = look(ctx, key, machine).await?;
-    // A change of the object comes by the watch.
+    // A change to the object triggers a reconcile through the watch.
     let rejected = found.reason == MachineReadyReason::Rejected;
     let pending = found.reason == MachineReadyReason::NotApproved;
     let ready = found.ready == ConditionStatus::True;
@@ -208,7 +208,7 @@ async fn observe(
             status.intent = None;
         }
         let waived = status.waiver();
-        // Nobody has begun a removal: steps that somebody wrote are not taken for done later.
+        // No removal has started. Clear any steps so that they do not count as done later.
         status.removal = waived;
         status.drain = None;
         status.conditions.retain(|c| c.type_ != REMOVAL);
@@ -218,7 +218,7 @@ async fn observe(
     if let Some(seen) = recorded.filter(|seen| *seen != owner::marks(&machine.identity()))
         && let Some(other) = owner::read(ctx, &written, &seen).await?
     {
-        // Both were looked at before either was recorded.
+        // Both TalosMachines were probed before either identity was recorded.
         written = write(&ctx.client, &written, |status| {
             apply(status, generation, Found::duplicate(machine, other));
         })
@@ -424,7 +424,7 @@ async fn look(ctx: &Context, key: &Key, machine: &TalosMachine) -> Result<Found,
     let (joined, etcd_ok) = if control_plane {
         membership(&client, &answered, &mut identity, machine).await
     } else if unread.is_some() {
-        // Nothing is known, so the record stands.
+        // The Node could not be read, so keep the recorded condition.
         (None, true)
     } else if node.is_some() {
         let registered = "the Node is registered".to_owned();
@@ -495,8 +495,8 @@ async fn look(ctx: &Context, key: &Key, machine: &TalosMachine) -> Result<Found,
     })
 }
 
-/// Undoes our cordon `by` an operation that is over, or gone: the machine was powered off and is
-/// back, or its removal was broken off and it was given a new object. Returns whether it did.
+/// Uncordons a Node whose cordon was set `by` a finished or deleted operation, such as a shutdown,
+/// or an aborted removal whose TalosMachine was recreated. Returns whether it did.
 async fn take_pods_again(
     ctx: &Context,
     key: &Key,
@@ -524,7 +524,7 @@ async fn take_pods_again(
     Ok(false)
 }
 
-/// What is wrong with a machine that answers, if anything. `unread`: why its Node could not be read.
+/// The readiness of a reachable machine. `unread` is the error from reading its Node, if any.
 fn readiness(
     etcd_ok: bool,
     node: Option<&NodeSeen>,
@@ -576,7 +576,7 @@ async fn membership(
     machine: &TalosMachine,
 ) -> (Option<(ConditionStatus, &'static str, String)>, bool) {
     let Ok(list) = client.etcd_members(false).await else {
-        // Nothing is known, so the record stands.
+        // Membership is unknown, so keep the recorded condition.
         return (None, false);
     };
     let own = answered.member_id;
@@ -611,7 +611,7 @@ async fn membership(
     }
 }
 
-/// Who waits in maintenance mode, for a person to recognise. It may say anything.
+/// Details that help a user recognize a machine in maintenance mode. They are untrusted.
 async fn shown(seen: Maintenance, client: &TalosClient) -> MaintenanceStatus {
     let disks = client.disks().await.unwrap_or_default();
     let disk = |disk: &Disk| {
@@ -640,7 +640,7 @@ async fn unanswered(
     ctx.note_down(&key.uid, is_down(&read), Some(silent));
     let never_voter = machine.is_control_plane() && identity.etcd_member_id.is_none();
     let mut found = match answer {
-        // What it would be given are the cluster's keys.
+        // Joining the wrong machine would give it the cluster's keys.
         NoAnswer::Maintenance(seen, _)
             if is_down(&read) == Some(false)
                 || (identity.hardware_uuid.is_some()
@@ -698,7 +698,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_wrong_is_told_by_what_it_is_and_not_by_a_nodes_name() {
+    fn readiness_reason_does_not_depend_on_the_node_name() {
         use MachineReadyReason as Reason;
         let answered = Answer {
             running: true,

@@ -110,8 +110,8 @@ async fn reconcile(
     Ok(outcome.requeue())
 }
 
-/// Deletes an operation some days after its end, and says when that will be. One that somebody gave
-/// its name may stand in Git, which would create it again, and the machine would reboot again.
+/// Deletes a finished operation after its retention period, or returns the time left. Explicitly
+/// named operations are kept: GitOps could recreate one and reboot the machine again.
 async fn tidy(ctx: &Context, operation: &TalosOperation) -> Result<Option<Duration>, kube::Error> {
     let meta = &operation.metadata;
     let status = operation.status.as_ref();
@@ -137,7 +137,7 @@ async fn tidy(ctx: &Context, operation: &TalosOperation) -> Result<Option<Durati
     }
 }
 
-/// Works on operations for one term of leadership.
+/// Reconciles operations for one term of leadership.
 pub async fn run(ctx: Context) {
     let (store, stream) = watched::<TalosOperation>(&ctx, |operation| changed(operation, None));
     let passes = Controller::for_stream(stream, store)

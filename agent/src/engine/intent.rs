@@ -40,7 +40,7 @@ pub(super) fn new_intent(
         operation: operation.to_string(),
         instance: ctx.instance.pod_uid.clone(),
         deadline: deadline(within),
-        // Rounded up: a settling time counted from it must not come early.
+        // Round up, so that the settling time derived from this never ends early.
         deadline_seconds: i64::try_from(within.as_millis().div_ceil(1000)).unwrap_or(i64::MAX),
         node_id: None,
         boot_id: None,

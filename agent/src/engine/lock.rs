@@ -53,7 +53,7 @@ pub struct Refused {
     pub again: Duration,
 }
 
-/// Takes the lock of `cluster`. `completes`: the operation may end a transition.
+/// Acquires the lock of `cluster`. `completes` means that the operation may end a transition.
 pub(super) async fn acquire(
     ctx: &Context,
     cluster: &str,
@@ -176,7 +176,7 @@ async fn leave_lease(
     clear_abandoned(&ctx.locks, &store, &view, &seen, operation).await
 }
 
-/// Leaves every lock that this process holds to whichever agent leads next.
+/// Hands over every lock that this process holds to the next leader.
 pub async fn hand_over(ctx: &Context) {
     let each = ctx.states::<LockState>().into_iter().map(async |state| {
         let lock = state.lock().await.held.take().and_then(Share::into_last);

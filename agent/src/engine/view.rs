@@ -23,9 +23,9 @@ pub struct ClusterView<'c> {
     ctx: &'c Context,
     namespace: String,
     cluster: String,
-    /// As read for the question before, where its answer changed nothing.
+    /// The machines from the previous query, if that query changed nothing.
     read: Mutex<Option<FreshMachines>>,
-    /// Whom to ask does not change while the lock is taken.
+    /// Cached, because the credentials do not change while the lock is being acquired.
     config: OnceCell<(Arc<TalosConfig>, bool)>,
 }
 
@@ -40,7 +40,7 @@ impl<'c> ClusterView<'c> {
         }
     }
 
-    /// Those of the cluster, and whether members of its etcd were ever recorded.
+    /// The cluster's credentials, and whether any of its etcd members were ever recorded.
     async fn credentials(&self) -> Result<(Arc<TalosConfig>, bool), ViewError> {
         let cluster = self.ctx.reader.get(&self.namespace, &self.cluster).await;
         let cluster: Option<TalosCluster> = cluster.map_err(|e| ViewError(e.to_string()))?;
@@ -51,7 +51,7 @@ impl<'c> ClusterView<'c> {
         Ok((config, ever_listed(Some(&cluster))))
     }
 
-    /// All that another operation can be held up by is control planes.
+    /// Lists only control planes, because only they can block another operation.
     async fn control_planes(&self) -> Result<FreshMachines, ViewError> {
         self.ctx
             .reader
@@ -61,8 +61,8 @@ impl<'c> ClusterView<'c> {
     }
 }
 
-/// Whether an unsettled intent of this machine can hold up another operation: workers'
-/// calls do not touch etcd, and neither does a machine that is out of it.
+/// Whether this machine's unsettled intent can block another operation. Calls to workers and to
+/// machines that have left etcd do not affect etcd.
 fn blocks_others(machine: &TalosMachine, intent: &Intent) -> bool {
     machine.is_control_plane()
         && !(intent.call() == IntentStep::Reset && ichor_rules::count::leave_confirmed(machine))
@@ -137,8 +137,8 @@ impl View for ClusterView<'_> {
     }
 }
 
-/// Settles another machine's leave, where its ID is gone from a survivor's list, and
-/// records that. The machine's own removal does everything else when it gets its turn.
+/// Records another machine's etcd leave as done if a remaining member no longer lists its ID. That
+/// machine's own removal performs the other steps later.
 async fn settle_leave(ctx: &Context, machine: &TalosMachine, intent: &Intent) -> bool {
     if !intent.call().leaves_etcd() {
         return false;

@@ -20,7 +20,7 @@ use crate::cluster::status::{Conditions, write};
 use crate::runtime::context::Context;
 use crate::runtime::errors::{is_conflict, is_not_found};
 
-/// One step of a teardown; answers when to look again.
+/// Runs one step of a teardown and returns the requeue delay.
 pub async fn reconcile(
     ctx: &Context,
     cluster: TalosCluster,
@@ -37,13 +37,13 @@ pub async fn reconcile(
         return done(ctx, &cluster).await;
     }
     let machines = match ctx.reader.machines_of(&namespace, &name).await {
-        // Deleted with all definitions, it may be the last object that is left of them.
+        // If all CRDs are being deleted, the TalosMachine CRD may be gone already.
         Err(error) if error.is_undefined() && cluster.consents(names::ALLOW_DELETE) => {
             return done(ctx, &cluster).await;
         }
         machines => machines?,
     };
-    // Its own: one that Git creates again meanwhile, or of another cluster, is not of it.
+    // Ignore machines that recorded a different cluster UID.
     let own: Vec<&TalosMachine> = machines
         .iter()
         .filter(|m| {
@@ -60,7 +60,7 @@ pub async fn reconcile(
         .await?;
         return Ok(Some(ctx.settings.retry));
     }
-    // From here on its machines are deleted with it, without a rule being asked.
+    // From here on, the cluster's machines are deleted without checking the rules.
     let cluster = record_policy(ctx, cluster).await?;
     let teardown = cluster
         .status
@@ -75,10 +75,10 @@ pub async fn reconcile(
         o.spec.cluster_ref.name == name
             && begun.into_iter().any(|f| f == names::OPERATION_FINALIZER)
     };
-    // They end by themselves, and undo their cordons by the machines that they find.
+    // Operations end automatically, but need their TalosMachines to uncordon the Nodes.
     let busy = may_finish && operations?.iter().any(under_way);
-    // Who is past its leave is finished by the word of the survivors: while that may go
-    // on, they stay to be asked.
+    // Finishing a removal that is past its etcd leave needs the remaining control planes, so keep
+    // them while that is still allowed.
     let asked = may_finish
         && teardown.policy == DeletionPolicy::Orphan
         && own.iter().any(|m| past_leave(m));
@@ -133,13 +133,13 @@ pub async fn reconcile(
     Ok(Some(ctx.settings.retry.min(Duration::from_secs(5))))
 }
 
-/// Whether the machine's removal has begun what cannot be taken back.
+/// Whether the machine's removal has started an irreversible step.
 fn past_leave(machine: &TalosMachine) -> bool {
     machine.is_being_deleted() && activity::is_irreversible(machine)
 }
 
-/// `deletionPolicy` is read when the deletion is first seen; later only a change to
-/// `Orphan` counts.
+/// Records `deletionPolicy` when the deletion is first observed. After that, only a change to
+/// `Orphan` takes effect.
 async fn record_policy(ctx: &Context, cluster: TalosCluster) -> Result<TalosCluster, PassError> {
     let recorded = cluster.status.as_ref().and_then(|s| s.teardown.as_ref());
     let policy = cluster.spec.deletion_policy;
@@ -162,14 +162,14 @@ async fn record_policy(ctx: &Context, cluster: TalosCluster) -> Result<TalosClus
     Ok(written)
 }
 
-/// Why nothing is done to the machines: nobody has consented, or they are those that the agent
-/// runs on, or that cannot be told.
+/// Why the teardown is blocked: the deletion is unconfirmed, or the agent runs on these machines or
+/// cannot rule that out.
 async fn must_not(
     ctx: &Context,
     cluster: &TalosCluster,
     machines: &[&TalosMachine],
 ) -> Option<(ClusterReason, String)> {
-    // Deleting the CustomResourceDefinition deletes every cluster, and asks no admission.
+    // Deleting the CustomResourceDefinition deletes every TalosCluster and bypasses admission.
     if !cluster.is_torn_down() && !cluster.consents(names::ALLOW_DELETE) {
         return Some((
             ClusterReason::Held,
@@ -217,7 +217,7 @@ async fn must_not(
             if here.is_none() || here == there {
                 return own_cluster("");
             }
-            // The Secret says which cluster is asked, and may name any.
+            // The kubeconfig Secret can point to any cluster, so also compare the machines.
             let (machine, node) = among(machines, &nodes)?;
             own_cluster(&format!(" ({machine} is Node {node} of that cluster)"))
         }
@@ -230,8 +230,8 @@ async fn must_not(
     }
 }
 
-/// The first of `machines` that is one of `nodes`, by the Node's UID or by the hardware, which no
-/// other API server can have told the agent.
+/// Finds the first of `machines` that is one of `nodes`, by Node UID or hardware UUID. A remote API
+/// server cannot forge the hardware UUID.
 fn among(machines: &[&TalosMachine], nodes: &[Node]) -> Option<(String, String)> {
     let name = |meta: &ObjectMeta| meta.name.clone().unwrap_or_default();
     machines.iter().find_map(|machine| {
@@ -262,7 +262,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_machine_that_is_a_node_of_the_agents_cluster_is_known_whatever_its_kubeconfig_says() {
+    fn agents_own_nodes_are_recognized_regardless_of_kubeconfig() {
         let machine = |identity: serde_json::Value| -> TalosMachine {
             serde_json::from_value(json!({
                 "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosMachine",
@@ -283,7 +283,7 @@ mod tests {
         .unwrap();
         for (identity, is_one) in [
             (json!({"nodeUID": "K"}), true),
-            // Another API server said which Node it is.
+            // Another API server reported a false Node UID.
             (json!({"nodeUID": "forged", "hardwareUUID": "abcd"}), true),
             (json!({"nodeUID": "L", "hardwareUUID": "ef01"}), false),
             (json!({}), false),

@@ -137,7 +137,7 @@ pub(super) async fn update(
     let generation = patch.metadata.generation;
     let written = write(&ctx.client, patch, |status: &mut TalosConfigPatchStatus| {
         let before = status.clone();
-        // Since when it is so.
+        // Keep `since` while a machine's state is unchanged.
         for machine in &mut told {
             let before = status.machines.iter().find(|m| m.name == machine.name);
             let before = before.filter(|before| before.state == machine.state);
@@ -228,7 +228,7 @@ fn inactive(patch: &TalosConfigPatch, why: &PatchError) -> (PatchReason, String)
     }
 }
 
-/// What a machine waits for changes every moment, and is in the status of all its patches.
+/// Clears the reasons for waiting, which change often and appear in every patch of a machine.
 fn without_waits(status: &TalosConfigPatchStatus) -> TalosConfigPatchStatus {
     let mut status = status.clone();
     let waits = |machine: &&mut PatchedMachine| machine.state == PatchState::Pending;
@@ -398,7 +398,7 @@ fn progress_of(
         .map(|own| own.map_or(EntryState::Sending, |own| own.state))
         .collect();
     let condition = machine.condition(CONFIG_APPLIED);
-    // It may tell of another patch's entry, or of what the machine tried before.
+    // The condition may describe another patch's entry or an earlier trial.
     let others: Vec<String> = recorded
         .iter()
         .filter_map(|own| refusal(own, machine))
