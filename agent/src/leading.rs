@@ -20,13 +20,13 @@ use crate::runtime::lease::KubeLease;
 use crate::runtime::metrics::Metrics;
 use crate::runtime::settings::Settings;
 
-/// How long passes that run have to end when their term is over. Whatever is cut off then
-/// goes on from what is written, as after a crash.
+/// How long running reconciles may take to finish after the term ends. Canceled work resumes from
+/// its stored state, as after a crash.
 const PASSES_END_WITHIN: Duration = Duration::from_secs(30);
 
-/// Campaigns and leads, again and again, until `stop`.
+/// Campaigns and leads repeatedly until `stop`.
 ///
-/// Errors: a term does not end.
+/// Fails if a term cannot be ended.
 pub async fn lead(
     args: &RunArgs,
     settings: &Settings,
@@ -60,7 +60,7 @@ pub async fn lead(
             election.resign().await;
         }
         if makes_way {
-            // Others first.
+            // Give the other replicas time to acquire the Lease.
             tokio::select! {
                 () = stop.cancelled() => {}
                 () = tokio::time::sleep(settings.election_duration * 2) => {}
@@ -70,7 +70,7 @@ pub async fn lead(
     Ok(())
 }
 
-/// One term; answers whether this replica makes way for another.
+/// Runs one term and returns whether this replica is stepping down for another.
 async fn term(
     args: &RunArgs,
     settings: &Settings,
@@ -113,9 +113,9 @@ async fn term(
     Ok(makes_way)
 }
 
-/// Ends the term: nothing is begun any more, a call in flight is answered, passes that run
-/// come to their end, and the cluster locks are left to the next leader. Leadership is held
-/// only as long as a call is in flight: nobody else could go on with that machine.
+/// Ends the term: starts no new work, waits for calls in flight and running reconciles, and hands
+/// the cluster locks to the next leader. Leadership is held only while a call is in flight, because
+/// no other replica could continue with that machine.
 async fn end(
     ctx: &Context,
     work: &mut JoinHandle<()>,

@@ -43,7 +43,7 @@ fn main() -> std::process::ExitCode {
         Command::PublishCa(args) => runtime.block_on(publish_ca(args)),
         Command::Restore(args) => return runtime.block_on(restore(*args)),
     };
-    // What does not end is left: the process ends all the same.
+    // Exit without waiting for stuck tasks.
     runtime.shutdown_background();
     match ended {
         Ok(()) => std::process::ExitCode::SUCCESS,

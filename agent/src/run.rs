@@ -98,25 +98,25 @@ pub struct RunArgs {
     pub warning_timeout: Option<std::time::Duration>,
 }
 
-/// Why the agent ended.
+/// Why the agent exited.
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
-    /// The way to the API server cannot be set up.
+    /// The connection to the API server cannot be set up.
     #[error("failed to set up the connection to the API server: {0}")]
     Connect(String),
-    /// Durations that cannot keep the lock safe.
+    /// The durations would make the lock unsafe.
     #[error("invalid combination of duration flags: {0}")]
     Durations(#[from] ichor_lock::DurationsError),
     /// The webhook cannot be served.
     #[error("failed to serve the webhook: {0}")]
     Webhook(#[from] ichor_webhook::WebhookError),
-    /// A port cannot be listened on.
+    /// A port cannot be bound.
     #[error("failed to listen on {0}: {1}")]
     Listen(SocketAddr, std::io::Error),
-    /// Signals cannot be caught.
+    /// Signal handlers cannot be installed.
     #[error("failed to install signal handlers: {0}")]
     Signals(std::io::Error),
-    /// What a term of leadership began does not end.
+    /// Work from a leadership term did not finish.
     #[error("{0}; exiting so that Kubernetes restarts the agent")]
     Stuck(String),
     /// A server task panicked.
@@ -140,7 +140,7 @@ async fn client(kubeconfig: Option<&PathBuf>) -> Result<(Client, Config), RunErr
     Ok((client.map_err(|e| connect(e.to_string()))?, config))
 }
 
-/// Keeps the webhook's certificate authority until it is told to stop.
+/// Maintains the webhook's certificate authority until a termination signal arrives.
 pub async fn publish_ca(args: PublishCaArgs) -> Result<(), RunError> {
     let (client, _) = client(args.kubeconfig.as_ref()).await?;
     let stop = CancellationToken::new();
@@ -171,7 +171,7 @@ async fn publish(
     tokio::join!(publishing, serving).1
 }
 
-/// Runs the agent until it is told to stop.
+/// Runs the agent until a termination signal arrives.
 pub async fn run(mut args: RunArgs) -> Result<(), RunError> {
     let settings = args.settings.clone().divided();
     settings.lock().validate()?;
@@ -218,7 +218,7 @@ pub async fn run(mut args: RunArgs) -> Result<(), RunError> {
 
     let lead = lead(&args, &settings, &client, &clock, &metrics, &stop);
     tokio::pin!(lead);
-    // A server that ends by itself ends the process: its replica would refuse every write.
+    // Exit if a server stops unexpectedly, or this replica would reject every write.
     let served = async {
         tokio::select! {
             ended = webhook => ended?.map_err(RunError::from),
@@ -232,7 +232,7 @@ pub async fn run(mut args: RunArgs) -> Result<(), RunError> {
             ended.and(lead.await)
         }
     };
-    // The last stage: reviews that are under way get their answers.
+    // Stop serving last, and let admission reviews in progress finish.
     serving.cancel();
     tokio::time::sleep(Duration::from_millis(200)).await;
     if tokio::time::timeout(RECORDS_WAIT, judge.settled())
@@ -248,7 +248,7 @@ pub async fn run(mut args: RunArgs) -> Result<(), RunError> {
     result
 }
 
-/// The first SIGTERM or SIGINT begins an orderly stop, the second ends the process.
+/// The first SIGTERM or SIGINT starts a graceful shutdown. The second exits immediately.
 async fn wait_for_signals(stop: CancellationToken) -> Result<(), RunError> {
     let mut term = signal(SignalKind::terminate()).map_err(RunError::Signals)?;
     let mut int = signal(SignalKind::interrupt()).map_err(RunError::Signals)?;
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn the_deployment_starts_the_program_with_what_its_parser_takes() {
+    fn deployment_arguments_are_accepted_by_the_parser() {
         let manifest = include_str!("../../deploy/base/deployment.yaml");
         let deployment = manifest.split("\n---").next().unwrap();
         let deployment: Value = serde_saphyr::from_str(deployment).unwrap();
@@ -357,11 +357,11 @@ mod tests {
 
         let mut line = vec!["ichor-agent".to_owned()];
         line.extend(texts(&container["args"], ""));
-        // A variable does what its flag does; a test cannot set one.
+        // A test cannot set environment variables, so pass the equivalent flags.
         let command = Args::command();
         let run = command.find_subcommand("run").unwrap();
         let mut variables = texts(&container["env"], "/name");
-        // The allocator reads it.
+        // This variable is for the allocator.
         variables.retain(|name| name != "MALLOC_ARENA_MAX");
         for variable in variables {
             let flag = run

@@ -50,19 +50,19 @@ pub struct Inner {
     pub reader: DirectReader,
     pub instance: Instance,
     pub settings: Settings,
-    /// Monotonic, counts suspended time.
+    /// A monotonic clock that includes suspended time.
     pub clock: Arc<dyn Clock>,
     /// Lock observations of this process.
     pub locks: LockManager,
     pub credentials: Credentials,
     pub metrics: Arc<Metrics>,
-    /// Set when no new work may begin: this term of leadership ends.
+    /// Canceled when the leadership term ends. No new work may start after that.
     pub stopping: tokio_util::sync::CancellationToken,
-    /// Calls to Talos that cannot be taken back and whose outcome is not written yet.
+    /// Irreversible Talos calls whose outcome is not recorded yet.
     pub calls: TaskTracker,
     /// Asks the agent to let another replica lead.
     pub step_down: Arc<tokio::sync::Notify>,
-    /// The machines as last watched: for waking and for hints, never for a decision.
+    /// The cached machines. Use them for requeues and hints, never for decisions.
     pub machines: std::sync::OnceLock<Store<TalosMachine>>,
     /// Limits how many configuration passes list all machines at the same time.
     pub room: tokio::sync::Semaphore,
@@ -84,7 +84,7 @@ pub struct Inner {
     woken: std::sync::Mutex<HashSet<(String, String)>>,
 }
 
-/// When a cluster was last looked at, and as what.
+/// The time of a cluster's last reconcile, and the metadata that it saw.
 struct Look {
     at: Duration,
     as_what: String,
@@ -179,15 +179,15 @@ impl Context {
         locked(&self.ended).insert((namespace.to_owned(), cluster.to_owned()), uid.to_owned());
     }
 
-    /// Whether this process brought the removal of the machine with `uid` to its end, as the
-    /// last one of `cluster`.
+    /// Whether the last removal that this process finished in `cluster` was of the machine with
+    /// `uid`.
     pub fn has_ended(&self, namespace: &str, cluster: &str, uid: &str) -> bool {
         let cluster = (namespace.to_owned(), cluster.to_owned());
         let ended = locked(&self.ended);
         ended.get(&cluster).is_some_and(|last| last == uid)
     }
 
-    /// Notes what a look told of a machine, and answers when it counts as dead: see [`Deaths::note`].
+    /// Records a probe result and returns the time until the machine is dead. See [`Deaths::note`].
     pub fn note_down(
         &self,
         uid: &str,
@@ -213,7 +213,7 @@ impl Context {
         now.saturating_sub(*since)
     }
 
-    /// The machines of every cluster as last watched.
+    /// The cached machines of every cluster.
     pub fn watched(&self) -> Vec<Arc<TalosMachine>> {
         self.machines.get().map(Store::state).unwrap_or_default()
     }
@@ -227,13 +227,13 @@ impl Context {
         machines
     }
 
-    /// The patches of every cluster as last watched.
+    /// The cached patches of every cluster.
     pub fn patches(&self) -> Option<Arc<Vec<Said>>> {
         let patches = self.patches.read().unwrap_or_else(PoisonError::into_inner);
         patches.clone()
     }
 
-    /// Has the machines of `cluster` looked at again now.
+    /// Requeues the machines of `cluster` immediately.
     pub fn wake_machines(&self, namespace: &str, cluster: &str) {
         self.wake_all(namespace, cluster, |_| true);
     }
@@ -256,14 +256,14 @@ impl Context {
         }
     }
 
-    /// Has `machine` looked at again now.
+    /// Requeues `machine` immediately.
     pub fn wake(&self, machine: &TalosMachine) {
-        // Nobody listens any more when the term has ended.
+        // The receiver is gone after the term ends.
         let _ = self.wake.send(ObjectRef::from_obj(machine));
     }
 
-    /// How long a look at `cluster` may still wait: its own status write wakes the
-    /// controller too, and is no reason to look again. `None`: look now, which this notes.
+    /// How long to defer reconciling `cluster`, because its own status writes also trigger the
+    /// controller. `None` means reconcile now, and records the time.
     pub fn look_may_wait(&self, cluster: &TalosCluster) -> Option<Duration> {
         let meta = &cluster.metadata;
         let key = (
@@ -284,7 +284,7 @@ impl Context {
             .and_then(|look| may_wait(look.at, now, self.settings.observe, woken));
         if wait.is_some() {
             if woken {
-                // What woke it is still to be looked at.
+                // Keep the wake-up pending.
                 locked(&self.woken).insert(key);
             }
             return wait;
@@ -293,7 +293,7 @@ impl Context {
         None
     }
 
-    /// Has `cluster` looked at now.
+    /// Requeues `cluster` immediately.
     pub fn wake_cluster(&self, namespace: &str, cluster: &str) {
         locked(&self.woken).insert((namespace.to_owned(), cluster.to_owned()));
         let _ = self
@@ -324,18 +324,17 @@ impl Context {
     }
 }
 
-/// Two looks at one cluster are at least this part of the ordinary interval apart (5 s of
-/// 30 s), unless a person changed the object.
+/// Divides the normal interval to give the minimum time between reconciles of a cluster (5 s of 30
+/// s). User changes are not delayed.
 const LOOKS_APART: u32 = 6;
 
-/// How long, at `now`, a look at a cluster may wait that was last looked at as the same
-/// object; `None`: look now. A removal takes the lock, changes etcd and gives the lock
-/// back within seconds: one look tells of all that.
+/// How long to defer reconciling an unchanged cluster; `None` means reconcile now. A removal takes
+/// the lock, changes etcd and releases the lock within seconds, and one reconcile covers all three.
 fn may_wait(last: Duration, now: Duration, observe: Duration, woken: bool) -> Option<Duration> {
     let (due, early) = if woken {
         (last + observe / LOOKS_APART, Duration::ZERO)
     } else {
-        // A requeue comes a little early or late.
+        // A requeue can fire slightly early or late.
         (last + observe, observe / 20)
     };
     (due > now + early).then(|| due.saturating_sub(now))
@@ -358,13 +357,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cluster_that_was_woken_is_looked_at_again_after_a_sixth_of_the_interval() {
+    fn woken_cluster_is_reconciled_after_a_sixth_of_the_interval() {
         let s = Duration::from_secs;
         let at = |now, woken| may_wait(s(100), s(now), s(30), woken);
         assert_eq!(at(101, true), Some(s(4)));
         assert_eq!(at(105, true), None);
         assert_eq!(at(101, false), Some(s(29)));
-        // The requeue of the ordinary look, a second early.
+        // The periodic requeue fires a second early.
         assert_eq!(at(129, false), None);
         assert_eq!(at(130, false), None);
     }

@@ -36,7 +36,7 @@ pub enum CredentialsError {
         "failed to read Secret {secret}: {why}. If the agent lacks permission, grant it: {}", grant(.secret)
     )]
     Unreadable { secret: String, why: String },
-    /// There is no such Secret, it lacks the key, or it does not say that it is for this.
+    /// The Secret does not exist, lacks the key, or is not marked for this purpose.
     #[error("{0}")]
     Missing(String),
     #[error("cannot use Secret {secret}: {why}")]
@@ -51,7 +51,7 @@ pub enum CredentialsError {
 /// Values and the time of their read, by namespace and name of the Secret.
 type BySecret<T> = HashMap<(String, String), (Duration, T)>;
 
-/// The credentials of every cluster, as last read.
+/// The cached credentials of every cluster.
 pub struct Credentials {
     reader: DirectReader,
     own: Client,
@@ -100,7 +100,7 @@ impl Credentials {
         Ok(config)
     }
 
-    /// Forgets the talosconfig of `cluster`: the next use reads it again.
+    /// Drops the cached talosconfig of `cluster`, so that the next use reads it again.
     pub async fn forget_talos(&self, cluster: &TalosCluster) {
         let key = (
             cluster.metadata.namespace.clone().unwrap_or_default(),
@@ -109,7 +109,7 @@ impl Credentials {
         self.talos.lock().await.remove(&key);
     }
 
-    /// A client of the Kubernetes cluster whose Nodes `cluster`'s machines are.
+    /// A client for the Kubernetes cluster that `cluster`'s machines belong to.
     pub async fn kubernetes(&self, cluster: &TalosCluster) -> Result<Client, CredentialsError> {
         let Some(secret) = cluster
             .spec
@@ -143,7 +143,7 @@ impl Credentials {
             why,
         };
         let config = crate::runtime::kubeconfig::parse(&text).map_err(bad)?;
-        // Why it cannot be used may be told with a piece of it.
+        // Discard the error, which may quote the kubeconfig.
         let client =
             ichor_rules::connect::client(config).map_err(|_| bad(KubeconfigError::Malformed))?;
         kubernetes.insert(key, (now, client.clone()));
@@ -178,7 +178,7 @@ impl Credentials {
             .map_err(|why| CredentialsError::Kubeconfig { secret, why })
     }
 
-    /// The first of `keys` that the Secret with machine configurations has. It is not kept.
+    /// Reads the first of `keys` that exists in the machine configuration Secret. It is not cached.
     pub async fn configuration(
         &self,
         cluster: &TalosCluster,
@@ -196,7 +196,7 @@ impl Credentials {
         self.read(namespace, &secret.name, purpose, &keys).await
     }
 
-    /// The patch that stands under `key` of a Secret. It is not kept.
+    /// Reads the patch stored under `key` in a Secret. It is not cached.
     pub async fn patch(
         &self,
         namespace: &str,

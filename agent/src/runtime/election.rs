@@ -26,7 +26,7 @@ pub struct Election {
 }
 
 impl Election {
-    /// Of instance `me`.
+    /// Creates an election with `me` as the candidate's identity.
     pub fn new(
         lease: KubeLease,
         me: &str,
@@ -59,7 +59,8 @@ impl Election {
     fn expired(&mut self, record: &LeaseRecord) -> bool {
         let now = self.clock.now();
         self.seen = protocol::observe(self.seen.take(), Some(record), now);
-        // Its own duration, up to ours: a Lease that a person wrote does not end elections for ever.
+        // Cap the Lease's duration, so that a manually written Lease cannot block elections
+        // forever.
         let lasts = record
             .duration
             .unwrap_or(self.duration)
@@ -69,8 +70,8 @@ impl Election {
             .is_some_and(|seen| now.saturating_sub(seen.since) >= lasts)
     }
 
-    /// An API server that does not answer keeps nobody waiting: neither a leader past its
-    /// Lease nor a candidate from its next try.
+    /// Adds a timeout, so that an unresponsive API server cannot stall a leader beyond its Lease or
+    /// delay a candidate's next attempt.
     async fn answered<T>(
         &self,
         call: impl Future<Output = Result<T, LeaseError>>,
@@ -84,7 +85,7 @@ impl Election {
         }
     }
 
-    /// Tries once to lead.
+    /// Makes one attempt to acquire leadership.
     async fn try_lead(&mut self) -> Result<bool, LeaseError> {
         let Some(record) = self.answered(self.lease.get()).await? else {
             let write = self.write(Some(&self.me), 0, true);
@@ -101,7 +102,7 @@ impl Election {
         Ok(true)
     }
 
-    /// Waits until this replica leads; `false` where `stop` came first.
+    /// Waits until this replica leads. Returns `false` if `stop` is canceled first.
     pub async fn campaign(&mut self, stop: &CancellationToken) -> bool {
         loop {
             match self.try_lead().await {
@@ -118,7 +119,7 @@ impl Election {
         }
     }
 
-    /// Renews until leadership is lost or `stop` comes.
+    /// Renews the Lease until leadership is lost or `stop` is canceled.
     pub async fn hold(&mut self, stop: &CancellationToken) {
         let mut renewed = self.clock.now();
         loop {
@@ -167,7 +168,7 @@ impl Election {
         }
     }
 
-    /// Gives leadership up, so that another replica need not wait.
+    /// Releases the Lease, so that another replica need not wait for it to expire.
     pub async fn resign(&mut self) {
         let Ok(Some(record)) = self.answered(self.lease.get()).await else {
             return;

@@ -1,6 +1,6 @@
 //! Named points at which tests can kill the agent. Without the feature `failpoints`, [`hit`] does nothing.
 
-/// Every point there is, in the order of a removal.
+/// All fail points, grouped by procedure. Those of a removal come first, in order.
 pub const POINTS: &[&str] = &[
     "after-finalizer",
     "after-acquire",
@@ -19,11 +19,11 @@ pub const POINTS: &[&str] = &[
     "after-node-deleted",
     "after-finalizer-cleared",
     "after-release",
-    // Of a removal that is taken back.
+    // Canceled removals.
     "taken-back-recorded",
     "taken-back-gone",
     "taken-back-created",
-    // Of a reboot.
+    // Reboots.
     "reboot-after-acquire",
     "reboot-after-cordon",
     "reboot-after-intent",
@@ -57,20 +57,20 @@ pub const POINTS: &[&str] = &[
     "install-after-permit",
     "install-after-call",
     "install-after-record",
-    // Of a join.
+    // Joins.
     "join-after-acquire",
     "join-after-intent",
     "join-after-permit",
     "join-after-call",
     "join-after-settled",
-    // Of a configuration.
+    // Configuration changes.
     "configure-after-intent",
     "configure-after-permit",
     "configure-after-call",
     "configure-after-record",
 ];
 
-/// Ends the process, as a kill would, if `ICHOR_FAILPOINT` names this point.
+/// Aborts the process if `ICHOR_FAILPOINT` names this point.
 #[cfg(feature = "failpoints")]
 pub fn hit(point: &str) {
     debug_assert!(POINTS.contains(&point), "{point} is not listed in POINTS");
@@ -80,6 +80,6 @@ pub fn hit(point: &str) {
     }
 }
 
-/// Nothing: fail points are not built in.
+/// Does nothing, because fail points are not compiled in.
 #[cfg(not(feature = "failpoints"))]
 pub fn hit(_point: &str) {}

@@ -16,12 +16,12 @@ use tokio_util::sync::CancellationToken;
 
 pub struct Health {
     pub registry: Registry,
-    /// The webhook's certificate. Leading or holding a lock never gates readiness: the
-    /// webhook serves on every replica.
+    /// Whether the webhook has a certificate. Readiness never depends on leadership or locks,
+    /// because every replica serves the webhook.
     pub webhook: Readiness,
 }
 
-/// Serves until `stop`. Errors: the port cannot be listened on.
+/// Serves until `stop`. Fails if the port cannot be bound.
 pub async fn serve(
     listen: SocketAddr,
     health: Health,

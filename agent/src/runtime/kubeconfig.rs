@@ -18,7 +18,7 @@ use rustls::pki_types::pem::PemObject as _;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-/// What there is besides, by the names that kubectl knows. Another name may be a secret itself.
+/// Unsupported kubectl fields that errors may name. An unknown field name could itself be a secret.
 const REFUSED: [&str; 17] = [
     "exec",
     "auth-provider",
@@ -122,8 +122,8 @@ fn find<T>(all: Vec<Named<T>>, name: &str, what: &'static str) -> Result<T, Kube
         .ok_or(KubeconfigError::Undefined(what))
 }
 
-/// The way to the cluster that the current context of `text` names. Proxies of this process's
-/// environment are not asked: the cluster's machines are reached without one, too.
+/// Builds the client configuration for the current context of `text`. Proxy environment variables
+/// are ignored, as they are for connections to the cluster's machines.
 pub fn parse(text: &str) -> Result<Config, KubeconfigError> {
     let file: Kubeconfig = serde_saphyr::from_str(text).map_err(|_| KubeconfigError::Syntax)?;
     let context = find(file.contexts, &file.current_context, "current context")?;
@@ -179,7 +179,7 @@ mod tests {
     use super::*;
     use serde_json::{Value, json};
 
-    /// Stands wherever a kubeconfig has a value, and must stand in no message.
+    /// Used for the kubeconfig's values. It must not appear in any error message.
     const SECRET: &str = "hunter2";
 
     fn kubeconfig(cluster: &Value, user: &Value) -> String {
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_kubeconfig_gives_a_server_and_what_stands_in_it_and_nothing_else() {
+    fn server_and_inline_credentials_are_parsed() {
         let user = json!({"token": SECRET});
         let config = parse(&kubeconfig(&cluster(), &user)).unwrap();
         assert_eq!(config.cluster_url, "https://192.0.2.1:6443/");
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn what_runs_a_program_reads_a_file_or_goes_another_way_is_refused_by_its_name() {
+    fn unsupported_fields_are_rejected_by_name() {
         let user = json!({"token": SECRET});
         for name in REFUSED {
             let value = json!({"command": SECRET});
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn no_message_quotes_what_is_no_kubeconfig() {
+    fn errors_never_quote_the_kubeconfig() {
         let user = json!({"token": SECRET});
         let texts = [
             SECRET.to_owned(),

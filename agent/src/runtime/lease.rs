@@ -14,11 +14,11 @@ use serde_json::{Value, json};
 
 use super::errors::is_not_found;
 
-/// Label on every Lease that is a cluster's lock: its value is the cluster's name, cut
-/// to a label's length. The agent watches Leases by it.
+/// The label by which the agent watches cluster lock Leases. Its value is the cluster's name,
+/// truncated to the maximum label length.
 pub const LOCK_LABEL: &str = "ichor.maesh.dev/lock";
 
-/// A Lease. Read as untyped data, since a person may have written it.
+/// A Lease, read as untyped data because a user may have written it.
 #[derive(Clone)]
 pub struct KubeLease {
     api: Api<DynamicObject>,
@@ -27,7 +27,7 @@ pub struct KubeLease {
 }
 
 impl KubeLease {
-    /// The Lease `name` in `namespace` of an election: it locks no cluster.
+    /// The leader election Lease `name` in `namespace`, which locks no cluster.
     pub fn election(client: Client, namespace: &str, name: &str) -> Self {
         Self {
             api: Api::namespaced_with(client, namespace, &resource()),
@@ -36,7 +36,7 @@ impl KubeLease {
         }
     }
 
-    /// The Lease `name` in `namespace`, lock of `cluster`.
+    /// The Lease `name` in `namespace` that locks `cluster`.
     pub fn new(client: Client, namespace: &str, name: &str, cluster: &str) -> Self {
         Self {
             api: Api::namespaced_with(client, namespace, &resource()),
@@ -57,7 +57,7 @@ pub fn resource() -> ApiResource {
     }
 }
 
-/// What stands in a Lease, whatever it is.
+/// Reads a Lease, ignoring malformed fields.
 pub fn record(object: &DynamicObject) -> LeaseRecord {
     let spec = &object.data["spec"];
     let text = |field: &str| spec[field].as_str().map(str::to_owned);
@@ -81,7 +81,7 @@ fn lease_error(error: kube::Error) -> LeaseError {
         kube::Error::Api(status) if status.is_conflict() || status.is_already_exists() => {
             LeaseError::Conflict
         }
-        // 500 and 504 may come after the write was applied; so may a cut connection.
+        // A 500, a 504 or a dropped connection can occur after the write was applied.
         kube::Error::Api(status) if status.code >= 500 => {
             LeaseError::Unknown(status.message.clone())
         }
@@ -161,7 +161,7 @@ impl LeaseStore for KubeLease {
         let patch = Patch::Merge(body(write, self.cluster.as_deref(), Some(resource_version)));
         match self.api.patch(&self.key.name, &params(), &patch).await {
             Ok(object) => Ok(record(&object)),
-            // Gone since it was read: it is not the one that was read.
+            // The Lease was deleted after it was read, which is a conflict.
             Err(error) if is_not_found(&error) => Err(LeaseError::Conflict),
             Err(error) => Err(lease_error(error)),
         }
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replace_carries_the_version_it_stands_on_and_takes_the_holder_away() {
+    fn replace_sends_the_resource_version_and_clears_the_holder() {
         let write = LeaseWrite {
             holder: None,
             duration_seconds: 300,

@@ -17,7 +17,7 @@ use ring::rand::{SecureRandom as _, SystemRandom};
 use super::context::Context;
 use super::errors::without_configuration;
 
-/// Name of the Secret, and the key in it.
+/// The name of the Secret and its data key.
 const SECRET: &str = "ichor-records";
 const KEY: &str = "key";
 
@@ -41,7 +41,7 @@ impl Key {
 
 impl Seal for Key {
     fn seal(&self, text: &str) -> String {
-        // Made of the text, so that the same looks the same and no two others share one.
+        // Derive the nonce from the text: equal texts encrypt equally, and others never share one.
         let made = hmac::sign(&self.nonces, text.as_bytes());
         let mut nonce = [0; NONCE_LEN];
         nonce.copy_from_slice(&made.as_ref()[..NONCE_LEN]);
@@ -50,7 +50,7 @@ impl Seal for Key {
         let done = self
             .cipher
             .seal_in_place_append_tag(key, Aad::empty(), &mut sealed);
-        // It fails for texts of gigabytes alone.
+        // Encryption fails only for inputs of many gigabytes.
         let sealed = done.map_or_else(|_| Vec::new(), |()| sealed);
         BASE64_STANDARD.encode([&nonce[..], &sealed].concat())
     }
@@ -91,7 +91,7 @@ pub async fn load(client: &Client, namespace: &str) -> Result<Key, KeyError> {
     filled.map_err(|_| KeyError::Random)?;
     let key = Key::new(&random);
     data.insert(KEY.to_owned(), ByteString(random));
-    // If another replica was first, its key counts with the next look.
+    // If another replica wrote first, the next attempt reads its key.
     let written = api.replace(SECRET, &PostParams::default(), &secret).await;
     written.map_err(|error| problem(&format!("cannot be written: {error}")))?;
     key.ok_or_else(|| problem("contains no usable key"))
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn only_its_own_key_opens_it_and_the_same_text_looks_the_same() {
+    fn encryption_is_deterministic_and_needs_the_same_key() {
         let (key, other) = (Key::new(&[1; 32]).unwrap(), Key::new(&[2; 32]).unwrap());
         let sealed = key.seal("password: hunter2");
         assert_eq!(key.open(&sealed).as_deref(), Some("password: hunter2"));

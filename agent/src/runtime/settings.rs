@@ -42,14 +42,13 @@ macro_rules! settings {
         }
 
         impl Settings {
-            /// The settings with every duration that stands at its default divided by
-            /// `divide_durations`.
+            /// Divides every duration that has its default value by `divide_durations`.
             #[must_use]
             pub fn divided(mut self) -> Self {
                 let by = self.divide_durations;
                 if by > 1 {
                     $(if duration($default) == Ok(self.$field) { self.$field /= by; })+
-                    // What is bounded by how fast a machine works does not shrink at will.
+                    // Durations that depend on a machine's speed have a minimum.
                     for (field, floor) in [
                         (&mut self.send_within, 5),
                         (&mut self.intent_to_renew, 5),
@@ -74,7 +73,7 @@ macro_rules! settings {
                 (self.observe.max(self.retry) + self.etcd_deadline) * 4
             }
 
-            /// The lock's share of them.
+            /// The durations that the lock uses.
             pub fn lock(&self) -> ichor_lock::Durations {
                 ichor_lock::Durations {
                     lease: self.lease_duration,
@@ -186,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_are_read_as_kubernetes_people_write_them() {
+    fn durations_are_parsed_in_kubernetes_format() {
         assert_eq!(duration("300s"), Ok(Duration::from_secs(300)));
         assert_eq!(duration("1h30m"), Ok(Duration::from_secs(5400)));
         assert_eq!(duration("250ms"), Ok(Duration::from_millis(250)));

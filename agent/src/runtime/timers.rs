@@ -7,11 +7,11 @@ use std::collections::HashMap;
 use std::hash::Hash;
 use std::time::Duration;
 
-/// How long each of some things has been so, without a break that was seen.
+/// Tracks how long each condition has been continuously observed as true.
 #[derive(Debug)]
 pub struct Timers<K> {
     since: HashMap<K, Seen>,
-    /// A look longer ago than this says nothing about the time between.
+    /// A longer gap between observations restarts the timer.
     gap: Duration,
 }
 
@@ -22,7 +22,7 @@ struct Seen {
 }
 
 impl<K: Eq + Hash + Clone> Timers<K> {
-    /// Counts only across looks that are at most `gap` apart.
+    /// Counts time only across observations that are at most `gap` apart.
     pub fn new(gap: Duration) -> Self {
         Self {
             since: HashMap::new(),
@@ -30,7 +30,7 @@ impl<K: Eq + Hash + Clone> Timers<K> {
         }
     }
 
-    /// Notes that `key` is (or is not) so at `now`, and answers how long it has been.
+    /// Records whether `key` is true at `now`, and returns how long it has been true.
     pub fn note(&mut self, key: &K, is_so: bool, now: Duration) -> Option<Duration> {
         if !is_so {
             self.since.remove(key);
@@ -52,7 +52,7 @@ impl<K: Eq + Hash + Clone> Timers<K> {
         Some(now.saturating_sub(seen.first))
     }
 
-    /// How long `key` had been so when last looked at; `None` where it was not.
+    /// How long `key` had been true at its last observation; `None` if it was false.
     pub fn lasted(&self, key: &K) -> Option<Duration> {
         self.since.get(key).map(|s| s.last.saturating_sub(s.first))
     }
@@ -64,21 +64,21 @@ impl<K: Eq + Hash + Clone> Timers<K> {
             .map(|seen| now.saturating_sub(seen.last))
     }
 
-    /// Drops every key that `keep` says no to.
+    /// Drops every key for which `keep` returns false.
     pub fn retain(&mut self, mut keep: impl FnMut(&K) -> bool) {
         self.since.retain(|key, _| keep(key));
     }
 }
 
-/// What a machine that is dead has lost.
+/// The parts that must both be down for a machine to count as dead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Part {
     Node,
     Talos,
 }
 
-/// Which machines are dead, whether or not anybody removes them: Node and Talos API have both
-/// been gone for long enough.
+/// Tracks which machines are dead, even if they are not being removed. A machine is dead when both
+/// its Node and its Talos API have been down for long enough.
 #[derive(Debug)]
 pub struct Deaths {
     gone: Timers<(String, Part)>,
@@ -94,9 +94,9 @@ impl Deaths {
         }
     }
 
-    /// Notes what a look at `now` told of the machine with `uid`: that its Node is not Ready or
-    /// missing, that its Talos API is silent. What could not be told (`None`) changes nothing.
-    /// Answers, where both are gone, after how long it counts as dead; zero: it is dead.
+    /// Records whether the Node of the machine with `uid` is missing or not Ready, and whether its
+    /// Talos API is unreachable. An unknown value (`None`) changes nothing. If both are down,
+    /// returns the time until the machine counts as dead; zero means that it is dead.
     pub fn note(
         &mut self,
         uid: &str,
@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_machine_is_dead_when_both_are_gone_for_long_and_an_unread_node_changes_nothing() {
+    fn machine_is_dead_after_node_and_talos_api_stay_down() {
         let mut deaths = Deaths::new(S(60), S(100));
         let (gone, here, unread) = (Some(true), Some(false), None);
         assert_eq!(deaths.note("a", gone, gone, S(0)), Some(S(100)));
@@ -143,7 +143,7 @@ mod tests {
     const S: fn(u64) -> Duration = Duration::from_secs;
 
     #[test]
-    fn a_wait_starts_anew_after_a_break() {
+    fn timer_restarts_after_a_false_observation() {
         let mut watches = Timers::new(S(60));
         assert_eq!(watches.note(&"a", true, S(0)), Some(S(0)));
         assert_eq!(watches.note(&"a", true, S(50)), Some(S(50)));
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn time_in_which_nobody_looked_does_not_count() {
+    fn unobserved_time_does_not_count() {
         let mut watches = Timers::new(S(60));
         watches.note(&"a", true, S(0));
         assert_eq!(watches.note(&"a", true, S(100)), Some(S(0)));

@@ -19,7 +19,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use tokio_util::sync::CancellationToken;
 
 type Label = (&'static str, String);
-/// A value, and the label that it has beside those of its object.
+/// A value, and an optional label in addition to those of its object.
 type Reading = (i64, Option<Label>);
 
 const STANDING: (&str, &str) = (
@@ -109,7 +109,7 @@ const OF_CLUSTERS: [(&str, &str, OfCluster); 8] = [
         "Overrides from the last seven days that are not yet reconciled with Git",
         |status| {
             let now = Timestamp::now();
-            // Not every manager says that it has caught up.
+            // Not every GitOps controller reports that it has synced, so ignore old records.
             let is_open = |o: &&OverrideRecord| {
                 !o.settled && now.duration_since(o.time.0) < SignedDuration::from_hours(7 * 24)
             };
@@ -205,7 +205,7 @@ fn of_cluster(cluster: &TalosCluster) -> Vec<Label> {
     ]
 }
 
-/// Writes one gauge of all `objects` that have it.
+/// Encodes one gauge for all `objects` that have a value for it.
 fn encode<K>(
     encoder: &mut DescriptorEncoder<'_>,
     (name, help): (&str, &str),
@@ -224,7 +224,7 @@ fn encode<K>(
     gauges.encode(encoder.encode_descriptor(name, help, None, gauges.metric_type())?)
 }
 
-/// What the leader watches; nothing elsewhere.
+/// The leader's cached objects. Empty on other replicas.
 #[derive(Debug, Default)]
 pub struct Objects(Mutex<Option<Watched>>);
 
@@ -236,7 +236,7 @@ struct Watched {
 }
 
 impl Objects {
-    /// Tells of these until `stopping`.
+    /// Exports metrics for these objects until `stopping` is canceled.
     pub fn watch(
         &self,
         machines: Store<TalosMachine>,
@@ -339,7 +339,7 @@ mod tests {
         .unwrap()
     }
 
-    /// The lines that tell of objects.
+    /// The per-object lines of a scrape.
     fn told(registry: &Registry) -> Vec<String> {
         let mut text = String::new();
         prometheus_client::encoding::text::encode(&mut text, registry).unwrap();
@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn the_leader_tells_of_what_is_there_and_of_nothing_else() {
+    fn only_the_leader_exports_metrics_for_existing_objects() {
         let metrics = Metrics::default();
         let mut registry = Registry::default();
         metrics.register(&mut registry);
@@ -412,7 +412,7 @@ mod tests {
         metrics.register(&mut registry);
         let webhook = ichor_webhook::metrics::Metrics::default();
         webhook.register(&mut registry);
-        // A family says nothing before it has a member.
+        // A metric family is omitted until it has a member.
         metrics.count_blocked("");
         let (path, answer, result) = ("", "", "");
         drop(
@@ -453,11 +453,11 @@ mod tests {
     }
 
     #[test]
-    fn the_docs_have_every_metric_and_alerts_and_dashboard_no_other() {
+    fn docs_alerts_and_dashboard_match_the_exported_metrics() {
         let text = complete_scrape();
         let help = text.lines().filter_map(|l| l.strip_prefix("# HELP "));
         let names: BTreeSet<&str> = help.filter_map(|l| l.split(' ').next()).collect();
-        // With what Prometheus adds to the name of a counter.
+        // Strip the `_total` suffix that Prometheus adds to counters.
         let in_words = |text: &'static str| -> BTreeSet<&str> {
             text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_')
                 .filter(|word| word.starts_with("ichor_"))
