@@ -17,7 +17,7 @@ const SETTLING: &str = "waiting for the patches to stay unchanged for spec.confi
 /// The facts for one decision.
 #[derive(Clone, Debug)]
 pub(super) struct Snapshot {
-    /// What is on record of the machine.
+    /// The entries recorded in the machine's status.
     pub recorded: Vec<ConfigurationEntry>,
     /// Whether the status lacks a fact, such as a new boot or a pending change.
     pub is_outdated: bool,
@@ -25,25 +25,25 @@ pub(super) struct Snapshot {
     pub is_reverting: bool,
     /// Whether a boot-time change may not be staged yet.
     pub is_held: bool,
-    /// What it needs, or why that cannot be told.
+    /// The changes that the machine needs, or why they cannot be determined.
     pub plan: Result<Plan, PlanError>,
-    /// Whether the patches have said the same for long enough.
+    /// Whether the patches have been unchanged for long enough.
     pub settled: bool,
-    /// An unsettled call to the machine, and whether it is this one's.
+    /// An unsettled call to the machine, and whether this operation sent it.
     pub intent: Option<(IntentFacts, bool)>,
-    /// Why it is given nothing now.
+    /// Why no configuration may be applied now.
     pub blocked: Option<String>,
     /// Why the rollout holds a change that restarts something.
     pub gate: Option<String>,
-    /// What Talos said of this very configuration a while ago.
+    /// Why Talos recently rejected this same configuration.
     pub refused: Option<String>,
     pub lock_held: bool,
-    /// What is wrong with the machine.
+    /// The machine's health.
     pub health: Result<(), Unhealthy>,
-    /// How long it has not been well since it was given something, and how long it may be.
+    /// How long the machine has been unhealthy since a change. `patience` is the limit.
     pub waited: Duration,
     pub patience: Duration,
-    /// For how long it is still watched: the first machine that has an entry, and each that tries one.
+    /// The remaining observation time, for the first machine to get an entry and for every trial.
     pub watched: Duration,
 }
 
@@ -68,7 +68,7 @@ pub(super) fn begins_restart(plan: &Plan, recorded: &[ConfigurationEntry]) -> bo
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     Done,
-    /// Write down how far it has come.
+    /// Record the progress in status.
     Record(Vec<ConfigurationEntry>),
     /// Store the new facts before acting on them.
     UpdateRecord,
@@ -112,7 +112,7 @@ pub(super) fn next(s: &Snapshot) -> Step {
     if s.is_outdated {
         return Step::UpdateRecord;
     }
-    // An unsettled call comes first: the lock is nobody else's until then.
+    // Resolve an unsettled call first, because it blocks others from taking the lock.
     if let Some((intent, ours)) = &s.intent {
         // A change can cut off its own sender, whose pod then lives on as the standby. Waiting for
         // that pod would hold the lock forever, and its permit expired minutes ago.
@@ -167,7 +167,7 @@ pub(super) fn next(s: &Snapshot) -> Step {
                     let why = "configuration trial in progress; the change becomes permanent if the machine stays healthy";
                     Step::Wait(why.to_owned())
                 }
-                // If this comes too late, it is tried again.
+                // If the confirmation comes too late, the trial is repeated.
                 Ok(()) if plan.entries != s.recorded => Step::Record(plan.entries.clone()),
                 Ok(()) if s.lock_held => Step::Send,
                 Ok(()) => Step::AcquireLock,
@@ -175,7 +175,7 @@ pub(super) fn next(s: &Snapshot) -> Step {
         }
     }
     let in_plan = |own: &ConfigurationEntry, is_so: fn(&ConfigurationEntry) -> bool| {
-        // Taken back, an entry keeps its value.
+        // An entry that is being reverted keeps its value.
         let is_same = |new: &ConfigurationEntry| {
             new.is_of(own) && new.value == own.value && new.patch.is_empty() == own.patch.is_empty()
         };
@@ -185,7 +185,7 @@ pub(super) fn next(s: &Snapshot) -> Step {
         own.state == EntryState::Tried && in_plan(own, ConfigurationEntry::is_open)
     };
     if s.recorded.iter().any(went_back) {
-        // What can be had at once may be what makes it well.
+        // A change that applies immediately may fix the machine, so it does not wait for health.
         if let Err(why) = &s.health
             && plan.effect != Effect::Live
             && !s.is_reverting
@@ -277,7 +277,7 @@ mod tests {
         serde_json::from_value(entry).unwrap()
     }
 
-    /// A machine that lacks an entry.
+    /// A machine that is missing an entry.
     fn lacks() -> Snapshot {
         Snapshot {
             recorded: Vec::new(),
@@ -306,7 +306,7 @@ mod tests {
         }
     }
 
-    /// The same once it has it.
+    /// The same machine after the entry is applied.
     fn has() -> Snapshot {
         Snapshot {
             recorded: vec![entry(EntryState::Sending)],
@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_given_under_the_lock_and_only_when_nothing_stands_in_the_way() {
+    fn changes_are_sent_only_under_the_lock_and_when_unblocked() {
         assert_eq!(next(&lacks()), Step::Send);
         let free = Snapshot {
             lock_held: false,
@@ -373,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_tried_is_kept_where_the_machine_is_well_and_else_no_more_tried() {
+    fn trial_is_kept_only_if_the_machine_is_healthy() {
         let tries = Snapshot {
             recorded: vec![entry(EntryState::Tried)],
             plan: Ok(Plan {
@@ -399,7 +399,7 @@ mod tests {
         for waits in [early, unhealthy.clone()] {
             assert!(matches!(next(&waits), Step::Wait(_)));
         }
-        // It went back.
+        // The trial was rolled back.
         let back = Plan {
             entries: vec![entry(EntryState::Tried)],
             effect: Effect::Tried,
@@ -445,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_counts_only_once_its_machine_is_well_again() {
+    fn entry_is_applied_only_once_the_machine_is_healthy() {
         assert_eq!(next(&has()), Step::Record(vec![entry(EntryState::Applied)]));
         let first = Snapshot {
             watched: Duration::from_secs(1),

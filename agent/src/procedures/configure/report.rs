@@ -230,7 +230,7 @@ pub(super) fn set_applied(
     message: &str,
 ) {
     let so: ConditionStatus = (reason == Reason::Applied).into();
-    // A person's yes to overwrite what somebody else has set names this time, and holds while it waits.
+    // Approval to overwrite a conflict names this timestamp, so keep it stable while waiting.
     let waits = reason != Reason::Sending
         && status
             .configuration

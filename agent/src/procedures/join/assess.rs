@@ -61,7 +61,7 @@ pub fn etcd_refusal(machine: &TalosMachine, observation: Option<&Observation>) -
             })
     };
     if let Some(member) = members.all.iter().find(has_its_place) {
-        // Talos takes a member of its name out of etcd before it joins.
+        // Before joining, Talos removes any etcd member that has the machine's name.
         let own = machine.metadata.name.as_ref() == member.machine.as_ref();
         let way_out = match &member.machine {
             Some(owner) if !own => Command::new("kubectl ichor remove")

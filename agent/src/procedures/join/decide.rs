@@ -8,31 +8,31 @@ use ichor_rules::text::printable;
 use crate::cluster::facts::IntentFacts;
 use crate::runtime::time::minutes;
 
-/// Who answers at the machine's address.
+/// What responds at the machine's address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Found {
-    /// A machine in maintenance mode that shows this fingerprint.
+    /// A machine in maintenance mode, with this fingerprint.
     Waits { fingerprint: String },
-    /// The machine, with the cluster's keys; whether it has all that it joined for.
+    /// The machine, which accepts the cluster's credentials. `complete` means the join finished.
     Joined { complete: bool },
-    /// Nobody who can be understood.
+    /// No usable response.
     Silent { why: String },
 }
 
 /// The facts for one decision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Snapshot {
-    /// Whether `spec.join` asks for it.
+    /// Whether `spec.join` requests the join.
     pub asked: bool,
     pub found: Found,
-    /// Whether it was given its configuration before, as far as is on record.
+    /// Whether the status records that the machine already received its configuration.
     pub given: bool,
-    /// An unsettled call to the machine, and whether it is this join's.
+    /// An unsettled call to the machine, and whether this join sent it.
     pub intent: Option<(IntentFacts, bool)>,
-    /// Why it is not given its configuration now.
+    /// Why the configuration may not be applied now.
     pub refused: Option<(JoiningReason, String)>,
     pub lock_held: bool,
-    /// How long it has been on its way since it was given its configuration, and how long it may be.
+    /// How long the machine has been starting since it was configured. `patience` is the limit.
     pub waited: Duration,
     pub patience: Duration,
 }

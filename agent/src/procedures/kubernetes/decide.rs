@@ -23,7 +23,7 @@ pub enum Found {
 #[derive(Clone, Debug)]
 pub struct Facts {
     pub found: Found,
-    /// The machine's unsettled intent, and whether it is this operation's.
+    /// The machine's unsettled intent, and whether it belongs to this operation.
     pub intent: Option<(IntentFacts, bool)>,
     pub skip: Option<String>,
     /// A user skipped the machine, or it is leaving. Its result is then not awaited.

@@ -15,16 +15,16 @@ use super::install::decide::{self as install, Evidence, InstallStep};
 use crate::cluster::facts::{Answer, DrainFact, IntentFacts};
 use crate::runtime::time::minutes;
 
-/// Who answers at the machine's address.
+/// What responds at the machine's address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Seen {
-    /// The recorded machine, as it was installed.
+    /// The recorded machine, with the recorded installation.
     Machine(Box<Answer>),
-    /// Somebody else, or the machine without its configuration.
+    /// A different machine, or the recorded machine without its configuration.
     Other(String),
-    /// Nobody.
+    /// The address is unreachable.
     Silent(String),
-    /// Nobody who takes the credentials, or there are none.
+    /// The credentials are rejected or missing.
     Refuses(String),
 }
 
@@ -53,13 +53,13 @@ pub enum DaemonSetFact {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Snapshot {
     pub machine: String,
-    /// Whether it is powered off, not rebooted.
+    /// Whether the machine is powered off instead of rebooted.
     pub shutdown: bool,
-    /// Why it cannot be done, now or later.
+    /// Why the operation can never succeed.
     pub impossible: Option<String>,
     /// Whether the operation is being deleted.
     pub cancelled: bool,
-    /// Whether it waits for a person.
+    /// Whether the operation is waiting for a user to resume it.
     pub paused: bool,
     /// Whether the machine may be cordoned: a rollout first records it as in flight.
     pub started: bool,
@@ -69,37 +69,37 @@ pub struct Snapshot {
     pub gives_way: Option<String>,
     pub lock_held: bool,
     pub seen: Seen,
-    /// Whether the Node is Ready; `None` where that cannot be told.
+    /// Whether the Node is Ready; `None` if unknown.
     pub node_ready: Option<bool>,
-    /// What is wrong with the machine's etcd member, if it is to have one.
+    /// The health of the machine's etcd member, if it should have one.
     pub member: Result<(), MemberError>,
     /// Why a rebooted control plane's static pods have not recovered, if they have not.
     pub static_pods: Option<String>,
     /// Whether the machine was healthy after its reboot, so that only its DaemonSets are awaited.
     pub recovered: bool,
     pub daemon_sets: DaemonSetFact,
-    /// Whether it tries another configuration at this moment.
+    /// Whether a configuration trial is in progress on the machine.
     pub tries: bool,
     /// Why the reboot waits for configuration changes to be staged, if it does.
     pub staging: Option<String>,
     /// Whether the configuration changes that the machine booted with have proved healthy.
     pub boot: BootOutcome,
     pub install: InstallFact,
-    /// The rules' answers, in order.
+    /// The results of the rules, in order.
     pub checks: Vec<Check>,
-    /// The machine's unsettled intent, and whether it is this operation's.
+    /// The machine's unsettled intent, and whether it belongs to this operation.
     pub intent: Option<(IntentFacts, bool)>,
-    /// The boot that the call ended.
+    /// The ID of the boot that the call ended.
     pub left_boot: Option<String>,
-    /// Whether the Node was emptied under this lock.
+    /// Whether the Node was drained under this lock.
     pub drained: bool,
     pub drain: DrainFact,
-    /// A machine whose removal waits for the lock: removals come first.
+    /// A machine whose removal is waiting for the lock. Removals have priority.
     pub removal_waits: Option<String>,
     pub forfeit_tried: bool,
     /// How long a rule or the drain has blocked the operation.
     pub waited: Duration,
-    /// How long the machine has been away since the call.
+    /// The time since the call took effect.
     pub away: Duration,
     pub limits: Limits,
 }
@@ -107,11 +107,11 @@ pub struct Snapshot {
 /// How long the operation waits before it pauses or fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// For the operation to begin.
+    /// For the operation to start.
     pub begin: Duration,
-    /// For the machine to end its boot.
+    /// For the machine to shut down.
     pub leave_boot: Duration,
-    /// For it to come back.
+    /// For the machine to come back.
     pub come_back: Duration,
 }
 
@@ -141,13 +141,13 @@ pub enum Step {
     },
     Drain,
     Install(InstallStep),
-    /// Have the machine give up etcd's leadership.
+    /// Ask the machine to give up etcd leadership.
     Forfeit,
     /// Send the reboot or shutdown.
     Send,
-    /// Record that the call took effect, then that it is settled.
+    /// Record that the call took effect, then clear its intent.
     Left {
-        /// The boot that it ended.
+        /// The ID of the boot that the call ended.
         boot_id: String,
     },
     /// Clear the intent of a call that had no effect.
@@ -193,7 +193,7 @@ fn end(phase: OperationPhase, message: impl Into<String>) -> Step {
 }
 
 pub fn next(s: &Snapshot) -> Step {
-    // An unsettled call comes before every rule: its outcome decides what is true.
+    // Resolve an unsettled call first, because the rules depend on its outcome.
     if let Some((intent, true)) = &s.intent {
         return settle(s, intent);
     }
@@ -285,7 +285,7 @@ fn begin(s: &Snapshot) -> Step {
         );
     }
     let leads = match &s.seen {
-        // Who resets or upgrades it would be interrupted. One that hangs in its boot may go.
+        // Do not interrupt a reset or upgrade. A machine that is stuck booting may be rebooted.
         Seen::Machine(answer) if !answer.running && answer.stage != Stage::Booting.to_string() => {
             return blocked(
                 BlockedReason::OtherMayLeave,
@@ -367,7 +367,7 @@ fn begin(s: &Snapshot) -> Step {
     }
 }
 
-/// What became of a call whose outcome is not recorded.
+/// Determines the outcome of an unsettled call.
 fn settle(s: &Snapshot, intent: &IntentFacts) -> Step {
     if install::is_install_call(intent.call) {
         let evidence = match s.install {
@@ -386,7 +386,7 @@ fn settle(s: &Snapshot, intent: &IntentFacts) -> Step {
         Seen::Machine(answer) => Some((answer.boot_id == sent_to, answer.running)),
         _ => None,
     };
-    // Nobody can send it any more.
+    // The call can no longer be sent.
     let over = intent.settle_due && !intent.sender_may_live;
     if over && !intent.accepted && seen == Some((true, true)) {
         return Step::WithdrawIntent {
@@ -402,7 +402,7 @@ fn settle(s: &Snapshot, intent: &IntentFacts) -> Step {
     }
 }
 
-/// Whether the machine has done what it was told, `left` being the boot that it was to end.
+/// Checks whether the reboot or shutdown has finished. `left` is the boot that it should end.
 fn back(s: &Snapshot, left: &str) -> Step {
     use OperationPhase::{Complete, Failed};
     let mut recovered = s.recovered;
@@ -414,7 +414,7 @@ fn back(s: &Snapshot, left: &str) -> Step {
                     "the request was sent, but the machine kept running. Check its log with talosctl dmesg, then repeat the command",
                 );
             }
-            // Its etcd counts until the last moment: the lock is kept, whoever takes this back.
+            // The etcd member counts until it stops, so keep the lock even after a cancellation.
             let hangs = if s.away >= s.limits.leave_boot {
                 " and appears to be stuck. Power-cycle the machine"
             } else {

@@ -47,7 +47,7 @@ pub struct Inputs {
     pub config: Option<Arc<TalosConfig>>,
     /// The connection on which the machine was identified.
     pub talos: Option<TalosClient>,
-    /// The cluster whose Node the machine is.
+    /// A client for the Kubernetes cluster that the machine belongs to.
     pub kubernetes: Option<Client>,
     pub node: Option<String>,
     /// Whether the machine is etcd's only voter.
@@ -106,7 +106,7 @@ pub(super) async fn observe(
     let asks = left_boot.is_none() && (!run.lock.is_held() || run.state.contested);
     let (owner, cluster) = match machine.as_ref().filter(|_| asks) {
         Some(found) => {
-            // Talos itself says which Node it is.
+            // Match by node ID and name only, because Talos itself reports which Node this is.
             let recorded = found.identity();
             let marks = MachineIdentity {
                 node_id: recorded.node_id,

@@ -55,8 +55,8 @@ pub(super) fn cluster_state(
     match belonging(machine, Some(cluster)) {
         Belonging::Missing => return ClusterState::Missing,
         Belonging::Replaced { uid } => return ClusterState::Replaced { uid },
-        // A machine that recorded no cluster yet was never seen: the teardown deleted its
-        // object with the others, and there is nobody to ask the rules for.
+        // This includes a machine with no recorded cluster, which was never seen: the teardown
+        // deleted it with the others, and the rules no longer protect anything.
         Belonging::Governed | Belonging::TearingDown => {}
     }
     if !cluster.is_torn_down() {
@@ -88,7 +88,7 @@ pub(crate) fn machine_facts(machine: &TalosMachine) -> MachineFacts {
         identity.etcd_member_id = Some(names::format_etcd_id(assigned));
     }
     if machine.is_control_plane() && identity.etcd_peer_urls.is_empty() {
-        // It was never seen as a member: one that listens at its address is its own.
+        // The machine was never seen as a member, so match a member by its address.
         identity.etcd_peer_urls = peer_urls_at(&machine.spec.address);
     }
     MachineFacts {
@@ -120,7 +120,7 @@ pub(crate) fn machine_facts(machine: &TalosMachine) -> MachineFacts {
     }
 }
 
-/// Peer URLs that a member at `address` (`host[:port]`) has by default.
+/// The default peer URLs of a member at `address` (`host[:port]`).
 fn peer_urls_at(address: &str) -> Vec<String> {
     let Ok(address) = ichor_talos::address::NodeAddress::parse(address) else {
         return Vec::new();

@@ -75,8 +75,8 @@ pub(super) async fn checks(
         TargetHealth::Healthy
     };
     let mut checks = vec![deletion::quorum(&counted, name)];
-    // Before live etcd: nobody can be asked about a member that belongs to no machine, so
-    // that rule would call it unhealthy, and its remedies are not this one's.
+    // Check owners before live etcd. A member without a machine cannot be probed, so that rule
+    // would report it as unhealthy and suggest the wrong fix.
     if let LiveEtcd::Listed(members) = live {
         checks.push(member_owners(members, target, contested));
     }
@@ -84,7 +84,8 @@ pub(super) async fn checks(
         live_etcd(live, target, declared),
         deletion::declared_count(&counted, name, declared, health),
     ]);
-    // Its condition may come later than whoever made the cluster. The last look before a call has no lock.
+    // The cluster's condition may lag behind a newly created duplicate, so check directly. The
+    // final check before a call also appears to have no lock.
     let members = observation.and_then(Observation::members);
     if let Some(members) = members.filter(|_| !lock_held) {
         let clusters = ctx.reader.list_all::<TalosCluster>().await?;

@@ -10,7 +10,7 @@ use kube::Client;
 use super::facts::{ClusterState, MachineFacts};
 use crate::cluster::probe::node_name;
 
-/// What the machine's Node alone keeps; `None`: nothing is about to be wiped.
+/// The data that exists only on the machine's Node; `None` unless a wipe is imminent.
 pub(super) async fn seen(
     client: Option<&Client>,
     machine: &TalosMachine,

@@ -39,12 +39,12 @@ pub fn next(s: &Snapshot) -> Step {
         return let_go(s, LetGo::NamespaceTerminating);
     }
     match s.governing {
-        // Whatever was begun: there is nobody to act or to ask for.
+        // Regardless of progress: without its cluster, the removal cannot act or query.
         ClusterState::Missing | ClusterState::Replaced { .. } => return without_cluster(s),
         ClusterState::TeardownOrphan { may_finish: false } => return let_go(s, LetGo::Orphaned),
         _ => {}
     }
-    // An unsettled call comes before every rule: its outcome decides what is true.
+    // Resolve an unsettled call first, because the rules depend on its outcome.
     if let Some(intent) = &s.intent {
         return settle(s, intent);
     }
@@ -52,7 +52,7 @@ pub fn next(s: &Snapshot) -> Step {
         ClusterState::TeardownOrphan { .. } if !past_leave(s) => {
             return let_go(s, LetGo::Orphaned);
         }
-        // Without the lock, which the workers need.
+        // Wait without the lock, which the workers need.
         ClusterState::TeardownReset { turn: false } => {
             return blocked(
                 BlockedReason::Yielded,
@@ -108,7 +108,7 @@ pub fn next(s: &Snapshot) -> Step {
     {
         return step;
     }
-    // The rules are asked without the lock first: only what would pass takes it.
+    // Check the rules before locking, so that only a removal that would pass takes the lock.
     if !past_leave(s)
         && !teardown
         && let Some(step) = refused(s)
@@ -130,7 +130,7 @@ pub fn next(s: &Snapshot) -> Step {
     } else {
         reset(s)
     };
-    // Only what would go on takes the lock.
+    // A blocked step does not take the lock.
     match step {
         Step::Blocked { .. } => step,
         _ if !s.lock_held => Step::AcquireLock,
@@ -138,8 +138,8 @@ pub fn next(s: &Snapshot) -> Step {
     }
 }
 
-/// Whether the machine is out of etcd (workers: whether its reset has begun): from here
-/// on nothing refuses or cancels.
+/// Whether the machine has left etcd or, for a worker, started its reset. After that, the removal
+/// cannot be refused or canceled.
 fn past_leave(s: &Snapshot) -> bool {
     s.machine.did(RemovalStep::LeaveEtcd) || s.machine.did(RemovalStep::Reset)
 }
@@ -208,14 +208,14 @@ fn taken_back_or_held(s: &Snapshot) -> Option<Step> {
     None
 }
 
-/// A machine that never answered is sent nothing: a member listed at its address is
-/// removed by ID, and that is all. One that answers, and of which nothing was recorded, belongs to
-/// somebody else, or nobody has looked at it yet: it runs on, and so does its member.
+/// Handles a machine with no recorded identity, which is sent no calls. If it is unreachable, an
+/// etcd member at its address is removed by ID. If it responds, it has another owner or has not
+/// been probed yet, so the machine and its member keep running.
 fn never_identified(s: &Snapshot) -> Step {
     if !s.machine.is_control_plane() || matches!(s.target, TargetFact::Answers(_)) {
         return let_go(s, LetGo::NeverSeen);
     }
-    // Its cluster has no other machine, so nobody will ever tell of a member.
+    // The cluster has no other machine, so a member list will never be available.
     if matches!(&s.etcd, Some(LiveEtcd::NoList { endpoints, .. }) if endpoints.is_empty()) {
         return let_go(s, LetGo::NeverSeen);
     }
@@ -247,8 +247,8 @@ fn never_identified(s: &Snapshot) -> Step {
     }
 }
 
-/// A machine waits in maintenance mode that nobody has told to wipe itself, and not where it ran:
-/// anybody can repeat a hardware UUID.
+/// Handles a machine in maintenance mode that Ichor did not reset and that is not at its last known
+/// address. The hardware UUID is no proof, because any machine can claim it.
 fn untold(s: &Snapshot, ran_at: &str) -> Step {
     if s.machine.consent.skip_reset {
         return Step::Wiped {
@@ -268,7 +268,7 @@ fn untold(s: &Snapshot, ran_at: &str) -> Step {
     )
 }
 
-/// The first rule that stands in the way.
+/// The step for the first rule that fails.
 fn refused(s: &Snapshot) -> Option<Step> {
     // Even if the rules pass now: the limit may have been reached while no agent ran.
     if s.waits
@@ -384,7 +384,7 @@ fn reset(s: &Snapshot) -> Step {
     {
         return configured_again(s, answer);
     }
-    // A member of the target, whatever its role, sends it back to the checks.
+    // If the target has a member, regardless of its role, return to the checks.
     if !teardown
         && let Some(LiveEtcd::Listed(members)) = &s.etcd
         && let Some(member) = own_member(s, members).filter(|m| !is_claimed_only(s, members, m))
@@ -419,7 +419,7 @@ fn reset(s: &Snapshot) -> Step {
                 {
                     return match listed_members(s) {
                         Err(step) => step,
-                        // Not reached: there is no list.
+                        // Unreachable: there is no member list.
                         Ok(_) => Step::AcquireLock,
                     };
                 }
@@ -447,7 +447,7 @@ fn reset(s: &Snapshot) -> Step {
                     ),
                 );
             }
-            // A control plane is out of etcd by now, so no other rule is asked again.
+            // A control plane has left etcd by now, so no other rule is checked again.
             if let Some(check) = s.checks.iter().find(|c| c.rule == Rule::LocalData)
                 && !check.passes()
             {
@@ -461,9 +461,9 @@ fn reset(s: &Snapshot) -> Step {
     }
 }
 
-/// Whether only the target's ID speaks for its owning `member`, and another machine claims
-/// that too: a mistaken annotation, which must not send a wiped machine back to the checks. What
-/// the recorded machine itself says it runs is its own all the same.
+/// Whether `member` matches the target only by an ID that another machine also claims. Such a
+/// mistaken annotation must not send a wiped machine back to the checks. A member that the recorded
+/// machine itself reports still belongs to the target.
 fn is_claimed_only(s: &Snapshot, members: &Members, member: &ListedMember) -> bool {
     let says_so = matches!(&s.target, TargetFact::Answers(answer)
         if same_machine(s, answer) && answer.member_id == Some(member.id));
@@ -473,15 +473,15 @@ fn is_claimed_only(s: &Snapshot, members: &Members, member: &ListedMember) -> bo
         && !says_so
 }
 
-/// Whether the machine, of which no member is listed, can get none any more in this boot. Talos
-/// joins in preparing the service: one that has failed, or has finished since it left, is not
-/// prepared again, and one that ends at every start has been. (Its data names a member that
-/// was removed: "permanently removed from the cluster", etcd says in its log, and exits.)
+/// Whether a machine without a listed member can no longer join etcd in this boot. Talos joins
+/// while preparing the service. A service that failed, or finished after the leave, is not prepared
+/// again, and one that crash-loops was prepared already. (Its data names a removed member, so etcd
+/// logs "permanently removed from the cluster" and exits.)
 fn etcd_cannot_start(answer: &Answer) -> bool {
     matches!(answer.etcd_service.as_str(), "Failed" | "Finished") || answer.etcd_crash_loops
 }
 
-/// The machine does not answer before its reset was sent.
+/// Handles a machine that is unreachable before its reset is sent.
 fn gone_or_waiting(s: &Snapshot, why: &str) -> Step {
     if !s.dead {
         return blocked(
@@ -509,7 +509,7 @@ fn gone_or_waiting(s: &Snapshot, why: &str) -> Step {
     )
 }
 
-/// The last look before the object goes: a member of the target listed again is removed first.
+/// The final check before the object is deleted. If the target rejoined, its member is removed.
 fn finish(s: &Snapshot) -> Step {
     if s.machine.is_control_plane()
         && !matches!(
@@ -531,7 +531,7 @@ fn finish(s: &Snapshot) -> Step {
     Step::Finish
 }
 
-/// Removes a member that the target made after its leave; it votes, so etcd is asked.
+/// Removes a member that the target created after its leave. It votes, so etcd is checked first.
 fn last_leave(s: &Snapshot, etcd: &LiveEtcd, member_id: u64) -> Step {
     if let Some(step) = owned(s) {
         return step;

@@ -424,7 +424,7 @@ async fn finish_removal(
     let accepted_rejoin = observed.snapshot.machine.consent.accept_rejoin
         && matches!(observed.snapshot.target, TargetFact::Answers(_));
     if accepted_rejoin {
-        // The machine lives on under its name: it keeps its Node.
+        // The machine rejoined under the same name, so keep its Node.
         uncordon(key, observed).await?;
     } else if let (Some(client), NodeFact::Present { name, uid, .. }) =
         (&observed.kubernetes, &observed.snapshot.node)
@@ -480,7 +480,7 @@ async fn let_go(
         "removing the finalizer without changing the machine"
     );
     if let Err(error) = uncordon(key, observed).await {
-        // A cordon that stays is marked with our operation; the object must not stay for it.
+        // A leftover cordon names this operation, and must not block the object's deletion.
         tracing::warn!(machine = key.name, error = %error, "failed to uncordon the Node");
         if why == LetGo::Cancelled {
             return Err(error);
@@ -540,7 +540,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_looks_again_itself_goes_on_without_another_look() {
+    fn only_steps_that_recheck_reuse_the_snapshot() {
         let reset = Call::Reset {
             wipe: vec!["STATE".into()],
             reboot: true,
@@ -557,7 +557,7 @@ mod tests {
         ];
         assert!(goes.iter().all(can_reuse_snapshot), "{goes:?}");
         let looks = [
-            // Nothing but the rules stands between this and a voter of others.
+            // Only the rules prevent this call from removing another machine's voter.
             Step::Send(Call::RemoveMember { member_id: 1 }),
             Step::AcquireLock,
             Step::Drain,
@@ -576,7 +576,7 @@ mod tests {
     }
 
     #[test]
-    fn a_call_that_is_taken_back_leaves_the_status_as_it_was() {
+    fn withdrawn_call_restores_the_status() {
         let calls = [
             Call::LeaveEtcd { member_id: 1 },
             Call::RemoveMember { member_id: 1 },
@@ -605,7 +605,7 @@ mod tests {
                 assert_eq!(status, before, "{call:?}");
             }
         }
-        // What somebody else wrote meanwhile stays.
+        // Concurrent changes to other fields are preserved.
         let mut status = TalosMachineStatus::default();
         call_begins(&mut status, Some(1), &calls[2]);
         status.observed_generation = Some(7);
@@ -615,7 +615,7 @@ mod tests {
     }
 
     #[test]
-    fn an_intent_that_is_read_back_is_known_again() {
+    fn intent_key_survives_serialization() {
         let intent = ichor_api::machine::Intent {
             step: "Reset".into(),
             operation: "removal/TalosMachine/cp-1/1".into(),

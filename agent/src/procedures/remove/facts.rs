@@ -11,42 +11,42 @@ use ichor_rules::etcd::LiveEtcd;
 use crate::cluster::commands;
 pub use crate::cluster::facts::{Answer, DrainFact, IntentFacts, NodeFact, TargetFact};
 
-/// The machine as its object stands.
+/// The current state of the TalosMachine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MachineFacts {
     /// Name of the TalosMachine.
     pub name: String,
-    /// Its namespace.
+    /// Namespace of the TalosMachine.
     pub namespace: String,
     /// `spec.address`.
     pub address: String,
-    /// What it is for.
+    /// `spec.role`.
     pub role: MachineRole,
-    /// The recorded identity; it stands still during a removal.
+    /// The recorded identity, which is frozen during a removal.
     pub identity: MachineIdentity,
-    /// Annotations by which a person answers.
+    /// The user's consent annotations.
     pub consent: Consent,
-    /// Steps that are done.
+    /// The completed steps.
     pub done: Vec<RemovalStep>,
     /// Boot in which the machine left etcd.
     pub leave_boot_id: Option<String>,
-    /// Whether a leave was tried and did not happen.
+    /// Whether an earlier attempt to leave etcd had no effect.
     pub leave_by_id: bool,
-    /// `status.removal.hold`: the token a person has to repeat.
+    /// `status.removal.hold`: the token that a user must repeat to continue.
     pub hold: Option<String>,
-    /// Whether the machine was let go un-wiped already.
+    /// Whether the wipe was skipped.
     pub not_wiped: bool,
-    /// What is known of the wipe once it was seen.
+    /// Whether the wipe was confirmed, once its outcome is recorded.
     pub confirmed: Option<bool>,
 }
 
 impl MachineFacts {
-    /// The command that takes the removal back.
+    /// The command that cancels the removal.
     pub fn cancel(&self) -> String {
         commands::cancel_removal(&self.name, &self.namespace).into()
     }
 
-    /// The command that consents by an annotation.
+    /// The command that sets the consent annotation `key`.
     pub fn consent(&self, key: &str) -> String {
         commands::annotate(&self.name, &self.namespace, key, "true").into()
     }
@@ -56,7 +56,7 @@ impl MachineFacts {
         self.done.contains(&step)
     }
 
-    /// Whether it is a control plane.
+    /// Whether the machine is a control plane.
     pub fn is_control_plane(&self) -> bool {
         self.role == MachineRole::ControlPlane
     }
@@ -70,10 +70,10 @@ impl MachineFacts {
     }
 }
 
-/// Annotations that a person sets on a machine that is being deleted.
+/// Annotations that a user sets on a machine that is being deleted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Consent {
-    /// `allow-delete: "true"`, or nobody asks for it (teardown).
+    /// `allow-delete: "true"`, or the removal is part of a reset.
     pub allow_delete: bool,
     /// `cancel-removal: "true"`.
     pub cancel: bool,
@@ -85,29 +85,29 @@ pub struct Consent {
     pub continue_token: Option<String>,
 }
 
-/// What the machine's removal stands under.
+/// The state of the machine's TalosCluster and namespace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClusterState {
-    /// Its TalosCluster, alive.
+    /// The TalosCluster exists and is not being torn down.
     Cluster,
-    /// Its TalosCluster is being deleted and orphans its machines.
+    /// The TalosCluster is being deleted and orphans its machines.
     TeardownOrphan {
-        /// Whether what is past its leave may still be finished.
+        /// Whether removals that are past their etcd leave may still finish.
         may_finish: bool,
     },
-    /// Its TalosCluster is being deleted and resets its machines.
+    /// The TalosCluster is being deleted and resets its machines.
     TeardownReset {
         /// Whether this machine's turn has come (workers first).
         turn: bool,
     },
     /// There is no TalosCluster of that name.
     Missing,
-    /// There is one with another UID.
+    /// The TalosCluster of that name has a different UID.
     Replaced {
-        /// Its UID.
+        /// The UID of the new TalosCluster.
         uid: String,
     },
-    /// The namespace is terminating: nothing is finished.
+    /// The namespace is terminating, so removals are abandoned.
     NamespaceTerminating,
 }
 
@@ -119,7 +119,7 @@ pub enum Call {
         /// The member that leaves.
         member_id: u64,
     },
-    /// `EtcdRemoveMemberByID` through a survivor.
+    /// `EtcdRemoveMemberByID` through another control plane.
     RemoveMember {
         /// The member that is removed.
         member_id: u64,
@@ -128,69 +128,69 @@ pub enum Call {
     Reset {
         /// Partitions to wipe; never empty.
         wipe: Vec<String>,
-        /// Whether it reboots afterwards.
+        /// Whether the machine reboots afterward.
         reboot: bool,
     },
 }
 
-/// How long things have been so, on this process's clock.
+/// How long each state has lasted, on this process's clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Waits {
-    /// The machine has run on at the intent's boot, at stage RUNNING.
+    /// The machine has stayed at stage RUNNING in the intent's boot.
     pub still_running: Option<Duration>,
-    /// The machine has been silent since the reset.
+    /// The machine has been unreachable since the reset.
     pub silent: Option<Duration>,
     /// The removal has been refused.
     pub refused: Option<Duration>,
 }
 
-/// Limits that the waits are held against.
+/// The timeouts for `Waits`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// When a reset that does not begin counts as not started.
+    /// After this, a reset counts as not started if the machine is still running.
     pub reset_not_started: Duration,
-    /// When a machine that was seen to reset, and does not come back, is done.
+    /// After this, a machine that was seen resetting and has not come back counts as wiped.
     pub wipe_wait: Duration,
-    /// The same for one that powers off. No other one is looked for under the lock for longer.
+    /// The same for a machine that powers off. Also limits waiting for any other under the lock.
     pub power_off_wait: Duration,
-    /// When a refused removal is held.
+    /// After this, a refused removal is held.
     pub hold_after: Duration,
-    /// When a machine counts as dead.
+    /// After this, a machine counts as dead.
     pub dead_after: Duration,
 }
 
-/// Everything one pass decides by.
+/// The facts for one decision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Snapshot {
     /// The machine.
     pub machine: MachineFacts,
-    /// What it stands under.
+    /// The state of the machine's cluster.
     pub governing: ClusterState,
     /// Whether this operation holds the cluster lock.
     pub lock_held: bool,
-    /// Its Node.
+    /// The machine's Node.
     pub node: NodeFact,
-    /// What answers at its address.
+    /// What responds at the machine's address.
     pub target: TargetFact,
-    /// Node and Talos API have both been gone for long enough.
+    /// Whether both the Node and the Talos API have been down for long enough.
     pub dead: bool,
-    /// Another TalosMachine, of whatever cluster, that has what this removal would act on.
+    /// Another TalosMachine, in any cluster, that owns something this removal would act on.
     pub owner: Option<String>,
-    /// etcd, where it was asked.
+    /// The state of etcd, if it was queried.
     pub etcd: Option<LiveEtcd>,
-    /// The rules' answers, in order.
+    /// The results of the rules, in order.
     pub checks: Vec<Check>,
-    /// Its unsettled intent.
+    /// The machine's unsettled intent.
     pub intent: Option<IntentFacts>,
-    /// Where the drain stands.
+    /// The progress of the drain.
     pub drain: DrainFact,
-    /// An operation that a blocked drain makes way for.
+    /// An operation that a blocked drain yields to.
     pub urgent_waiter: Option<String>,
-    /// Whether giving up leadership was tried in this process.
+    /// Whether this process has asked the machine to give up etcd leadership.
     pub forfeit_tried: bool,
-    /// How long things have been so.
+    /// How long each state has lasted.
     pub waits: Waits,
-    /// What the waits are held against.
+    /// The timeouts for `waits`.
     pub limits: Limits,
 }
 
@@ -198,18 +198,18 @@ pub(super) fn is_teardown(s: &Snapshot) -> bool {
     matches!(s.governing, ClusterState::TeardownReset { .. })
 }
 
-/// Whether the recorded installation of Talos answers.
+/// Whether the response is from the recorded Talos installation.
 pub(super) fn same_node(s: &Snapshot, answer: &Answer) -> bool {
     let recorded = s.machine.identity.node_id.as_ref();
     recorded.is_none_or(|id| *id == answer.node_id)
 }
 
-/// Whether the recorded machine answers.
+/// Whether the response is from the recorded hardware.
 pub(super) fn same_machine(s: &Snapshot, answer: &Answer) -> bool {
     is_recorded(s, Some(answer.hardware_uuid.as_str()))
 }
 
-/// Whether `uuid` is the recorded one.
+/// Whether `uuid` is the recorded hardware UUID.
 pub(super) fn is_recorded(s: &Snapshot, uuid: Option<&str>) -> bool {
     uuid.is_some() && s.machine.identity.hardware_uuid.as_deref() == uuid
 }
@@ -221,7 +221,7 @@ pub fn same_boot(intended: &TargetFact, now: &TargetFact) -> bool {
         (TargetFact::Answers(intended), TargetFact::Answers(now)) => {
             (&intended.node_id, &intended.boot_id) == (&now.node_id, &now.boot_id)
         }
-        // Whether it answers at all is the decision's business.
+        // Reachability is handled by the decision.
         _ => true,
     }
 }

@@ -13,8 +13,8 @@ use super::step::{Step, blocked};
 use crate::cluster::commands::talosctl;
 use crate::cluster::owner::uuid_override;
 
-/// What a removal acts on, by what other TalosMachines may have recorded of it: the machine,
-/// the Node, and of one that was never seen the member at its address.
+/// What a removal acts on, for comparison with other TalosMachines: the machine, its Node and, if
+/// the machine was never seen, the etcd member at its address.
 pub(super) fn acted_on(s: &Snapshot) -> MachineIdentity {
     let recorded = &s.machine.identity;
     let member = match &s.etcd {
@@ -44,8 +44,8 @@ pub(super) fn owned(s: &Snapshot) -> Option<Step> {
     ))
 }
 
-/// A machine that tells no hardware UUID could not be known again once it is wiped, so it is
-/// sent nothing. It may be given one, also now.
+/// Handles a machine without a hardware UUID. It could not be recognized after the wipe, so it is
+/// sent no calls. A UUID can still be assigned during the removal.
 pub(super) fn unidentified(s: &Snapshot) -> Step {
     let answers = match &s.target {
         TargetFact::Answers(answer) if same_node(s, answer) && !answer.hardware_uuid.is_empty() => {
@@ -85,7 +85,7 @@ pub(super) fn identity(s: &Snapshot) -> Option<Step> {
             if !same_machine(s, answer) {
                 return Some(another_machine(s, Some(&answer.hardware_uuid)));
             }
-            // In a teardown nothing can be taken back: the reset says what to do then.
+            // A teardown cannot be canceled, so the reset step reports this case instead.
             if !same_node(s, answer) && !is_teardown(s) {
                 return Some(blocked(
                     BlockedReason::Reinstalled,
@@ -116,9 +116,9 @@ pub(super) fn identity(s: &Snapshot) -> Option<Step> {
     }
 }
 
-/// Why a machine in maintenance mode is not the recorded one, if so. It runs no kubelet: where the
-/// Node is Ready, the machine runs elsewhere, or was wiped a moment ago. Anybody can repeat a
-/// hardware UUID.
+/// Blocks if a machine in maintenance mode is not the recorded one. Any machine can claim a
+/// hardware UUID, so also check the Node: maintenance mode runs no kubelet, so a Ready Node means
+/// that the machine runs elsewhere or was just wiped.
 fn not_itself(s: &Snapshot, hardware_uuid: Option<&str>) -> Option<Step> {
     if !is_recorded(s, hardware_uuid) {
         return Some(another_machine(s, hardware_uuid));
@@ -139,7 +139,7 @@ fn not_itself(s: &Snapshot, hardware_uuid: Option<&str>) -> Option<Step> {
     }
 }
 
-/// What a machine in maintenance mode means once the machine was to be wiped.
+/// The step for a machine that is in maintenance mode when its wipe is due.
 pub(super) fn in_maintenance(s: &Snapshot, hardware_uuid: Option<&str>) -> Step {
     not_itself(s, hardware_uuid).unwrap_or(Step::Wiped {
         confirmed: true,

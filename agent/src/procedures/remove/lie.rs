@@ -5,7 +5,7 @@ use ichor_rules::etcd::{Health, LiveEtcd};
 
 use crate::cluster::etcd::Observation;
 
-/// Says of every started voter that it is healthy.
+/// Reports every started voter as healthy.
 pub(super) fn about(observation: &mut Observation) {
     if let LiveEtcd::Listed(members) = &mut observation.live {
         for member in &mut members.all {

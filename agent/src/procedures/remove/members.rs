@@ -7,7 +7,7 @@ use ichor_rules::etcd::{ListedMember, LiveEtcd, Members, Target, live_etcd};
 use super::facts::{Snapshot, TargetFact, same_machine, same_node};
 use super::step::{Step, blocked};
 
-/// The list, or why nothing can be done without one.
+/// The member list, or a blocked step that explains why there is none.
 pub(super) fn listed_members(s: &Snapshot) -> Result<&Members, Step> {
     match &s.etcd {
         Some(LiveEtcd::Listed(members)) => Ok(members),
@@ -33,8 +33,8 @@ pub(super) fn listed_members(s: &Snapshot) -> Result<&Members, Step> {
     }
 }
 
-/// The listed member that is the target's: by recorded ID, name or peer address. An ID that
-/// another machine claims too comes last: it may hide the one that is.
+/// Finds the target's member by recorded ID, name or peer address. An ID that another machine also
+/// claims is tried last, because it could hide the real member.
 pub(super) fn own_member<'m>(s: &Snapshot, members: &'m Members) -> Option<&'m ListedMember> {
     let by_id = s.machine.member_id().and_then(|id| members.by_id(id));
     let mut alike = members
@@ -45,15 +45,14 @@ pub(super) fn own_member<'m>(s: &Snapshot, members: &'m Members) -> Option<&'m L
     own.or_else(|| alike.next()).or(by_id).map(|m| &m.listed)
 }
 
-/// Whether `member` is the target's and nobody else's: by an ID that no other machine
-/// claims, or by its name or peer address. An ID alone, that somebody else claims too, says
-/// nothing.
+/// Whether `member` belongs only to the target: by an ID that no other machine claims, or by name
+/// or peer address. A contested ID alone is not enough.
 pub(super) fn is_own(s: &Snapshot, members: &Members, member: &ListedMember) -> bool {
     let owner = members.by_id(member.id).and_then(|m| m.machine.as_deref());
     owner == Some(s.machine.name.as_str()) || (owner.is_none() && looks_like_target(s, member))
 }
 
-/// Another machine to which `member` belongs by its recorded ID.
+/// The other machine whose recorded ID matches `member`, if any.
 pub(super) fn owned_by_another<'m>(
     s: &Snapshot,
     members: &'m Members,
@@ -63,8 +62,8 @@ pub(super) fn owned_by_another<'m>(
     (owner != s.machine.name).then_some(owner)
 }
 
-/// What a listed member is that has the target's name or peer address, but not the ID
-/// that it had: the target joined again where the recorded machine and node say so, else one that is not touched.
+/// Handles a member with the target's name or peer address but a different ID. If the recorded
+/// machine and node confirm it, the target has rejoined. Otherwise, the member is left alone.
 pub(super) fn joined_again(s: &Snapshot, members: &Members, member: &ListedMember) -> Step {
     let owner = owned_by_another(s, members, member);
     let its_machine = match &s.target {
@@ -73,7 +72,7 @@ pub(super) fn joined_again(s: &Snapshot, members: &Members, member: &ListedMembe
                 && same_node(s, answer)
                 && answer.member_id.is_none_or(|id| id == member.id)
         }
-        // Wiped, so its node ID is gone; the member is what it left behind.
+        // The wipe erased the node ID and left this member behind.
         TargetFact::Maintenance { hardware_uuid } => {
             hardware_uuid.is_some() && *hardware_uuid == s.machine.identity.hardware_uuid
         }

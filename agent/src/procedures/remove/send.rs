@@ -28,7 +28,7 @@ use crate::engine::steps::Run;
 use crate::runtime::context::Context;
 use crate::runtime::failpoint;
 
-/// A call, and the connection for it.
+/// A call and its connection.
 pub enum Ready {
     Leave(TalosClient),
     Remove(TalosClient, MemberId),
@@ -101,14 +101,14 @@ impl Request for Call {
             Ready::Leave(client) => client.leave_etcd(permit, timeout).await,
             Ready::Remove(client, member) => client.remove_member(permit, member, timeout).await,
             Ready::Reset(client, request) => {
-                // Opened before the call, so that a notice that it did not start is seen.
+                // Open the watch before the call, to catch an event that the reset did not start.
                 let watch = ResetWatch::open(&client).await.ok();
                 let actor = client.reset(permit, &request, timeout).await?;
                 return Ok(Some((actor, watch)));
             }
         };
         match left {
-            // Gone already; the survivors' list decides.
+            // Already removed. The remaining members' list confirms the outcome.
             Err(error) if error.is_member_not_found() => Ok(None),
             left => left.map(|()| None),
         }
@@ -219,7 +219,7 @@ pub(super) async fn send_call(
 /// How long a shutdown waits to see a reset stop the machine's services.
 const STOPPING_ENDS_WITHIN: Duration = Duration::from_secs(60);
 
-/// Learns from the machine's events whether the reset started, and how far it got.
+/// Follows the machine's events to learn whether the reset started and how far it got.
 async fn follow_reset(
     ctx: &Context,
     run: &mut Run<State>,
@@ -237,7 +237,7 @@ async fn follow_reset(
             run.state.locked_out = Some(intent_key.to_owned());
         }
         ResetStart::Started => tokio::select! {
-            // Nobody after this process can see it.
+            // Keep watching during shutdown, because the next leader cannot see this event.
             () = async { ctx.stopping.cancelled().await; sleep(STOPPING_ENDS_WITHIN).await } => {}
             progress = watch.services_stopping(actor, ctx.settings.wipe_wait) => {
                 if progress == ResetProgress::ServicesStopping {
@@ -255,7 +255,7 @@ async fn follow_reset(
     }
 }
 
-/// Another control plane that is a healthy voter, to act through.
+/// A client for another control plane that is a healthy voter.
 fn survivor(ctx: &Context, observed: &Observed, key: &Key) -> Option<TalosClient> {
     let healthy: Vec<&str> = match &observed.snapshot.etcd {
         Some(ichor_rules::etcd::LiveEtcd::Listed(members)) => members

@@ -12,7 +12,7 @@ use super::identity::{another_machine, boot_id, in_maintenance};
 use super::members::{joined_again, listed_members, own_member};
 use super::step::{Step, blocked};
 
-/// Settling: what became of a call whose outcome is not recorded.
+/// Determines the outcome of an unsettled call.
 pub(super) fn settle(s: &Snapshot, intent: &IntentFacts) -> Step {
     if intent.never_sent {
         return Step::WithdrawIntent {
@@ -23,7 +23,7 @@ pub(super) fn settle(s: &Snapshot, intent: &IntentFacts) -> Step {
     match intent.call {
         IntentStep::LeaveEtcd | IntentStep::RemoveMember => settle_leave(s, intent),
         IntentStep::Reset => settle_reset(s, intent),
-        // The removal has taken it over; what it did changes nothing for it.
+        // The removal inherited another operation's call, whose outcome does not affect it.
         _ if intent.settle_due && !intent.sender_may_live => Step::WithdrawIntent {
             leave_by_id: s.machine.leave_by_id,
             why: "another operation's request has expired".into(),
@@ -38,7 +38,7 @@ pub(super) fn settle(s: &Snapshot, intent: &IntentFacts) -> Step {
 fn settle_leave(s: &Snapshot, intent: &IntentFacts) -> Step {
     let members = match listed_members(s) {
         Ok(members) => members,
-        // Its etcd goes with the cluster and may never list anybody again.
+        // etcd is being destroyed with the cluster and may never return a member list again.
         Err(_) if is_teardown(s) && intent.settle_due => {
             return Step::WithdrawIntent {
                 leave_by_id: true,
@@ -50,7 +50,7 @@ fn settle_leave(s: &Snapshot, intent: &IntentFacts) -> Step {
     let id = intent.member_id.or_else(|| s.machine.member_id());
     let listed = id.is_some_and(|id| members.by_id(id).is_some());
     if !listed {
-        // Gone by ID. A member of its name or address is the target joined again.
+        // The ID is gone. A member with the same name or address may be the target rejoining.
         if let Some(member) = own_member(s, members) {
             return joined_again(s, members, member);
         }
@@ -58,8 +58,8 @@ fn settle_leave(s: &Snapshot, intent: &IntentFacts) -> Step {
             boot_id: intent.boot_id.clone().or_else(|| boot_id(s)),
         };
     }
-    // A call to the target dies with the boot that it was sent to. A removal by ID runs on a
-    // survivor, whatever the target's boot: what another pod may yet send still removes.
+    // A call to the target cannot outlive the boot that it was sent to. A removal by ID runs on
+    // another control plane, so another pod's late call still takes effect after a reboot.
     let died_with_its_boot = intent.call == IntentStep::LeaveEtcd
         && match &s.target {
             TargetFact::Answers(answer) if same_machine(s, answer) => intent
@@ -112,7 +112,7 @@ fn settle_reset(s: &Snapshot, intent: &IntentFacts) -> Step {
         }
         TargetFact::Maintenance { hardware_uuid } => {
             match in_maintenance(s, hardware_uuid.as_deref()) {
-                // Kubernetes takes most of a minute to miss a Node.
+                // Kubernetes takes almost a minute to mark a Node as not Ready.
                 Step::Blocked { message, .. }
                     if is_recorded(s, hardware_uuid.as_deref()) && !intent.settle_due =>
                 {
@@ -127,7 +127,7 @@ fn settle_reset(s: &Snapshot, intent: &IntentFacts) -> Step {
         TargetFact::Answers(answer) => another_machine(s, Some(&answer.hardware_uuid)),
     };
     match step {
-        // Its own machine does not answer here, so consent counts.
+        // The recorded machine is not responding here, so `skip-reset` applies.
         Step::Blocked { .. } if s.machine.consent.skip_reset => Step::Wiped {
             confirmed: false,
             not_wiped: true,
@@ -181,7 +181,7 @@ fn settle_silent(s: &Snapshot, intent: &IntentFacts, why: &str) -> Step {
     } else {
         s.limits.power_off_wait
     };
-    // Not only its Talos API is gone, or the way to it.
+    // Also check the Node, in case only the Talos API or the route to it is down.
     let node_down = matches!(
         s.node,
         NodeFact::Missing { .. } | NodeFact::Present { ready: false, .. }
@@ -237,7 +237,7 @@ fn settle_silent(s: &Snapshot, intent: &IntentFacts, why: &str) -> Step {
     )
 }
 
-/// Said while the recorded machine answers: consent to leave it un-wiped is for machines that do not.
+/// A message suffix for a reachable machine: `skip-reset` applies only to unreachable ones.
 pub(super) fn skip_reset_ignored(s: &Snapshot) -> String {
     if s.machine.consent.skip_reset {
         format!(
@@ -249,7 +249,7 @@ pub(super) fn skip_reset_ignored(s: &Snapshot) -> String {
     }
 }
 
-/// The recorded machine answers our credentials with another node ID.
+/// Handles the recorded machine accepting the cluster's credentials with a different node ID.
 pub(super) fn configured_again(s: &Snapshot, answer: &Answer) -> Step {
     let listed = match &s.etcd {
         Some(LiveEtcd::Listed(members)) => own_member(s, members).map(ToString::to_string),
@@ -278,7 +278,7 @@ pub(super) fn configured_again(s: &Snapshot, answer: &Answer) -> Step {
 }
 
 impl Snapshot {
-    /// Whether a member list was had, or the machine's role makes one needless.
+    /// Whether a member list was read, or the machine is a worker and needs none.
     fn etcd_told(&self) -> bool {
         !self.machine.is_control_plane() || matches!(self.etcd, Some(LiveEtcd::Listed(_)))
     }

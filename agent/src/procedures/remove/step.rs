@@ -13,11 +13,11 @@ pub enum LetGo {
     Orphaned,
     /// The namespace is terminating.
     NamespaceTerminating,
-    /// Nothing was ever recorded of it, or it belongs to another TalosMachine.
+    /// The machine has no recorded identity, or it belongs to another TalosMachine.
     NeverSeen,
 }
 
-/// The one thing to do next.
+/// The next action of a removal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Report the cause, release the lock and retry later.
@@ -26,32 +26,32 @@ pub enum Step {
         reason: BlockedReason,
         /// The condition's message.
         message: String,
-        /// Whether our cordon is undone.
+        /// Whether to undo Ichor's cordon.
         undo_cordon: bool,
     },
     /// Set a token that an administrator must repeat to continue.
     BeginHold,
     /// Take the cluster lock.
     AcquireLock,
-    /// Empty the Node.
+    /// Drain the Node.
     Drain,
-    /// Ask the target to give up etcd's leadership.
+    /// Ask the target to give up etcd leadership.
     Forfeit,
     /// Send an irreversible call.
     Send(Call),
-    /// Record the hardware UUID that the machine was given since it was adopted without one.
+    /// Record the new hardware UUID of a machine that was adopted without one.
     Identified {
         /// The UUID that Talos reports.
         hardware_uuid: String,
     },
-    /// Record that the machine is out of etcd.
+    /// Record that the machine has left etcd.
     LeaveConfirmed {
-        /// The boot it left in.
+        /// The boot in which the machine left.
         boot_id: Option<String>,
     },
-    /// Record that the machine joined again under another member ID.
+    /// Record that the machine rejoined etcd.
     RejoinedAs {
-        /// Its new member ID.
+        /// The ID of the machine's current member.
         member_id: u64,
     },
     /// Clear the intent of a call that had no effect.
@@ -70,16 +70,16 @@ pub enum Step {
     },
     /// Wait with the lock held.
     Wait {
-        /// The step that is going on.
+        /// The step in progress.
         step: RemovalStep,
         /// The condition's message.
         message: String,
     },
     /// Delete the Node, clear the finalizer, release the lock.
     Finish,
-    /// Undo our cordon, release the lock, clear the finalizer.
+    /// Undo Ichor's cordon, release the lock, clear the finalizer.
     LetGo {
-        /// Why.
+        /// Why the machine is released.
         why: LetGo,
         /// Whether the machine received an irreversible call but was not seen wiped.
         not_wiped: bool,

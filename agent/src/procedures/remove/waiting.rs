@@ -12,8 +12,8 @@ use crate::cluster::activity::{self, waits_for_lock};
 use crate::cluster::etcd;
 use crate::runtime::context::Context;
 
-/// What a drain that timed out waits for: its options, and the pods and budgets that
-/// were in its way.
+/// A key for the inputs of a timed-out drain: its options, and the pods and PodDisruptionBudgets
+/// that blocked it.
 pub fn drain_key(
     machine: &TalosMachine,
     cluster: Option<&TalosCluster>,
@@ -27,7 +27,7 @@ pub fn drain_key(
     format!("{options:?} {pods:?}")
 }
 
-/// Whether any of that has changed since: then the drain is tried again.
+/// Whether the drain's key has changed, in which case the drain is retried.
 pub(super) async fn drain_moved(
     client: Option<&Client>,
     machine: &TalosMachine,
@@ -67,7 +67,7 @@ pub(super) async fn drain_moved(
     key != Some(drain_key(machine, cluster, &pods).as_str())
 }
 
-/// A more urgent operation that waits for the lock, in words.
+/// Describes a more urgent operation that is waiting for the lock.
 pub(crate) async fn urgent_waiter(
     ctx: &Context,
     machine: &TalosMachine,
