@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::*;
 use crate::run::{Args, Command};
 
-/// What the API server does with lists of TalosMachines.
+/// How the API server responds to list requests for TalosMachines.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Lists {
     Answered,
@@ -25,7 +25,7 @@ struct ApiServer {
     leases: Mutex<bool>,
     lease: Mutex<Value>,
     machines: Value,
-    /// Machines that a pass has begun with.
+    /// The machines for which a reconcile has started.
     worked_on: Mutex<BTreeSet<String>>,
     started: Instant,
 }
@@ -144,7 +144,7 @@ impl ApiServer {
         )
     }
 
-    /// Leads until `story` has ended, and then stops.
+    /// Leads until `story` finishes, then stops.
     async fn lead(self: &Arc<Self>, story: impl Future<Output = ()>) -> Result<(), RunError> {
         let args = arguments();
         let stop = CancellationToken::new();
@@ -168,7 +168,7 @@ impl ApiServer {
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_an_outage_that_began_before_the_first_list_it_works_within_a_minute() {
+async fn reconciling_starts_within_a_minute_of_a_startup_outage() {
     for lists in [Lists::Refused, Lists::NeverAnswered] {
         let server = ApiServer::new(lists);
         let ended = server.lead(async {
@@ -186,7 +186,7 @@ async fn after_an_outage_that_began_before_the_first_list_it_works_within_a_minu
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_whose_first_lists_do_not_come_lets_another_one_lead() {
+async fn leader_steps_down_if_the_initial_lists_time_out() {
     let server = ApiServer::new(Lists::NeverAnswered);
     let ended = server.lead(async {
         tokio::time::sleep(Duration::from_secs(50)).await;
@@ -201,7 +201,8 @@ async fn a_leader_whose_first_lists_do_not_come_lets_another_one_lead() {
     ended.await.unwrap();
 }
 
-/// How a term ends whose passes are `work`, and how long leadership was held meanwhile.
+/// Ends a term that runs `work`. Returns whether that succeeded, and the seconds of leadership
+/// held.
 async fn ended(ctx: &Context, work: impl Future<Output = ()> + Send + 'static) -> (bool, u64) {
     let (begun, held) = (Instant::now(), Mutex::new(Duration::ZERO));
     let mut work = tokio::spawn(work);
@@ -217,7 +218,7 @@ async fn ended(ctx: &Context, work: impl Future<Output = ()> + Send + 'static) -
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_a_term_leadership_is_held_for_a_call_in_flight_and_for_nothing_else() {
+async fn ending_term_holds_leadership_only_for_calls_in_flight() {
     let server = ApiServer::new(Lists::Answered);
     let for_ever = std::future::pending;
     let ctx = server.context();
@@ -234,7 +235,7 @@ async fn after_a_term_leadership_is_held_for_a_call_in_flight_and_for_nothing_el
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_process_ends_where_a_term_does_not() {
+async fn stuck_term_is_a_fatal_error() {
     let server = ApiServer::new(Lists::Answered);
     let ctx = server.context();
     let _never_answered = ctx.calls.token();
@@ -247,7 +248,7 @@ async fn the_process_ends_where_a_term_does_not() {
 }
 
 #[tokio::test]
-async fn a_pass_that_panics_breaks_off_like_any_other() {
+async fn panic_in_a_reconcile_becomes_an_error() {
     let panics = async { panic!("a fault") };
     let ended = controllers::pass(panics).await;
     assert!(matches!(

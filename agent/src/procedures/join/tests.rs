@@ -49,7 +49,7 @@ fn snapshot(change: impl FnOnce(&mut Snapshot)) -> Snapshot {
 }
 
 #[test]
-fn it_is_sent_once_under_the_lock_and_only_where_it_is_asked_for() {
+fn configuration_is_sent_once_under_the_lock_if_requested() {
     assert_eq!(next(&snapshot(|_| {})), Step::Send);
     assert_eq!(next(&snapshot(|s| s.lock_held = false)), Step::AcquireLock);
     assert_eq!(next(&snapshot(|s| s.asked = false)), Step::Done);
@@ -63,7 +63,7 @@ fn it_is_sent_once_under_the_lock_and_only_where_it_is_asked_for() {
             ..
         }
     ));
-    // The same boot is not given it again before nothing can come of the first.
+    // The configuration is not sent again while the first call could still take effect.
     for found in [waits("one"), Found::Silent { why: String::new() }] {
         let s = snapshot(|s| {
             s.found = found;
@@ -74,7 +74,7 @@ fn it_is_sent_once_under_the_lock_and_only_where_it_is_asked_for() {
 }
 
 #[test]
-fn what_became_of_the_call_is_told_by_who_answers() {
+fn call_outcome_is_determined_by_probing_the_machine() {
     let settles = |found: Found, change: fn(&mut IntentFacts)| {
         let s = snapshot(|s| {
             s.found = found;
@@ -83,7 +83,7 @@ fn what_became_of_the_call_is_told_by_who_answers() {
         matches!(next(&s), Step::Settle { .. })
     };
     assert!(settles(Found::Joined { complete: false }, |_| {}));
-    // It makes a new certificate when its clock changes, too.
+    // A new fingerprint proves nothing: a clock change also regenerates the certificate.
     assert!(!settles(waits("two"), |_| {}));
     assert!(settles(waits("one"), |i| i.settle_due = true));
     assert!(settles(waits("one"), |i| i.never_sent = true));
@@ -102,7 +102,7 @@ fn what_became_of_the_call_is_told_by_who_answers() {
 }
 
 #[test]
-fn it_is_waited_for_until_it_votes_and_not_for_ever() {
+fn join_waits_for_a_voter_until_the_timeout() {
     assert_eq!(
         next(&snapshot(|s| s.found = Found::Joined { complete: true })),
         Step::Done

@@ -30,7 +30,7 @@ fn at(stage: Stage) -> Seen {
     }))
 }
 
-/// A machine that is well, under the lock, its Node empty.
+/// A healthy, drained machine, with the lock held.
 pub fn ready() -> Snapshot {
     Snapshot {
         machine: "cp-1".to_owned(),
@@ -69,7 +69,7 @@ pub fn ready() -> Snapshot {
     }
 }
 
-/// Its call was sent to boot 1, and may have arrived.
+/// The call was sent to boot 1 and may have arrived.
 pub fn sent(change: impl FnOnce(&mut IntentFacts)) -> Snapshot {
     let mut intent = IntentFacts {
         call: IntentStep::Unknown,
@@ -91,7 +91,7 @@ pub fn sent(change: impl FnOnce(&mut IntentFacts)) -> Snapshot {
     }
 }
 
-/// It was told to end boot 1.
+/// The call to end boot 1 took effect.
 pub fn told(seen: Seen) -> Snapshot {
     Snapshot {
         left_boot: Some("boot-1".to_owned()),
@@ -110,7 +110,7 @@ fn ends(step: &Step) -> Option<(OperationPhase, bool)> {
 }
 
 #[test]
-fn what_would_go_on_takes_the_lock_and_what_would_not_does_not() {
+fn only_an_unblocked_operation_takes_the_lock() {
     assert_eq!(next(&ready()), Step::Send);
     for drained in [true, false] {
         let free = Snapshot {
@@ -137,7 +137,7 @@ fn what_would_go_on_takes_the_lock_and_what_would_not_does_not() {
             ..
         }
     ));
-    // What somebody asked for an hour ago is not done behind their back.
+    // A request that is an hour old must not proceed unattended.
     let late = Snapshot {
         waited: 60 * MINUTE,
         ..refused
@@ -146,7 +146,7 @@ fn what_would_go_on_takes_the_lock_and_what_would_not_does_not() {
 }
 
 #[test]
-fn a_call_is_never_sent_again_unless_nothing_can_come_of_the_first() {
+fn call_is_resent_only_if_the_first_cannot_take_effect() {
     let step = next(&sent(|_| {}));
     assert!(matches!(step, Step::Wait { .. }), "{step:?}");
     let left = Step::Left {
@@ -161,13 +161,13 @@ fn a_call_is_never_sent_again_unless_nothing_can_come_of_the_first() {
     for withdrawn in [sent(|i| i.never_sent = true), sent(|i| i.settle_due = true)] {
         assert!(matches!(next(&withdrawn), Step::WithdrawIntent { .. }));
     }
-    // It is stopping its pods, which takes longer than the call may.
+    // The machine is stopping its pods, which outlasts the call's deadline.
     let going = Snapshot {
         seen: at(Stage::Rebooting),
         ..sent(|i| i.settle_due = true)
     };
     assert_eq!(next(&going), left);
-    // Another pod may send it yet.
+    // Another pod may still send the call.
     let step = next(&sent(|i| {
         i.settle_due = true;
         i.sender_may_live = true;
@@ -176,7 +176,7 @@ fn a_call_is_never_sent_again_unless_nothing_can_come_of_the_first() {
 }
 
 #[test]
-fn it_is_back_when_its_node_and_its_member_are_well_in_another_boot() {
+fn reboot_completes_when_node_and_member_are_healthy_in_a_new_boot() {
     let done = Some((OperationPhase::Complete, true));
     assert_eq!(ends(&next(&told(answers("boot-2")))), done);
     let not_yet = [
@@ -196,11 +196,11 @@ fn it_is_back_when_its_node_and_its_member_are_well_in_another_boot() {
         s.away = 15 * MINUTE;
         let step = next(&s);
         let same_boot = s.seen == answers("boot-1");
-        // One that never went is not waited for, and its Node takes pods again.
+        // If the machine never rebooted, the operation fails and uncordons the Node.
         let failed = ends(&step) == Some((OperationPhase::Failed, true));
         assert_eq!(failed, same_boot, "{step:?}");
         assert_eq!(matches!(step, Step::Pause { .. }), !same_boot, "{step:?}");
-        // Paused, it still ends by itself.
+        // A paused operation still completes automatically.
         s.paused = true;
         s.seen = answers("boot-2");
         (s.node_ready, s.member) = (Some(true), Ok(()));
@@ -209,7 +209,7 @@ fn it_is_back_when_its_node_and_its_member_are_well_in_another_boot() {
 }
 
 #[test]
-fn a_shutdown_is_done_when_the_machine_is_off_and_leaves_it_cordoned() {
+fn shutdown_completes_when_the_machine_is_off_and_keeps_the_cordon() {
     let off = |node_ready| Snapshot {
         shutdown: true,
         node_ready,
@@ -222,7 +222,7 @@ fn a_shutdown_is_done_when_the_machine_is_off_and_leaves_it_cordoned() {
 }
 
 #[test]
-fn taken_back_it_ends_at_once_and_its_node_takes_pods() {
+fn cancellation_ends_the_operation_and_uncordons_the_node() {
     let failed = Some((OperationPhase::Failed, true));
     for s in [ready(), told(Seen::Silent("no route".to_owned()))] {
         let taken_back = Snapshot {
@@ -236,7 +236,7 @@ fn taken_back_it_ends_at_once_and_its_node_takes_pods() {
         };
         assert_eq!(ends(&next(&removed)), failed);
     }
-    // A member that is about to go counts until it has gone: the lock is not given to another.
+    // A member that is about to stop still counts, so the lock is kept until it stops.
     for seen in [answers("boot-1"), at(Stage::Rebooting)] {
         let going = Snapshot {
             cancelled: true,
@@ -251,7 +251,7 @@ fn taken_back_it_ends_at_once_and_its_node_takes_pods() {
         ..told(at(Stage::Rebooting))
     };
     insta::assert_debug_snapshot!("stuck_in_the_old_boot", next(&slow));
-    // But first it is found out what became of the call.
+    // An unsettled call is resolved before the cancellation.
     let unsettled = Snapshot {
         cancelled: true,
         ..sent(|_| {})
@@ -260,7 +260,7 @@ fn taken_back_it_ends_at_once_and_its_node_takes_pods() {
 }
 
 #[test]
-fn another_hand_on_the_machine_is_not_interrupted() {
+fn other_activity_on_the_machine_is_not_interrupted() {
     let mut s = ready();
     for (stage, goes) in [
         (Stage::Resetting, false),
@@ -271,14 +271,14 @@ fn another_hand_on_the_machine_is_not_interrupted() {
         s.seen = at(stage);
         assert_eq!(next(&s) == Step::Send, goes, "{stage}");
     }
-    // Nor a configuration that it tries.
+    // A configuration trial is not interrupted either.
     let tries = Snapshot {
         tries: true,
         ..ready()
     };
     assert!(matches!(next(&tries), Step::Blocked { .. }));
-    // Neither is what a removal of it has sent; this one can still be taken back, and one that
-    // waits for a person waits on.
+    // Nor is a call that a removal sent. This operation can still be canceled, and stays paused if
+    // it was paused.
     let mut s = sent(|_| {});
     s.intent = s.intent.map(|(intent, _)| (intent, false));
     assert!(matches!(next(&s), Step::Blocked { .. }));
@@ -289,7 +289,7 @@ fn another_hand_on_the_machine_is_not_interrupted() {
 }
 
 #[test]
-fn a_budget_that_never_gives_way_does_not_keep_the_lock() {
+fn permanently_blocked_drain_pauses_the_operation() {
     let mut s = Snapshot {
         drained: false,
         drain: DrainFact::Blocked {

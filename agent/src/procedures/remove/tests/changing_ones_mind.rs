@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn until_the_intent_of_the_leave_is_written_taking_allow_delete_off_holds_the_removal() {
+fn removing_allow_delete_before_the_leave_holds_the_removal() {
     for phase in [Phase::Deleted, Phase::Locked, Phase::Drained] {
         for s in [at(phase), worker_at(phase)] {
             let name = s.machine.name.clone();
@@ -28,7 +28,7 @@ fn until_the_intent_of_the_leave_is_written_taking_allow_delete_off_holds_the_re
 }
 
 #[test]
-fn past_the_leave_taking_allow_delete_off_changes_nothing() {
+fn removing_allow_delete_after_the_leave_has_no_effect() {
     for phase in [
         Phase::LeaveSent,
         Phase::Left,
@@ -45,12 +45,12 @@ fn past_the_leave_taking_allow_delete_off_changes_nothing() {
 }
 
 #[test]
-fn until_the_intent_of_the_leave_is_written_cancel_lets_the_machine_go_untouched() {
+fn cancel_before_the_leave_releases_the_machine_unchanged() {
     for phase in [Phase::Deleted, Phase::Locked, Phase::Drained] {
         for s in [at(phase), worker_at(phase), dead(at(phase))] {
             let s = with(s, |s| {
                 s.machine.consent.cancel = true;
-                // Whatever else is so: a refusal, a hold, no annotation, another machine.
+                // Cancellation overrides a refusal, a hold, missing consent and unknown etcd state.
                 s.machine.consent.allow_delete = false;
                 s.machine.hold = Some("cafe".into());
                 s.checks = vec![refusal(BlockedReason::QuorumLost)];
@@ -68,7 +68,7 @@ fn until_the_intent_of_the_leave_is_written_cancel_lets_the_machine_go_untouched
 }
 
 #[test]
-fn past_the_leave_cancel_comes_too_late() {
+fn cancel_after_the_leave_has_no_effect() {
     for phase in [
         Phase::LeaveSent,
         Phase::Left,
@@ -78,7 +78,7 @@ fn past_the_leave_cancel_comes_too_late() {
         let s = with(at(phase), |s| s.machine.consent.cancel = true);
         assert_eq!(next(&s), next(&at(phase)), "{phase:?}");
     }
-    // A worker's reset was sent: it is wiped, whoever regrets it.
+    // Once a worker's reset is sent, the wipe cannot be canceled.
     let s = with(worker_at(Phase::ResetSent), |s| {
         s.machine.consent.cancel = true;
         s.target = maintenance(Some(BOX));
@@ -87,7 +87,7 @@ fn past_the_leave_cancel_comes_too_late() {
 }
 
 #[test]
-fn a_leave_that_verifiably_did_not_happen_can_be_taken_back_again() {
+fn removal_can_be_canceled_after_a_leave_had_no_effect() {
     let settled = with(at(Phase::Drained), |s| {
         s.machine.leave_by_id = true;
         s.machine.consent.cancel = true;
@@ -102,8 +102,8 @@ fn a_leave_that_verifiably_did_not_happen_can_be_taken_back_again() {
 }
 
 #[test]
-fn a_machine_that_joined_again_is_before_its_leave_again_and_may_be_refused() {
-    // As the performer leaves it after RejoinedAs.
+fn rejoined_machine_can_be_refused_again() {
+    // The state after `RejoinedAs` is executed.
     let rejoined = with(at(Phase::Locked), |s| {
         s.checks = vec![refusal(BlockedReason::EtcdUnhealthy)];
     });

@@ -5,7 +5,7 @@ use super::*;
 const ASKED: [Phase; 3] = [Phase::Deleted, Phase::Locked, Phase::Drained];
 
 #[test]
-fn a_refusal_stands_with_the_rules_reason_and_text_undoes_the_cordon_and_gives_the_lock_back() {
+fn refusal_blocks_with_the_rules_message_and_uncordons() {
     for reason in BlockedReason::ALL {
         for phase in ASKED {
             let s = with(at(phase), |s| s.checks = vec![refusal(*reason)]);
@@ -23,7 +23,7 @@ fn a_refusal_stands_with_the_rules_reason_and_text_undoes_the_cordon_and_gives_t
 }
 
 #[test]
-fn the_first_rule_that_stands_in_the_way_is_named() {
+fn first_failing_rule_is_reported() {
     let s = with(at(Phase::Locked), |s| {
         s.checks = vec![
             Check::proceed(ichor_rules::Rule::Quorum, Some((4, 3)), "4 now"),
@@ -52,7 +52,7 @@ fn what_passed_without_the_lock_is_asked_again_under_it() {
 }
 
 #[test]
-fn all_of_step_2_is_asked_once_more_in_the_pass_that_sends_the_leave() {
+fn rules_are_checked_again_before_the_leave_is_sent() {
     let s = with(at(Phase::Drained), |s| {
         s.checks = vec![refusal(BlockedReason::EtcdUnhealthy)];
     });
@@ -60,7 +60,7 @@ fn all_of_step_2_is_asked_once_more_in_the_pass_that_sends_the_leave() {
 }
 
 #[test]
-fn the_last_worker_is_refused_until_its_reset_is_sent_and_not_after() {
+fn last_worker_is_refused_only_until_its_reset_is_sent() {
     let last = Check::refuse(
         ichor_rules::Rule::LastWorker,
         BlockedReason::LastWorker,
@@ -79,7 +79,7 @@ fn the_last_worker_is_refused_until_its_reset_is_sent_and_not_after() {
 }
 
 #[test]
-fn a_lost_quorum_says_restore_and_not_remove() {
+fn lost_quorum_suggests_a_restore() {
     let s = with(at(Phase::Deleted), |s| {
         s.etcd = quorum_lost();
         s.checks = s.etcd.iter().map(|e| live(e, false, 3)).collect();
@@ -88,7 +88,7 @@ fn a_lost_quorum_says_restore_and_not_remove() {
 }
 
 #[test]
-fn one_that_has_been_refused_for_an_hour_is_held() {
+fn removal_refused_for_an_hour_is_held() {
     let refused = |for_: Option<Duration>| {
         with(at(Phase::Deleted), |s| {
             s.checks = vec![refusal(BlockedReason::BelowDeclaredCount)];
@@ -105,7 +105,7 @@ fn one_that_has_been_refused_for_an_hour_is_held() {
 }
 
 #[test]
-fn a_held_removal_goes_on_only_when_the_token_is_repeated() {
+fn held_removal_continues_only_with_its_token() {
     let held = |token: Option<&str>| {
         with(at(Phase::Deleted), |s| {
             s.machine.hold = Some("cafe".into());
@@ -123,7 +123,7 @@ fn a_held_removal_goes_on_only_when_the_token_is_repeated() {
 }
 
 #[test]
-fn a_removal_that_was_let_go_on_and_is_refused_for_another_hour_is_held_again() {
+fn continued_removal_is_held_again_after_another_hour() {
     let again = |for_| {
         with(at(Phase::Deleted), |s| {
             s.machine.hold = Some("cafe".into());
@@ -137,7 +137,7 @@ fn a_removal_that_was_let_go_on_and_is_refused_for_another_hour_is_held_again() 
 }
 
 #[test]
-fn another_machine_at_the_address_stops_it_and_both_uuids_are_named() {
+fn different_machine_blocks_and_both_uuids_are_reported() {
     for phase in ASKED {
         let s = with(at(phase), |s| {
             s.target = answers(|a| a.hardware_uuid = OTHER_BOX.into());
@@ -159,7 +159,7 @@ fn another_machine_at_the_address_stops_it_and_both_uuids_are_named() {
 }
 
 #[test]
-fn a_machine_that_was_installed_anew_is_not_the_machine_that_was_adopted() {
+fn reinstalled_machine_blocks_the_removal() {
     for phase in ASKED {
         let s = with(at(phase), |s| {
             s.target = answers(|a| a.node_id = "node-b".into());
@@ -173,7 +173,7 @@ fn a_machine_that_was_installed_anew_is_not_the_machine_that_was_adopted() {
 }
 
 #[test]
-fn a_machine_type_that_is_not_the_role_stops_it() {
+fn role_mismatch_blocks_the_removal() {
     for phase in ASKED {
         let s = with(at(phase), |s| {
             s.target = answers(|a| a.machine_type = "worker".into());
@@ -191,7 +191,7 @@ fn a_machine_type_that_is_not_the_role_stops_it() {
 }
 
 #[test]
-fn what_another_machine_has_recorded_is_sent_nothing() {
+fn machine_owned_by_another_object_is_sent_nothing() {
     let owned = |s: Snapshot| {
         with(s, |s| {
             s.owner = Some("team-a/cp-9".into());
@@ -210,7 +210,7 @@ fn what_another_machine_has_recorded_is_sent_nothing() {
         });
         assert!(matches!(next(&teardown), Step::LetGo { .. }));
     }
-    // Where finishing means to remove a member first, it stands too.
+    // Finishing is also blocked if it requires removing a member.
     let s = with(owned(at(Phase::Wiped)), |s| {
         s.etcd = three_and(joined_again());
     });
@@ -227,7 +227,7 @@ fn without_uuid(s: Snapshot) -> Snapshot {
 }
 
 #[test]
-fn a_machine_that_tells_no_hardware_uuid_is_sent_nothing_until_it_has_one() {
+fn machine_without_a_hardware_uuid_is_sent_nothing() {
     for phase in [Phase::Deleted, Phase::Locked, Phase::Drained, Phase::Left] {
         for s in [at(phase), worker_at(phase)] {
             let s = without_uuid(s);
@@ -243,7 +243,7 @@ fn a_machine_that_tells_no_hardware_uuid_is_sent_nothing_until_it_has_one() {
                 hardware_uuid: OTHER_BOX.into(),
             };
             gives(&given, identified);
-            // Another installation's is not its own.
+            // A UUID from a different installation is not accepted.
             let other = with(given, |s| {
                 s.target = answers(|a| a.node_id = "node-b".into());
             });
@@ -253,13 +253,13 @@ fn a_machine_that_tells_no_hardware_uuid_is_sent_nothing_until_it_has_one() {
 }
 
 #[test]
-fn a_machine_without_a_hardware_uuid_that_was_reset_by_hand_is_let_go_by_consent() {
+fn manually_reset_machine_without_a_uuid_is_released_by_consent() {
     for target in [silent(), maintenance(None)] {
         let gone = with(without_uuid(at(Phase::Deleted)), |s| {
             s.target = target;
             s.machine.consent.skip_reset = true;
         });
-        // It has not left etcd.
+        // The machine has not left etcd.
         stands(&gone, BlockedReason::NoHardwareUUID, &[]);
         gives(&with(gone, |s| s.etcd = three()), wiped(false, true));
     }
@@ -270,7 +270,7 @@ fn a_machine_without_a_hardware_uuid_that_was_reset_by_hand_is_let_go_by_consent
 }
 
 #[test]
-fn credentials_that_cannot_be_used_are_said_before_anything_is_done() {
+fn invalid_credentials_are_reported_before_any_action() {
     for phase in [Phase::Deleted, Phase::Locked, Phase::Drained, Phase::Left] {
         let s = with(at(phase), |s| {
             s.target = TargetFact::Credentials {
@@ -283,7 +283,7 @@ fn credentials_that_cannot_be_used_are_said_before_anything_is_done() {
             BlockedReason::CredentialsInvalid,
             &["certificate expired", "spec.talos.credentialsSecretRef"],
         );
-        // Where others accept them, they are right.
+        // If other machines accept the credentials, the address is wrong.
         stands(
             &with(s, |s| s.etcd = four()),
             BlockedReason::CredentialsInvalid,

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Phases in which something was done that cannot be taken back, and the machine was not seen wiped.
+/// Phases after an irreversible call and before the wipe is confirmed.
 const UNWIPED: [Phase; 3] = [Phase::LeaveSent, Phase::Left, Phase::ResetSent];
 
 fn let_go(why: LetGo, not_wiped: bool) -> Step {
@@ -17,7 +17,7 @@ fn under(phase: Phase, governing: ClusterState) -> Snapshot {
 }
 
 #[test]
-fn in_a_terminating_namespace_nothing_is_finished() {
+fn terminating_namespace_abandons_the_removal() {
     for phase in PHASES {
         gives(
             &under(phase, ClusterState::NamespaceTerminating),
@@ -27,10 +27,10 @@ fn in_a_terminating_namespace_nothing_is_finished() {
 }
 
 #[test]
-fn without_its_cluster_nothing_is_done_to_the_node() {
+fn missing_or_replaced_cluster_leaves_the_machine_untouched() {
     for phase in PHASES {
         let missing = with(under(phase, ClusterState::Missing), |s| {
-            // There is nobody to take credentials from.
+            // Without a TalosCluster, there are no credentials.
             s.target = TargetFact::Credentials {
                 why: "there is no TalosCluster to take them from".into(),
             };
@@ -79,7 +79,7 @@ fn an_orphaning_teardown_leaves_machines_untouched() {
 }
 
 #[test]
-fn an_orphaning_teardown_finishes_what_is_past_its_leave_while_it_may() {
+fn orphaning_teardown_finishes_removals_past_the_leave() {
     let may = |phase| under(phase, ClusterState::TeardownOrphan { may_finish: true });
     gives(&may(Phase::Left), reset_call(true));
     gives(
@@ -96,7 +96,7 @@ fn an_orphaning_teardown_finishes_what_is_past_its_leave_while_it_may() {
 }
 
 #[test]
-fn after_twenty_minutes_an_orphaning_teardown_lets_everything_go() {
+fn orphaning_teardown_releases_everything_after_its_timeout() {
     for phase in PHASES {
         let s = with(
             under(phase, ClusterState::TeardownOrphan { may_finish: false }),
@@ -110,7 +110,7 @@ fn after_twenty_minutes_an_orphaning_teardown_lets_everything_go() {
 }
 
 #[test]
-fn what_was_sent_and_is_not_settled_is_let_go_as_not_wiped() {
+fn machine_with_an_unsettled_call_is_released_as_not_wiped() {
     let orphaned = |mut s: Snapshot| {
         s.governing = ClusterState::TeardownOrphan { may_finish: false };
         s
@@ -119,13 +119,13 @@ fn what_was_sent_and_is_not_settled_is_let_go_as_not_wiped() {
         |s: Snapshot, change: fn(&mut IntentFacts)| with(s, |s| change(s.intent.as_mut().unwrap()));
     for sent in [at(Phase::LeaveSent), worker_at(Phase::ResetSent)] {
         gives(&orphaned(sent.clone()), let_go(LetGo::Orphaned, true));
-        // One that never went out changed nothing; neither did another operation's reboot.
+        // An unsent call changed nothing, and neither did another operation's reboot.
         let never = intents(sent.clone(), |i| i.never_sent = true);
         gives(&orphaned(never), let_go(LetGo::Orphaned, false));
         let other = intents(sent, |i| i.call = IntentStep::Unknown);
         gives(&orphaned(other), let_go(LetGo::Orphaned, false));
     }
-    // Its reset was answered.
+    // The reset was accepted.
     let reset = with(worker_at(Phase::Drained), |s| {
         s.machine.done.push(RemovalStep::Reset);
     });
@@ -133,7 +133,7 @@ fn what_was_sent_and_is_not_settled_is_let_go_as_not_wiped() {
 }
 
 #[test]
-fn a_resetting_teardown_resets_without_draining_or_leaving_and_without_rules() {
+fn resetting_teardown_skips_drain_leave_and_rules() {
     let turn = |phase| {
         with(
             under(phase, ClusterState::TeardownReset { turn: true }),
@@ -174,7 +174,7 @@ fn control_planes_wait_for_the_workers_without_the_lock() {
 }
 
 #[test]
-fn a_resetting_teardown_still_compares_who_answers() {
+fn resetting_teardown_still_verifies_identity() {
     let teardown = |target| {
         with(
             under(Phase::Drained, ClusterState::TeardownReset { turn: true }),
@@ -204,7 +204,7 @@ fn a_resetting_teardown_still_compares_who_answers() {
 }
 
 #[test]
-fn a_teardown_is_not_held_up_by_a_leave_that_etcd_can_no_longer_settle() {
+fn teardown_withdraws_a_leave_that_etcd_cannot_confirm() {
     let s = |settle_due| {
         with(
             under(Phase::LeaveSent, ClusterState::TeardownReset { turn: true }),
@@ -222,7 +222,7 @@ fn a_teardown_is_not_held_up_by_a_leave_that_etcd_can_no_longer_settle() {
 }
 
 #[test]
-fn a_teardown_lets_a_machine_go_that_was_never_seen() {
+fn teardown_releases_a_machine_that_was_never_seen() {
     let s = with(
         under(Phase::Deleted, ClusterState::TeardownReset { turn: true }),
         |s| s.machine.identity = MachineIdentity::default(),
@@ -233,7 +233,7 @@ fn a_teardown_lets_a_machine_go_that_was_never_seen() {
 fn never_identified() -> Snapshot {
     with(at(Phase::Deleted), |s| {
         s.machine.identity = MachineIdentity {
-            // What the gatherer derives from the address.
+            // The peer URL that is derived from the address.
             etcd_peer_urls: vec!["https://10.0.0.1:2380".into()],
             ..MachineIdentity::default()
         };
@@ -243,7 +243,7 @@ fn never_identified() -> Snapshot {
 }
 
 #[test]
-fn a_machine_that_never_answered_is_let_go_and_sent_nothing() {
+fn unidentified_machine_is_released_without_calls() {
     gives(&never_identified(), let_go(LetGo::NeverSeen, false));
     let worker = with(never_identified(), |s| {
         s.machine.role = MachineRole::Worker;
@@ -253,14 +253,14 @@ fn a_machine_that_never_answered_is_let_go_and_sent_nothing() {
 }
 
 #[test]
-fn a_member_at_the_address_of_a_machine_that_never_answered_is_removed_by_id() {
+fn member_at_an_unidentified_machines_address_is_removed_by_id() {
     let s = with(never_identified(), |s| {
         s.etcd = three_and(joined_again());
         s.lock_held = true;
     });
     gives(&s, remove_member(NEW_ID));
     gives(&with(s.clone(), |s| s.lock_held = false), Step::AcquireLock);
-    // One that answers has a member that works, whoever it belongs to.
+    // A reachable machine's member is kept, regardless of its owner.
     let runs = with(s.clone(), |s| s.target = answers(|_| {}));
     gives(&runs, let_go(LetGo::NeverSeen, false));
     for lock_held in [true, false] {
@@ -273,7 +273,7 @@ fn a_member_at_the_address_of_a_machine_that_never_answered_is_removed_by_id() {
 }
 
 #[test]
-fn a_member_at_its_address_that_belongs_to_another_machine_is_not_removed() {
+fn member_owned_by_another_machine_is_not_removed() {
     let s = with(never_identified(), |s| {
         s.lock_held = true;
         s.etcd = three_and(Member {
@@ -291,10 +291,10 @@ fn a_member_at_its_address_that_belongs_to_another_machine_is_not_removed() {
 }
 
 #[test]
-fn a_machine_that_never_answered_waits_for_a_list_and_for_consent_like_any_other() {
+fn unidentified_machine_still_needs_a_member_list_and_consent() {
     let s = with(never_identified(), |s| s.etcd = no_list());
     stands(&s, BlockedReason::EtcdUnreachable, &[]);
-    // Where nobody else is in its cluster there will be none.
+    // With no other machine in the cluster, a member list will never be available.
     let alone = with(never_identified(), |s| {
         s.etcd = Some(LiveEtcd::NoList {
             endpoints: Vec::new(),

@@ -13,10 +13,10 @@ fn configured_again() -> Snapshot {
 }
 
 #[test]
-fn the_recorded_machine_in_maintenance_mode_is_wiped_unless_its_node_is_ready() {
+fn maintenance_mode_confirms_the_wipe_unless_the_node_is_ready() {
     let mut s = with(at(Phase::ResetSent), |s| s.target = maintenance(Some(BOX)));
     gives(&s, wiped(true, false));
-    // Its address may be changed while it resets, and anybody can repeat a hardware UUID.
+    // The address can be edited during the reset, and any machine can claim a hardware UUID.
     s.node = at(Phase::Left).node;
     assert!(matches!(next(&s), Step::Wait { .. }), "{:?}", next(&s));
     s.intent.as_mut().unwrap().settle_due = true;
@@ -26,7 +26,7 @@ fn the_recorded_machine_in_maintenance_mode_is_wiped_unless_its_node_is_ready() 
 }
 
 #[test]
-fn another_machine_in_its_place_proves_nothing_and_holds_no_lock() {
+fn different_machine_at_the_address_does_not_confirm_the_wipe() {
     for target in [
         maintenance(Some(OTHER_BOX)),
         maintenance(None),
@@ -34,14 +34,14 @@ fn another_machine_in_its_place_proves_nothing_and_holds_no_lock() {
     ] {
         let s = with(at(Phase::ResetSent), |s| s.target = target);
         stands(&s, BlockedReason::IdentityMismatch, &[BOX, "spec.address"]);
-        // Whoever knows that the machine is gone may say so.
+        // A user who knows that the machine is gone can skip the reset.
         let s = with(s, |s| s.machine.consent.skip_reset = true);
         gives(&s, wiped(false, true));
     }
 }
 
 #[test]
-fn a_machine_that_answers_with_another_node_id_was_configured_again() {
+fn new_node_id_is_reported_as_a_rejoin() {
     stands(
         &configured_again(),
         BlockedReason::Rejoined,
@@ -54,7 +54,7 @@ fn a_machine_that_answers_with_another_node_id_was_configured_again() {
 }
 
 #[test]
-fn accept_rejoin_finishes_only_while_no_member_of_it_is_listed() {
+fn accept_rejoin_finishes_only_if_no_member_is_listed() {
     let accepted = with(configured_again(), |s| {
         s.machine.consent.accept_rejoin = true;
     });
@@ -75,13 +75,13 @@ fn accept_rejoin_finishes_only_while_no_member_of_it_is_listed() {
 }
 
 #[test]
-fn skip_reset_does_not_pass_for_accept_rejoin() {
+fn skip_reset_does_not_imply_accept_rejoin() {
     let s = with(configured_again(), |s| s.machine.consent.skip_reset = true);
     stands(&s, BlockedReason::Rejoined, &["skip-reset"]);
 }
 
 #[test]
-fn a_silent_machine_is_waited_for_under_the_lock_for_five_minutes_and_then_without() {
+fn unreachable_machine_holds_the_lock_for_five_minutes() {
     let silent_for = |time: Duration| {
         with(at(Phase::ResetSent), |s| {
             s.target = silent();
@@ -101,7 +101,7 @@ fn a_silent_machine_is_waited_for_under_the_lock_for_five_minutes_and_then_witho
         &silent_for(5 * MINUTE),
         BlockedReason::AwaitingWipe,
         &[
-            // A static address went with the configuration.
+            // The reset erases a static address along with the configuration.
             "kubectl patch tm cp-1",
             "kubectl annotate tm cp-1 ichor.maesh.dev/skip-reset=true",
         ],
@@ -113,7 +113,7 @@ fn a_silent_machine_is_waited_for_under_the_lock_for_five_minutes_and_then_witho
 }
 
 #[test]
-fn silence_is_never_gone_for_good() {
+fn unreachability_alone_never_confirms_the_wipe() {
     let s = with(dead(at(Phase::ResetSent)), |s| {
         s.waits.silent = Some(30 * 24 * 60 * MINUTE);
     });
@@ -121,7 +121,7 @@ fn silence_is_never_gone_for_good() {
 }
 
 #[test]
-fn a_machine_that_was_seen_to_reset_and_does_not_come_back_is_wiped_once_it_was_silent_for_long() {
+fn observed_reset_counts_as_wiped_after_a_long_absence() {
     let gone = |reboots, seen_stopping, time: Duration| {
         with(dead(at(Phase::ResetSent)), |s| {
             s.intent = Some(IntentFacts {
@@ -135,10 +135,10 @@ fn a_machine_that_was_seen_to_reset_and_does_not_come_back_is_wiped_once_it_was_
     for (reboots, after) in [(false, 5 * MINUTE), (true, 20 * MINUTE)] {
         let done = gone(reboots, true, after);
         gives(&done, wiped(false, false));
-        // The lock is not held for it.
+        // The lock is not held during this wait.
         let not_yet = gone(reboots, true, after / 2);
         stands(&not_yet, BlockedReason::AwaitingWipe, &[]);
-        // Its kubelet runs: only the way to its Talos API is gone.
+        // The kubelet is running, so only the Talos API is unreachable.
         let alive = with(done, |s| {
             s.node = NodeFact::Present {
                 name: "cp-1".into(),
@@ -151,6 +151,6 @@ fn a_machine_that_was_seen_to_reset_and_does_not_come_back_is_wiped_once_it_was_
         let unseen = gone(reboots, false, after);
         stands(&unseen, BlockedReason::AwaitingWipe, &["skip-reset"]);
     }
-    // One that reboots mostly comes back soon.
+    // A rebooting machine usually comes back soon.
     assert!(matches!(next(&gone(true, true, MINUTE)), Step::Wait { .. }));
 }

@@ -9,13 +9,13 @@ fn blocked() -> DrainFact {
 }
 
 #[test]
-fn a_blocked_drain_is_tried_again_under_the_lock_for_as_long_as_it_takes() {
+fn blocked_drain_is_retried_under_the_lock() {
     let s = with(at(Phase::Locked), |s| s.drain = blocked());
     gives(&s, Step::Drain);
 }
 
 #[test]
-fn a_blocked_drain_yields_to_what_is_more_urgent_and_stays_cordoned() {
+fn blocked_drain_yields_to_urgent_work_and_keeps_the_cordon() {
     let s = with(at(Phase::Locked), |s| {
         s.drain = blocked();
         s.urgent_waiter = Some("the removal of the unhealthy control plane cp-3".into());
@@ -35,7 +35,7 @@ fn a_blocked_drain_yields_to_what_is_more_urgent_and_stays_cordoned() {
 }
 
 #[test]
-fn a_drain_that_is_not_blocked_yields_to_nobody() {
+fn unblocked_drain_does_not_yield() {
     let s = with(at(Phase::Locked), |s| {
         s.urgent_waiter = Some("the cluster's teardown".into());
     });
@@ -43,7 +43,7 @@ fn a_drain_that_is_not_blocked_yields_to_nobody() {
 }
 
 #[test]
-fn a_drain_that_timed_out_stands_without_the_lock_and_without_taking_it_again() {
+fn timed_out_drain_blocks_without_the_lock() {
     let message = "pod web-1 was blocked for 2h by budget web; tried again by itself";
     for lock_held in [true, false] {
         let s = with(at(Phase::Locked), |s| {
@@ -64,7 +64,7 @@ fn a_drain_that_timed_out_stands_without_the_lock_and_without_taking_it_again() 
 }
 
 #[test]
-fn a_missing_node_counts_as_drained_only_where_talos_confirms_its_name_or_the_machine_is_dead() {
+fn missing_node_is_drained_only_if_its_name_is_confirmed_or_the_machine_is_dead() {
     let missing = |target| {
         with(at(Phase::Locked), |s| {
             s.node = NodeFact::Missing {
@@ -90,7 +90,7 @@ fn a_missing_node_counts_as_drained_only_where_talos_confirms_its_name_or_the_ma
 }
 
 #[test]
-fn a_node_that_cannot_be_told_stops_it() {
+fn unidentified_node_blocks_the_removal() {
     let why = "Node cp-1 is another machine. Correct spec.nodeName";
     for dead in [false, true] {
         let s = with(at(Phase::Locked), |s| {
@@ -102,7 +102,7 @@ fn a_node_that_cannot_be_told_stops_it() {
 }
 
 #[test]
-fn what_stops_the_drain_is_said_before_the_lock_is_taken() {
+fn drain_blockers_are_reported_before_locking() {
     let s = with(at(Phase::Deleted), |s| {
         s.node = NodeFact::Unknown {
             why: "Correct spec.nodeName".into(),
@@ -112,12 +112,12 @@ fn what_stops_the_drain_is_said_before_the_lock_is_taken() {
 }
 
 #[test]
-fn the_budgets_of_a_dead_machine_still_hold() {
+fn dead_machine_is_still_drained() {
     gives(&dead(at(Phase::Locked)), Step::Drain);
 }
 
 #[test]
-fn a_machine_whose_talos_answers_and_whose_kubelet_is_dead_is_not_called_ready() {
+fn reachable_machine_with_a_dead_kubelet_is_not_ready() {
     use ichor_api::common::find_condition;
     use ichor_api::conditions::READY;
     let mut status = ichor_api::machine::TalosMachineStatus::default();

@@ -5,7 +5,7 @@ use ichor_api::names;
 use super::*;
 
 #[test]
-fn a_machine_that_is_wiped_is_finished_with_and_without_the_lock() {
+fn wiped_machine_finishes_with_or_without_the_lock() {
     for lock_held in [true, false] {
         let s = with(at(Phase::Wiped), |s| s.lock_held = lock_held);
         gives(&s, Step::Finish);
@@ -13,7 +13,7 @@ fn a_machine_that_is_wiped_is_finished_with_and_without_the_lock() {
 }
 
 #[test]
-fn a_member_of_the_target_listed_again_is_removed_by_id_first_under_the_lock() {
+fn rejoined_member_is_removed_under_the_lock_before_finishing() {
     let s = with(at(Phase::Wiped), |s| s.etcd = three_and(joined_again()));
     gives(&s, remove_member(NEW_ID));
     let unlocked = with(s, |s| s.lock_held = false);
@@ -21,7 +21,7 @@ fn a_member_of_the_target_listed_again_is_removed_by_id_first_under_the_lock() {
 }
 
 #[test]
-fn a_member_that_belongs_to_another_machine_is_not_the_targets() {
+fn another_machines_member_does_not_block_finishing() {
     let s = with(at(Phase::Wiped), |s| {
         s.etcd = three_and(Member {
             machine: Some("cp-9".into()),
@@ -32,8 +32,8 @@ fn a_member_that_belongs_to_another_machine_is_not_the_targets() {
 }
 
 #[test]
-fn an_id_alone_that_another_machine_claims_too_makes_no_member_the_targets() {
-    // An annotation names cp-2's member by mistake; both claim it, so it is nobody's.
+fn contested_id_alone_does_not_identify_the_targets_member() {
+    // An annotation names cp-2's member by mistake. Both machines claim it, so it has no owner.
     let claimed = |s: &mut Snapshot| {
         s.machine.identity.etcd_member_id = Some(names::format_etcd_id(0x12));
         s.etcd = etcd(
@@ -46,9 +46,9 @@ fn an_id_alone_that_another_machine_claims_too_makes_no_member_the_targets() {
         );
     };
     gives(&with(at(Phase::Wiped), claimed), Step::Finish);
-    // Nor does it send a machine that has left back to the checks.
+    // The contested ID does not send a machine that has left back to the checks.
     gives(&with(at(Phase::Left), claimed), reset_call(true));
-    // Unless the machine says that it runs that very member.
+    // Unless the machine itself reports that member.
     let runs_it = with(at(Phase::Left), |s| {
         claimed(s);
         let id = s.machine.member_id();
@@ -57,7 +57,7 @@ fn an_id_alone_that_another_machine_claims_too_makes_no_member_the_targets() {
         }
     });
     gives(&runs_it, Step::RejoinedAs { member_id: 0x12 });
-    // And it hides no member that is the target's by name and address.
+    // The contested ID does not hide a member that matches by name and address.
     let rejoined = with(at(Phase::Left), |s| {
         claimed(s);
         if let Some(LiveEtcd::Listed(members)) = &mut s.etcd {
@@ -68,8 +68,8 @@ fn an_id_alone_that_another_machine_claims_too_makes_no_member_the_targets() {
 }
 
 #[test]
-fn no_last_look_takes_the_quorum_away() {
-    // Let go un-wiped, it came back as a voter; meanwhile cp-3 was removed and cp-2 is down.
+fn final_member_removal_never_breaks_quorum() {
+    // The wipe was skipped and the machine rejoined as a voter. cp-3 is removed and cp-2 is down.
     let came_back = |health: Health| {
         with(at(Phase::Wiped), |s| {
             let mut down = voter(2);
@@ -96,7 +96,7 @@ fn no_last_look_takes_the_quorum_away() {
 }
 
 #[test]
-fn without_a_list_it_is_not_finished() {
+fn control_plane_needs_a_member_list_to_finish() {
     for (etcd, reason) in [
         (no_list(), BlockedReason::EtcdUnreachable),
         (None, BlockedReason::EtcdUnreachable),
@@ -110,7 +110,7 @@ fn without_a_list_it_is_not_finished() {
 }
 
 #[test]
-fn a_machine_let_go_unwiped_is_finished_like_any_other() {
+fn unwiped_machine_finishes_normally() {
     let s = with(dead(at(Phase::Wiped)), |s| {
         s.machine.not_wiped = true;
         s.machine.confirmed = Some(false);

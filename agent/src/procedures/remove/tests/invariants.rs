@@ -5,7 +5,7 @@ use proptest::sample::select;
 
 use super::*;
 
-/// Reasons by which step 2 refuses.
+/// The reasons for which the check step refuses a removal.
 const REFUSALS: [BlockedReason; 8] = [
     BlockedReason::EtcdUnhealthy,
     BlockedReason::LastControlPlane,
@@ -97,7 +97,7 @@ fn members() -> impl Strategy<Value = Option<LiveEtcd>> {
         2 => Just(three()),
         2 => Just(four()),
         4 => proptest::collection::vec(member, 0..5).prop_map(|mut members| {
-            // etcd gives no ID twice.
+            // etcd member IDs are unique.
             members.sort_by_key(|m| m.listed.id);
             members.dedup_by_key(|m| m.listed.id);
             etcd(members)
@@ -253,7 +253,7 @@ prop_compose! {
             governing,
             lock_held: flags[0],
             node,
-            // Dead is what has been silent for long.
+            // Only an unreachable machine can be dead.
             dead: flags[1] && matches!(target, TargetFact::Silent { .. }),
             target,
             owner: shared.map(str::to_owned),
@@ -269,8 +269,8 @@ prop_compose! {
     }
 }
 
-/// Whether a member that may be the target's is listed. An ID that another machine claims too,
-/// and that the machine does not call its own, says nothing: the annotation is mistaken.
+/// Whether a member that may belong to the target is listed. An ID that another machine also claims
+/// and that the target does not report is ignored, because the annotation is mistaken.
 fn target_listed(s: &Snapshot) -> bool {
     let Some(LiveEtcd::Listed(members)) = &s.etcd else {
         return false;
@@ -291,7 +291,7 @@ fn target_listed(s: &Snapshot) -> bool {
     })
 }
 
-/// Whether a text tells what to do or that nothing is to be done.
+/// Whether a message tells the user what to do, or that no action is needed.
 fn names_a_next_step(message: &str) -> bool {
     [
         "kubectl ",
@@ -302,7 +302,7 @@ fn names_a_next_step(message: &str) -> bool {
         "retries",
         "finishes when",
         "spec.",
-        // Of the rules' texts, where something else has to come before.
+        // Used by rule messages that name a prerequisite.
         " first",
         "restore etcd",
     ]
@@ -314,12 +314,12 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 2048, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn every_snapshot_has_one_answer(s in snapshots()) {
+    fn decision_is_deterministic(s in snapshots()) {
         prop_assert_eq!(next(&s), next(&s.clone()));
     }
 
     #[test]
-    fn past_a_confirmed_leave_and_with_no_member_listed_nothing_refuses_or_cancels(s in snapshots()) {
+    fn removal_is_never_refused_or_canceled_after_a_confirmed_leave(s in snapshots()) {
         let mut s = s;
         s.governing = ClusterState::Cluster;
         s.machine.identity.hardware_uuid = Some(BOX.into());
@@ -340,7 +340,7 @@ proptest! {
     }
 
     #[test]
-    fn nothing_is_sent_without_the_lock_nor_on_top_of_an_unsettled_call(s in snapshots()) {
+    fn sending_requires_the_lock_and_no_unsettled_call(s in snapshots()) {
         if let Step::Send(call) = next(&s) {
             prop_assert!(s.lock_held, "{:?}", call);
             prop_assert!(s.intent.is_none(), "{:?}", call);
@@ -348,7 +348,7 @@ proptest! {
     }
 
     #[test]
-    fn nothing_is_sent_where_the_cluster_is_not_its_own(s in snapshots()) {
+    fn nothing_is_sent_without_the_machines_own_cluster(s in snapshots()) {
         if matches!(
             s.governing,
             ClusterState::Missing | ClusterState::Replaced { .. } | ClusterState::NamespaceTerminating
@@ -360,7 +360,7 @@ proptest! {
     }
 
     #[test]
-    fn nothing_is_sent_to_what_another_machine_has_recorded_nor_without_a_hardware_uuid(s in snapshots()) {
+    fn nothing_is_sent_to_a_duplicate_or_without_a_hardware_uuid(s in snapshots()) {
         let unidentified = s.machine.identity.node_id.is_some() && s.machine.identity.hardware_uuid.is_none();
         if s.owner.is_some() || unidentified {
             prop_assert!(!matches!(next(&s), Step::Send(_) | Step::Drain | Step::Forfeit));
@@ -368,7 +368,7 @@ proptest! {
     }
 
     #[test]
-    fn a_reset_goes_only_to_the_recorded_machine_and_never_while_its_member_is_listed(s in snapshots()) {
+    fn reset_requires_the_recorded_machine_and_no_listed_member(s in snapshots()) {
         if let Step::Send(Call::Reset { wipe, .. }) = next(&s) {
             prop_assert!(!wipe.is_empty());
             let TargetFact::Answers(answer) = &s.target else {
@@ -378,7 +378,7 @@ proptest! {
             if let Some(node_id) = &s.machine.identity.node_id {
                 prop_assert_eq!(node_id, &answer.node_id);
             }
-            // In a teardown the cluster goes as a whole, its members with it.
+            // A teardown destroys the whole cluster, including its members.
             if !matches!(s.governing, ClusterState::TeardownReset { .. }) {
                 prop_assert!(!target_listed(&s));
                 prop_assert!(
@@ -390,7 +390,7 @@ proptest! {
     }
 
     #[test]
-    fn only_a_listed_member_that_is_nobody_elses_is_removed(s in snapshots()) {
+    fn only_a_listed_member_without_another_owner_is_removed(s in snapshots()) {
         let Step::Send(
             Call::RemoveMember { member_id: id } | Call::LeaveEtcd { member_id: id },
         ) = next(&s)
@@ -412,14 +412,14 @@ proptest! {
     }
 
     #[test]
-    fn standing_still_gives_the_lock_back_and_says_what_to_do(s in snapshots()) {
+    fn every_blocked_message_names_a_next_step(s in snapshots()) {
         if let Step::Blocked { reason, message, .. } = next(&s) {
             prop_assert!(names_a_next_step(&message), "{}: {}", reason, message);
         }
     }
 
     #[test]
-    fn a_machine_is_finished_with_only_once_it_is_confirmed(s in snapshots()) {
+    fn finishing_requires_the_confirm_step(s in snapshots()) {
         if next(&s) == Step::Finish {
             prop_assert!(s.machine.did(RemovalStep::Confirm));
             prop_assert!(s.intent.is_none());
@@ -427,7 +427,7 @@ proptest! {
     }
 
     #[test]
-    fn unwiped_only_by_consent_and_never_while_its_machine_answers(s in snapshots()) {
+    fn skipping_the_wipe_requires_consent_and_an_unreachable_machine(s in snapshots()) {
         if let Step::Wiped { not_wiped: true, confirmed } = next(&s) {
             prop_assert!(!confirmed);
             prop_assert!(s.machine.consent.skip_reset);
@@ -438,7 +438,7 @@ proptest! {
     }
 
     #[test]
-    fn wiped_and_confirmed_only_where_the_recorded_machine_is_in_maintenance(s in snapshots()) {
+    fn confirmed_wipe_requires_the_recorded_machine_in_maintenance(s in snapshots()) {
         if let Step::Wiped { confirmed: true, .. } = next(&s) {
             prop_assert_eq!(&s.target, &maintenance(s.machine.identity.hardware_uuid.as_deref()));
         }

@@ -3,12 +3,12 @@
 use super::*;
 
 #[test]
-fn the_target_leaves_by_itself_while_it_is_up() {
+fn running_target_leaves_etcd_itself() {
     gives(&at(Phase::Drained), leave_etcd());
 }
 
 #[test]
-fn it_gives_up_leadership_first_once() {
+fn etcd_leader_forfeits_once_before_leaving() {
     let leads = |tried| {
         with(at(Phase::Drained), |s| {
             s.target = answers(|a| a.leads = true);
@@ -16,17 +16,17 @@ fn it_gives_up_leadership_first_once() {
         })
     };
     gives(&leads(false), Step::Forfeit);
-    // A failure is recorded and the leave follows: etcd elects by itself.
+    // The leave proceeds even if the forfeit failed, because etcd elects a new leader.
     gives(&leads(true), leave_etcd());
 }
 
 #[test]
-fn a_dead_target_is_removed_by_its_recorded_id_through_a_survivor() {
+fn dead_target_is_removed_by_its_recorded_id() {
     gives(&dead(at(Phase::Drained)), remove_member(ID));
 }
 
 #[test]
-fn a_target_that_says_that_its_etcd_is_down_is_removed_by_its_recorded_id() {
+fn target_with_stopped_etcd_is_removed_by_its_recorded_id() {
     let s = with(at(Phase::Drained), |s| {
         s.target = answers(|a| {
             a.member_id = None;
@@ -34,7 +34,7 @@ fn a_target_that_says_that_its_etcd_is_down_is_removed_by_its_recorded_id() {
         });
     });
     gives(&s, remove_member(ID));
-    // In maintenance mode it has no etcd at all.
+    // A machine in maintenance mode runs no etcd.
     let s = with(at(Phase::Drained), |s| {
         s.target = maintenance(Some(BOX));
         s.node = NodeFact::NotAsked;
@@ -43,7 +43,7 @@ fn a_target_that_says_that_its_etcd_is_down_is_removed_by_its_recorded_id() {
 }
 
 #[test]
-fn the_recorded_id_is_removed_only_where_it_is_listed_under_the_recorded_name_or_address() {
+fn removal_by_id_requires_a_matching_name_or_address() {
     let foreign = with(dead(at(Phase::Drained)), |s| {
         let mut members: Vec<Member> = (2..=4).map(voter).collect();
         members.push(Member {
@@ -58,7 +58,7 @@ fn the_recorded_id_is_removed_only_where_it_is_listed_under_the_recorded_name_or
         BlockedReason::IdentityMismatch,
         &["somebody", "cp-1"],
     );
-    // One of the two is enough.
+    // Either the name or the address is enough.
     for (name, host) in [("cp-1", 77), ("renamed", 1)] {
         let s = with(dead(at(Phase::Drained)), |s| {
             s.etcd = three_and(Member {
@@ -72,7 +72,7 @@ fn the_recorded_id_is_removed_only_where_it_is_listed_under_the_recorded_name_or
 }
 
 #[test]
-fn a_silent_talos_api_of_a_live_node_stops_it_and_names_the_ways_out() {
+fn unreachable_talos_api_on_a_live_node_blocks_with_remedies() {
     let s = with(at(Phase::Drained), |s| s.target = silent());
     stands(
         &s,
@@ -86,13 +86,13 @@ fn a_silent_talos_api_of_a_live_node_stops_it_and_names_the_ways_out() {
 }
 
 #[test]
-fn a_leave_is_repeated_only_as_a_removal_by_the_recorded_id() {
+fn leave_is_retried_only_as_a_removal_by_id() {
     let s = with(at(Phase::Drained), |s| s.machine.leave_by_id = true);
     gives(&s, remove_member(ID));
 }
 
 #[test]
-fn without_a_list_nothing_is_sent() {
+fn nothing_is_sent_without_a_member_list() {
     for (etcd, reason) in [
         (no_list(), BlockedReason::EtcdUnreachable),
         (quorum_lost(), BlockedReason::QuorumLost),
@@ -112,7 +112,7 @@ fn a_machine_without_a_listed_member_has_left_already() {
             boot_id: Some(BOOT.into()),
         },
     );
-    // An etcd that was never begun lists nobody.
+    // An etcd that was never bootstrapped has no members.
     let s = with(at(Phase::Drained), |s| {
         s.etcd = Some(LiveEtcd::Listed(Members::default()));
     });
@@ -125,7 +125,7 @@ fn a_machine_without_a_listed_member_has_left_already() {
 }
 
 #[test]
-fn a_member_of_its_name_under_another_id_on_its_own_machine_is_the_target_joined_again() {
+fn targets_member_with_a_new_id_is_a_rejoin() {
     for member_id in [Some(NEW_ID), None] {
         let s = with(at(Phase::Drained), |s| {
             s.etcd = three_and(joined_again());
@@ -136,7 +136,7 @@ fn a_member_of_its_name_under_another_id_on_its_own_machine_is_the_target_joined
 }
 
 #[test]
-fn a_member_of_its_name_that_may_be_somebody_elses_is_never_removed() {
+fn same_named_member_of_uncertain_ownership_is_never_removed() {
     for target in [
         silent(),
         answers(|a| a.member_id = Some(0x77)),
@@ -148,7 +148,7 @@ fn a_member_of_its_name_that_may_be_somebody_elses_is_never_removed() {
         });
         stands(&s, BlockedReason::IdentityMismatch, &[]);
     }
-    // It belongs by its ID to another machine.
+    // The member's ID belongs to another machine.
     for member_id in [None, Some(NEW_ID)] {
         let s = with(at(Phase::Drained), |s| {
             s.etcd = three_and(Member {
@@ -166,12 +166,12 @@ fn a_member_of_its_name_that_may_be_somebody_elses_is_never_removed() {
 }
 
 #[test]
-fn workers_leave_nothing() {
+fn workers_skip_the_leave() {
     gives(&worker_at(Phase::Drained), reset_call(true));
 }
 
 #[test]
-fn an_unhealthy_voter_has_to_go_before_the_healthy_target() {
+fn unhealthy_voter_must_be_removed_before_a_healthy_target() {
     let s = with(at(Phase::Drained), |s| {
         let mut members: Vec<Member> = (1..=4).map(voter).collect();
         members[3].health = Health::Unhealthy("its node did not answer".into());

@@ -1,7 +1,7 @@
 //! Table tests of the removal decision, `next`.
 //!
-//! The fixture is a healthy removal from four control planes to three: `cp-1` goes,
-//! `cp-2` leads. [`at`] gives the snapshot of a phase; a test changes what it is about.
+//! The fixture is a healthy removal from four control planes to three: `cp-1` is removed and `cp-2`
+//! is the leader. [`at`] returns the snapshot of a phase, which each test then modifies.
 
 mod changing_ones_mind;
 mod checks;
@@ -35,23 +35,23 @@ const BOX: &str = "11111111-0000-0000-0000-000000000001";
 const OTHER_BOX: &str = "22222222-0000-0000-0000-000000000002";
 const NODE_ID: &str = "node-a";
 const BOOT: &str = "boot-1";
-/// The target's member.
+/// The target's member ID.
 const ID: u64 = 0x11;
-/// A member that nobody has yet.
+/// An unused member ID.
 const NEW_ID: u64 = 0x99;
 
-/// How far the removal has come.
+/// The progress of the removal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Phase {
-    /// The object is being deleted; nothing was done.
+    /// The object is being deleted, and no step has run.
     Deleted,
-    /// It has the lock.
+    /// The lock is held.
     Locked,
-    /// Its Node is empty.
+    /// The Node is drained.
     Drained,
     /// The leave was sent and its outcome is not known.
     LeaveSent,
-    /// It is out of etcd.
+    /// The machine has left etcd.
     Left,
     /// The reset was sent and its outcome is not known.
     ResetSent,
@@ -87,7 +87,7 @@ fn voter(number: u64) -> Member {
     }
 }
 
-/// A member of the target's host that no machine owns: what a machine that joins again makes.
+/// An unowned member on the target's host, as created when the machine rejoins.
 fn joined_again() -> Member {
     Member {
         listed: listed(NEW_ID, "cp-1", 1),
@@ -105,17 +105,17 @@ fn etcd(all: Vec<Member>) -> Option<LiveEtcd> {
     }))
 }
 
-/// With the target's member.
+/// A member list that includes the target.
 fn four() -> Option<LiveEtcd> {
     etcd((1..=4).map(voter).collect())
 }
 
-/// Without it.
+/// A member list without the target.
 fn three() -> Option<LiveEtcd> {
     etcd((2..=4).map(voter).collect())
 }
 
-/// Without it, but with `member`.
+/// A member list without the target, plus `member`.
 fn three_and(member: Member) -> Option<LiveEtcd> {
     let mut all: Vec<Member> = (2..=4).map(voter).collect();
     all.push(member);
@@ -200,7 +200,7 @@ fn reset_intent() -> IntentFacts {
     }
 }
 
-/// The live-etcd rule's own answer, as the gatherer asks it.
+/// The result of the real live-etcd rule for the target.
 fn live(etcd: &LiveEtcd, unhealthy_long: bool, declared: i32) -> Check {
     live_etcd(
         etcd,
@@ -302,7 +302,7 @@ fn at(phase: Phase) -> Snapshot {
     }
 }
 
-/// The same removal of a worker, which has no member and leaves nothing.
+/// The same removal for a worker, which has no etcd member.
 fn worker_at(phase: Phase) -> Snapshot {
     let mut s = at(phase);
     s.machine.role = MachineRole::Worker;
@@ -343,7 +343,7 @@ fn with(mut s: Snapshot, change: impl FnOnce(&mut Snapshot)) -> Snapshot {
     s
 }
 
-/// It stands still for `reason`, gives the lock back, and its text holds every one of `words`.
+/// Asserts that the removal is blocked for `reason`, with a message that contains all `words`.
 #[track_caller]
 fn stands(s: &Snapshot, reason: BlockedReason, words: &[&str]) {
     match next(s) {
@@ -396,7 +396,7 @@ fn wiped(confirmed: bool, not_wiped: bool) -> Step {
 }
 
 #[test]
-fn a_healthy_removal_goes_through_its_steps_in_order() {
+fn healthy_removal_runs_its_steps_in_order() {
     gives(&at(Phase::Deleted), Step::AcquireLock);
     gives(&at(Phase::Locked), Step::Drain);
     gives(&at(Phase::Drained), leave_etcd());
@@ -415,7 +415,7 @@ fn a_healthy_removal_goes_through_its_steps_in_order() {
 }
 
 #[test]
-fn a_workers_removal_is_drained_reset_and_confirmed_without_etcd() {
+fn worker_removal_drains_resets_and_confirms_without_etcd() {
     gives(&worker_at(Phase::Deleted), Step::AcquireLock);
     gives(&worker_at(Phase::Locked), Step::Drain);
     gives(&worker_at(Phase::Drained), reset_call(true));
@@ -429,9 +429,9 @@ fn a_workers_removal_is_drained_reset_and_confirmed_without_etcd() {
 }
 
 #[test]
-fn every_step_and_every_reason_that_can_be_given_is_given_by_some_test_snapshot() {
+fn samples_cover_every_step_and_blocked_reason() {
     use BlockedReason as R;
-    // Reasons that come from the performer, not from the decision.
+    // Reasons that come from executing a step, not from the decision.
     let performers = [
         R::ClusterLockHeld,
         R::ClusterTransitioning,
@@ -439,9 +439,9 @@ fn every_step_and_every_reason_that_can_be_given_is_given_by_some_test_snapshot(
         R::ResetFailed,
         R::ReadsTooSlow,
         R::Restored,
-        // An operation's.
+        // Used only by operations.
         R::OtherMayLeave,
-        // Given by a check of the rules, whose reason is passed on as it is.
+        // Passed through from the rules' checks.
         R::LastControlPlane,
         R::QuorumWouldBreak,
         R::BelowDeclaredCount,
@@ -500,7 +500,7 @@ fn kind(step: &Step) -> String {
         .to_owned()
 }
 
-/// One snapshot for each thing that `next` can say.
+/// One snapshot for each possible result of `next`.
 fn samples() -> Vec<Snapshot> {
     let after = |phase, change: fn(&mut Snapshot)| with(at(phase), change);
     let mut all: Vec<Snapshot> = PHASES.map(at).into();

@@ -3,12 +3,12 @@
 use super::*;
 
 #[test]
-fn the_partitions_are_named_and_the_machine_reboots_into_maintenance() {
+fn reset_names_the_partitions_and_reboots() {
     gives(&at(Phase::Left), reset_call(true));
 }
 
 #[test]
-fn a_machine_whose_platform_configures_it_is_left_powered_off() {
+fn platform_configured_machine_is_powered_off() {
     let s = with(at(Phase::Left), |s| {
         s.target = answers(|a| a.platform_config = true);
     });
@@ -16,7 +16,7 @@ fn a_machine_whose_platform_configures_it_is_left_powered_off() {
 }
 
 #[test]
-fn a_reset_never_goes_with_an_empty_list() {
+fn reset_is_never_sent_without_partitions() {
     for s in [at(Phase::Left), worker_at(Phase::Drained)] {
         let s = with(s, |s| {
             if let TargetFact::Answers(answer) = &mut s.target {
@@ -31,7 +31,7 @@ fn a_reset_never_goes_with_an_empty_list() {
 }
 
 #[test]
-fn data_whose_loss_nobody_accepted_is_not_wiped_even_where_it_appears_after_the_drain() {
+fn local_data_blocks_the_wipe_even_after_the_drain() {
     let kept = Check::wait(
         ichor_rules::Rule::LocalData,
         BlockedReason::LocalData,
@@ -45,7 +45,7 @@ fn data_whose_loss_nobody_accepted_is_not_wiped_even_where_it_appears_after_the_
 }
 
 #[test]
-fn a_member_of_the_target_whatever_its_role_goes_back_to_the_checks() {
+fn listed_member_returns_any_role_to_the_checks() {
     for (mut s, id) in [
         (at(Phase::Left), NEW_ID),
         (at(Phase::Left), ID),
@@ -61,7 +61,7 @@ fn a_member_of_the_target_whatever_its_role_goes_back_to_the_checks() {
 }
 
 #[test]
-fn a_member_of_its_name_on_another_machine_is_not_the_target_and_nothing_is_sent() {
+fn same_named_member_of_another_machine_blocks_the_reset() {
     let s = with(at(Phase::Left), |s| {
         s.etcd = three_and(Member {
             machine: Some("cp-9".into()),
@@ -69,18 +69,18 @@ fn a_member_of_its_name_on_another_machine_is_not_the_target_and_nothing_is_sent
         });
     });
     stands(&s, BlockedReason::IdentityMismatch, &["cp-9"]);
-    // Nor where its recorded ID is that member's too.
+    // The same applies if the target has also recorded that member's ID.
     let s = with(s, |s| {
         s.machine.identity.etcd_member_id = Some(format_etcd_id(NEW_ID));
     });
     stands(&s, BlockedReason::IdentityMismatch, &["cp-9"]);
-    // The machine itself reports yet another member.
+    // The machine itself reports a different member.
     let s = with(at(Phase::Left), |s| {
         s.etcd = three_and(joined_again());
         s.target = answers(|a| a.member_id = Some(0x77));
     });
     stands(&s, BlockedReason::IdentityMismatch, &[]);
-    // A dead machine cannot say that it is the one.
+    // A dead machine cannot confirm that the member is its own.
     let s = with(dead(at(Phase::Left)), |s| {
         s.etcd = three_and(joined_again());
     });
@@ -89,7 +89,7 @@ fn a_member_of_its_name_on_another_machine_is_not_the_target_and_nothing_is_sent
         BlockedReason::IdentityMismatch,
         &["ichor.maesh.dev/etcd-member-id"],
     );
-    // Assigned by that annotation, it is.
+    // The annotation assigns the member to the target.
     let s = with(s, |s| {
         s.machine.identity.etcd_member_id = Some(format_etcd_id(NEW_ID));
     });
@@ -97,7 +97,7 @@ fn a_member_of_its_name_on_another_machine_is_not_the_target_and_nothing_is_sent
 }
 
 #[test]
-fn a_machine_on_another_boot_than_that_of_its_leave_is_about_to_join_again() {
+fn reboot_after_the_leave_blocks_as_rejoining() {
     let booted = |service: &str| {
         with(at(Phase::Left), |s| {
             s.target = answers(|a| {
@@ -110,21 +110,21 @@ fn a_machine_on_another_boot_than_that_of_its_leave_is_about_to_join_again() {
     for service in ["", "Preparing", "Starting", "Running"] {
         stands(&booted(service), BlockedReason::Rejoining, &[]);
     }
-    // It waits without the lock.
+    // The removal waits without the lock.
     let s = with(booted("Preparing"), |s| s.lock_held = false);
     stands(&s, BlockedReason::Rejoining, &[]);
-    // Listed: it leaves again.
+    // Once the member is listed, the machine must leave again.
     let s = with(booted("Running"), |s| s.etcd = three_and(joined_again()));
     gives(&s, Step::RejoinedAs { member_id: NEW_ID });
-    // Its etcd verifiably cannot start.
+    // In these states, etcd cannot start.
     gives(&booted("Failed"), reset_call(true));
     gives(&booted("Finished"), reset_call(true));
 }
 
 #[test]
-fn a_machine_whose_etcd_ends_at_every_start_can_never_join_again_and_is_wiped() {
-    // Its member was removed by ID, its data stayed: etcd finds itself "permanently removed",
-    // and Talos starts it again for ever.
+fn machine_with_crash_looping_etcd_is_wiped() {
+    // The member was removed by ID but its data remains: etcd exits as "permanently removed", and
+    // Talos restarts it forever.
     let booted = |service: &str, crash_loops: bool| {
         with(at(Phase::Left), |s| {
             s.target = answers(|a| {
@@ -137,9 +137,9 @@ fn a_machine_whose_etcd_ends_at_every_start_can_never_join_again_and_is_wiped() 
     };
     for service in ["Waiting", "Running"] {
         gives(&booted(service, true), reset_call(true));
-        // Waiting for what comes before it, or just started.
+        // etcd is waiting for its dependencies, or has just started.
         stands(&booted(service, false), BlockedReason::Rejoining, &[]);
-        // One that is listed is a member, whatever its process does.
+        // A listed member counts, regardless of the state of its process.
         let listed = with(booted(service, true), |s| {
             s.etcd = three_and(joined_again());
         });
@@ -148,7 +148,7 @@ fn a_machine_whose_etcd_ends_at_every_start_can_never_join_again_and_is_wiped() 
 }
 
 #[test]
-fn a_worker_that_rebooted_joins_nothing_and_is_wiped() {
+fn rebooted_worker_is_wiped() {
     let s = with(worker_at(Phase::Drained), |s| {
         s.target = answers(|a| {
             a.machine_type = "worker".into();
@@ -160,7 +160,7 @@ fn a_worker_that_rebooted_joins_nothing_and_is_wiped() {
 }
 
 #[test]
-fn a_control_plane_is_not_wiped_unless_a_survivors_list_was_read() {
+fn control_plane_is_not_wiped_without_a_member_list() {
     for (etcd, reason) in [
         (None, BlockedReason::EtcdUnreachable),
         (no_list(), BlockedReason::EtcdUnreachable),
@@ -172,10 +172,10 @@ fn a_control_plane_is_not_wiped_unless_a_survivors_list_was_read() {
 }
 
 #[test]
-fn a_machine_already_in_maintenance_with_the_recorded_uuid_goes_straight_to_confirmation() {
+fn recorded_machine_already_in_maintenance_needs_no_reset() {
     for s in [at(Phase::Left), worker_at(Phase::Drained)] {
         let mut s = with(s, |s| s.target = maintenance(Some(BOX)));
-        // Anybody can repeat a hardware UUID.
+        // Any machine can claim a hardware UUID.
         stands(&s, BlockedReason::IdentityMismatch, &["Node cp-1"]);
         s.node = NodeFact::NotAsked;
         gives(&s, wiped(true, false));
@@ -202,7 +202,7 @@ fn another_machine_at_the_address_is_not_wiped() {
 }
 
 #[test]
-fn a_machine_that_was_configured_again_before_its_reset_is_not_wiped() {
+fn machine_reconfigured_before_its_reset_is_not_wiped() {
     let s = with(at(Phase::Left), |s| {
         s.target = answers(|a| {
             a.node_id = "node-b".into();
@@ -220,13 +220,13 @@ fn a_machine_that_was_configured_again_before_its_reset_is_not_wiped() {
     );
     let accepted = with(s, |s| s.machine.consent.accept_rejoin = true);
     gives(&accepted, wiped(false, false));
-    // Not while a member of it is listed.
+    // `accept-rejoin` has no effect while the machine's member is listed.
     let listed = with(accepted, |s| s.etcd = three_and(joined_again()));
     stands(&listed, BlockedReason::Rejoined, &["cp-1"]);
 }
 
 #[test]
-fn a_silent_machine_that_is_not_dead_is_waited_for() {
+fn unreachable_machine_that_is_not_dead_blocks_the_reset() {
     let s = with(at(Phase::Left), |s| {
         s.target = silent();
         s.machine.consent.skip_reset = true;
@@ -246,7 +246,7 @@ fn the_reset_of_a_dead_machine_is_skipped_only_by_consent() {
                 "kubectl annotate tm {name} ichor.maesh.dev/skip-reset=true"
             )],
         );
-        // It waits for a person, so it does not take the lock for that.
+        // The removal does not take the lock while it waits for a user.
         let unlocked = with(s.clone(), |s| s.lock_held = false);
         stands(&unlocked, BlockedReason::SkipResetNeeded, &[]);
         let consented = with(s, |s| s.machine.consent.skip_reset = true);
@@ -255,7 +255,7 @@ fn the_reset_of_a_dead_machine_is_skipped_only_by_consent() {
 }
 
 #[test]
-fn consent_to_skip_is_ignored_while_the_machine_answers() {
+fn skip_reset_is_ignored_while_the_machine_is_reachable() {
     let s = with(at(Phase::Left), |s| s.machine.consent.skip_reset = true);
     gives(&s, reset_call(true));
     let waiting = with(at(Phase::ResetSent), |s| {
@@ -270,7 +270,7 @@ fn consent_to_skip_is_ignored_while_the_machine_answers() {
 }
 
 #[test]
-fn no_rule_is_asked_past_the_leave() {
+fn refusals_and_holds_are_ignored_after_the_leave() {
     for phase in [
         Phase::LeaveSent,
         Phase::Left,
@@ -287,7 +287,7 @@ fn no_rule_is_asked_past_the_leave() {
 }
 
 #[test]
-fn past_the_leave_the_lock_is_taken_again_before_anything_is_sent() {
+fn lock_is_reacquired_before_the_reset() {
     let s = with(at(Phase::Left), |s| s.lock_held = false);
     gives(&s, Step::AcquireLock);
 }

@@ -15,7 +15,7 @@ fn reset(change: impl FnOnce(&mut IntentFacts)) -> Snapshot {
 }
 
 #[test]
-fn settling_comes_before_any_rule_refused_and_held_machines_included() {
+fn settling_precedes_refusals_and_holds() {
     for (s, step) in [
         (
             with(leave(|_| {}), |s| s.etcd = three()),
@@ -40,7 +40,7 @@ fn settling_comes_before_any_rule_refused_and_held_machines_included() {
 }
 
 #[test]
-fn a_leave_is_done_when_its_id_is_gone_from_a_survivors_list() {
+fn leave_is_confirmed_when_the_id_is_no_longer_listed() {
     for target in [answers(|_| {}), silent(), maintenance(Some(BOX))] {
         let s = with(leave(|_| {}), |s| {
             s.etcd = three();
@@ -56,7 +56,7 @@ fn a_leave_is_done_when_its_id_is_gone_from_a_survivors_list() {
 }
 
 #[test]
-fn the_boot_of_a_leave_is_the_one_it_was_sent_to_whatever_runs_now() {
+fn leave_records_the_boot_it_was_sent_to() {
     let s = with(leave(|_| {}), |s| {
         s.etcd = three();
         s.target = answers(|a| {
@@ -73,7 +73,7 @@ fn the_boot_of_a_leave_is_the_one_it_was_sent_to_whatever_runs_now() {
 }
 
 #[test]
-fn a_leave_is_not_done_while_another_member_has_its_name_or_address() {
+fn leave_is_unconfirmed_while_a_member_has_the_same_name_or_address() {
     for member in [
         joined_again(),
         Member {
@@ -107,7 +107,7 @@ fn a_leave_is_not_done_while_another_member_has_its_name_or_address() {
 }
 
 #[test]
-fn only_the_recorded_machine_and_node_is_the_target_joined_again() {
+fn rejoin_requires_the_recorded_machine_and_node() {
     for target in [
         answers(|a| {
             a.hardware_uuid = OTHER_BOX.into();
@@ -135,7 +135,7 @@ fn only_the_recorded_machine_and_node_is_the_target_joined_again() {
 }
 
 #[test]
-fn a_leave_whose_outcome_is_unknown_stops_everything_after_it() {
+fn unknown_leave_outcome_blocks_the_removal() {
     for lock_held in [true, false] {
         let s = with(leave(|_| {}), |s| s.lock_held = lock_held);
         stands(&s, BlockedReason::OutcomeUnknown, &[]);
@@ -143,7 +143,7 @@ fn a_leave_whose_outcome_is_unknown_stops_everything_after_it() {
 }
 
 #[test]
-fn a_leave_that_was_answered_is_waited_for_until_the_survivors_drop_the_member() {
+fn accepted_leave_waits_for_the_member_to_be_dropped() {
     assert!(matches!(
         next(&leave(|i| i.accepted = true)),
         Step::Wait {
@@ -154,7 +154,7 @@ fn a_leave_that_was_answered_is_waited_for_until_the_survivors_drop_the_member()
 }
 
 #[test]
-fn a_leave_has_not_happened_when_its_member_is_still_listed_after_deadline_and_settling_time() {
+fn leave_is_withdrawn_if_still_listed_after_the_settling_time() {
     assert_eq!(withdraws(&leave(|i| i.settle_due = true)), Some(true));
     assert_eq!(
         withdraws(&leave(|i| {
@@ -166,7 +166,7 @@ fn a_leave_has_not_happened_when_its_member_is_still_listed_after_deadline_and_s
 }
 
 #[test]
-fn a_leave_of_another_instance_is_settled_only_once_its_pod_is_gone_or_the_target_rebooted() {
+fn another_pods_leave_settles_only_after_pod_exit_or_target_reboot() {
     let alive = |i: &mut IntentFacts| {
         i.settle_due = true;
         i.sender_may_live = true;
@@ -178,7 +178,7 @@ fn a_leave_of_another_instance_is_settled_only_once_its_pod_is_gone_or_the_targe
         s.target = answers(|a| a.boot_id = "boot-2".into());
     });
     assert_eq!(withdraws(&rebooted), Some(true));
-    // Another machine's boot says nothing of the target's.
+    // A different machine's boot ID is no evidence about the target.
     let other = with(leave(alive), |s| {
         s.target = answers(|a| {
             a.boot_id = "boot-2".into();
@@ -194,7 +194,7 @@ fn a_leave_of_another_instance_is_settled_only_once_its_pod_is_gone_or_the_targe
 }
 
 #[test]
-fn a_removal_by_id_runs_on_a_survivor_so_the_targets_boot_never_settles_it() {
+fn target_reboot_does_not_settle_a_removal_by_id() {
     let removal = |i: &mut IntentFacts| {
         i.call = IntentStep::RemoveMember;
         i.settle_due = true;
@@ -208,7 +208,7 @@ fn a_removal_by_id_runs_on_a_survivor_so_the_targets_boot_never_settles_it() {
         BlockedReason::OutcomeUnknown,
         &["status.intent.instance"],
     );
-    // Its deadline and the settling time, and nobody left who could send it late, do.
+    // The call settles after its deadline and settling time, once no sender remains.
     let gone = leave(|i| {
         removal(i);
         i.sender_may_live = false;
@@ -224,7 +224,7 @@ fn a_removal_by_id_runs_on_a_survivor_so_the_targets_boot_never_settles_it() {
 }
 
 #[test]
-fn an_unsettled_leave_needs_a_list() {
+fn unsettled_leave_needs_a_member_list() {
     for (etcd, reason) in [
         (no_list(), BlockedReason::EtcdUnreachable),
         (quorum_lost(), BlockedReason::QuorumLost),
@@ -236,7 +236,7 @@ fn an_unsettled_leave_needs_a_list() {
 }
 
 #[test]
-fn ones_own_intent_that_was_never_sent_is_taken_back_and_changes_nothing() {
+fn unsent_intent_is_withdrawn_without_side_effects() {
     for by_id in [false, true] {
         for s in [
             leave(|i| i.never_sent = true),
@@ -249,7 +249,7 @@ fn ones_own_intent_that_was_never_sent_is_taken_back_and_changes_nothing() {
 }
 
 #[test]
-fn a_reset_has_failed_when_the_same_node_runs_a_new_boot() {
+fn reset_failed_if_the_same_node_rebooted() {
     for by_id in [false, true] {
         let s = with(reset(|_| {}), |s| {
             s.machine.leave_by_id = by_id;
@@ -264,7 +264,7 @@ fn a_reset_has_failed_when_the_same_node_runs_a_new_boot() {
 }
 
 #[test]
-fn a_reset_did_not_start_when_the_same_boot_runs_on_for_ten_minutes() {
+fn reset_did_not_start_if_the_boot_keeps_running_for_ten_minutes() {
     let running = |running, time: Option<Duration>| {
         with(reset(|i| i.accepted = true), |s| {
             s.target = answers(|a| a.running = running);
@@ -274,7 +274,7 @@ fn a_reset_did_not_start_when_the_same_boot_runs_on_for_ten_minutes() {
     for (runs, time) in [
         (true, None),
         (true, Some(Duration::from_secs(10 * 60 - 1))),
-        // It is resetting, however long that takes.
+        // A reset in progress has no time limit.
         (false, Some(10 * MINUTE)),
     ] {
         assert!(
@@ -292,20 +292,20 @@ fn a_reset_did_not_start_when_the_same_boot_runs_on_for_ten_minutes() {
 }
 
 #[test]
-fn a_locked_notice_says_that_the_reset_did_not_start() {
+fn locked_event_means_that_the_reset_did_not_start() {
     assert_eq!(withdraws(&reset(|i| i.locked = true)), Some(false));
-    // Not where the machine was wiped after all.
+    // Unless the machine was wiped anyway.
     let s = with(reset(|i| i.locked = true), |s| {
         s.target = maintenance(Some(BOX));
     });
     gives(&s, wiped(true, false));
-    // Nor while nothing answers: somebody may have reset it by hand.
+    // Or unless the machine is unreachable, because it may have been reset manually.
     let s = with(reset(|i| i.locked = true), |s| s.target = silent());
     assert!(matches!(next(&s), Step::Wait { .. }));
 }
 
 #[test]
-fn a_reset_of_a_silent_machine_is_settled_by_consent() {
+fn reset_of_an_unreachable_machine_is_settled_by_consent() {
     let s = with(reset(|_| {}), |s| {
         s.target = silent();
         s.waits.silent = Some(20 * MINUTE);
@@ -315,7 +315,7 @@ fn a_reset_of_a_silent_machine_is_settled_by_consent() {
 }
 
 #[test]
-fn a_call_of_another_kind_that_this_removal_took_over_ends_with_its_settling_time() {
+fn inherited_call_is_withdrawn_after_its_settling_time() {
     let other = |settle_due, sender_may_live| {
         with(at(Phase::Locked), |s| {
             s.intent = Some(IntentFacts {
@@ -332,7 +332,7 @@ fn a_call_of_another_kind_that_this_removal_took_over_ends_with_its_settling_tim
 }
 
 #[test]
-fn nothing_is_ever_sent_on_top_of_an_unsettled_call() {
+fn nothing_is_sent_while_a_call_is_unsettled() {
     for phase in PHASES {
         for intent in [leave_intent(), reset_intent()] {
             let s = with(at(phase), |s| s.intent = Some(intent));
@@ -342,7 +342,7 @@ fn nothing_is_ever_sent_on_top_of_an_unsettled_call() {
 }
 
 #[test]
-fn a_call_goes_only_to_the_boot_and_the_node_that_its_intent_names() {
+fn call_is_sent_only_to_the_boot_and_node_in_its_intent() {
     use crate::procedures::remove::facts::same_boot;
     let intended = answers(|_| {});
     assert!(same_boot(&intended, &answers(|a| a.running = false)));
@@ -354,6 +354,6 @@ fn a_call_goes_only_to_the_boot_and_the_node_that_its_intent_names() {
         &intended,
         &answers(|a| a.node_id = "node-b".into())
     ));
-    // A dead machine's member is removed through a survivor.
+    // A dead machine's member is removed through another control plane.
     assert!(same_boot(&silent(), &silent()));
 }
