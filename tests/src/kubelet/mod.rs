@@ -1,8 +1,8 @@
 //! Simulates the kubelets: registers Nodes, sends heartbeats, and reports pods as started or
 //! stopped.
 //!
-//! A pod may say what should become of it by annotations: `ichor-bed/ready: "false"`
-//! (it runs, but is not ready) and `ichor-bed/ends: "never"` (it ignores being stopped).
+//! Annotations control a pod's behavior: `ichor-bed/ready: "false"` (it runs, but is not ready) and
+//! `ichor-bed/ends: "never"` (it never finishes terminating).
 
 pub mod node;
 mod pods;
@@ -30,16 +30,16 @@ pub(crate) use pods::{finish, has_failed, report};
 pub const READY: &str = "ichor-bed/ready";
 /// Annotation on a pod: it is not ready while its Node's OS image contains this text, such as `v1.14`.
 pub const BROKEN_ON: &str = "ichor-bed/broken-on";
-/// Annotation on a pod: `"never"` keeps it from ending when it is deleted.
+/// Annotation on a pod: `"never"` keeps it terminating forever after it is deleted.
 pub const ENDS: &str = "ichor-bed/ends";
 
-/// How the stand-in behaves.
+/// Options for the simulated kubelets.
 #[derive(Clone, Debug)]
 pub struct KubeletOptions {
-    /// Time between two signs of life of a node.
+    /// The interval between a node's heartbeats.
     pub heartbeat: Duration,
-    /// How long a pod's containers take at most to end when they are told to; a pod
-    /// with a shorter grace period ends by that.
+    /// The maximum time that a pod's containers take to stop. A shorter grace period takes
+    /// precedence.
     pub stop_time: Duration,
 }
 
@@ -52,7 +52,7 @@ impl Default for KubeletOptions {
     }
 }
 
-/// Tells which pods somebody else runs (the agent's, which are real processes).
+/// Selects the pods that another component runs (the agent's pods, which are real processes).
 pub type Elsewhere = fn(&Pod) -> bool;
 
 /// The kubelets of all nodes. Dropping it stops them all.
@@ -92,7 +92,7 @@ impl Shared {
 }
 
 impl Kubelets {
-    /// Starts the stand-in, with no node yet. `elsewhere` tells the pods that it leaves alone.
+    /// Starts the simulator with no nodes. It ignores the pods that `elsewhere` selects.
     pub async fn start(
         client: Client,
         options: KubeletOptions,
@@ -135,7 +135,7 @@ impl Kubelets {
                 }
                 std::future::ready(())
             });
-        // What failed, or lies on a node that has come back, is looked at again now and then.
+        // Resync periodically to retry failed updates and to handle pods on recovered nodes.
         let again = {
             let (shared, pods) = (Arc::clone(&shared), pods.clone());
             async move {
@@ -173,8 +173,8 @@ impl Kubelets {
         })
     }
 
-    /// Starts the kubelet of a node: registers its Node where there is none, says that
-    /// it is Ready, and gives signs of life until [`stop`](Self::stop).
+    /// Starts a node's kubelet: registers the Node if it is missing, reports it as Ready, and sends
+    /// heartbeats until [`stop`](Self::stop).
     pub async fn run(&self, identity: NodeIdentity) -> Result<()> {
         let name = identity.name.clone();
         node::register(&self.shared.client, &identity).await?;
@@ -193,7 +193,7 @@ impl Kubelets {
         Ok(())
     }
 
-    /// Stops the kubelet of a node, as when its power goes: nothing is said any more.
+    /// Stops a node's kubelet without a status update, as in a power loss.
     pub fn stop(&self, name: &str) {
         self.shared.running().remove(name);
     }
@@ -218,8 +218,8 @@ impl Kubelets {
         }
     }
 
-    /// Stops the kubelet of a machine that is being wiped, and says so on its Node: Kubernetes
-    /// notices that while a real machine boots.
+    /// Stops the kubelet of a machine that is being wiped, and sets its Node to Ready=Unknown. With
+    /// a real machine, Kubernetes does this while the machine boots.
     pub async fn wiped(&self, name: &str) {
         self.stop(name);
         let gone = json!({"status": {"conditions": [
@@ -237,17 +237,17 @@ impl Kubelets {
         self.shared.runs(name)
     }
 
-    /// Every pod, as last seen.
+    /// The cache of all pods.
     pub fn pods(&self) -> &Store<Pod> {
         &self.pods
     }
 
-    /// Every Node, as last seen.
+    /// The cache of all Nodes.
     pub fn nodes(&self) -> &Store<Node> {
         &self.nodes
     }
 
-    /// Waits until the Node `name` has condition Ready of `status` (`True`, `False`, `Unknown`).
+    /// Waits until the Ready condition of Node `name` has `status` (`True`, `False`, `Unknown`).
     pub async fn wait_ready(&self, name: &str, status: &str, limit: Duration) -> Result<()> {
         let what = format!("Node {name} to be Ready={status}");
         until(limit, &what, async || {

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use crate::error::{BedError, Result};
 use crate::wait::bounded;
 
-/// What a node is for, as far as Kubernetes sees it.
+/// A node's role in Kubernetes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeRole {
     /// A control plane. Tainted against ordinary pods, unless `schedulable`.
@@ -25,18 +25,18 @@ pub enum NodeRole {
     },
     /// A worker.
     Worker,
-    /// A node of the bed's own, which nothing is scheduled to by itself.
+    /// A node reserved for the test bed. Pods are never scheduled to it automatically.
     Bed,
 }
 
-/// What a kubelet says about its node.
+/// The node information that a kubelet reports.
 #[derive(Clone, Debug)]
 pub struct NodeIdentity {
     /// Name of the Node: the host name.
     pub name: String,
-    /// What it is for.
+    /// The node's role.
     pub role: NodeRole,
-    /// Its address.
+    /// The node's IP address.
     pub address: IpAddr,
     /// SMBIOS UUID.
     pub system_uuid: String,
@@ -48,7 +48,7 @@ pub struct NodeIdentity {
     pub os_image: String,
 }
 
-/// Taint that keeps every pod away that is not put there by name.
+/// The taint that repels all pods except those bound to the node by name.
 const BED_TAINT: &str = "ichor-bed/reserved";
 const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 
@@ -114,7 +114,7 @@ impl NodeIdentity {
     }
 }
 
-/// Registers the Node where there is none, and says that it is Ready.
+/// Registers the Node if it is missing, and reports it as Ready.
 pub(super) async fn register(client: &Client, identity: &NodeIdentity) -> Result<()> {
     let name = &identity.name;
     let api: Api<Node> = Api::all(client.clone());
@@ -138,14 +138,14 @@ pub(super) async fn register(client: &Client, identity: &NodeIdentity) -> Result
         .map_err(|e| BedError::api(format!("failed to write the status of Node {name}"), e))
 }
 
-/// Gives signs of life for ever.
+/// Sends heartbeats forever.
 pub(super) async fn beat(
     client: Client,
     identity: NodeIdentity,
     nodes: Store<Node>,
     every: Duration,
 ) {
-    // Tried again at once: another try may reach a member of etcd that answers.
+    // Retry quickly: the next attempt may reach a responsive etcd member.
     let limit = every;
     let mut every = tokio::time::interval(every);
     every.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -155,8 +155,8 @@ pub(super) async fn beat(
             tracing::debug!(node = identity.name, error, "no sign of life");
             tokio::time::sleep(limit / 10).await;
         }
-        // As a kubelet that finds its Node marked Unknown. One whose Node was deleted
-        // does not register it anew until it is restarted.
+        // Like a real kubelet, restore the status of a Node that was marked Unknown, but do not
+        // register a deleted Node again until the kubelet restarts.
         let stale = nodes
             .get(&ObjectRef::new(&identity.name))
             .is_some_and(|node| {
@@ -169,7 +169,7 @@ pub(super) async fn beat(
     }
 }
 
-/// Status of the condition Ready.
+/// The status of the Ready condition.
 pub(super) fn ready_status(node: &Node) -> Option<&str> {
     let conditions = node.status.as_ref()?.conditions.as_ref()?;
     conditions

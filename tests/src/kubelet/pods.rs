@@ -14,8 +14,8 @@ use tokio::sync::Semaphore;
 use super::{BROKEN_ON, ENDS, NodeIdentity, READY};
 use crate::wait::bounded;
 
-/// How many requests are in flight at once: 200 pods are ready in a few seconds, and
-/// the API server still has room for others.
+/// The maximum number of concurrent requests. It makes 200 pods ready in a few seconds without
+/// overloading the API server.
 const AT_ONCE: usize = 32;
 
 /// How long one request may take.
@@ -25,7 +25,7 @@ const LIMIT: Duration = Duration::from_secs(5);
 pub(super) struct Work {
     client: Client,
     stop_time: Duration,
-    // The pods (UID) that something is being done about.
+    // The UIDs of the pods that have an operation in progress.
     busy: Arc<Mutex<HashSet<(String, bool)>>>,
     room: Arc<Semaphore>,
 }
@@ -40,7 +40,7 @@ impl Work {
         }
     }
 
-    /// Does what this pod needs, in the background, where that is not under way already.
+    /// Reconciles the pod in the background, unless that is already in progress.
     pub fn look_at(&self, pod: &Pod, node: &NodeIdentity) {
         let Some(uid) = pod.uid() else { return };
         let ending = pod.metadata.deletion_timestamp.is_some();
@@ -90,7 +90,7 @@ impl Work {
     }
 }
 
-/// Ends a pod that is being deleted, as a kubelet does when its containers have ended.
+/// Completes a pod's deletion, as a kubelet does after the containers have stopped.
 pub(crate) async fn finish(api: &Api<Pod>, name: &str, uid: &str) -> Result<(), kube::Error> {
     let params = DeleteParams {
         grace_period_seconds: Some(0),
@@ -174,7 +174,7 @@ fn running(pod: &Pod, node: &NodeIdentity) -> serde_json::Value {
     patch
 }
 
-/// Writes that a pod's containers run, `ready` or not, after so many restarts.
+/// Reports a pod's containers as running, with the given readiness and restart count.
 pub(crate) async fn report(
     api: &Api<Pod>,
     pod: &Pod,

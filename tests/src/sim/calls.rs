@@ -16,18 +16,18 @@ pub struct Call {
     pub node: String,
     /// The method without its service, such as `Reset`.
     pub method: String,
-    /// The request in the message's own field names, defaults written.
+    /// The request, with its protobuf field names and including default values.
     pub request: Value,
-    /// The gRPC code of the node's answer, whether or not that reached the caller; empty
-    /// while there is none.
+    /// The gRPC code of the node's response, even if the caller never received it. Empty until the
+    /// node responds.
     pub code: String,
 }
 
-/// All of them, in the order of their arrival.
+/// All calls, in order of arrival.
 #[derive(Clone, Debug, Default)]
 pub(super) struct CallLog(Arc<Mutex<Vec<Call>>>);
 
-/// One call under way.
+/// A call in progress.
 pub(super) struct Open {
     log: CallLog,
     index: usize,
@@ -66,7 +66,7 @@ impl Open {
     }
 }
 
-/// gRPC's own name of a code.
+/// The canonical gRPC name of a code.
 fn name(code: Code) -> &'static str {
     match code {
         Code::Ok => "OK",

@@ -19,7 +19,7 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 
 use crate::error::{BedError, Result};
 
-/// One cluster's authority.
+/// A cluster's certificate authority.
 pub(super) struct TalosCa {
     issuer: CertifiedIssuer<'static, KeyPair>,
 }
@@ -67,7 +67,7 @@ impl TalosCa {
         Ok((vec![certificate.der().clone()], key))
     }
 
-    /// TLS of a configured node: both sides show a certificate of this authority.
+    /// The TLS settings of a configured node: mutual TLS with certificates from this CA.
     pub(super) fn configured(&self, host: &str, address: Ipv4Addr) -> Result<Arc<ServerConfig>> {
         let mut roots = RootCertStore::empty();
         roots.add(self.issuer.der().clone())?;
@@ -89,7 +89,7 @@ impl TalosCa {
         Ok(Arc::new(tls))
     }
 
-    /// TLS of a machine in maintenance: an authority of its own, and no certificate asked for.
+    /// The TLS settings of maintenance mode: a separate CA, and no client authentication.
     pub(super) fn maintenance(host: &str, address: Ipv4Addr) -> Result<Arc<ServerConfig>> {
         let (chain, key) = Self::named(name(&[]))?.server(host, address)?;
         let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -101,7 +101,7 @@ impl TalosCa {
         Ok(Arc::new(tls))
     }
 
-    /// A talosconfig with this role, whose certificate ends at `until`.
+    /// A talosconfig with this role, whose certificate expires at `until`.
     pub(super) fn talosconfig(
         &self,
         context: &str,
@@ -113,14 +113,14 @@ impl TalosCa {
         let mut params = CertificateParams::default();
         params.distinguished_name = name(&[(DnType::OrganizationName, role)]);
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        // apid wants exactly this one usage.
+        // apid requires exactly this usage.
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         params.not_before = date_time_ymd(2020, 1, 1);
         params.not_after = date_time_ymd(1970, 1, 1)
             + Duration::from_secs(u64::try_from(until.as_second()).unwrap_or_default());
         let certificate = params.signed_by(&key, &self.issuer)?;
         let base64 = |text: &str| base64::engine::general_purpose::STANDARD.encode(text);
-        // Talos' own label, which TLS libraries refuse as it stands.
+        // Talos uses this nonstandard PEM label, which TLS libraries reject.
         let key = key
             .serialize_pem()
             .replace("PRIVATE KEY", "ED25519 PRIVATE KEY");

@@ -11,12 +11,12 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-/// What etcd, or the way to it, answered instead of a result.
+/// An error from etcd or from the connection to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EtcdError {
-    /// etcd's own refusal.
+    /// etcd rejected the request.
     Refused(String),
-    /// No answer.
+    /// etcd did not respond.
     Silent(String),
 }
 
@@ -33,7 +33,7 @@ impl EtcdError {
         matches!(self, Self::Refused(text) if text.contains("member not found"))
     }
 
-    /// Talos tries a leave again on these.
+    /// Whether Talos retries leaving etcd after this error.
     pub(super) fn is_transient(&self) -> bool {
         match self {
             Self::Refused(text) => text.contains("unhealthy cluster") || text.contains("stopped"),
@@ -49,22 +49,22 @@ pub struct Member {
     pub id: String,
     /// Host name; empty until it has started once.
     pub name: String,
-    /// Where other members reach it.
+    /// The URLs for peer traffic.
     #[serde(rename = "peerURLs")]
     pub peer_urls: Vec<String>,
-    /// Where clients reach it; empty until it has started once.
+    /// The URLs for client traffic; empty until the member has started once.
     #[serde(skip)]
     pub client_urls: Vec<String>,
-    /// It does not vote yet.
+    /// Whether the member is a non-voting learner.
     pub learner: bool,
-    /// It has started at least once.
+    /// Whether the member has started at least once.
     pub started: bool,
     /// The ID as a number.
     #[serde(skip)]
     pub number: u64,
 }
 
-/// etcd writes 64-bit numbers as strings and leaves zeros out.
+/// etcd encodes 64-bit numbers as strings and omits zeros.
 fn number<'de, D: Deserializer<'de>>(value: D) -> Result<u64, D::Error> {
     match Value::deserialize(value)? {
         Value::String(text) => text.parse().map_err(serde::de::Error::custom),
@@ -124,7 +124,7 @@ struct Header {
     member_id: u64,
 }
 
-/// What one member says of itself.
+/// A member's status in etcd's wire format.
 #[derive(Deserialize)]
 struct RawStatus {
     header: Header,
@@ -150,14 +150,14 @@ struct RawStatus {
     learner: bool,
 }
 
-/// What one member says of itself.
+/// The status that a member reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberStatus {
-    /// Of the cluster.
+    /// The cluster's ID.
     pub cluster_id: u64,
-    /// Its own.
+    /// This member's ID.
     pub member_id: u64,
-    /// The member that it takes for the leader; 0 for none.
+    /// The ID of the leader according to this member; 0 for none.
     pub leader: u64,
     /// etcd's version.
     pub version: String,
@@ -169,7 +169,7 @@ pub struct MemberStatus {
     pub(super) raft_term: u64,
     pub(super) raft_applied_index: u64,
     pub(super) errors: Vec<String>,
-    /// It does not vote yet.
+    /// Whether the member is a non-voting learner.
     pub learner: bool,
 }
 
@@ -201,7 +201,7 @@ struct Alarms {
 /// An alarm that a member has raised.
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq)]
 pub struct Alarm {
-    /// Whose.
+    /// The member that raised the alarm.
     #[serde(rename = "memberID", default, deserialize_with = "number")]
     pub member_id: u64,
     /// `NOSPACE` or `CORRUPT`.
@@ -220,13 +220,13 @@ struct SnapshotBlob {
     blob: String,
 }
 
-/// A client of single members; it never goes to another one by itself.
+/// A client that addresses individual members and never fails over to another.
 #[derive(Clone, Debug)]
 pub struct EtcdClient {
     http: Client<HttpConnector, Full<Bytes>>,
 }
 
-/// How long a question may take. Changes need a quorum's answer: etcd gives up after some 7 s itself.
+/// The timeout for reads. Writes need a quorum, and etcd times them out after about 7 s.
 const READ: Duration = Duration::from_secs(2);
 const CHANGE: Duration = Duration::from_secs(12);
 
@@ -241,7 +241,7 @@ impl EtcdClient {
         let mut connector = HttpConnector::new();
         connector.set_connect_timeout(Some(Duration::from_secs(1)));
         connector.set_nodelay(true);
-        // No idle connections: a member that was frozen or killed must not be asked over an old one.
+        // Disable pooling, so that no request reuses a connection to a frozen or killed member.
         let http = Client::builder(TokioExecutor::new())
             .pool_max_idle_per_host(0)
             .build(connector);
@@ -304,7 +304,7 @@ impl EtcdClient {
             .map_err(|e| EtcdError::Refused(format!("{path}: unexpected response: {e}")))
     }
 
-    /// The members. With `leader`, by consent of a quorum; else what this member knows.
+    /// Lists the members: a linearizable read if `leader` is set, otherwise this member's view.
     pub async fn members(&self, url: &str, leader: bool) -> Result<Vec<Member>, EtcdError> {
         let body = json!({ "linearizable": leader });
         let list: MemberList = self
@@ -313,7 +313,7 @@ impl EtcdClient {
         Ok(list.members.into_iter().map(Member::from).collect())
     }
 
-    /// What this member says of itself.
+    /// Returns this member's status.
     pub async fn status(&self, url: &str) -> Result<MemberStatus, EtcdError> {
         let status: RawStatus = self
             .ask(url, "/v3/maintenance/status", &json!({}), READ)
@@ -321,7 +321,7 @@ impl EtcdClient {
         Ok(status.into())
     }
 
-    /// Has a member raise an alarm (`NOSPACE`, `CORRUPT`), or takes it back.
+    /// Raises or clears an alarm (`NOSPACE`, `CORRUPT`) on a member.
     pub(super) async fn alarm(
         &self,
         url: &str,
@@ -344,7 +344,7 @@ impl EtcdClient {
 
     /// A read that needs a leader and a quorum.
     pub(super) async fn quorum_read(&self, url: &str) -> Result<(), EtcdError> {
-        // The key that Talos' own health check asks for.
+        // The key that the Talos health check reads.
         let body = json!({ "key": "aGVhbHRo" });
         self.post(url, "/v3/kv/range", &body, READ).await.map(drop)
     }
@@ -363,7 +363,7 @@ impl EtcdClient {
             .map(drop)
     }
 
-    /// Adds a learner. Its ID, and the members as they are then.
+    /// Adds a learner. Returns its ID and the resulting member list.
     pub(super) async fn add_learner(
         &self,
         url: &str,

@@ -1,5 +1,5 @@
-//! The service `etcd` of a simulated control plane: a real etcd process, started, joined,
-//! promoted, restarted and left as Talos does it.
+//! The `etcd` service of a simulated control plane. It runs a real etcd process, which starts,
+//! joins, is promoted, restarts and leaves as it does on Talos.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -18,14 +18,14 @@ use super::node::Node;
 use super::static_pods::extra_args;
 use crate::process::Process;
 
-/// What the service is doing, in Talos' words.
+/// The service's state, as Talos names it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
     Initialized,
-    /// Joining: no member yet.
+    /// Joining the cluster; not yet a member.
     Preparing,
     Running,
-    /// Crashed, to be started again.
+    /// Crashed and waiting for a restart.
     Waiting,
     Stopping,
     Finished,
@@ -46,22 +46,22 @@ impl State {
     }
 }
 
-/// What a control plane says while there is no etcd to join.
+/// The message that a control plane reports while there is no etcd cluster to join.
 const AWAITS: &str = "etcd is waiting to join the cluster, if this node is the first node in the \
      cluster, please run `talosctl bootstrap`";
 
-/// What Talos says of a process that ended, whatever it died of, before it starts it again.
+/// The message that Talos reports before it restarts an exited process, whatever the cause.
 const ENDED: &str = "Error running Containerd(etcd), going to restart forever: \
      task \"etcd\" failed: exit code 1";
 
-/// How an etcd without data gets some.
+/// How etcd starts when it has no data.
 #[derive(Clone, Debug)]
 pub(super) enum Start {
-    /// Together with these (name and peer URL), as a new cluster.
+    /// As a new cluster with these members (name and peer URL).
     New(Vec<(String, String)>),
-    /// As a learner of the cluster that is there.
+    /// As a learner in the existing cluster.
     Join,
-    /// As a learner too, once somebody has called Bootstrap on another node.
+    /// As a learner, after Bootstrap is called on another node.
     Await,
     /// Alone, from the uploaded snapshot. A reboot forgets this request.
     Recover,
@@ -70,18 +70,18 @@ pub(super) enum Start {
 #[derive(Debug)]
 struct Inner {
     state: State,
-    /// What Talos keeps of its service's past: state and message, the newest last.
+    /// The service's event history: state and message, newest last.
     events: Vec<(State, String)>,
     healthy: bool,
     member_id: Option<u64>,
     process: Option<Arc<Process>>,
-    /// It ended because its member is no longer in the cluster.
+    /// etcd exited because its member was removed from the cluster.
     removed: bool,
-    /// Somebody stopped it from outside.
+    /// A test stopped etcd.
     held: bool,
     frozen: bool,
     cut: bool,
-    /// Learners stay learners.
+    /// Prevents the promotion of a learner.
     hold_learner: bool,
     /// `cluster.etcd.extraArgs` at boot. Talos does not restart etcd when they change.
     arguments: Vec<(String, String)>,
@@ -137,7 +137,7 @@ impl EtcdService {
         }
     }
 
-    /// State, health (none before it first ran) and the last messages.
+    /// Returns the state, the health (`None` before the first run) and the recent events.
     pub(super) fn view(&self) -> (State, Option<bool>, Vec<(State, String)>) {
         let inner = lock(&self.inner);
         let ran = inner
@@ -156,7 +156,7 @@ impl EtcdService {
         inner.state == State::Running && inner.healthy
     }
 
-    /// Its member's ID, while it is healthy: what the resource `EtcdMembers/local` shows.
+    /// The member ID while etcd is healthy, as in the `EtcdMembers/local` resource.
     pub(super) fn member_id(&self) -> Option<u64> {
         let inner = lock(&self.inner);
         inner
@@ -164,7 +164,7 @@ impl EtcdService {
             .filter(|_| inner.state == State::Running && inner.healthy)
     }
 
-    /// Could others reach it now?
+    /// Whether other machines can currently reach this etcd.
     pub(super) fn is_reachable(&self) -> bool {
         let inner = lock(&self.inner);
         !inner.frozen && !inner.cut && inner.process.as_ref().is_some_and(|p| p.is_running())
@@ -199,7 +199,7 @@ impl EtcdService {
         self.apply_freeze();
     }
 
-    /// A machine that is cut off from the others: its etcd too can say nothing.
+    /// Simulates a network partition by suspending the etcd process.
     pub(super) fn cut(&self, cut: bool) {
         lock(&self.inner).cut = cut;
         self.apply_freeze();
@@ -217,7 +217,7 @@ impl EtcdService {
         }
     }
 
-    /// Stops the process and keeps it stopped, or lets it run again.
+    /// Kills the process and keeps it stopped, or allows it to restart.
     pub(super) fn hold(&self, held: bool) {
         let mut inner = lock(&self.inner);
         inner.held = held;
@@ -244,7 +244,7 @@ impl EtcdService {
         }
     }
 
-    /// Stops the service; `orderly` lets etcd hand over its leadership first.
+    /// Stops the service. With `orderly`, etcd can transfer its leadership first.
     pub(super) async fn stop(&self, orderly: bool, state: State) {
         let (runner, process) = {
             let mut inner = lock(&self.inner);
@@ -274,7 +274,7 @@ impl EtcdService {
         self.set(state, "");
     }
 
-    /// Without waiting: for the end of the whole simulation.
+    /// Stops the service without waiting. Used when the simulation shuts down.
     pub(super) fn abandon(&self) {
         let mut inner = lock(&self.inner);
         if let Some((stop, runner)) = inner.runner.take() {
@@ -299,7 +299,7 @@ impl EtcdService {
                     self.set(State::Waiting, "stopped by the simulator");
                     let changed = self.changed.notified();
                     if lock(&self.inner).held {
-                        // A timer beside it: a notice between the two looks would be lost.
+                        // Use a timeout in case a notification between the two checks is lost.
                         let _ = timeout(Duration::from_millis(200), changed).await;
                     }
                 }
@@ -329,10 +329,10 @@ impl EtcdService {
         }
     }
 
-    /// The members to start with; joins where there is no data yet.
+    /// Returns the initial members. Joins the cluster first if there is no data.
     async fn prepare(&self, node: &Arc<Node>, start: &Start) -> Result<Initial, String> {
         if self.has_data() {
-            // etcd reads the members from its data then.
+            // etcd reads the members from its existing data.
             return Ok(Initial::default());
         }
         match start {
@@ -348,7 +348,7 @@ impl EtcdService {
         }
     }
 
-    /// Takes whatever member has this node's name out, and adds this node as a learner.
+    /// Removes any member with this node's name, then adds this node as a learner.
     async fn join(&self, node: &Arc<Node>) -> Result<Initial, EtcdError> {
         self.set(State::Preparing, "joining etcd");
         let cluster = node
@@ -358,7 +358,7 @@ impl EtcdService {
         let peer_url = node.peer_url();
         let client = &cluster.etcd;
         for member in client.members(&url, true).await? {
-            // By name; and our own unstarted entry of an attempt that broke off.
+            // Also remove the unstarted member that an interrupted attempt left behind.
             if member.name == node.host_name()
                 || (!member.started && member.peer_urls.contains(&peer_url))
             {
@@ -408,7 +408,7 @@ impl EtcdService {
                 &client,
             ])
             .args(["--initial-cluster-token", &cluster.token])
-            // Calm enough for two busy cores, quick enough for tests.
+            // Slow enough to be stable on two busy cores, and fast enough for tests.
             .args(["--heartbeat-interval", "150", "--election-timeout", "1500"])
             .args(["--unsafe-no-fsync", "--log-level", "warn"]);
         for (name, value) in &lock(&self.inner).arguments {
@@ -448,7 +448,7 @@ impl EtcdService {
         Ok(process)
     }
 
-    /// Looks after a running process until it ends.
+    /// Monitors a running process until it exits.
     async fn watch(&self, node: &Arc<Node>, process: Arc<Process>) {
         let started = Instant::now();
         loop {
@@ -466,7 +466,7 @@ impl EtcdService {
             inner.removed |= removed;
         }
         tracing::debug!(node = %node.name, after = ?started.elapsed(), removed, "etcd ended");
-        // Why it ended stands in its log alone; the service never says it.
+        // The cause appears only in etcd's log; the service never reports it.
         self.set(State::Waiting, ENDED);
     }
 
@@ -478,7 +478,7 @@ impl EtcdService {
         let status = cluster.etcd.status(&url).await;
         let (member_id, healthy) = match &status {
             Ok(status) if status.learner => {
-                // A learner answers no quorum reads; Talos takes it as it is.
+                // A learner cannot serve quorum reads, so Talos treats it as healthy.
                 (Some(status.member_id), true)
             }
             Ok(status) => (
@@ -507,14 +507,14 @@ impl EtcdService {
             && let Some(id) = member_id
             && let Ok(url) = cluster.etcd_with_leader(node, Some(id)).await
         {
-            // Refused until it has caught up; asked again at the next look.
+            // Promotion fails until the learner has caught up. The next check retries.
             let _ = cluster.etcd.promote(&url, id).await;
         }
         node.touch();
     }
 
-    /// Takes this node's member out, stops etcd and empties its data. Where
-    /// that fails it says what each attempt met.
+    /// Removes this node's member, stops etcd and deletes its data. On failure, returns the
+    /// distinct errors of all attempts.
     pub(super) async fn leave(&self, node: &Arc<Node>) -> Result<(), String> {
         let id = self.local_member_id(node).await?;
         let cluster = node.cluster().ok_or("the simulator has stopped")?;
@@ -551,7 +551,7 @@ impl EtcdService {
         Ok(())
     }
 
-    /// Only a healthy etcd knows its own ID: one whose member was removed never gets there.
+    /// Waits for the local member ID. It requires a healthy etcd, so a removed member times out.
     pub(super) async fn local_member_id(&self, node: &Arc<Node>) -> Result<u64, String> {
         let end = Instant::now() + node.timings().member_id_wait;
         loop {
@@ -567,29 +567,29 @@ impl EtcdService {
         }
     }
 
-    /// The step `leaveEtcd` of a graceful reset: without data there is
-    /// nothing to leave; a service in any state but these is passed over in silence.
+    /// The `leaveEtcd` step of a graceful reset. It is silently skipped if there is no data, or if
+    /// the service is in a state not matched below.
     pub(super) async fn leave_in_reset(&self, node: &Arc<Node>) -> Result<(), String> {
         if !self.has_data() {
             return Ok(());
         }
         let (state, crashes) = {
             let inner = lock(&self.inner);
-            // Its log may say why a moment after it ended.
+            // The log may show the cause only shortly after the process exits.
             let ended = inner.events.last().is_some_and(|(_, said)| said == ENDED);
             (inner.state, inner.removed || ended)
         };
         match state {
             State::Running | State::Stopping | State::Failed => self.leave(node).await,
-            // A member that was removed crashes again and again: a second up, five down. A real
-            // node may be met in either; here it is always met up, where it hurts.
+            // A removed member crash-loops: up for one second, down for five. A real reset can hit
+            // either phase. The simulator always assumes the harmful one, in which etcd is up.
             State::Waiting | State::Preparing if crashes => self.leave(node).await,
             _ => Ok(()),
         }
     }
 }
 
-/// What a new process is told of the members.
+/// The initial cluster settings for a new process.
 #[derive(Debug, Default)]
 struct Initial {
     members: Vec<(String, String)>,

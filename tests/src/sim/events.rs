@@ -7,7 +7,7 @@ use prost::Message;
 use prost_types::Any;
 use tokio::sync::broadcast;
 
-/// As many as Talos keeps.
+/// The number of events that Talos retains.
 const KEPT: usize = 990;
 
 /// The events of one boot.
@@ -55,7 +55,7 @@ impl EventBus {
         let event = machine::Event {
             metadata: None,
             data: Some(Any {
-                // Not the prefix of the well-known types: Talos makes up its own.
+                // Talos uses its own type URL prefix instead of the standard one.
                 type_url: format!("talos/runtime/machine.{}", P::NAME),
                 value: payload.encode_to_vec(),
             }),
@@ -69,7 +69,7 @@ impl EventBus {
         let _ = self.sender.send(event);
     }
 
-    /// What a caller asked to see of the past, and what comes from now on.
+    /// Returns the requested past events and a receiver for future events.
     pub(super) fn subscribe(
         &self,
         request: &machine::EventsRequest,
@@ -93,7 +93,7 @@ impl EventBus {
     }
 }
 
-/// Payloads of a sequence's life.
+/// Builds the payload of a sequence lifecycle event.
 pub(super) fn sequence(
     name: &str,
     action: machine::sequence_event::Action,

@@ -62,13 +62,13 @@ use crate::wait;
 /// The port of Talos' API.
 pub const TALOS_PORT: u16 = 50000;
 
-/// What etcd says to whoever asks for a member that has one.
+/// etcd's error for a request that needs a leader when there is none.
 const NO_LEADER: &str = "etcdserver: no leader";
 
-/// Most machines that fit into one cluster's addresses.
+/// The maximum number of machines in a cluster's address range.
 const MOST: usize = 200;
 
-/// What all machines of a cluster share.
+/// The state shared by all machines of a cluster.
 struct Shared {
     options: SimOptions,
     ca: TalosCa,
@@ -76,7 +76,7 @@ struct Shared {
     registry: installer::Registry,
     etcd_upgraded: std::sync::atomic::AtomicBool,
     etcd: EtcdClient,
-    /// Keeps members of different simulated clusters apart.
+    /// The etcd cluster token, which separates the members of different simulated clusters.
     token: String,
     nodes: Vec<Arc<Node>>,
 }
@@ -87,7 +87,7 @@ impl std::fmt::Debug for Shared {
     }
 }
 
-/// A simulated cluster. Dropping it ends everything in it.
+/// A simulated cluster. Dropping it stops all its machines.
 #[derive(Debug)]
 pub struct SimCluster {
     shared: Arc<Shared>,
@@ -95,8 +95,8 @@ pub struct SimCluster {
 }
 
 impl SimCluster {
-    /// Starts the machines, all at once, and waits until they run: the control planes as one etcd
-    /// with a leader. Errors: no addresses are free, etcd does not come up.
+    /// Starts all machines concurrently, and waits until they are running and etcd has a leader.
+    /// Fails if no addresses are free or etcd does not start.
     pub async fn start(options: SimOptions) -> Result<Self> {
         let control_planes = options.control_planes + usize::from(options.spare);
         let count = control_planes + options.workers + options.named.len();
@@ -169,7 +169,7 @@ impl SimCluster {
         });
         let cluster = Self { shared, subnet };
         for node in cluster.nodes() {
-            // What an earlier simulation left on the disk is not this one's.
+            // Discard any data from an earlier simulation.
             node.etcd.wipe();
             node.power_on().await;
         }
@@ -179,8 +179,8 @@ impl SimCluster {
         Ok(cluster)
     }
 
-    /// Waits until every machine that has power is what it is meant to be: in maintenance or
-    /// running, its etcd voting.
+    /// Waits until every powered machine is in maintenance mode or running, and every running
+    /// control plane is an etcd voter.
     pub async fn until_settled(&self, limit: Duration) -> Result<()> {
         for node in self.nodes() {
             wait::until(limit, &format!("{} to be up", node.name), async || {
@@ -221,12 +221,12 @@ impl SimCluster {
         configuration_for(role, self.shared.options.version)
     }
 
-    /// An address of this cluster's range that no machine has.
+    /// An unused address in this cluster's range.
     pub fn spare_address(&self) -> Ipv4Addr {
         Ipv4Addr::new(127, self.subnet[0], self.subnet[1], 250)
     }
 
-    /// A talosconfig for administrators (`os:admin`), good for a year.
+    /// A talosconfig for administrators (`os:admin`), valid for a year.
     pub fn talosconfig(&self) -> Result<String> {
         self.talosconfig_for(
             "os:admin",
@@ -234,7 +234,7 @@ impl SimCluster {
         )
     }
 
-    /// A talosconfig with another role, or whose certificate ends at another time.
+    /// A talosconfig with the given role and certificate expiry.
     pub fn talosconfig_for(&self, role: &str, until: Timestamp) -> Result<String> {
         let endpoints: Vec<String> = self
             .nodes()
@@ -247,7 +247,7 @@ impl SimCluster {
             .talosconfig(crate::secrets::MARK, role, &endpoints, until)
     }
 
-    /// A talosconfig in every way right, but of another cluster with the same addresses.
+    /// A valid talosconfig for a different cluster with the same addresses.
     pub fn foreign_talosconfig(&self) -> Result<String> {
         let endpoints: Vec<String> = self
             .nodes()
@@ -267,7 +267,7 @@ impl SimCluster {
         self.shared.calls.all()
     }
 
-    /// etcd's members, asked from etcd itself through any member that has a leader.
+    /// Lists etcd's members directly, through any member that has a leader.
     pub async fn etcd_members(&self) -> Result<Vec<Member>> {
         let urls = self.shared.reachable_etcds(None);
         let asked = urls
@@ -278,7 +278,7 @@ impl SimCluster {
         })
     }
 
-    /// What each etcd that can be reached says of itself, by node name.
+    /// The status of each reachable etcd member, by node name.
     pub async fn etcd_statuses(&self) -> Vec<(String, MemberStatus)> {
         let asked = self
             .shared
@@ -295,7 +295,7 @@ impl SimCluster {
             .collect()
     }
 
-    /// Where clients reach etcd, the spare's included: a list that is right from the start and stays so.
+    /// The client URLs of all etcd members, including the spare. The list never changes.
     pub fn etcd_client_urls(&self) -> Vec<String> {
         self.nodes()
             .iter()
@@ -315,7 +315,7 @@ impl Drop for SimCluster {
 }
 
 impl Shared {
-    /// The etcds that can be reached from `from` (or from outside), by node name and URL.
+    /// The node names and URLs of the etcd members reachable from `from`, or from outside.
     fn reachable_etcds(&self, from: Option<&Node>) -> Vec<(String, String)> {
         let alone = from.is_some_and(Node::is_cut);
         self.nodes
@@ -326,7 +326,7 @@ impl Shared {
             .collect()
     }
 
-    /// A voter that has a leader, seen from `from`; if possible not the member `but`, nor `from` itself.
+    /// Finds a reachable voter that has a leader, preferably neither `from` nor the member `but`.
     async fn etcd_with_leader(&self, from: &Node, but: Option<u64>) -> Result<String, EtcdError> {
         let asked = self
             .reachable_etcds(Some(from))
@@ -355,7 +355,7 @@ impl Shared {
     }
 }
 
-/// The first success among questions asked at once; else the last failure.
+/// Runs the requests concurrently. Returns the first success, or else the last failure.
 async fn first_ok<T, E: From<EtcdError>>(
     asked: impl IntoIterator<Item = futures::future::BoxFuture<'_, Result<T, E>>>,
 ) -> Result<T, E> {
@@ -388,7 +388,7 @@ fn free_subnet(count: usize) -> Result<[u8; 2]> {
     ))
 }
 
-/// A lock whose holder panicked is taken as it is: the panic has failed the test already.
+/// Locks a mutex and ignores poisoning, because the panic has already failed the test.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

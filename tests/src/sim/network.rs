@@ -19,13 +19,13 @@ fn says(config: &str, kind: &str, part: &str) -> bool {
     })
 }
 
-/// Whether nobody reaches the machine.
+/// Whether the configuration makes the machine unreachable.
 pub(super) fn is_cut_off(config: &str) -> bool {
     let links = ["LinkConfig", "VLANConfig", "interfaces"];
     config.contains(NOWHERE) && links.iter().any(|kind| says(config, kind, NOWHERE))
 }
 
-/// Whether its name server answers it.
+/// Whether the configured name server responds.
 pub(super) fn finds_names(config: &str) -> bool {
     !config.contains(NOWHERE)
         || !["ResolverConfig", "nameservers"]
@@ -33,7 +33,7 @@ pub(super) fn finds_names(config: &str) -> bool {
             .any(|kind| says(config, kind, NOWHERE))
 }
 
-/// Whether `server` tells it the time.
+/// Whether `server` is a working time server.
 pub(super) fn tells_time(server: &str) -> bool {
     !server.ends_with(".invalid")
 }

@@ -23,34 +23,34 @@ use super::{Shared, TALOS_PORT, kubelet, lock, network, static_pods, wire};
 use crate::error::{BedError, Result};
 use crate::wait;
 
-/// What a machine is for.
+/// A machine's role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
     /// Runs etcd.
     ControlPlane,
-    /// Does not.
+    /// Does not run etcd.
     Worker,
 }
 
-/// A machine as its surroundings see it.
+/// The externally visible state of a machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeState {
     /// Its host name, and that of its Kubernetes node.
     pub name: String,
-    /// What it is for.
+    /// The machine's role.
     pub role: Role,
-    /// Where it answers.
+    /// The address of the Talos API.
     pub address: Ipv4Addr,
-    /// It has power.
+    /// Whether the machine is powered on.
     pub powered: bool,
-    /// Nobody reaches it, and it reaches nobody.
+    /// Whether the machine is partitioned from the network.
     pub cut: bool,
-    /// What it is doing.
+    /// The Talos machine stage.
     pub stage: ichor_talos::Stage,
-    /// It has a configuration of this cluster.
+    /// Whether the machine has a configuration for this cluster.
     pub configured: bool,
-    /// Its kubelet runs and can reach the API server.
+    /// Whether the kubelet is running and can reach the API server.
     pub in_cluster: bool,
     /// The kubelet exits because of its configuration. Running pods are unaffected.
     pub kubelet_crashes: bool,
@@ -58,39 +58,39 @@ pub struct NodeState {
     pub kubelet_version: String,
     /// How often a reboot or shutdown has terminated the machine's pods.
     pub graceful_shutdowns: u32,
-    /// The kernel's ID of this boot.
+    /// The kernel's boot ID.
     pub boot_id: String,
-    /// Talos' ID of this installation; none without a configuration.
+    /// The Talos node ID of this installation; `None` if unconfigured.
     pub node_id: Option<String>,
 }
 
-/// What a call is made to suffer, once.
+/// A fault to inject into a single call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// It is carried out, and answered only when the caller has given up.
+    /// The call runs, but the response is sent only after the caller's deadline.
     AnswerLate,
-    /// It is carried out this much later, whether or not the caller still waits.
+    /// The call runs after this delay, even if the caller has disconnected.
     ActLate(Duration),
-    /// It is not carried out, and answered in etcd's words when it loses connections:
-    /// `etcdserver: unhealthy cluster`.
+    /// The call does not run, and fails with etcd's error for lost peer connections: `etcdserver:
+    /// unhealthy cluster`.
     UnhealthyCluster,
-    /// It is answered in etcd's words when it stops, `etcdserver: server stopped`, and carried out
-    /// a moment later all the same: the other members had the proposal already.
+    /// The call fails with `etcdserver: server stopped`, but still takes effect shortly afterward,
+    /// because the other members already had the proposal.
     ServerStopped,
 }
 
-/// Where a machine answers once its configuration is wiped.
+/// A machine's address after its configuration is wiped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AfterWipe {
-    /// Where it did: DHCP gives it the same address.
+    /// The same address, from DHCP.
     Same,
-    /// Elsewhere: its own address was a static one.
+    /// A different address, because the previous one was static.
     At(Ipv4Addr),
-    /// Nowhere: there is no DHCP.
+    /// No address, because there is no DHCP.
     Lost,
 }
 
-/// A sequence under way.
+/// A sequence in progress.
 #[derive(Clone, Debug)]
 pub(super) struct Running {
     pub(super) name: &'static str,
@@ -100,17 +100,17 @@ pub(super) struct Running {
 
 #[derive(Debug)]
 pub(super) struct Disk {
-    /// It gives errors.
+    /// The disk returns I/O errors.
     pub(super) broken: bool,
-    /// An operating system is on it.
+    /// The disk contains an operating system.
     pub(super) os: bool,
     /// Talos was installed on it, as opposed to booted from an ISO.
     pub(super) installed: bool,
-    /// STATE: the installation's ID, where it is configured.
+    /// The node ID in the STATE partition, if the machine is configured.
     pub(super) node_id: Option<String>,
-    /// The configuration that it boots with: what it was given.
+    /// The applied configuration that the machine boots with.
     pub(super) config: Option<String>,
-    /// EPHEMERAL is there.
+    /// The EPHEMERAL partition exists.
     pub(super) ephemeral: bool,
 }
 
@@ -129,15 +129,15 @@ pub(super) struct Inner {
     pub(super) sequence: Option<Running>,
     pub(super) reset_signal: bool,
     pub(super) disk: Disk,
-    /// The configuration that it runs with, where that is another one.
+    /// The active configuration, if it differs from the one on disk.
     pub(super) active: Option<String>,
-    /// Whether it was given one since its last boot.
+    /// Whether a configuration was written since the last boot.
     pub(super) is_written: bool,
     /// What another client writes just before the next configuration is applied.
     pub(super) racing_write: Option<String>,
-    /// Its own configuration keeps everybody from it.
+    /// The machine's own configuration makes it unreachable.
     pub(super) cut_off: bool,
-    /// Ends when it no longer goes back by itself from what it tries.
+    /// Canceling this token cancels the automatic rollback of try mode.
     pub(super) trial: CancellationToken,
     pub(super) kubelet_crashes: bool,
     pub(super) graceful_shutdowns: u32,
@@ -150,15 +150,15 @@ pub(super) struct Inner {
     pub(super) lock_next_reset: bool,
     pub(super) faults: BTreeMap<String, Fault>,
     pub(super) snapshot_file: Option<std::path::PathBuf>,
-    /// Ends with this boot.
+    /// Canceled when this boot ends.
     pub(super) life: CancellationToken,
-    /// Ends with this listener.
+    /// Canceled when the current API listener closes.
     pub(super) api: CancellationToken,
-    /// The last order from outside was "on".
+    /// The last external power request was "on".
     pub(super) wanted: bool,
-    /// While it is off: what is sent to it is dropped, not refused.
+    /// Drops connection attempts instead of refusing them while the machine is off.
     pub(super) hole: Option<wire::Hole>,
-    /// etcd, at the next start without data.
+    /// How etcd starts the next time that it has no data.
     pub(super) start: Start,
 }
 
@@ -167,9 +167,9 @@ pub(super) struct Inner {
 pub struct Node {
     /// Its name in the simulator, and its host name unless it joined with another one.
     pub name: String,
-    /// What it is, or is to become.
+    /// The machine's current or intended role.
     pub role: Role,
-    /// The board's own number.
+    /// The SMBIOS UUID.
     pub hardware_uuid: String,
     pub(super) inner: Mutex<Inner>,
     pub(super) etcd: Arc<EtcdService>,
@@ -178,15 +178,15 @@ pub struct Node {
     pub(super) cut: watch::Sender<bool>,
     /// While set, a boot stops before the Talos API starts.
     pub(super) boot_held: watch::Sender<bool>,
-    /// HTTP/2 pings that its API got.
+    /// The number of HTTP/2 pings that the API has received.
     pub(super) pings: Arc<AtomicUsize>,
     /// Held while the machine starts or stops.
     pub(super) power: tokio::sync::Mutex<()>,
-    /// Its address by its configuration, and for good that of its etcd.
+    /// The configured address. etcd always uses it, even if the API's address changes.
     pub(super) home: Ipv4Addr,
     shared: Weak<Shared>,
     state: watch::Sender<NodeState>,
-    /// Each configuration that it is to boot with.
+    /// Broadcasts each configuration that is written to disk.
     pub(super) written: broadcast::Sender<String>,
     timings: Timings,
     pub(super) boot: Mutex<super::installer::Boot>,
@@ -288,7 +288,7 @@ impl Node {
         self.system().release()
     }
 
-    /// etcd's data lies on a partition of its own.
+    /// Whether etcd's data is on a dedicated partition.
     pub(super) fn has_etcd_partition(&self) -> bool {
         self.etcd_partition && self.role == Role::ControlPlane
     }
@@ -297,7 +297,7 @@ impl Node {
         format!("http://{}:2380", self.home)
     }
 
-    /// Where clients reach its etcd, while that runs.
+    /// The client URL of this machine's etcd.
     pub fn client_url(&self) -> String {
         format!("http://{}:2379", self.home)
     }
@@ -311,7 +311,7 @@ impl Node {
         lock(&self.inner).disk.node_id.is_some()
     }
 
-    /// It takes part in the cluster's etcd, as far as its configuration goes.
+    /// Whether the machine is configured as a control plane.
     pub(super) fn is_control_plane(&self) -> bool {
         self.role == Role::ControlPlane && self.is_configured()
     }
@@ -320,14 +320,14 @@ impl Node {
         *self.cut.borrow()
     }
 
-    /// Changes the machine, and tells those who follow it.
+    /// Updates the machine's state and notifies subscribers.
     pub(super) fn update<T>(&self, change: impl FnOnce(&mut Inner) -> T) -> T {
         let result = change(&mut lock(&self.inner));
         self.touch();
         result
     }
 
-    /// Tells those who follow the machine what it looks like now.
+    /// Publishes the current state to subscribers.
     pub(super) fn touch(&self) {
         let kubelet_version = self.kubelet_version();
         let state = {
@@ -377,7 +377,7 @@ impl Node {
         );
     }
 
-    /// Opens the API as the machine is now: for members of its cluster, or in maintenance.
+    /// Starts the API in the mode that matches the machine's state: configured or maintenance.
     pub(super) async fn open_api(self: &Arc<Self>) -> Result<()> {
         let Some(cluster) = self.cluster() else {
             return Ok(());
@@ -404,14 +404,14 @@ impl Node {
         lock(&self.inner).api.cancel();
     }
 
-    // --- From outside
+    // --- Controls for tests
 
-    /// Follows the machine.
+    /// Subscribes to the machine's state.
     pub fn state(&self) -> watch::Receiver<NodeState> {
         self.state.subscribe()
     }
 
-    /// The machine as it is now.
+    /// The machine's current state.
     pub fn now(&self) -> NodeState {
         self.state.borrow().clone()
     }
@@ -426,20 +426,20 @@ impl Node {
         self.boot_held.send_replace(hold);
     }
 
-    /// Where it answers.
+    /// The current address of the Talos API.
     pub fn address(&self) -> Ipv4Addr {
         lock(&self.inner).address
     }
 
-    /// Takes the power away.
+    /// Powers off the machine.
     pub async fn power_off(self: &Arc<Self>) {
         lock(&self.inner).wanted = false;
         let _power = self.power.lock().await;
         self.go_down(false).await;
     }
 
-    /// Takes the power away, and has what is sent to it dropped, as a routed network does: nobody
-    /// is told that it is off. Errors: its address cannot be listened at.
+    /// Powers off the machine and drops connection attempts instead of refusing them, as a routed
+    /// network does. Fails if the machine's address cannot be bound.
     pub async fn vanish(self: &Arc<Self>) -> Result<()> {
         self.power_off().await;
         let hole = wire::swallow(self.address(), TALOS_PORT).await?;
@@ -447,7 +447,7 @@ impl Node {
         Ok(())
     }
 
-    /// Has its etcd raise an alarm (`NOSPACE`, `CORRUPT`), or takes it back.
+    /// Raises or clears an etcd alarm (`NOSPACE`, `CORRUPT`) on this machine.
     pub async fn etcd_alarm(&self, alarm: &str, raise: bool) -> Result<()> {
         let Some(cluster) = self.cluster() else {
             return Ok(());
@@ -461,7 +461,7 @@ impl Node {
         raised.await.map_err(failed)
     }
 
-    /// Gives it power; it boots from what its disk holds. Returns at once.
+    /// Powers on the machine, which boots from its disk. Does not wait for the boot.
     pub async fn power_on(self: &Arc<Self>) {
         {
             let mut inner = lock(&self.inner);
@@ -474,32 +474,32 @@ impl Node {
         }
     }
 
-    /// Takes the power away and gives it again, whatever it was doing.
+    /// Power-cycles the machine, interrupting any operation.
     pub async fn power_cycle(self: &Arc<Self>) {
         self.power_off().await;
         self.power_on().await;
     }
 
-    /// Cuts its line: connections stay, and nothing passes. Its etcd can say nothing either.
+    /// Partitions the machine, including its etcd. Connections stay open but carry no traffic.
     pub fn cut(&self) {
         self.cut.send_replace(true);
         self.etcd.cut(true);
         self.touch();
     }
 
-    /// Heals its line; what was on its way arrives.
+    /// Ends the partition. Pending traffic is delivered.
     pub fn heal(&self) {
         self.cut.send_replace(false);
         self.etcd.cut(false);
         self.touch();
     }
 
-    /// How many HTTP/2 pings its API has got.
+    /// The number of HTTP/2 pings that the API has received.
     pub fn pings(&self) -> usize {
         self.pings.load(Ordering::Relaxed)
     }
 
-    /// Every call takes this much longer.
+    /// Delays every call by this duration.
     pub fn slow(&self, by: Duration) {
         lock(&self.inner).slow = by;
     }
@@ -514,13 +514,13 @@ impl Node {
         self.etcd.hold(false);
     }
 
-    /// Stops its etcd in the middle of what it does (SIGSTOP): unlike a dead one it keeps its
-    /// connections, so that the others take it for alive for a while.
+    /// Suspends etcd (SIGSTOP). Unlike a killed process, it keeps its connections open, so its
+    /// peers consider it alive for a while.
     pub fn etcd_freeze(&self) {
         self.etcd.freeze(true);
     }
 
-    /// Lets a frozen etcd go on.
+    /// Resumes a frozen etcd.
     pub fn etcd_thaw(&self) {
         self.etcd.freeze(false);
     }
@@ -530,7 +530,7 @@ impl Node {
         self.etcd.hold_learner(hold);
     }
 
-    /// The disk fails: its etcd dies, nothing can be wiped, and it does not boot again.
+    /// Fails the disk: etcd dies, wipes fail, and the machine cannot boot again.
     pub fn disk_gone(&self) {
         self.update(|inner| inner.disk.broken = true);
         self.etcd.hold(true);
@@ -538,7 +538,7 @@ impl Node {
         self.etcd.wipe();
     }
 
-    /// A new disk takes the place of a failed one; its next boot is into maintenance.
+    /// Replaces a failed disk. The machine next boots into maintenance mode.
     pub fn disk_replaced(&self) {
         self.update(|inner| {
             inner.disk = Disk {
@@ -552,24 +552,24 @@ impl Node {
         });
     }
 
-    /// Whether a configuration comes from its platform, so that it does not stop in maintenance
-    /// when its own is wiped.
+    /// Sets whether the platform supplies a configuration. If so, the machine skips maintenance
+    /// mode after a wipe.
     pub fn set_platform_config(&self, present: bool) {
         lock(&self.inner).platform_config = present;
     }
 
-    /// What Talos tells as its hardware UUID; none: its firmware has no table of such things.
+    /// Sets the hardware UUID that Talos reports. `None` simulates firmware without SMBIOS.
     pub fn tell_hardware_uuid(&self, uuid: Option<&str>) {
         lock(&self.inner).told_uuid = uuid.map(str::to_owned);
     }
 
-    /// Where it answers once it is wiped.
+    /// Sets the machine's address after a wipe.
     pub fn set_after_wipe(&self, after_wipe: AfterWipe) {
         lock(&self.inner).after_wipe = after_wipe;
     }
 
-    /// From now on it answers at another address, as after a new DHCP lease. Its etcd stays where
-    /// it was: that address is in the member list. Errors: something listens there; it stays then.
+    /// Moves the API to another address, as after a new DHCP lease. etcd keeps the address that is
+    /// in the member list. If the new address is in use, this fails and the API keeps the old one.
     pub async fn change_address(self: &Arc<Self>, address: Ipv4Addr) -> Result<()> {
         let old = self.address();
         let open = self.update(|inner| {
@@ -587,7 +587,7 @@ impl Node {
         moved
     }
 
-    /// Its answers to EtcdMemberList are these from now on; none: the truth again.
+    /// Overrides the response to EtcdMemberList. `None` restores the real response.
     pub fn lie_member_list(&self, members: Option<Vec<Member>>) {
         let members = members.map(|members| {
             members
@@ -604,28 +604,28 @@ impl Node {
         lock(&self.inner).lying_list = members;
     }
 
-    /// The next reset is accepted and then locked out, as by a sequence that runs.
+    /// Makes the next reset be accepted but not run, as if another sequence held the lock.
     pub fn lock_next_reset(&self) {
         lock(&self.inner).lock_next_reset = true;
     }
 
-    /// The next call of `method` suffers this.
+    /// Injects a fault into the next call of `method`.
     pub fn fault(&self, method: &str, fault: Fault) {
         lock(&self.inner).faults.insert(method.to_owned(), fault);
     }
 
-    /// No call suffers anything any more.
+    /// Clears all pending faults.
     pub fn clear_faults(&self) {
         lock(&self.inner).faults.clear();
     }
 
-    /// The next call of `method` is carried out, and answered when the caller has given up.
+    /// Makes the next call of `method` run, but respond only after the caller's deadline.
     pub fn answer_after_deadline(&self, method: &str) {
         self.fault(method, Fault::AnswerLate);
     }
 
-    /// Does what a person does with talosctl on a machine in maintenance: gives it its
-    /// configuration, and waits until it runs and, as a control plane, votes.
+    /// Applies a configuration to a machine in maintenance mode, as a user does with talosctl.
+    /// Waits until the machine is running and, if it is a control plane, is an etcd voter.
     pub async fn join(self: &Arc<Self>) -> Result<()> {
         let stage = self.now().stage;
         if stage != ichor_talos::Stage::Maintenance {
@@ -643,7 +643,8 @@ impl Node {
         .await
     }
 
-    /// The configuration that it boots with: what it was given, or what a cluster's first machines have.
+    /// The configuration that the machine boots with: the applied one, or the cluster's initial
+    /// one.
     pub fn config(&self) -> String {
         let given = super::lock(&self.inner).disk.config.clone();
         let initial = self
@@ -652,7 +653,7 @@ impl Node {
         given.unwrap_or_else(|| super::configuration_for(self.role, initial))
     }
 
-    /// The one that it runs with.
+    /// The active configuration.
     pub fn active_config(&self) -> String {
         let active = super::lock(&self.inner).active.clone();
         active.unwrap_or_else(|| self.config())
@@ -663,7 +664,7 @@ impl Node {
         lock(&self.inner).racing_write = Some(config);
     }
 
-    /// Takes another configuration.
+    /// Applies a new configuration.
     pub fn reconfigure(self: &Arc<Self>, config: String, mode: ApplyMode) {
         let racing = lock(&self.inner).racing_write.take();
         if let Some(racing) = racing {
@@ -700,7 +701,7 @@ impl Node {
         drop(inner);
         let node = Arc::clone(self);
         tokio::spawn(async move {
-            // The answer is on its way before the network changes.
+            // Let the response be sent before the network changes.
             tokio::time::sleep(Duration::from_millis(100)).await;
             node.rewire();
         });
@@ -747,7 +748,7 @@ impl Node {
     }
 }
 
-/// What a machine starts as.
+/// A machine's initial settings.
 pub(super) struct Plan {
     pub(super) name: String,
     pub(super) role: Role,
@@ -776,7 +777,7 @@ pub(super) fn uuid() -> String {
     )
 }
 
-/// An installation's ID in Talos' form.
+/// A random node ID in the Talos format.
 pub(super) fn node_id() -> String {
     const DIGITS: &[u8] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
     (0..44)

@@ -6,17 +6,17 @@ use std::time::Duration;
 
 use crate::process::Supervisor;
 
-/// A release of Talos, as far as the simulation tells them apart.
+/// The Talos releases that the simulator distinguishes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TalosVersion {
-    /// v1.13: no boot ID among the resources.
+    /// v1.13: has no boot ID resource.
     V1_13,
-    /// v1.14: boot ID, and services' folders as volumes.
+    /// v1.14: has a boot ID resource, and exposes service directories as volumes.
     V1_14,
 }
 
 impl TalosVersion {
-    /// By `1.13` or `1.14`.
+    /// Parses `1.13` or `1.14`.
     pub fn parse(text: &str) -> Option<Self> {
         match text {
             "1.13" => Some(Self::V1_13),
@@ -34,26 +34,26 @@ impl TalosVersion {
     }
 }
 
-/// How long things take in the simulation. Talos' own times stand beside them.
+/// Simulated durations. The values on real Talos are in parentheses.
 #[derive(Clone, Copy, Debug)]
 pub struct Timings {
     /// Each phase of a sequence (seconds).
     pub phase: Duration,
-    /// From power to the API (a minute).
+    /// From power-on until the API is available (a minute).
     pub boot: Duration,
     /// From a failed sequence to the reboot that follows it (10 s).
     pub fatal_reboot: Duration,
-    /// How long a leave waits to learn its own member ID (3 min).
+    /// How long leaving etcd waits for the local member ID (3 min).
     pub member_id_wait: Duration,
-    /// Between a leave's attempts, and for how long in all (10 s, 5 min).
+    /// The retry interval and total timeout for leaving etcd (10 s, 5 min).
     pub leave_retry: Duration,
     /// See `leave_retry`.
     pub leave_retry_for: Duration,
-    /// Between looks at etcd's health, attempts to join and to be promoted (some seconds).
+    /// The interval between etcd health checks, join attempts and promotion attempts (seconds).
     pub etcd_check: Duration,
     /// Between a crash of etcd and its next start (5 s).
     pub etcd_restart: Duration,
-    /// How long a sequence that takes over waits for the one before (1 min).
+    /// How long a preempting sequence waits for the previous one to stop (1 min).
     pub takeover: Duration,
     /// From a change of a static pod's arguments until the pod is ready again (90 s).
     pub static_pod_restart: Duration,
@@ -76,17 +76,17 @@ impl Default for Timings {
     }
 }
 
-/// A worker with a name of its own.
+/// A worker with a custom name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NamedWorker {
     /// Its host name.
     pub name: String,
-    /// Whether it has a configuration; else it is in maintenance.
+    /// Whether it is configured. Otherwise it starts in maintenance mode.
     pub configured: bool,
 }
 
 impl NamedWorker {
-    /// One of this name.
+    /// Creates a worker with this name.
     pub fn new(name: &str, configured: bool) -> Self {
         Self {
             name: name.to_owned(),
@@ -98,27 +98,27 @@ impl NamedWorker {
 /// What to simulate.
 #[derive(Clone, Debug)]
 pub struct SimOptions {
-    /// Where the machines' disks lie.
+    /// The directory for the machines' disks.
     pub dir: PathBuf,
-    /// Who starts the etcd processes and sees to their end.
+    /// The supervisor that starts and stops the etcd processes.
     pub supervisor: Arc<Supervisor>,
-    /// The etcd program.
+    /// The path of the etcd binary.
     pub etcd: PathBuf,
     /// How many configured control planes, `cp-1` and up.
     pub control_planes: usize,
     /// How many configured workers, `worker-1` and up.
     pub workers: usize,
-    /// Workers besides these, the last in the list of machines.
+    /// Additional workers, which come last in the list of machines.
     pub named: Vec<NamedWorker>,
-    /// One control plane more, in maintenance, with the next number.
+    /// Adds one control plane in maintenance mode, with the next number.
     pub spare: bool,
-    /// etcd runs from the start; else the control planes wait for a bootstrap.
+    /// Whether etcd is already bootstrapped. Otherwise the control planes wait for a bootstrap.
     pub bootstrapped: bool,
-    /// The release that all run.
+    /// The Talos release of all machines.
     pub version: TalosVersion,
-    /// etcd's data on a partition of its own, as 1.14 can.
+    /// Puts etcd's data on a dedicated partition, which 1.14 supports.
     pub etcd_partition: bool,
-    /// How long things take.
+    /// The simulated durations.
     pub timings: Timings,
 }
 

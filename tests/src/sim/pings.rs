@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Pings less than this apart are too many.
+/// A ping within this time of the previous one counts as a strike.
 const APART: Duration = Duration::from_secs(300);
 
-/// More of them than this end the connection.
+/// More strikes than this close the connection.
 const STRIKES: u32 = 2;
 
 const DATA: u8 = 0;
@@ -18,9 +18,9 @@ const HEADERS: u8 = 1;
 const PING: u8 = 6;
 const ACK: u8 = 1;
 
-/// One direction of an HTTP/2 connection, cut into frames.
+/// Splits one direction of an HTTP/2 connection into frames.
 struct Frames {
-    /// Of the frame that begins: length, type, flags, stream.
+    /// The current frame's header: length, type, flags, stream.
     head: Vec<u8>,
     /// Bytes until the next frame begins.
     skip: usize,
@@ -61,14 +61,14 @@ pub(super) struct Pings {
     last: Option<Instant>,
     answered: bool,
     strikes: u32,
-    /// Of all connections to the machine.
+    /// The ping count across all connections to the machine.
     all: Arc<AtomicUsize>,
 }
 
 impl Pings {
     pub(super) fn new(all: Arc<AtomicUsize>) -> Self {
         Self {
-            // A client begins with `PRI * HTTP/2.0` and so on.
+            // Skip the client preface, which starts with `PRI * HTTP/2.0`.
             received: Frames::after(24),
             sent: Frames::after(0),
             last: None,
@@ -78,7 +78,7 @@ impl Pings {
         }
     }
 
-    /// Notes what the client has sent; whether it has pinged too often.
+    /// Records bytes from the client. Returns whether the client has sent too many pings.
     pub(super) fn received(&mut self, bytes: &[u8]) -> bool {
         for (kind, flags) in self.received.read(bytes) {
             if kind != PING || flags & ACK != 0 {
@@ -95,7 +95,7 @@ impl Pings {
         self.strikes > STRIKES
     }
 
-    /// Notes what the machine has answered.
+    /// Records bytes that the machine sent.
     pub(super) fn sent(&mut self, bytes: &[u8]) {
         let answers = |(kind, _): &(u8, u8)| matches!(*kind, DATA | HEADERS);
         self.answered |= self.sent.read(bytes).iter().any(answers);
@@ -123,12 +123,12 @@ mod tests {
     }
 
     #[test]
-    fn the_fourth_ping_since_an_answer_is_one_too_many() {
+    fn fourth_ping_since_a_response_exceeds_the_limit() {
         let mut pings = Pings::new(Arc::default());
         assert!(!pings.received(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"));
         for _ in 0..2 {
             pings.sent(&frame(DATA, 0, 5));
-            // In pieces, as a network delivers it.
+            // Split each frame, as a network may.
             for _ in 0..3 {
                 let ping = frame(PING, 0, 8);
                 assert!(!pings.received(&ping[..4]) && !pings.received(&ping[4..]));

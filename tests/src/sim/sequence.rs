@@ -20,7 +20,7 @@ pub(super) enum End {
     Failed(String),
 }
 
-/// A sequence and what it may interrupt.
+/// Decides whether the requested sequence runs, preempts the running one, or is locked out.
 fn may_start(running: Option<&str>, asked: &str, force: bool) -> Verdict {
     match (running, asked) {
         (None, _) => Verdict::Run,
@@ -39,7 +39,7 @@ enum Verdict {
     Locked,
 }
 
-/// A sequence under way on a machine.
+/// A sequence in progress on a machine.
 pub(super) struct Run {
     node: Arc<Node>,
     actor: String,
@@ -47,7 +47,7 @@ pub(super) struct Run {
 }
 
 impl Run {
-    /// One phase with one task. Stops where another sequence takes over.
+    /// Runs one phase with one task. Stops if another sequence preempts this one.
     async fn phase(
         &self,
         name: &str,
@@ -92,7 +92,7 @@ impl Run {
 impl Node {
     // --- Power
 
-    /// Starts the machine from what its disk holds.
+    /// Boots the machine from its disk.
     pub(super) fn boot(self: &Arc<Self>) {
         let life = CancellationToken::new();
         lock(&self.boot).start();
@@ -146,7 +146,7 @@ impl Node {
             true
         });
         if !ok {
-            // Power and nothing to boot: it never answers.
+            // With nothing to boot, the machine stays powered on but unreachable.
             return;
         }
         if self.is_configured() {
@@ -166,7 +166,7 @@ impl Node {
         }
     }
 
-    /// The boot of a machine with a configuration: its API at once, RUNNING when its services are up.
+    /// Boots a configured machine. The API starts first; RUNNING follows when services are up.
     async fn run_configured(self: &Arc<Self>) {
         let (done, cancel) = (CancellationToken::new(), CancellationToken::new());
         self.update(|inner| {
@@ -183,7 +183,7 @@ impl Node {
         self.update(|inner| inner.kubelet = true);
         if self.role == Role::ControlPlane {
             let start = lock(&self.inner).start.clone();
-            // Whatever it starts as now, without data it can only join the next time.
+            // The initial start mode applies once. Any later start without data must join.
             if !matches!(start, Start::Await) {
                 lock(&self.inner).start = Start::Join;
             }
@@ -208,7 +208,7 @@ impl Node {
         done.cancel();
     }
 
-    /// Gives a machine in maintenance its configuration; it goes on booting without a restart.
+    /// Configures a machine in maintenance mode. The boot continues without a restart.
     pub(super) fn configure(self: &Arc<Self>, config: Option<String>) {
         let is_installed = lock(&self.inner).disk.installed;
         // After a failed installation, the machine boots its medium again.
@@ -226,7 +226,7 @@ impl Node {
             inner.disk.installed = true;
             inner.start = Start::Join;
             if let AfterWipe::At(_) = inner.after_wipe {
-                // Its configuration says where it answers.
+                // The configuration restores the static address.
                 inner.address = self.home;
             }
             inner.life.clone()
@@ -240,7 +240,7 @@ impl Node {
         });
     }
 
-    /// Everything on the machine ends. The caller holds `power`.
+    /// Stops everything on the machine. The caller must hold `power`.
     pub(super) async fn go_down(self: &Arc<Self>, orderly: bool) {
         let life = self.update(|inner| {
             inner.kubelet = false;
@@ -256,10 +256,10 @@ impl Node {
         });
     }
 
-    /// Restarts the machine, unless somebody has taken its power meanwhile.
+    /// Restarts the machine, unless it was powered off in the meantime.
     pub(super) fn restart(self: &Arc<Self>, orderly: bool) {
         let node = Arc::clone(self);
-        // Detached: the sequence that asks for it ends with the boot that it ends.
+        // Use a detached task, because going down cancels the sequence that requested the restart.
         tokio::spawn(async move {
             let _power = node.power.lock().await;
             if !lock(&node.inner).wanted {
@@ -278,7 +278,7 @@ impl Node {
         });
     }
 
-    /// Switches the machine off by itself.
+    /// Powers off the machine from within, as a shutdown does.
     fn halt(self: &Arc<Self>) {
         let node = Arc::clone(self);
         tokio::spawn(async move {
@@ -296,8 +296,8 @@ impl Node {
 
     // --- Sequences
 
-    /// Starts a sequence that a call asked for, after its answer. Where another one holds the
-    /// machine a notice without the caller's ID is all that anybody ever sees.
+    /// Starts a requested sequence after the call has returned. If another sequence holds the lock,
+    /// the only result is an event without the caller's actor ID.
     pub(super) fn start_sequence<F, W>(
         self: &Arc<Self>,
         name: &'static str,
@@ -339,7 +339,7 @@ impl Node {
             };
             if let Some(before) = before {
                 before.cancel.cancel();
-                // In maintenance nothing runs that could end.
+                // Maintenance mode has no running sequence to wait for.
                 if before.name != "initialize"
                     && timeout(node.timings().takeover, before.done.cancelled())
                         .await
@@ -381,7 +381,7 @@ impl Node {
         });
     }
 
-    /// A failed sequence: Talos reboots the machine as it is.
+    /// Handles a failed sequence: Talos reboots the machine in its current state.
     async fn fatal(self: &Arc<Self>, name: &str, actor: &str, why: String) {
         self.publish(actor, &sequence(name, Action::Stop, None));
         self.publish(
@@ -423,9 +423,8 @@ impl Node {
         .await?;
         run.tolerant("volumeFinalize", "teardownLifecycle", nothing())
             .await?;
-        // The API goes in the middle of the next task, and takes along what it had not told yet:
-        // the beginning of that task, in every other reset of a real machine. Streams end in
-        // good order.
+        // The API stops during the next task, and unsent events are lost. On a real machine, that
+        // includes the task's start event in about half of all resets. Streams close cleanly.
         node.update(|inner| inner.events = EventBus::default());
         run.tolerant("stopEverything", "stopAllServices", async {
             node.close_api();
@@ -447,7 +446,7 @@ impl Node {
         Ok(())
     }
 
-    /// What a reset with these options leaves of the disk.
+    /// Wipes the parts of the disk that the reset request selects.
     fn wipe(&self, request: &machine::ResetRequest) {
         if request.mode() == WipeMode::UserDisks {
             return;
@@ -529,7 +528,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reset_is_locked_out_by_whatever_runs_but_a_boot() {
+    fn reset_is_locked_out_by_every_sequence_except_boot() {
         assert_eq!(may_start(None, "reset", false), Verdict::Run);
         assert_eq!(may_start(Some("boot"), "reset", false), Verdict::TakeOver);
         for running in ["reset", "reboot", "initialize", "shutdown", "upgrade"] {

@@ -24,12 +24,11 @@ use super::pings::Pings;
 use crate::error::{BedError, Result};
 use crate::wait;
 
-/// A TCP stream through which nothing passes while the line is cut, and which breaks when the
-/// API of the machine goes.
+/// A TCP stream that stalls during a network partition, and is reset when the machine's API stops.
 pub(super) struct Wire {
     tcp: TcpStream,
     cut: watch::Receiver<bool>,
-    // Wakes a waiting reader or writer when the line is cut or healed.
+    // Wakes a waiting reader or writer when a partition starts or ends.
     changes_read: WatchStream<bool>,
     changes_write: WatchStream<bool>,
     gone: Pin<Box<WaitForCancellationFutureOwned>>,
@@ -48,14 +47,14 @@ impl Wire {
         }
     }
 
-    /// Ready when something may pass.
+    /// Ready when traffic can pass.
     fn passable(&mut self, cx: &mut Context<'_>, write: bool) -> Poll<io::Result<()>> {
         let broken = || Err(io::Error::from(io::ErrorKind::ConnectionReset));
         if self.gone_token.is_cancelled() {
             return Poll::Ready(broken());
         }
         if !write {
-            // The reader is the one that always waits: it is told of the end.
+            // A reader is always waiting, so the reader is the one to wake on shutdown.
             use std::future::Future as _;
             if self.gone.as_mut().poll(cx).is_ready() {
                 return Poll::Ready(broken());
@@ -66,7 +65,7 @@ impl Wire {
         } else {
             &mut self.changes_read
         };
-        // Drained to pending, so that this task is woken at the next change.
+        // Poll until pending, so that the next change wakes this task.
         while let Poll::Ready(change) = Pin::new(&mut *changes).poll_next(cx) {
             if change.is_none() {
                 return Poll::Ready(broken());
@@ -118,7 +117,7 @@ pub(super) struct Connection {
     pings: Pings,
 }
 
-/// Who is at the other end: the roles in its certificate; none without one.
+/// The client's identity: the roles in its certificate, or none without a certificate.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Peer {
     pub(super) roles: Arc<Vec<String>>,
@@ -139,7 +138,7 @@ impl Connected for Connection {
     }
 }
 
-/// The organisations of a client certificate; none where it is for anything but clients.
+/// The organizations in a client certificate. Empty unless it is only for client authentication.
 fn roles(certificate: &[u8]) -> Vec<String> {
     let Ok((_, certificate)) = x509_parser::parse_x509_certificate(certificate) else {
         return Vec::new();
@@ -192,8 +191,8 @@ impl AsyncWrite for Connection {
     }
 }
 
-/// Listens at a machine's address, and hands over the connections whose TLS handshake succeeded.
-/// All of it ends with `gone`.
+/// Listens on a machine's address and yields the connections that complete the TLS handshake.
+/// Canceling `gone` closes the listener and all connections.
 pub(super) async fn listen(
     address: Ipv4Addr,
     port: u16,
@@ -202,7 +201,7 @@ pub(super) async fn listen(
     pings: &Arc<AtomicUsize>,
     gone: &CancellationToken,
 ) -> Result<ReceiverStream<io::Result<Connection>>> {
-    // The listener before this one may still be on its way out.
+    // The previous listener may still be closing.
     let listener = wait::until(
         Duration::from_secs(5),
         "the address to be free",
@@ -225,7 +224,7 @@ pub(super) async fn listen(
             let wire = Wire::new(tcp, &cut, &gone);
             let (acceptor, sender) = (acceptor.clone(), sender.clone());
             let pings = Pings::new(Arc::clone(&pings));
-            // Each handshake by itself: one silent client must not hold up the others.
+            // One task per handshake, so that a stalled client does not block the others.
             tokio::spawn(async move {
                 if let Ok(tls) = acceptor.accept(wire).await {
                     let _ = sender.send(Ok(Connection { tls, pings })).await;
@@ -243,14 +242,14 @@ fn bind(address: Ipv4Addr, port: u16, queue: u32) -> io::Result<TcpListener> {
     socket.listen(queue)
 }
 
-/// Where nobody answers and nobody refuses: a queue of connections that is full.
+/// A listener with a full backlog, so that connections are neither accepted nor refused.
 #[derive(Debug)]
 pub(super) struct Hole {
     _listener: TcpListener,
     _waiting: Vec<TcpStream>,
 }
 
-/// Has the kernel drop whoever wants to connect there.
+/// Makes the kernel drop connection attempts to this address.
 pub(super) async fn swallow(address: Ipv4Addr, port: u16) -> Result<Hole> {
     let here = SocketAddr::from((address, port));
     let listener = wait::until(
@@ -269,7 +268,7 @@ pub(super) async fn swallow(address: Ipv4Addr, port: u16) -> Result<Hole> {
     })
 }
 
-/// Are all of these free for a simulated machine?
+/// Whether all these ports are free at `address`.
 pub(super) fn free(address: Ipv4Addr, ports: &[u16]) -> bool {
     ports
         .iter()

@@ -22,7 +22,7 @@ use crate::sim::node::{Node, Role};
 use crate::sim::options::TalosVersion;
 use crate::sim::{NO_LEADER, lock};
 
-/// etcd's own errors pass through Talos without their codes.
+/// Converts an etcd error to a status. Talos forwards these errors without their codes.
 pub(super) fn etcd_status(error: EtcdError) -> Status {
     match error {
         EtcdError::Refused(text) => Status::unknown(text),
@@ -30,7 +30,8 @@ pub(super) fn etcd_status(error: EtcdError) -> Status {
     }
 }
 
-/// What the node's own etcd answered. While that is down nothing is, for as long as anybody waits.
+/// Converts a response from the node's local etcd. If etcd is down, the call hangs so that the
+/// caller times out.
 pub(super) async fn own<T>(answer: Result<T, EtcdError>) -> Result<T, Status> {
     if matches!(answer, Err(EtcdError::Silent(_))) {
         tokio::time::sleep(Duration::from_mins(1)).await;
@@ -56,7 +57,7 @@ pub(super) fn chunks(bytes: &[u8]) -> Answers<Data> {
     Box::pin(futures::stream::iter(chunks))
 }
 
-/// The members, by this node's own etcd or by any: one that has a leader in both cases.
+/// Lists the members through the local etcd or through any member. Either must have a leader.
 pub(super) async fn member_list(node: &Arc<Node>, local: bool) -> Result<Vec<Member>, Status> {
     let cluster = node.cluster().ok_or_else(over)?;
     let url = if local {
@@ -72,7 +73,7 @@ pub(super) async fn member_list(node: &Arc<Node>, local: bool) -> Result<Vec<Mem
     cluster.etcd.members(&url, true).await.map_err(etcd_status)
 }
 
-/// The etcd of Talos speaks TLS, that of the simulation does not.
+/// Converts a member, with `https` URLs: etcd uses TLS on Talos, but not in the simulator.
 pub(super) fn member(member: Member) -> EtcdMember {
     let secure = |urls: Vec<String>| {
         let urls = urls.iter().map(|url| url.replace("http://", "https://"));
@@ -117,8 +118,9 @@ pub(super) fn member_status(status: MemberStatus) -> EtcdMemberStatus {
     }
 }
 
-/// Moves leadership to the first other member of the list, learners included: so Talos does it,
-/// and fails where that is one. The new leader's name; empty where this node does not lead.
+/// Transfers leadership to the first other member in the list. Like Talos, this fails if that
+/// member is a learner. Returns the new leader's name, or an empty string if this node is not the
+/// leader.
 pub(super) async fn forfeit(node: &Arc<Node>) -> Result<String, Status> {
     let cluster = node.cluster().ok_or_else(over)?;
     let url = node.client_url();
@@ -143,8 +145,8 @@ pub(super) async fn forfeit(node: &Arc<Node>) -> Result<String, Status> {
     Ok(other.name)
 }
 
-/// In maintenance: the machine takes the configuration and goes on booting. Later: it runs with it, or
-/// will after its next boot.
+/// Applies a configuration. In maintenance mode, the machine continues to boot with it. Otherwise
+/// it takes effect immediately or at the next boot.
 pub(super) fn apply(
     caller: &Caller,
     wanted: &ApplyConfigurationRequest,
@@ -203,7 +205,7 @@ pub(super) fn apply(
     })
 }
 
-/// What the handler of a reset refuses by itself.
+/// Validates a reset request, as the Talos handler does before the sequence starts.
 pub(super) fn check_reset(node: &Node, request: &ResetRequest) -> Result<(), Status> {
     if !request.user_disks_to_wipe.is_empty() {
         if request.mode() == WipeMode::SystemDisk {
@@ -232,7 +234,7 @@ pub(super) fn check_reset(node: &Node, request: &ResetRequest) -> Result<(), Sta
         let label = &partition.label;
         let mut wiped = request.system_partitions_to_wipe.iter().filter(|p| p.wipe);
         if volume.spec.r#type() == VolumeType::Directory {
-            // It is wiped with the volume that it lies on, and only so.
+            // A directory volume can only be wiped together with its parent volume.
             if !wiped.any(|other| other.label == "EPHEMERAL") {
                 return Err(Status::unknown(format!(
                     "failed to reset: volume {label:?} resides on volume \"EPHEMERAL\", and therefore {label:?} cannot be wiped without wiping \"EPHEMERAL\""

@@ -119,7 +119,7 @@ impl State for Apid {
                     };
                     Ok(WatchResponse { event: vec![event] })
                 });
-                // The first is empty: the watch is ready.
+                // An empty first response signals that the watch is established.
                 let first = futures::stream::iter([Ok(WatchResponse::default())]);
                 let stream: Self::WatchStream = Box::pin(first.chain(answers));
                 Ok(stream)
@@ -129,7 +129,7 @@ impl State for Apid {
     }
 }
 
-/// All resources of a type that there are now; an unknown type is refused, as Talos does.
+/// Lists the current resources of a type. Like Talos, rejects an unknown type.
 fn resources(caller: &Caller, namespace: &str, kind: &str) -> Result<Vec<Resource>, Status> {
     let node = &caller.node;
     let make = |id: &str, proto: Vec<u8>, yaml: String| resource(namespace, kind, id, proto, yaml);
@@ -345,7 +345,8 @@ fn resources(caller: &Caller, namespace: &str, kind: &str) -> Result<Vec<Resourc
             );
             one("nodename", spec.encode_to_vec(), yaml)
         }
-        // Only while the local etcd is healthy: the source of the worst trap of a graceful reset.
+        // Exists only while the local etcd is healthy, which is the main hazard of a graceful
+        // reset.
         ("etcd", "EtcdMembers.etcd.talos.dev") => match node.etcd.member_id() {
             Some(id) if caller.configured => {
                 let member_id = format!("{id:016x}");
@@ -367,7 +368,7 @@ fn resources(caller: &Caller, namespace: &str, kind: &str) -> Result<Vec<Resourc
             if let Some(metadata) = all[0].metadata.as_mut().filter(|_| is_other) {
                 "2".clone_into(&mut metadata.version);
             }
-            // After a boot Talos does not tell what it has read from its own disk.
+            // After a boot, Talos does not expose the configuration that it loaded from disk.
             if is_written {
                 all.push(machine_config("persistent", node.config()));
             }
@@ -381,7 +382,7 @@ fn resources(caller: &Caller, namespace: &str, kind: &str) -> Result<Vec<Resourc
     }
 }
 
-/// A configuration of a machine; empty: there is none of that name.
+/// Builds a machine configuration resource. Empty `yaml` means that none has this ID.
 fn machine_config(id: &str, yaml: String) -> Resource {
     let kind = "MachineConfigs.config.talos.dev";
     let spec = specs::MachineConfig {
@@ -396,7 +397,7 @@ pub(super) struct Volume {
     pub(super) spec: specs::VolumeStatus,
 }
 
-/// What lies on the machine's disk now.
+/// The volumes currently on the machine's disk.
 pub(super) fn volumes(node: &Node) -> Vec<Volume> {
     let (state, ephemeral, broken) = {
         let inner = lock(&node.inner);
@@ -435,7 +436,7 @@ pub(super) fn volumes(node: &Node) -> Vec<Volume> {
     };
     let mut volumes = vec![partition("META", 3, true), partition("STATE", 4, state)];
     if !state {
-        // Without a configuration there are no more.
+        // An unconfigured machine has no other volumes.
         return volumes;
     }
     volumes.push(partition("EPHEMERAL", 5, ephemeral));
@@ -468,7 +469,7 @@ pub(super) fn volumes(node: &Node) -> Vec<Volume> {
             _ => continue,
         };
         let selector = document["provisioning"]["diskSelector"]["match"].as_str();
-        // There is only this one disk.
+        // A simulated machine has only this disk.
         let is_there = selector.is_some_and(|text| text.contains("/dev/sda"));
         let (phase, error) = if is_there {
             (VolumePhase::Ready, "")

@@ -129,10 +129,10 @@ impl MachineService for Apid {
             written,
             |caller| async move {
                 let (past, coming) = lock(&caller.node.inner).events.subscribe(&wanted);
-                // An empty event first: the stream stands, and nothing after it is missed.
+                // An empty first event signals that the stream is established and misses nothing.
                 let hello = futures::stream::iter([Ok(Event::default())]);
                 let past = futures::stream::iter(past.into_iter().map(Ok));
-                // Who reads too slowly is cut off without a word.
+                // The stream of a slow reader ends without an error.
                 let coming = BroadcastStream::new(coming)
                     .take_while(|event| std::future::ready(event.is_ok()))
                     .filter_map(|event| std::future::ready(event.ok().map(Ok)));

@@ -33,10 +33,10 @@ use super::wire::{self, Peer};
 use super::{TALOS_PORT, lock};
 use crate::error::Result;
 
-/// A stream of answers.
+/// A stream of responses.
 type Answers<T> = std::pin::Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-/// Opens the API at `address`. It ends, connections and all, with `gone`.
+/// Serves the API at `address`. Canceling `gone` closes the listener and all connections.
 pub(super) async fn serve(
     node: &Arc<Node>,
     address: Ipv4Addr,
@@ -76,7 +76,7 @@ pub(super) async fn serve(
     Ok(())
 }
 
-/// The API of one machine, as it was opened.
+/// One machine's API server, in the mode that it started in.
 #[derive(Clone)]
 struct Apid {
     node: Arc<Node>,
@@ -91,7 +91,7 @@ enum Access {
     Snapshot,
     Operate,
     Admin,
-    /// Anybody in maintenance, then only administrators.
+    /// Any caller in maintenance mode, otherwise only administrators.
     Apply,
 }
 
@@ -110,7 +110,7 @@ impl Access {
     }
 }
 
-/// A call that may go on.
+/// The context of an authorized call.
 struct Caller {
     node: Arc<Node>,
     configured: bool,
@@ -118,7 +118,7 @@ struct Caller {
 }
 
 impl Caller {
-    /// etcd's calls exist only on control planes that have a configuration.
+    /// Returns the node if it is a configured control plane. Only those serve the etcd methods.
     fn control_plane(&self) -> Result<&Arc<Node>, Status> {
         if self.configured && self.node.is_control_plane() {
             Ok(&self.node)
@@ -131,8 +131,8 @@ impl Caller {
 }
 
 impl Apid {
-    /// One call: routed, written down, allowed or not, made to suffer where a test wants it, and
-    /// carried out to its end whether or not the caller waits for it.
+    /// Handles one call: routes, records and authorizes it, injects any fault, and runs it to
+    /// completion even if the caller disconnects.
     async fn call<Q, T, F>(
         &self,
         method: &'static str,
@@ -192,7 +192,8 @@ impl Apid {
             }
             result
         };
-        // By itself, so that it goes on when the caller hangs up; but not beyond the machine's own end.
+        // A separate task lets the work outlive the caller's connection, but not the machine's
+        // boot.
         let work = tokio::spawn(async move {
             tokio::select! {
                 result = work => result,
@@ -205,7 +206,7 @@ impl Apid {
         }
     }
 
-    /// A call that names another node is handed on, as Talos does.
+    /// Forwards a call that targets another node, as Talos does.
     fn route<Q>(&self, request: &Request<Q>) -> Result<Arc<Node>, Status> {
         if request.metadata().contains_key("nodes") {
             return Err(Status::unimplemented(
@@ -247,7 +248,7 @@ impl Apid {
     }
 }
 
-/// How long the caller says that it waits.
+/// The timeout that the caller specified.
 fn deadline<Q>(request: &Request<Q>) -> Duration {
     let told = request
         .metadata()

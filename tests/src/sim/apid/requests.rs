@@ -54,7 +54,7 @@ pub(super) fn read(request: &machine::ReadRequest) -> Value {
     json!({ "path": request.path })
 }
 
-/// Without the configuration itself, which holds secrets: its size.
+/// Records only the size of the configuration, because it contains secrets.
 pub(super) fn apply(request: &machine::ApplyConfigurationRequest) -> Value {
     json!({
         "data": format!("({} bytes)", request.data.len()),
