@@ -16,21 +16,21 @@ use super::key::Key;
 use crate::cluster::status::write;
 use crate::runtime::context::Context;
 
-/// What one look at the cluster tells of them.
+/// What one reconcile of the cluster observed about abandoned machines.
 pub struct Abandoned<'f> {
     pub cluster: &'f TalosCluster,
     pub machines: &'f [TalosMachine],
-    /// Removals whose object vanished.
+    /// Removals whose TalosMachine disappeared.
     pub vanished: &'f [AbandonedRemoval],
-    /// Machines that answer, by hardware UUID.
+    /// Machines that responded, by hardware UUID.
     pub seen_machines: &'f [(String, SeenMachine)],
 }
 
-/// Keeps `notWiped` and `abandoned`: new entries in, done ones out.
+/// Updates `notWiped` and `abandoned`: adds new entries and drops resolved ones.
 pub fn keep(status: &mut TalosClusterStatus, facts: &Abandoned<'_>, now: Timestamp) {
-    // By the machine, or by the object that it had: not every machine ever said which it is.
+    // A hardware UUID, or a TalosMachine UID because some machines never reported a hardware UUID.
     let forgotten = facts.cluster.annotation(names::FORGET);
-    // One that was there before the machine was let go is another board with the same UUID.
+    // A TalosMachine that predates the entry is another board with the same UUID.
     let adopted = |uuid: &str, since: &Option<Time>| {
         facts.machines.iter().any(|m| {
             !m.is_being_deleted()
@@ -50,7 +50,7 @@ pub fn keep(status: &mut TalosClusterStatus, facts: &Abandoned<'_>, now: Timesta
     let gone = |uuid: &str, since: &Option<Time>| {
         forgotten == Some(uuid) || adopted(uuid, since) || in_maintenance(uuid)
     };
-    // A machine that never said which it is goes by where it was.
+    // A machine that never reported a hardware UUID is matched by its address.
     let adopted_at = |address: &str| {
         facts.machines.iter().any(|m| {
             !m.is_being_deleted()
@@ -82,17 +82,16 @@ pub fn keep(status: &mut TalosClusterStatus, facts: &Abandoned<'_>, now: Timesta
     }
 }
 
-/// How a machine that was let go is seen.
+/// The observed state of a machine that Ichor no longer manages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SeenMachine {
-    /// In maintenance mode: it is wiped.
+    /// In maintenance mode, so it was wiped.
     Maintenance,
-    /// With the configuration that it had.
+    /// Still running with its old configuration.
     Configured,
 }
 
-/// Where machines were left, and which: those of `notWiped`, and those of `abandoned` of which
-/// both is known.
+/// The address and hardware UUID of each `notWiped` and `abandoned` entry that has both.
 fn left_at(status: &TalosClusterStatus) -> BTreeSet<(&str, &str)> {
     let abandoned = status
         .abandoned
@@ -106,7 +105,7 @@ fn left_at(status: &TalosClusterStatus) -> BTreeSet<(&str, &str)> {
         .collect()
 }
 
-/// Looks for the machines that were left behind at their old addresses.
+/// Probes the last known addresses of machines that were abandoned or not wiped.
 pub async fn machines_left(
     ctx: &Context,
     cluster: &TalosCluster,
@@ -138,14 +137,14 @@ pub async fn machines_left(
     seen
 }
 
-/// Which machine answers in maintenance mode at `address`, if one does; empty if it does not say.
+/// The hardware UUID of the machine in maintenance mode at `address`; empty if it reports none.
 async fn in_maintenance(ctx: &Context, address: &str) -> Option<String> {
     let probe = ichor_talos::maintenance::probe_within(address, ctx.settings.etcd_deadline);
     let found = probe.await.ok()?;
     Some(found.hardware_uuid.unwrap_or_default())
 }
 
-/// The removal that `lease` is held for, where its machine is gone.
+/// The removal that holds `lease`, if its TalosMachine no longer exists.
 pub fn vanished_holder(
     cluster: &TalosCluster,
     machines: &[TalosMachine],
@@ -161,9 +160,9 @@ pub fn vanished_holder(
     gone.then_some(holder)
 }
 
-/// Removals whose object vanished in the middle: somebody stripped the finalizer. One that came
-/// to its end, and whose agent was killed or could not write before it gave the Lease back, is
-/// none: this process remembers it, or its machine is in maintenance mode.
+/// Finds removals whose finalizer was stripped before they finished. A finished removal whose agent
+/// failed to release the Lease is excluded: this process remembers it, or its machine is in
+/// maintenance mode.
 pub async fn sweep(
     ctx: &Context,
     cluster: &TalosCluster,
@@ -205,7 +204,7 @@ pub async fn sweep(
             Some(node) => format!("Node {node} is still cordoned"),
             None => "The removal did not leave the Node cordoned".to_owned(),
         },
-        // A machine that never said which it is goes by its object's UID.
+        // Without a hardware UUID, the TalosMachine's UID identifies the entry.
         dismiss(
             &holder.operation.namespace,
             cluster_name,
@@ -224,16 +223,16 @@ pub async fn sweep(
     }]
 }
 
-/// What the Nodes tell of a removal that was broken off.
+/// What the Nodes show about an abandoned removal.
 #[derive(Default)]
 struct NodeLeft {
-    /// Name of the Node that carries its cordon, whatever that name is.
+    /// The name of the Node that the removal cordoned.
     cordoned: Option<String>,
     hardware_uuid: Option<String>,
     address: Option<String>,
 }
 
-/// Looks at the Node that carries the operation's cordon, else at the Node `name`.
+/// Reads the Node that the operation cordoned, or else the Node `name`.
 async fn node_left(
     ctx: &Context,
     cluster: &TalosCluster,
@@ -275,8 +274,8 @@ async fn node_left(
     }
 }
 
-/// The lock was taken over from a removal whose machine is gone: what it left is put on
-/// record before the first permit writes over it.
+/// Records an abandoned removal after its lock is taken over, before the first permit overwrites
+/// the details in the Lease.
 pub async fn record_predecessor(
     ctx: &Context,
     cluster: &TalosCluster,
@@ -302,7 +301,7 @@ pub async fn record_predecessor(
     Ok(())
 }
 
-/// Notes in the cluster's status that a machine is let go without being wiped.
+/// Records in the cluster's status that a machine was released without a wipe.
 pub async fn record_not_wiped(
     ctx: &Context,
     cluster: Option<&TalosCluster>,
@@ -327,8 +326,8 @@ pub async fn record_not_wiped(
     Ok(())
 }
 
-/// Records a machine that was given its configuration and is let go without having been seen since:
-/// it may run in the cluster, with its keys.
+/// Records a machine that received its configuration and was released before it responded again. It
+/// may be running in the cluster, with the cluster's keys.
 pub async fn record_unseen(
     ctx: &Context,
     key: &Key,
@@ -404,7 +403,7 @@ mod tests {
         }
     }
 
-    /// UIDs of the abandoned removals that stay, and how many machines that were not wiped.
+    /// The UIDs of the remaining `abandoned` entries, and the number of `notWiped` entries.
     fn after(forget: Option<&str>) -> (Vec<String>, usize) {
         let mut status = TalosClusterStatus {
             abandoned: vec![abandoned("uid-a", None), abandoned("uid-b", Some(BOX))],
@@ -420,7 +419,7 @@ mod tests {
         let facts = Abandoned {
             cluster: &cluster(forget),
             machines: &[],
-            // The Lease may name it still: what is forgotten does not come back by that.
+            // A forgotten entry must not return just because the Lease still names it.
             vanished: &[abandoned("uid-a", None)],
             seen_machines: &[],
         };
@@ -430,14 +429,14 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_of_a_removal_that_was_broken_off_is_looked_for_where_it_was() {
+    fn abandoned_machine_is_probed_at_its_last_address() {
         let status = TalosClusterStatus {
             abandoned: vec![
                 AbandonedRemoval {
                     address: Some("192.0.2.7".into()),
                     ..abandoned("uid-a", Some(BOX))
                 },
-                // Nobody could tell whether what answers there is it.
+                // Without a hardware UUID, a machine that responds there cannot be identified.
                 AbandonedRemoval {
                     address: Some("192.0.2.8".into()),
                     ..abandoned("uid-b", None)
@@ -463,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_that_adopts_a_machine_ends_what_was_left_there_known_by_hardware_or_by_address() {
+    fn adoption_clears_entries_by_hardware_uuid_or_address() {
         let machine = |address: &str, hardware: Option<&str>| -> TalosMachine {
             serde_json::from_value(json!({
                 "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosMachine",
@@ -512,7 +511,7 @@ mod tests {
             left_by(&[machine(elsewhere, Some(BOX))]),
             ["uid-a", "uid-c"]
         );
-        // It has not said yet which machine it is.
+        // The machine has not reported its hardware UUID yet.
         assert_eq!(
             left_by(&[machine(there, None)]),
             ["uid-a", "uid-b", "uid-c"]
@@ -520,7 +519,7 @@ mod tests {
     }
 
     #[test]
-    fn a_board_with_the_same_uuid_does_not_stand_for_the_machine_that_was_let_go() {
+    fn older_machine_with_the_same_uuid_does_not_clear_the_entry() {
         let at = |second| Time(Timestamp::from_second(second).unwrap());
         let left_beside = |created: i64| {
             let mut other: TalosMachine = serde_json::from_value(json!({
@@ -551,12 +550,12 @@ mod tests {
             status.not_wiped.len()
         };
         assert_eq!(left_beside(1), 1);
-        // Made for it afterwards.
+        // A TalosMachine that was created later adopts the machine.
         assert_eq!(left_beside(200), 0);
     }
 
     #[test]
-    fn a_removal_that_was_broken_off_is_forgotten_by_its_machine_or_by_its_objects_uid() {
+    fn forget_accepts_a_hardware_uuid_or_an_object_uid() {
         let both = vec!["uid-a".to_owned(), "uid-b".to_owned()];
         assert_eq!(after(None), (both.clone(), 1));
         assert_eq!(after(Some("uid-a")), (vec!["uid-b".to_owned()], 1));

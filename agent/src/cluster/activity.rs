@@ -19,7 +19,7 @@ pub fn needs_join(machine: &TalosMachine) -> bool {
         || intent.is_some_and(|intent| intent.call() == IntentStep::Join)
 }
 
-/// Whether the machine joins, or would if the cluster lock were free.
+/// Whether the machine is joining, or is waiting for the cluster lock to join.
 pub fn is_joining(machine: &TalosMachine) -> bool {
     let held = JoiningReason::ClusterLockHeld.as_str();
     let joining = machine.condition(JOINING);

@@ -23,16 +23,16 @@ use crate::runtime::context::{Context, ObjectState, talos_options};
 use crate::runtime::settings::Settings;
 use crate::runtime::timers::Timers;
 
-/// One look at a cluster's etcd.
+/// One observation of a cluster's etcd.
 #[derive(Clone, Debug)]
 pub struct Observation {
-    /// The list with a leader, assessed, or why there is none.
+    /// The assessed member list, or why no list with a leader is available.
     pub live: LiveEtcd,
     /// Members that two machines claim.
     pub contested: Vec<Contested>,
     /// What the nodes' answers show of a leader.
     pub leader: Leader,
-    /// Why no node accepts our credentials, where one says so and none does.
+    /// The error, if some node rejected the credentials and none accepted them.
     pub credentials_refused: Option<String>,
 }
 
@@ -48,7 +48,7 @@ pub enum Leader {
 }
 
 impl Observation {
-    /// The members, where they were listed.
+    /// The members, if a list is available.
     pub fn members(&self) -> Option<&Members> {
         match &self.live {
             LiveEtcd::Listed(members) => Some(members),
@@ -120,8 +120,8 @@ pub fn ever_listed(cluster: Option<&TalosCluster>) -> bool {
         .is_some_and(|etcd| !etcd.members.is_empty())
 }
 
-/// Machines whose etcd is asked: control planes that count as approved, and those that a
-/// member belongs to, be it by a person's word alone.
+/// The machines whose etcd is queried: approved control planes, and those with a member ID, even if
+/// it was only assigned by annotation.
 pub fn asked(machines: &[TalosMachine]) -> Vec<&TalosMachine> {
     let has_a_member = |m: &TalosMachine| m.is_control_plane() && member_id_of(m).is_some();
     machines
@@ -140,27 +140,27 @@ struct NodeAnswer {
 /// Why there is no report of a node's etcd.
 #[derive(Clone, Debug, thiserror::Error)]
 enum NoReport {
-    /// Talos answers, and its etcd does not.
+    /// Talos responds, but etcd does not.
     #[error("{0}")]
     EtcdDown(String),
-    /// The node does not accept our credentials.
+    /// The node rejects the credentials.
     #[error("{0}")]
     Credentials(String),
-    /// It does not answer, or has no configuration.
+    /// The node is unreachable or has no configuration.
     #[error("{0}")]
     Nobody(String),
 }
 
 impl NodeAnswer {
-    /// Whether the node has answered, our credentials accepted.
+    /// Whether the node responded and accepted the credentials.
     fn accepted(&self) -> bool {
         matches!(self.report, Ok(_) | Err(NoReport::EtcdDown(_)))
             || matches!(self.list, Some(Ok(_) | Err(CallError::Refused { .. })))
     }
 }
 
-/// Asks every control plane's own etcd about itself, and every one but `not_from` for
-/// the member list (with a leader required).
+/// Requests the etcd status from every control plane, and the member list (with a leader required)
+/// from all except `not_from`.
 ///
 /// `ever_listed`: whether etcd members of this cluster were ever recorded.
 pub async fn observe(
@@ -187,7 +187,7 @@ pub async fn observe(
     }
     let answers = join_all(asks).await;
 
-    // What one node says of our credentials is that node's affair: it may be of another cluster.
+    // One node that rejects the credentials proves nothing: it may belong to another cluster.
     let answered = answers.iter().any(NodeAnswer::accepted);
     let credentials_refused = answers.iter().find_map(|a| match &a.report {
         Err(NoReport::Credentials(why)) if !answered => Some(why.clone()),
@@ -205,7 +205,7 @@ pub async fn observe(
         }
     }
     let (mut owners, contested) = owners_on_record(machines);
-    // A machine may be declared at an address that is not its member's: that speaks for itself.
+    // If `spec.address` fails and differs from the member's peer address, query the peer address.
     let list = lists.first().map_or(&[][..], |(_, list)| list);
     let unheard = list.iter().filter_map(|member| {
         let owner = owners.get(&member.id)?;
@@ -246,7 +246,7 @@ pub async fn observe(
                 .collect(),
             no_leader_for_long: false,
         },
-        // Nobody ever had a member, so no bootstrap was begun: there is nothing to lose.
+        // No machine ever had a member, so etcd was never bootstrapped and has no data to lose.
         None if !bootstrapped && nobody_has_etcd(&answers) => LiveEtcd::Listed(Members::default()),
         None => LiveEtcd::NoList {
             endpoints: answers
@@ -336,11 +336,10 @@ async fn ask(
     }
 }
 
-/// What a node's own etcd says.
+/// Reads the status and alarms of a node's etcd.
 ///
-/// While that is down, Talos leaves the question unanswered for as long as anybody waits, and answers
-/// all others at once: what it says of the service tells how long to wait. Alarms are told by a voter
-/// only, and each voter tells all of them.
+/// While etcd is down, these calls hang but other Talos calls respond at once, so the service state
+/// decides how long to wait. Only voters report alarms, and each reports those of all members.
 async fn report(
     client: &TalosClient,
     address: &str,
@@ -349,7 +348,7 @@ async fn report(
     let said = async { tokio::join!(client.etcd_status(), client.etcd_alarms()) };
     let down = async {
         match client.service("etcd").await {
-            // It has left, or the machine goes down.
+            // The member has left, or the machine is shutting down.
             Ok(Some(etcd)) if etcd.state == "Finished" => {}
             Ok(Some(etcd)) if etcd.state != "Running" || etcd.healthy == Some(false) => {
                 tokio::time::sleep(deadline / 5).await;

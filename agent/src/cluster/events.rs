@@ -15,8 +15,8 @@ use super::key::Key;
 use crate::cluster::history;
 use crate::runtime::context::Context;
 
-/// One Warning Event in `default` regarding the Namespace: a terminating namespace takes
-/// its own Events along.
+/// Records one Warning Event about the Namespace. It is stored in `default`, because a terminating
+/// namespace deletes its own Events.
 pub async fn namespace_let_go(ctx: &Context, machine: &TalosMachine, machines: &[TalosMachine]) {
     let namespace = machine.metadata.namespace.clone().unwrap_or_default();
     let names: Vec<String> = machines
@@ -31,7 +31,7 @@ pub async fn namespace_let_go(ctx: &Context, machine: &TalosMachine, machines: &
         names.join(", ")
     );
     let event = NewEvent {
-        // One for the namespace's end, whichever machine says it first.
+        // A fixed name gives one Event per namespace, whichever machine records it first.
         name: format!("{namespace}.ichor-let-go"),
         type_: "Warning",
         action: "LetGo",
@@ -47,7 +47,7 @@ pub async fn namespace_let_go(ctx: &Context, machine: &TalosMachine, machines: &
     record(ctx, regarding, event).await;
 }
 
-/// What a removal that ends now leaves of `machine`, where that is not what it was: in words.
+/// Describes the state in which an interrupted removal leaves `machine`, if it changed anything.
 fn left_behind(machine: &TalosMachine) -> Option<String> {
     let status = machine.status.as_ref()?;
     if machine.has_finished(RemovalStep::Confirm) {
@@ -71,8 +71,8 @@ fn left_behind(machine: &TalosMachine) -> Option<String> {
     }
 }
 
-/// One Warning Event about a machine that is let go in the middle of its removal: its object
-/// goes, and with it all that was written there.
+/// Records a Warning Event for a machine that is released during its removal, because its status
+/// disappears with the TalosMachine.
 pub async fn let_go_unwiped(ctx: &Context, machine: &TalosMachine) {
     let name = machine.metadata.name.clone().unwrap_or_default();
     let uid = machine.metadata.uid.clone().unwrap_or_default();
@@ -97,7 +97,7 @@ pub async fn let_go_unwiped(ctx: &Context, machine: &TalosMachine) {
     record(ctx, machine.object_ref(&()), event).await;
 }
 
-/// Tells of the step that `machine`'s removal has come to, in its condition's words.
+/// Records an Event for the current removal step, with the `Removal` condition's message.
 pub async fn step(ctx: &Context, machine: &TalosMachine, reason: &str) {
     let Some(condition) = machine.condition(REMOVAL) else {
         return;
@@ -264,7 +264,7 @@ pub async fn rollout_warning(
     record(ctx, operation.object_ref(&()), event).await;
 }
 
-/// Tells on `machine` how an operation on it ended.
+/// Records the result of an operation as an Event on `machine`.
 pub async fn operation_ended(
     ctx: &Context,
     machine: &TalosMachine,
@@ -290,7 +290,7 @@ pub async fn operation_ended(
     record(ctx, machine.object_ref(&()), event).await;
 }
 
-/// Tells of a removal's end, on its cluster: the machine's object goes.
+/// Records the end of a removal as an Event on the cluster, because the TalosMachine is deleted.
 pub async fn ended(ctx: &Context, cluster: &TalosCluster, key: &Key) {
     let removals = cluster.status.as_ref().map(|s| &s.removals);
     let Some(removal) = removals.and_then(|all| all.iter().find(|r| r.uid == key.uid)) else {
@@ -316,7 +316,7 @@ struct NewEvent<'s> {
 }
 
 async fn record(ctx: &Context, regarding: ObjectReference, event: NewEvent<'_>) {
-    // What has no namespace has its Events in `default`.
+    // Events about cluster-scoped objects are stored in `default`.
     let namespace = regarding.namespace.clone().unwrap_or("default".into());
     let event = Event {
         metadata: ObjectMeta {
@@ -347,7 +347,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_sent_to_a_machine_is_said_when_it_is_let_go() {
+    fn released_machine_reports_the_calls_that_were_sent() {
         let machine = |done: &[&str], intent: Option<&str>| -> TalosMachine {
             let steps: Vec<_> = done
                 .iter()

@@ -5,19 +5,19 @@ use ichor_api::conditions::IntentStep;
 /// The Kubernetes Node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NodeFact {
-    /// Not looked at in this pass.
+    /// Not read in this pass.
     NotAsked,
-    /// There is none of that name.
+    /// No Node has that name.
     Missing {
         /// The name.
         name: String,
     },
-    /// Which Node belongs to the machine could not be told.
+    /// The machine's Node could not be determined.
     Unknown {
-        /// Why.
+        /// The cause.
         why: String,
     },
-    /// It is there.
+    /// The Node exists.
     Present {
         /// Its name.
         name: String,
@@ -25,12 +25,12 @@ pub enum NodeFact {
         uid: String,
         /// Whether its Ready condition is True.
         ready: bool,
-        /// The boot that its kubelet runs in.
+        /// The boot ID that the kubelet reports.
         boot_id: String,
     },
 }
 
-/// What answered at the machine's address.
+/// What responded at the machine's address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TargetFact {
     /// A Talos node that accepted our credentials.
@@ -40,14 +40,14 @@ pub enum TargetFact {
         /// Its SMBIOS UUID.
         hardware_uuid: Option<String>,
     },
-    /// Nothing, or nothing that could be understood.
+    /// No response, or an unintelligible one.
     Silent {
-        /// What came back.
+        /// The error.
         why: String,
     },
-    /// Our credentials cannot be used.
+    /// The Talos credentials cannot be used.
     Credentials {
-        /// Why.
+        /// The cause.
         why: String,
     },
 }
@@ -62,56 +62,56 @@ impl TargetFact {
     }
 }
 
-/// Who a Talos node says that it is.
+/// The identity and state that a Talos node reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Answer {
-    /// SMBIOS UUID; empty where it tells none.
+    /// The SMBIOS UUID. Empty if the machine reports none.
     pub hardware_uuid: String,
     /// Talos node identity.
     pub node_id: String,
-    /// Boot.
+    /// The boot ID.
     pub boot_id: String,
     /// Machine type: `controlplane`, `worker`, `init`.
     pub machine_type: String,
-    /// Node name, where it has one.
+    /// The Node name, if it has one.
     pub node_name: Option<String>,
-    /// Its own etcd member ID, where its etcd is up.
+    /// Its etcd member ID, if its etcd is running.
     pub member_id: Option<u64>,
-    /// Whether its own etcd leads.
+    /// Whether its etcd member is the leader.
     pub leads: bool,
     /// Whether its stage is RUNNING.
     pub running: bool,
-    /// Its stage, in Talos' word.
+    /// Its stage, as Talos names it.
     pub stage: String,
-    /// What it lacks to be ready, in Talos' words; empty: nothing.
+    /// The unmet readiness conditions, as Talos describes them. Empty if there are none.
     pub lacks: String,
     /// State of its etcd service: `Running`, `Waiting`, `Failed`, …; empty without one.
     pub etcd_service: String,
-    /// Its etcd was prepared, ends whenever it is started, and is not healthy in between.
+    /// Whether etcd was prepared but exits after every start without becoming healthy.
     pub etcd_crash_loops: bool,
-    /// Partitions that a reset names: STATE, EPHEMERAL and what else holds data.
+    /// The partitions that a reset wipes: STATE, EPHEMERAL and any others that hold data.
     pub partitions: Vec<String>,
-    /// Whether its configuration comes from its platform: then it never stops in
-    /// maintenance mode but joins again.
+    /// Whether the platform supplies the configuration. Such a machine rejoins after a reset
+    /// instead of stopping in maintenance mode.
     pub platform_config: bool,
 }
 
-/// An unsettled intent on this machine.
+/// An intent on this machine whose outcome is not known yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IntentFacts {
-    /// What it is for.
+    /// The intended call.
     pub call: IntentStep,
     /// The member that it removes.
     pub member_id: Option<u64>,
-    /// The node it was meant for.
+    /// The ID of the target node.
     pub node_id: Option<String>,
-    /// The boot it was meant for.
+    /// The target's boot ID.
     pub boot_id: Option<String>,
     /// This process wrote it and knows that the call was never sent.
     pub never_sent: bool,
-    /// The call was answered: the node accepted it.
+    /// The node accepted the call.
     pub accepted: bool,
-    /// The node said that the reset did not start, since another sequence runs.
+    /// The node reported that the reset did not start because another sequence is running.
     pub locked: bool,
     /// The reset was seen to stop the machine's services.
     pub seen_stopping: bool,
@@ -119,24 +119,24 @@ pub struct IntentFacts {
     pub reboots: bool,
     /// Its deadline and the settling time have passed on this process's clock.
     pub settle_due: bool,
-    /// Another pod sent it, and that pod may still be alive.
+    /// Another pod sent the call and may still be running.
     pub sender_may_live: bool,
 }
 
-/// Where the drain stands, as far as this process knows.
+/// The state of the drain, as far as this process knows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum DrainFact {
-    /// Not begun by this process, or going on.
+    /// In progress, or not started by this process.
     #[default]
     Open,
-    /// Blocked, and why.
+    /// The drain is blocked.
     Blocked {
-        /// For a person.
+        /// The message for the user.
         message: String,
     },
-    /// `spec.drain.timeout` is over; nothing it waits for has changed since.
+    /// `spec.drain.timeout` expired, and nothing that the drain waits for has changed since.
     TimedOut {
-        /// For a person.
+        /// The message for the user.
         message: String,
     },
 }

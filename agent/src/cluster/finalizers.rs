@@ -9,8 +9,8 @@ use serde_json::json;
 
 use crate::runtime::errors::is_not_found;
 
-/// Sets `finalizer` on `object`, or takes it off, and answers the object as stored; `None` where it
-/// is gone. Fails with 409 where somebody wrote since it was read.
+/// Adds or removes `finalizer` and returns the stored object, or `None` if it is gone. Fails with
+/// 409 if the object changed since it was read.
 pub async fn set<K>(
     client: &Client,
     object: &K,

@@ -5,10 +5,10 @@ use ichor_api::cluster::{RemovalOutcome, RemovalRecord, TalosClusterStatus};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-/// How many are kept: some 10 kB of an object that may hold 1.5 MB.
+/// The number of records to keep: about 10 kB of the 1.5 MB that an object can hold.
 const KEPT: usize = 50;
 
-/// How the removal of `machine` has ended, by what its steps wrote down.
+/// The outcome of the removal of `machine`, according to its status.
 pub fn outcome(machine: &TalosMachine) -> RemovalOutcome {
     let removal = machine.status.as_ref().and_then(|s| s.removal.as_ref());
     match removal {
@@ -18,8 +18,8 @@ pub fn outcome(machine: &TalosMachine) -> RemovalOutcome {
     }
 }
 
-/// Adds the removal of `machine`, which ends now. The pass that ends it may be made again, by
-/// this agent or another: it is added once.
+/// Records the end of the removal of `machine`. Idempotent, because this agent or another may
+/// repeat the final pass.
 pub fn add(status: &mut TalosClusterStatus, machine: &TalosMachine, outcome: RemovalOutcome) {
     let meta = &machine.metadata;
     let uid = meta.uid.clone().unwrap_or_default();
@@ -27,7 +27,7 @@ pub fn add(status: &mut TalosClusterStatus, machine: &TalosMachine, outcome: Rem
     if list.iter().any(|r| r.uid == uid && r.outcome == outcome) {
         return;
     }
-    // One that was to be taken back and went on after all.
+    // Replace the record of a cancellation if the removal continued after all.
     list.retain(|r| r.uid != uid);
     let now = Time(Timestamp::now());
     let removal = machine.status.as_ref().and_then(|s| s.removal.as_ref());
@@ -46,7 +46,7 @@ pub fn add(status: &mut TalosClusterStatus, machine: &TalosMachine, outcome: Rem
     list.drain(..list.len().saturating_sub(KEPT));
 }
 
-/// The same for an Event.
+/// Describes `record` for an Event.
 pub fn sentence(record: &RemovalRecord) -> String {
     let end = match record.outcome {
         RemovalOutcome::Wiped => "was removed and wiped",
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn a_removal_is_added_once_however_often_its_end_is_passed() {
+    fn repeated_final_pass_adds_one_record() {
         let mut status = TalosClusterStatus::default();
         let machine = removed(1, json!({"confirmed": true, "requestedBy": "alice"}));
         add(&mut status, &machine, RemovalOutcome::TakenBack);
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_fifty_are_kept() {
+    fn last_fifty_records_are_kept() {
         let mut status = TalosClusterStatus::default();
         for n in 0..51 {
             let machine = removed(n, json!({"notWiped": true}));
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn the_event_says_how_it_ended_how_long_it_took_and_who_asked() {
+    fn event_reports_outcome_duration_and_requester() {
         let at = |text: &str| Time(text.parse().unwrap());
         let record = RemovalRecord {
             machine: "cp-1".into(),

@@ -27,7 +27,7 @@ pub(crate) struct NodeSeen {
     pub schedulable: SchedulableReason,
 }
 
-/// Whether a Node that was read is not Ready or missing; `None` where it could not be read.
+/// Whether the Node is missing or not Ready. `None` if the read failed.
 pub(crate) fn is_down(read: &Result<Option<NodeSeen>, NodeError>) -> Option<bool> {
     let node = read.as_ref().ok()?;
     Some(!node.as_ref().is_some_and(|node| node.ready))

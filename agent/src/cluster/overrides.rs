@@ -19,10 +19,10 @@ fn written(record: &OverrideRecord) -> Written {
     (record.kind.clone(), record.name.clone())
 }
 
-/// The objects of `cluster` whose manager has found them as Git has them since the last override.
+/// The overridden objects of `cluster` that their GitOps controller has since found in sync.
 pub async fn settled(ctx: &Context, cluster: &TalosCluster) -> Vec<Written> {
     let records = cluster.status.iter().flat_map(|s| &s.overrides);
-    // The list is in the order of time: the last one counts.
+    // The list is in chronological order, so the last record of an object wins.
     let open: BTreeMap<Written, Timestamp> = records
         .filter(|record| !record.settled)
         .map(|record| (written(record), record.time.0))
@@ -34,7 +34,7 @@ pub async fn settled(ctx: &Context, cluster: &TalosCluster) -> Vec<Written> {
     join_all(asked).await.into_iter().flatten().collect()
 }
 
-/// Notes in `status` that `objects` are settled.
+/// Marks the override records of `objects` as settled.
 pub fn note(status: &mut TalosClusterStatus, objects: &[Written]) {
     for record in &mut status.overrides {
         record.settled |= objects.contains(&written(record));
@@ -64,7 +64,7 @@ async fn is_settled(
         }
         _ => Some(Subject::of(cluster)),
     };
-    // With the object went the marks that say who manages it.
+    // The object is gone, and so are the labels and annotations that identify its manager.
     let Some(subject) = subject else {
         return Ok(true);
     };

@@ -17,18 +17,18 @@ use ichor_rules::unique::{Same, is_of_one_cluster, older, recorded_by};
 
 use crate::runtime::context::Context;
 
-/// Another TalosMachine that has the machine which this one names.
+/// Another TalosMachine that owns the machine which this one refers to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Owner {
-    /// Its name, and that of its cluster.
+    /// The names of the owner and its cluster.
     pub name: String,
-    /// How that is known.
+    /// How the machine was matched.
     pub same: Same,
-    /// What this one may keep of its own record beside it.
+    /// The part of its recorded identity that this TalosMachine may keep.
     pub left: MachineIdentity,
 }
 
-/// What of `identity` tells a machine in the whole installation, and its Node's name.
+/// The fields of `identity` that identify a machine across all clusters, plus its Node name.
 pub fn marks(identity: &MachineIdentity) -> MachineIdentity {
     MachineIdentity {
         hardware_uuid: identity.hardware_uuid.clone(),
@@ -39,16 +39,16 @@ pub fn marks(identity: &MachineIdentity) -> MachineIdentity {
     }
 }
 
-/// Whether another TalosMachine has the machine `seen` on record too, by what was last watched,
-/// which costs no call.
+/// Whether another TalosMachine has also recorded the machine `seen`. Uses the watch cache and
+/// makes no API requests.
 pub fn is_doubtful(ctx: &Context, machine: &TalosMachine, seen: &MachineIdentity) -> bool {
     let others = ctx.watched();
     let records = recorded_by(machine, seen, others.iter().map(AsRef::as_ref));
     records.iter().any(|record| record.same == Same::Machine)
 }
 
-/// Who has the machine `seen`, by direct reads. What Git manages comes first, then whoever
-/// recorded it first. Of a machine that nobody has approved nothing is recorded: it is asked.
+/// Finds the owner of the machine `seen` with direct reads. A Git-managed object wins, then the
+/// first to record it. Unapproved machines have no recorded identity, so they are probed.
 pub async fn read(
     ctx: &Context,
     machine: &TalosMachine,
@@ -57,7 +57,7 @@ pub async fn read(
     Ok(read_all(ctx, machine, seen).await?.0)
 }
 
-/// The same, and all clusters.
+/// Like [`read`], but also returns all clusters.
 pub async fn read_all(
     ctx: &Context,
     machine: &TalosMachine,
@@ -65,8 +65,8 @@ pub async fn read_all(
 ) -> Result<(Option<Owner>, Vec<TalosCluster>), ReadError> {
     let mut others = ctx.reader.machines_recorded_as(seen).await?;
     let clusters = ctx.reader.list_all::<TalosCluster>().await?;
-    // Those that have no object for a moment, but for this one's own. They are on record before it
-    // goes, so this is read last.
+    // Add the other TalosMachines that are waiting to be recreated. They are saved in the cluster's
+    // status before they are deleted, so the clusters are read last.
     for cluster in &clusters {
         others.extend(with_taken_back(cluster, std::slice::from_ref(machine)));
     }
@@ -123,7 +123,7 @@ async fn in_git(ctx: &Context, machines: &[&TalosMachine]) -> Vec<Option<bool>> 
     let subjects: Vec<Subject> = machines.iter().map(|m| Subject::of(*m)).collect();
     let decisions = track_all(&ctx.reader, &subjects, &ctx.instance.argocd_namespace).await;
     let is_managed = |decision| match decision {
-        // A label may have been put on before there was an Application of that name.
+        // The label may predate the Application of that name.
         TrackingDecision::Known(Tracking::ArgoCd(owner)) => {
             Some(!matches!(owner.mark, ArgoCdMark::Label { .. }))
         }
@@ -133,8 +133,8 @@ async fn in_git(ctx: &Context, machines: &[&TalosMachine]) -> Vec<Option<bool>> 
     decisions.into_iter().map(is_managed).collect()
 }
 
-/// Whether the machine that both name is `other`'s: Git's, where one of them is, else as `first`
-/// says.
+/// Whether `other` owns the machine that both refer to. If only one is managed by Git, that one
+/// wins. Otherwise `first` decides.
 async fn comes_first(
     ctx: &Context,
     other: &TalosMachine,
@@ -166,7 +166,7 @@ fn owner(machine: &TalosMachine, other: &TalosMachine, same: Same) -> Owner {
     }
 }
 
-/// Whether the machine of that Talos node ID answers at `machine`'s address now.
+/// Whether the Talos node `node_id` currently responds at `machine`'s address.
 async fn answers_as(
     ctx: &Context,
     clusters: &[TalosCluster],
@@ -190,7 +190,7 @@ async fn answer(
     client.identity().await.ok()
 }
 
-/// How a machine gets a hardware UUID of its own, where its board has none or shares one.
+/// The command that assigns a hardware UUID to a machine whose board has none or shares one.
 pub fn uuid_override(address: &str) -> String {
     Command::new("talosctl")
         .flag("-n", address)
@@ -203,7 +203,7 @@ pub fn duplicate(message: String) -> Check {
     Check::refuse(rule, BlockedReason::Held, None, message)
 }
 
-/// Nothing disruptive runs under a cluster whose etcd another TalosCluster reports too.
+/// Blocks disruptive operations if another TalosCluster reports the same etcd cluster.
 pub(crate) fn duplicate_cluster(cluster: &TalosCluster) -> Option<Check> {
     use ichor_api::conditions::{ClusterReason, HEALTHY};
     let status = cluster.status.as_ref()?;

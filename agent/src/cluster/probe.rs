@@ -19,7 +19,7 @@ use crate::cluster::facts::{Answer, NodeFact, TargetFact};
 use crate::runtime::context::Context;
 use crate::runtime::credentials::CredentialsError;
 
-/// What answers at the machine's address, and the connection to it.
+/// Probes the machine's address. Returns the result and the connection.
 pub(crate) async fn look(
     ctx: &Context,
     machine: &TalosMachine,
@@ -55,18 +55,19 @@ pub(crate) async fn look(
     (found, Some(client))
 }
 
-/// Why no node answered that takes our credentials.
+/// Why no node accepted the credentials.
 pub enum NoAnswer {
-    /// A machine without configuration did.
+    /// A machine in maintenance mode responded.
     Maintenance(Maintenance, TalosClient),
-    /// Nobody did, or one that refused.
+    /// Nothing responded, or the node refused the call.
     Failed(CallError),
 }
 
-/// Asks who is at the client's address, within `deadline`; `in_depth` also what a reset needs to know.
+/// Identifies the node at the client's address within `deadline`. `in_depth` also reads what a
+/// reset needs.
 ///
-/// A machine without configuration is looked for where no node answers soon, and beside it: where
-/// packets are dropped, each of the two would cost its whole deadline.
+/// If the node is slow to respond, the maintenance mode probe runs concurrently. In sequence, each
+/// would use its whole deadline when packets are dropped.
 pub async fn who(
     client: &TalosClient,
     in_depth: bool,
@@ -84,7 +85,7 @@ pub async fn who(
     match (answered, probed) {
         (Ok(answer), _) => Ok(answer),
         (_, Ok((found, client))) => Err(NoAnswer::Maintenance(found, client)),
-        // A machine in maintenance mode takes no credentials either, and was not heard out.
+        // Maintenance mode also rejects credentials, and that probe did not complete.
         (Err(CallError::Credentials(_)), Err(ProbeError::Unreachable(why))) => {
             Err(NoAnswer::Failed(CallError::Unreachable(why)))
         }
@@ -110,7 +111,7 @@ async fn answer(client: &TalosClient, in_depth: bool) -> Result<Answer, CallErro
         running: identity.status.stage == ichor_talos::Stage::Running,
         stage: identity.status.stage.to_string(),
         lacks: {
-            // Its Node is asked after by itself.
+            // Node readiness is checked separately.
             let unmet = identity.status.unmet.into_iter();
             let unmet = unmet.filter(|(name, _)| name != "nodeReady");
             unmet.map(|(_, why)| why).collect::<Vec<_>>().join(", ")
@@ -148,7 +149,7 @@ pub(crate) fn may_reconfigure(platform: &Platform) -> bool {
     )
 }
 
-/// What only the others' list tells of the target.
+/// Adds whether the target is the etcd leader, which only the member list shows.
 pub(crate) fn complete(target: TargetFact, observation: Option<&Observation>) -> TargetFact {
     match (target, observation.and_then(Observation::members)) {
         (TargetFact::Answers(mut answer), Some(members)) => {
@@ -159,7 +160,7 @@ pub(crate) fn complete(target: TargetFact, observation: Option<&Observation>) ->
     }
 }
 
-/// The name of the machine's Node, as far as it can be told.
+/// The name of the machine's Node, if known.
 pub fn node_name(machine: &TalosMachine, answered: Option<&str>) -> Option<String> {
     machine
         .spec
@@ -169,9 +170,8 @@ pub fn node_name(machine: &TalosMachine, answered: Option<&str>) -> Option<Strin
         .or_else(|| answered.map(str::to_owned))
 }
 
-/// Why the Node `name` is not the machine's, where Talos says (`answered`), or the agent has
-/// recorded, that it is another one: a mistaken `spec.nodeName` must not have somebody
-/// else's Node drained and deleted.
+/// An error message if Talos (`answered`) or the recorded identity names a Node other than `name`.
+/// A wrong `spec.nodeName` must not cause another machine's Node to be drained and deleted.
 fn names_another(machine: &TalosMachine, name: &str, answered: Option<&str>) -> Option<String> {
     let wrong = |said: String| {
         format!(
@@ -265,7 +265,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_node_that_is_not_the_machines_is_told_by_talos_or_by_the_record() {
+    fn wrong_node_name_is_detected_from_talos_or_the_recorded_identity() {
         let machine = |spec: Option<&str>, recorded: Option<&str>| -> TalosMachine {
             serde_json::from_value(json!({
                 "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosMachine",
@@ -281,7 +281,7 @@ mod tests {
             (None, Some("cp-2"), true),
             (Some("worker-1"), None, false),
             (None, None, false),
-            // What Talos says now outranks the record: the node was renamed.
+            // The name that Talos reports overrides the record: the node was renamed.
             (Some("cp-2"), Some("worker-1"), false),
         ] {
             let machine = machine(Some("worker-1"), recorded);

@@ -18,12 +18,12 @@ use crate::runtime::context::Context;
 use crate::runtime::errors::is_conflict;
 use crate::runtime::failpoint;
 
-/// Whether an annotation goes with the removal that it was set for.
+/// Whether an annotation applies only to the removal that it was set for.
 fn is_of_the_removal(annotation: &str) -> bool {
     annotation == names::ALLOW_LAST_WORKER || names::CONSENT_ANNOTATIONS.contains(&annotation)
 }
 
-/// What stands for `machine` until it has an object again.
+/// The saved copy that represents `machine` until it is recreated.
 fn entry(machine: &TalosMachine) -> TakenBack {
     let meta = &machine.metadata;
     let mut annotations = meta.annotations.clone().unwrap_or_default();
@@ -39,8 +39,8 @@ fn entry(machine: &TalosMachine) -> TakenBack {
     }
 }
 
-/// The same for one that goes on. During a removal anybody may write its address: where it does not
-/// answer there, it is where it ran before.
+/// The saved copy for a canceled removal. Anyone may change `spec.address` during a removal, so the
+/// recorded address is restored unless the machine responds at the new one.
 fn taken_back(machine: &TalosMachine, target: &TargetFact) -> TakenBack {
     let mut entry = entry(machine);
     let answers = matches!(target, TargetFact::Answers(a)
@@ -99,7 +99,7 @@ pub fn reset_by(machine: &TalosMachine, cluster: &TalosCluster) -> Option<String
     })
 }
 
-/// Gives each machine whose removal was taken back its object again.
+/// Recreates the TalosMachines that are saved in the cluster's status.
 pub async fn recreate_all(
     ctx: &Context,
     cluster: &TalosCluster,
@@ -131,9 +131,9 @@ async fn recreate_one(
             && m.metadata.name.as_ref() == Some(&entry.name)
     });
     let machine = match there {
-        // It has not gone yet.
+        // The old object still exists.
         Some(machine) if machine.metadata.uid.as_ref() == Some(&entry.uid) => return Ok(false),
-        // Somebody else was faster, Git for one.
+        // Another client, such as a GitOps controller, recreated it first.
         Some(machine) => machine.clone(),
         None => {
             let others = recorded_by(&object(None, entry), &entry.identity, &all);
@@ -161,7 +161,7 @@ async fn recreate_one(
             }
         }
     };
-    // A machine that is off cannot be asked who it is.
+    // Restore the saved identity, because a machine that is powered off cannot report it.
     let written = write(&ctx.client, &machine, |status| {
         let identity = status
             .identity
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_that_leads_nowhere_is_not_kept() {
+    fn unreachable_address_is_replaced_by_the_recorded_one() {
         let mut old = machine();
         let identity = old
             .status
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn the_new_object_is_the_old_one_without_what_was_said_for_its_removal() {
+    fn recreated_object_drops_the_removal_annotations() {
         let old = machine();
         let new = object(Some("default"), &taken_back(&old, &silent()));
         assert_eq!(new.spec, old.spec);
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_without_an_object_counts_as_before_until_it_has_one() {
+    fn machine_still_counts_while_it_waits_to_be_recreated() {
         let old = machine();
         let mut cluster = cluster();
         cluster.status.get_or_insert_default().taken_back = vec![taken_back(&old, &silent())];

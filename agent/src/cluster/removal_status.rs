@@ -65,7 +65,7 @@ pub fn reopen(status: &mut TalosMachineStatus, steps: &[RemovalStep]) {
     }
 }
 
-/// Records that the machine is out of etcd: the leave is settled.
+/// Records that the machine has left etcd, and clears the intent.
 pub fn record_left(status: &mut TalosMachineStatus, boot_id: Option<String>, member: Option<u64>) {
     status.intent = None;
     finish(status, RemovalStep::LeaveEtcd);

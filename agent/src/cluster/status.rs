@@ -20,7 +20,7 @@ fn params() -> PostParams {
     }
 }
 
-/// A status that says for which generation of its object it was written.
+/// A status with an `observedGeneration` field.
 pub trait ObservedGeneration {
     fn observed_generation(&mut self) -> &mut Option<i64>;
 }
@@ -42,8 +42,8 @@ observed!(
     TalosConfigPatchStatus
 );
 
-/// Writes `change` of `object`'s status, if it changes anything, and answers the object
-/// as stored. Fails with 409 where somebody wrote since it was read.
+/// Applies `change` to `object`'s status, writes it if it differs, and returns the stored object.
+/// Fails with 409 if the object changed since it was read.
 pub async fn write<K>(
     client: &Client,
     object: &K,

@@ -13,7 +13,7 @@ use super::{DrainError, DrainLimits};
 /// Objects per page of a list.
 const PAGE: u32 = 500;
 
-/// `call`, ended after `limit`; `what` completes "failed to …".
+/// Runs `call` with the timeout `limit`. `what` completes "failed to …".
 pub(super) async fn bounded<T>(
     what: impl FnOnce() -> String,
     limit: Duration,
@@ -32,7 +32,7 @@ pub(super) async fn bounded<T>(
     }
 }
 
-/// The Node, or `None` where there is none.
+/// The Node, or `None` if it does not exist.
 pub(super) async fn node(
     client: &Client,
     name: &str,
@@ -63,7 +63,7 @@ pub async fn is_only_node(
         && matches!(&page.items[..], [only] if only.metadata.name.as_deref() == Some(name)))
 }
 
-/// A whole list, page by page, and the resourceVersion that it was read at.
+/// Reads every page of a list. Also returns the list's resourceVersion.
 pub(super) async fn list<K>(
     api: &Api<K>,
     what: &str,
@@ -86,7 +86,7 @@ where
     }
 }
 
-/// The pods of a Node, by namespace and name.
+/// The pods of a Node, sorted by namespace and name.
 pub async fn pods_on(
     client: &Client,
     node: &str,
@@ -105,7 +105,7 @@ pub async fn pods_on(
     Ok((pods, version))
 }
 
-/// The budgets of one namespace, or of all.
+/// The PodDisruptionBudgets of one namespace, or of all namespaces.
 pub(super) async fn budgets(
     client: &Client,
     namespace: Option<&str>,
@@ -122,7 +122,7 @@ pub(super) async fn budgets(
     Ok(budgets)
 }
 
-/// Whether the API server knows no such object.
+/// Whether the API server returned `NotFound`.
 pub(super) fn is_not_found(error: &kube::Error) -> bool {
     matches!(error, kube::Error::Api(status) if status.is_not_found())
 }

@@ -14,12 +14,11 @@ use serde_json::json;
 use super::FIELD_MANAGER;
 use super::calls::bounded;
 
-/// Tells our conditions from those that others set.
+/// Distinguishes Ichor's conditions from those that other controllers set.
 const REASON: &str = "DrainedByIchor";
 
-/// Has the Node say whether it is drained; `None` takes our conditions off. Returns it as it is then.
-///
-/// Nothing depends on them, so a failure is no more than logged.
+/// Sets the Node's drain conditions, or removes them if `drained` is `None`. Returns the updated
+/// Node. Nothing depends on the conditions, so a failure is only logged.
 pub(super) async fn publish(
     client: &Client,
     node: Node,

@@ -14,18 +14,18 @@ use super::calls::{bounded, is_not_found, node};
 use super::conditions::publish;
 use super::{DrainError, FIELD_MANAGER};
 
-/// How often a patch is tried against a Node that changes under it. The kubelet writes a
-/// Node's status every few seconds, so a conflict is ordinary.
+/// The number of attempts to patch a Node. The kubelet writes the Node's status every few seconds,
+/// so conflicts are normal.
 const TRIES: u32 = 8;
 
-/// What became of our cordon.
+/// The result of [`uncordon`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Uncordon {
-    /// It was undone.
+    /// The cordon was removed.
     Undone,
-    /// The Node carries no mark of this operation: nothing of ours to undo.
+    /// This operation did not cordon the Node.
     NotOurs,
-    /// There is no such Node any more.
+    /// The Node no longer exists.
     NodeMissing,
 }
 
@@ -40,9 +40,9 @@ fn mark(node: &Node) -> Option<&str> {
     node.annotations().get(CORDONED_BY).map(String::as_str)
 }
 
-/// Makes Node `node_name` unschedulable and marks that as `operation_uid`'s doing.
-/// A Node that is unschedulable already is left as it is: that cordon is somebody else's,
-/// or ours of an earlier pass. Returns the Node, `None` where there is none.
+/// Cordons the Node and annotates it with `operation_uid`. A Node that is already cordoned, by
+/// someone else or by an earlier pass, is left unchanged. Returns the Node, or `None` if it does
+/// not exist.
 pub(super) async fn ensure(
     held: Held<'_>,
     client: &Client,
@@ -78,12 +78,12 @@ pub(super) async fn ensure(
     })
 }
 
-/// Undoes the cordon that `operation_uid` made on Node `node_name`, and takes our conditions off.
-/// A Node without its mark stays cordoned, and one with another UID than `node_uid`, where that
-/// is known, is left as it is. Safe to call again at any time.
+/// Removes Ichor's conditions and the cordon of `operation_uid` from the Node. A Node without this
+/// operation's annotation stays cordoned. A Node whose UID differs from a known `node_uid` is left
+/// unchanged. Idempotent.
 ///
-/// A Node that somebody made schedulable meanwhile only loses the mark. Whoever wants to
-/// keep a Node of ours cordoned takes the annotation `ichor.maesh.dev/cordoned-by` off.
+/// A Node that was already uncordoned only loses the annotation. To keep a Node cordoned, remove
+/// its annotation `ichor.maesh.dev/cordoned-by`.
 pub async fn uncordon(
     client: &Client,
     node_name: &str,
@@ -127,7 +127,7 @@ pub async fn uncordon(
     })
 }
 
-/// Whether the patch was taken; `false` where the Node has changed since it was read.
+/// Patches the Node. Returns `false` if it has changed since it was read.
 async fn patched(
     client: &Client,
     name: &str,

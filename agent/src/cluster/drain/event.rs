@@ -19,14 +19,14 @@ use sha2::{Digest as _, Sha256};
 use super::calls::bounded;
 use super::{DrainError, DrainLimits, FIELD_MANAGER};
 
-/// The API server refuses longer notes (bytes).
+/// The API server's limit for an Event's note, in bytes.
 const NOTE: usize = 1024;
-/// And longer instances.
+/// The API server's limit for `reportingInstance`, in bytes.
 const INSTANCE: usize = 128;
 const REASON: &str = "DrainBlocked";
 
-/// What to say of a blocked drain in an Event's note: at most 1,024 bytes, the pods that
-/// are left as far as they fit, then how many more.
+/// The Event note for a blocked drain, at most 1,024 bytes. It lists as many remaining pods as fit
+/// and counts the rest.
 pub fn blocked_note(node: &str, status: &DrainStatus) -> String {
     let mut note = format!(
         "the drain of Node {node} is blocked with {} of {} remaining",
@@ -54,7 +54,7 @@ pub fn blocked_note(node: &str, status: &DrainStatus) -> String {
             pod.namespace,
             pod.name
         );
-        // What is left out must always have room to be counted.
+        // Always leave room for the count of omitted pods.
         if note.len() + item.len() + "; +2147483647 more".len() > NOTE {
             break;
         }
@@ -67,10 +67,10 @@ pub fn blocked_note(node: &str, status: &DrainStatus) -> String {
     note
 }
 
-/// Tells on `machine` that its drain is blocked, once per `episode`.
+/// Records a `DrainBlocked` Event on `machine`, once per `episode`.
 ///
-/// `episode`: anything that stays the same while it is blocked and outlives a restart,
-/// such as the transition time of the condition that says so. `instance`: the agent's pod.
+/// `episode` must stay the same while the drain is blocked, even across restarts; a condition's
+/// transition time works. `instance` is the agent's pod name.
 pub async fn announce_blocked(
     client: &Client,
     machine: &TalosMachine,

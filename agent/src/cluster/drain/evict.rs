@@ -7,34 +7,34 @@ use kube::Client;
 use kube::api::{Api, DeleteParams, EvictParams, PostParams, Preconditions};
 use kube::core::Status;
 
-/// Cause type of a budget's refusal, and of a namespace on its way out.
+/// The cause types for a PodDisruptionBudget refusal and for a terminating namespace.
 const DISRUPTION_BUDGET: &str = "DisruptionBudget";
 const NAMESPACE_TERMINATING: &str = "NamespaceTerminating";
 
-/// What came of one eviction.
+/// The result of one eviction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Answer {
     /// The pod is being deleted.
     Admitted,
-    /// The pod, or the one that we mean, is not there any more.
+    /// The pod no longer exists, or was replaced by one with the same name.
     Gone,
-    /// Its budget refuses. `settled`: by its numbers, which hold for every pod that it
-    /// counts; otherwise they are not worked out, or this very pod changed meanwhile.
+    /// A PodDisruptionBudget refused. If `settled`, the refusal applies to every pod that it
+    /// counts. Otherwise its status is out of date, or this pod just changed.
     Budget { text: String, settled: bool },
-    /// More than one budget covers it.
+    /// More than one PodDisruptionBudget covers the pod.
     SeveralBudgets,
-    /// The API server turns requests away, or is in contention over the budget.
+    /// The API server is throttling requests, or hit conflicts on the PodDisruptionBudget.
     Throttled(String),
     /// An admission webhook refuses for now, as KubeVirt's does until it has migrated a machine.
     Denied(String),
-    /// Its namespace is being deleted, and the pod will be with it.
+    /// The pod's namespace is terminating, which also deletes the pod.
     NamespaceTerminating,
-    /// Anything else; the others go on.
+    /// Any other error. The remaining evictions continue.
     Failed(String),
 }
 
-/// Asks for the eviction of this very pod (UID precondition), once, and never repeats:
-/// a 429 is a budget's answer, whatever its `Retry-After` says.
+/// Sends one eviction with a UID precondition. It never retries, because a 429 is a
+/// PodDisruptionBudget's decision regardless of `Retry-After`.
 pub(super) async fn evict(
     client: &Client,
     pod: &Pod,
@@ -77,7 +77,7 @@ async fn request(
     let call = pods.evict(name, &params);
     match tokio::time::timeout(limit, call).await {
         Err(_) => Answer::Failed(format!("the request timed out after {} s", limit.as_secs())),
-        // A failure may come with HTTP status 201 and only the body telling it.
+        // A failure can arrive with HTTP status 201 and appear only in the body.
         Ok(Ok(status)) if status.is_failure() => read(&status),
         Ok(Ok(_)) => Answer::Admitted,
         Ok(Err(kube::Error::Api(status))) => read(&status),
@@ -95,7 +95,7 @@ fn causes<'s>(status: &'s Status, kind: &str) -> Vec<&'s str> {
         .collect()
 }
 
-/// What a refusal means.
+/// Classifies a refused eviction.
 pub(super) fn read(status: &Status) -> Answer {
     let message = || {
         let text = status.message.trim();
@@ -116,7 +116,7 @@ pub(super) fn read(status: &Status) -> Answer {
                 return Answer::Throttled(message());
             }
             let text = budget.join("; ");
-            // Said of a status older than its spec, and of a pod that became ready just now.
+            // Returned for a status that is older than its spec, or a pod that just became ready.
             let settled = !text.contains("is still being processed by the server");
             Answer::Budget { text, settled }
         }
@@ -124,7 +124,7 @@ pub(super) fn read(status: &Status) -> Answer {
         500 if status.message.contains("more than one PodDisruptionBudget") => {
             Answer::SeveralBudgets
         }
-        // A timeout of the server: mostly its conflicts over the budget's status.
+        // A server timeout is usually caused by conflicts on the PodDisruptionBudget's status.
         409 | 503 | 504 => Answer::Throttled(message()),
         _ => Answer::Failed(message()),
     }

@@ -32,16 +32,15 @@ pub use pass::{delete_agent_pod, pass};
 pub use settle::settle;
 pub use volumes::volume_attachments;
 
-/// A pass that could not be made. What became of single pods is no error: it stands in
-/// the status.
+/// An error that stops a whole pass. Failures of single pods are reported in the status instead.
 #[derive(Debug, thiserror::Error)]
 pub enum DrainError {
-    /// The options cannot be used.
+    /// The skip selector is invalid.
     #[error(
         "cannot start the drain: {0}. Fix spec.drain.skipSelector on the TalosCluster or TalosMachine"
     )]
     Selector(#[from] SelectorError),
-    /// The cluster lock is lost: somebody else may be at work.
+    /// The cluster lock was lost, so another operation may be running.
     #[error(
         "the drain stopped because the cluster lock was lost; it resumes when the agent reacquires the lock"
     )]
@@ -49,53 +48,53 @@ pub enum DrainError {
     /// The API server refused a call.
     #[error("failed to {what}: {}", ichor_rules::reader::api_cause(.source))]
     Api {
-        /// What was tried.
+        /// The attempted action.
         what: String,
         /// Why it failed.
         #[source]
         source: Box<kube::Error>,
     },
-    /// The API server did not answer in time.
+    /// The API server did not respond in time.
     #[error("failed to {what}: the API server did not respond within {} s", .after.as_secs())]
     Timeout {
-        /// What was tried.
+        /// The attempted action.
         what: String,
-        /// How long was waited.
+        /// The timeout.
         after: Duration,
     },
-    /// Somebody else wrote the Node each time that we were about to.
+    /// Every attempt to update the Node conflicted with another write.
     #[error("failed to {what}: {tries} attempts conflicted with other updates to the Node")]
     Contended {
-        /// What was tried.
+        /// The attempted action.
         what: String,
-        /// How often.
+        /// The number of attempts.
         tries: u32,
     },
 }
 
-/// What bounds a pass. The defaults are measured: `bench drain` has options to try others.
+/// The limits of a pass. The defaults are measured; `bench drain` has options to try others.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DrainLimits {
-    /// Evictions in flight under one budget. The API server resolves their conflicts over the
-    /// budget's status in steps of half a second: one at a time is the slowest, since each
-    /// meets the disruption controller's write, and all at once is slow again.
+    /// Concurrent evictions per PodDisruptionBudget. The API server retries conflicts on its status
+    /// every half second. Serial evictions are slowest, because each conflicts with the disruption
+    /// controller's write, and unlimited concurrency is also slow.
     pub per_budget: usize,
-    /// Time between the beginnings of two of them: spread out, they meet each other a third
-    /// less often and are done no later.
+    /// The delay between starting two evictions under one PodDisruptionBudget. Pacing cuts
+    /// conflicts by a third without slowing the drain.
     pub pace: Duration,
-    /// Evictions in flight that no budget is charged for.
+    /// Concurrent evictions that count against no PodDisruptionBudget.
     pub unbudgeted: usize,
-    /// Evictions in flight in all.
+    /// Concurrent evictions in total.
     pub in_flight: usize,
-    /// How long a read or a patch may take.
+    /// The timeout for a read or a patch.
     pub read: Duration,
-    /// How long one eviction may take. The API server itself tries for 10 s.
+    /// The timeout for one eviction. The API server itself retries for 10 s.
     pub evict: Duration,
-    /// No eviction is begun later than this after the first one of the pass.
+    /// How long after its first eviction a pass may start another.
     pub begin_within: Duration,
-    /// How soon to look again while pods are moving.
+    /// The poll interval while pods are leaving.
     pub poll: Duration,
-    /// How soon to try again while nothing moves, and at the latest otherwise.
+    /// The retry interval while the drain is blocked, and the longest wait between passes.
     pub retry: Duration,
     /// How long an operator may take to allow the eviction of its pod before the drain is blocked.
     pub operator_wait: Duration,
@@ -123,22 +122,21 @@ impl Default for DrainLimits {
 pub struct DrainRequest<'a> {
     /// Name of the Node.
     pub node: &'a str,
-    /// UID of the operation that drains: the mark on our cordon.
+    /// The UID of the draining operation, which is recorded on the cordoned Node.
     pub operation_uid: &'a str,
-    /// `spec.drain`, the machine's over the cluster's.
+    /// The cluster's `spec.drain`, overridden by the machine's.
     pub options: &'a DrainOptions,
-    /// The machine is dead: pods already marked deleted count as gone.
+    /// The machine is dead, so terminating pods count as gone.
     pub dead: bool,
-    /// Namespace that the agent runs in; empty where the Node is another cluster's, in which
-    /// no pod is the agent's own.
+    /// The agent's namespace. Empty if the Node is in another cluster, which has no agent pods.
     pub agent_namespace: &'a str,
-    /// `status.drain` as the last pass left it.
+    /// `status.drain` from the previous pass.
     pub previous: Option<&'a DrainStatus>,
     /// How long the drain has run, by the caller's monotonic clock.
     pub elapsed: Duration,
-    /// The time of day, for people only.
+    /// The wall-clock time, used only for reporting.
     pub now: Timestamp,
-    /// What bounds the pass.
+    /// The limits of the pass.
     pub limits: DrainLimits,
 }
 
@@ -149,56 +147,56 @@ pub struct AgentPod {
     pub namespace: String,
     /// Its name.
     pub name: String,
-    /// Its UID: the precondition of its deletion.
+    /// Its UID, used as the precondition for deleting it.
     pub uid: String,
 }
 
 /// How a pass ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DrainOutcome {
-    /// No pod that must go is left.
+    /// No pods remain to be evicted.
     Drained,
-    /// Pods are on their way out; look again soon.
+    /// Pods are terminating. Check again soon.
     Progressing,
-    /// Nothing moves until a budget, a finalizer or a person does.
+    /// The drain waits for a PodDisruptionBudget, a finalizer or an administrator.
     Blocked {
-        /// Which pods, why, the numbers, what to do: for the condition `Removal`.
+        /// The pods, causes, counts and remedy, for the `Removal` condition.
         message: String,
     },
-    /// Pods that `spec.drain` says stop a drain: nothing was evicted.
+    /// `spec.drain` forbids evicting some pods, so nothing was evicted.
     Refused {
-        /// Which pods, why, what to do.
+        /// The pods, causes and remedy.
         message: String,
     },
     /// Only the agent's own pods are left.
     OnlyAgentPods {
-        /// Those that nobody has deleted yet.
+        /// The agent pods that are not terminating yet.
         pods: Vec<AgentPod>,
     },
-    /// There is no such Node, and its machine is dead: nothing was asked further. (Where the
-    /// machine lives, so do the pods that are bound to the Node's name, and they are drained.)
+    /// The Node does not exist and its machine is dead, so no other request was made. If the
+    /// machine is alive, the pods that are bound to the Node's name still run and are drained.
     NodeMissing,
-    /// `spec.drain.timeout` is over and pods are left. Nothing was forced.
+    /// `spec.drain.timeout` expired with pods remaining. No pod was force-deleted.
     TimedOut {
-        /// Which pods, why, the limit.
+        /// The pods, causes and timeout.
         message: String,
     },
 }
 
-/// What a pass found and did.
+/// The result of a pass.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DrainPass {
     /// The new `status.drain`.
     pub status: DrainStatus,
     /// How it ended.
     pub outcome: DrainOutcome,
-    /// UID of the Node, where there is one.
+    /// The UID of the Node, if it exists.
     pub node_uid: Option<String>,
-    /// When to make the next pass at the latest; [`settle`] ends sooner where pods go.
+    /// The longest wait before the next pass. [`settle`] returns sooner if pods are deleted.
     pub again: Duration,
-    /// Which pods came after the cordon, in a sentence for people.
+    /// A message that names the pods that arrived after the cordon.
     pub came_back: Option<String>,
-    /// UIDs of pods that are on their way out.
+    /// The UIDs of terminating pods.
     pub(crate) leaving: Vec<String>,
     /// The pod list's resourceVersion, from which [`settle`] watches.
     pub(crate) resource_version: Option<String>,
@@ -207,5 +205,5 @@ pub struct DrainPass {
 /// Field manager of the drain's writes.
 pub(crate) const FIELD_MANAGER: &str = ichor_api::names::FIELD_MANAGER;
 
-/// Whether the lock is still ours; asked before everything that changes something.
+/// Reports whether the lock is still held. Called before every write.
 type Held<'a> = &'a (dyn Fn() -> bool + Sync);

@@ -25,17 +25,16 @@ use super::{
 };
 use crate::cluster::finalizers::delete_by_uid;
 
-/// Makes one pass: reads the Node, cordons it if it is schedulable, lists its pods, evicts
-/// those that may go, and says what is left. It waits for no pod.
+/// Runs one drain pass: cordons the Node if needed, evicts the eligible pods and reports those that
+/// remain. It does not wait for pods to terminate.
 ///
-/// Cost: one Node read, one pod list, one budget list if something is to be evicted, the
-/// evictions, and another look at the pods if one of them went (at the budgets, if one of
-/// them refused with numbers that have changed). The Node is written when it is cordoned, and
-/// when it begins or ends to be drained.
+/// A pass reads the Node and lists its pods. If there are pods to evict, it also lists
+/// PodDisruptionBudgets. It lists pods again after a successful eviction, and PodDisruptionBudgets
+/// again after a refusal that their listed status does not explain. It writes the Node to cordon it
+/// and when its drain conditions change.
 ///
-/// Errors: options that cannot be used (nothing was done then), calls that the API server
-/// refused or did not answer, and a lock that is lost: no eviction is begun after that.
-/// What became of a single eviction is no error.
+/// Errors: invalid options (before any change), failed API requests, and a lost lock, after which
+/// no eviction starts. A failed eviction is not an error.
 pub async fn pass(
     lock: &impl HeldLock,
     client: &Client,
@@ -44,9 +43,9 @@ pub async fn pass(
     run(&|| !lock.is_lost(), client, &request).await
 }
 
-/// What is on the Node, sorted by what is to become of it.
+/// The Node's pods, grouped by how the drain handles them.
 struct Scene<'p> {
-    /// Pods that must go, in order; the agent's own, unless they terminate already, apart.
+    /// Pods that must leave, in order. Agent pods are in `agents` unless they are terminating.
     must_go: Vec<(&'p Pod, Disposition)>,
     agents: Vec<&'p Pod>,
     /// Pods that came despite the cordon, and stay.
@@ -97,8 +96,8 @@ impl<'p> Scene<'p> {
             .any(|(_, d)| matches!(d, Disposition::Refuse(_)))
     }
 
-    /// Pods to evict: by namespace and name, those that failed in the last pass after the
-    /// others, so that one that hangs does not keep the rest waiting.
+    /// Pods to evict, by namespace and name. Those that failed in the previous pass come last, so
+    /// that a hanging eviction does not delay the rest.
     fn to_evict(&self, request: &DrainRequest<'_>) -> Vec<&'p Pod> {
         let failed: HashSet<(&str, &str)> = request
             .previous
@@ -123,7 +122,7 @@ impl<'p> Scene<'p> {
         pods
     }
 
-    /// Those that are left, and why.
+    /// The remaining pods, each with its reason.
     fn left(
         &self,
         sent: &HashMap<String, Sent>,
@@ -232,8 +231,7 @@ pub(super) async fn run(
     }
     let status = status(request, before, &left);
     let came_back = came_back(&status, &left, cordoned_at);
-    // Its machine lives, so that its pods do: they are bound to its name until somebody deletes
-    // them.
+    // The machine is alive, so its pods keep running, bound to the Node's name, until deleted.
     let no_node = cordoned.is_none().then(|| {
         format!(
             "Node {} no longer exists, so Kubernetes will delete its pods regardless of PodDisruptionBudgets",
@@ -297,8 +295,8 @@ pub(super) async fn run(
     })
 }
 
-/// While pods only leave, a pass costs two reads; with others that are refused meanwhile it
-/// costs their evictions too, and their budgets mostly wait for pods to come up elsewhere.
+/// The delay before the next pass. While pods only terminate, a pass costs two reads. Refused pods
+/// also cost evictions and usually wait for replacements elsewhere, so they are polled less often.
 fn again(outcome: &DrainOutcome, left: &[Left<'_>], went: bool, limits: &DrainLimits) -> Duration {
     match outcome {
         DrainOutcome::Progressing if went || left.iter().all(|l| l.moves) => limits.poll,
@@ -307,8 +305,8 @@ fn again(outcome: &DrainOutcome, left: &[Left<'_>], went: bool, limits: &DrainLi
     }
 }
 
-/// Whether a budget refused whose listed numbers would have allowed it: others were let go
-/// first, or it is new. A report with those numbers would contradict itself.
+/// Whether a PodDisruptionBudget refused although its listed status allowed the eviction: other
+/// pods used the allowance, or it is new. A report with that status would contradict itself.
 fn has_stale_numbers(pods: &[&Pod], sent: &[Sent], known: &[PodDisruptionBudget]) -> bool {
     pods.iter().zip(sent).any(|(pod, sent)| {
         let refused = matches!(
@@ -331,9 +329,8 @@ impl AgentPod {
     }
 }
 
-/// Deletes one of the agent's own pods: the one pod that is not evicted, since its budget
-/// would keep the last replica. Only this very pod (UID); one
-/// that is gone already is fine.
+/// Deletes an agent pod instead of evicting it, because its PodDisruptionBudget would protect the
+/// last replica. Uses a UID precondition, and succeeds if the pod is already gone.
 pub async fn delete_agent_pod(
     lock: &impl HeldLock,
     client: &Client,

@@ -17,27 +17,27 @@ use super::DrainRequest;
 use super::evict::Answer;
 use super::wave::Sent;
 
-/// Pods named in `status.drain`.
+/// The most pods that `status.drain` lists.
 const LISTED: usize = 20;
-/// Groups of pods, and names in each, in one sentence.
+/// The most groups of pods in a message, and the most names per group.
 const GROUPS: usize = 5;
 const NAMES: usize = 3;
-/// A grace period beyond this, in seconds, is worth telling.
+/// A grace period longer than this many seconds is reported.
 const LONG_GRACE: i64 = 60;
-/// A pod this long past the end of its grace period does not go by itself: the kubelet
-/// or a finalizer holds it. By the time of day, since it only words the report.
+/// A pod this long past its grace period is stuck on the kubelet or a finalizer. Wall-clock time is
+/// good enough, because this affects only the report.
 const OVERDUE: SignedDuration = SignedDuration::from_secs(30);
-/// What the agent's clock and the API server's may differ by before a pod is taken for one
-/// that came after the cordon.
+/// The clock skew between the agent and the API server that is tolerated when deciding whether a
+/// pod was created after the cordon.
 const SKEW: SignedDuration = SignedDuration::from_secs(10);
 
-/// A pod that is left, and why.
+/// A remaining pod and its reason.
 #[derive(Clone, Debug)]
 pub(super) struct Left<'p> {
     pub(super) pod: &'p Pod,
-    /// The word in `status.drain.pods[].reason`.
+    /// The value of `status.drain.pods[].reason`.
     pub(super) reason: &'static str,
-    /// It leaves, or will be tried, without anybody's doing.
+    /// Whether the pod will leave, or be retried, without intervention.
     pub(super) moves: bool,
     budget: Option<BudgetStatus>,
     /// Completes "<pod>: …".
@@ -65,7 +65,7 @@ impl<'p> Left<'p> {
         Self::new(pod, reason.as_str(), reason.explain())
     }
 
-    /// A pod that could go, were it not for a refused one.
+    /// A pod that is not evicted because another pod stops the drain.
     pub(super) fn held_back(pod: &'p Pod) -> Self {
         Self::new(
             pod,
@@ -74,7 +74,7 @@ impl<'p> Left<'p> {
         )
     }
 
-    /// One of the agent's own.
+    /// An agent pod.
     pub(super) fn agent(pod: &'p Pod) -> Self {
         Self::new(
             pod,
@@ -84,7 +84,7 @@ impl<'p> Left<'p> {
         .set_progressing()
     }
 
-    /// A pod that is on its way out.
+    /// A terminating pod.
     pub(super) fn terminating(pod: &'p Pod, now: Timestamp) -> Self {
         let ends = pod
             .metadata
@@ -130,7 +130,7 @@ impl<'p> Left<'p> {
         }
     }
 
-    /// A pod that was to be evicted, after what became of that.
+    /// A pod that remains after its eviction failed or was not sent.
     pub(super) fn unevicted(
         pod: &'p Pod,
         sent: Option<&Sent>,
@@ -218,14 +218,14 @@ impl<'p> Left<'p> {
     }
 }
 
-/// The new `status.drain`. `before`: pods that had to go when the pass began.
+/// The new `status.drain`. `before` is the number of pods to drain at the start of the pass.
 pub(super) fn status(request: &DrainRequest<'_>, before: usize, left: &[Left<'_>]) -> DrainStatus {
     let none = DrainStatus::default();
     let previous = request.previous.unwrap_or(&none);
     let count = |n: usize| i32::try_from(n).unwrap_or(i32::MAX);
     let remaining = count(left.len());
-    // Pods that came meanwhile (a Node that is cordoned still takes those that name it)
-    // raise the total; they never make "evicted" go back.
+    // New pods raise the total and never lower `evicted`. A cordoned Node still receives pods that
+    // set `spec.nodeName`.
     let total = previous
         .total
         .max(previous.evicted.saturating_add(count(before)))
@@ -237,7 +237,7 @@ pub(super) fn status(request: &DrainRequest<'_>, before: usize, left: &[Left<'_>
         .filter_map(|p| Some(((p.namespace.as_str(), p.name.as_str()), p.since.as_ref()?)))
         .collect();
     let mut listed: Vec<&Left<'_>> = left.iter().collect();
-    // Those that need somebody first, then those that go by themselves.
+    // List the pods that need attention first.
     listed.sort_by_key(|l| l.moves);
     let pods = listed
         .into_iter()
@@ -270,8 +270,8 @@ pub(super) fn status(request: &DrainRequest<'_>, before: usize, left: &[Left<'_>
     }
 }
 
-/// Those of `left` that came after the Node was cordoned, in a sentence: a drain that gets
-/// its pods back goes on for ever and would look like one that is slow.
+/// Names the pods in `left` that arrived after the cordon. Otherwise a drain whose pods keep
+/// returning would only look slow.
 pub(super) fn came_back(
     status: &DrainStatus,
     left: &[Left<'_>],
@@ -304,8 +304,8 @@ pub(super) fn came_back(
     })
 }
 
-/// Since when a pod that the status did not list yet has been waited for: since the drain
-/// began, or since it came.
+/// When the wait for a newly listed pod began: at its creation or the drain's start, whichever is
+/// later.
 fn first_seen(pod: &Pod, started_at: &Time) -> Time {
     match &pod.metadata.creation_timestamp {
         Some(created) if created.0 > started_at.0 => created.clone(),
@@ -313,7 +313,7 @@ fn first_seen(pod: &Pod, started_at: &Time) -> Time {
     }
 }
 
-/// `left` in one sentence each reason: names, why, and how many more.
+/// Summarizes `left` with one sentence per reason: pod names, cause and the number omitted.
 pub(super) fn sentence(node: &str, total: i32, left: &[Left<'_>]) -> String {
     let mut groups: Vec<(&str, bool, Vec<String>)> = Vec::new();
     let mut at: HashMap<&str, usize> = HashMap::new();

@@ -15,13 +15,12 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::{DrainLimits, DrainOutcome, DrainPass};
 
-/// After one pod has gone, others mostly follow: how long they are waited for.
+/// How long to wait for more deletions after a pod is gone, since others usually follow.
 const LINGER: Duration = Duration::from_millis(300);
 
-/// Waits until the next pass is worth making: all pods that were on their way out are
-/// gone, or some are and the others take longer, or the time of `pass.again` is over
-/// (while pods are only leaving: `limits.retry`, since a poll would find nothing that the
-/// watch does not tell).
+/// Waits until the next pass is due: all terminating pods are gone, some are gone and the rest are
+/// slow, or `pass.again` has elapsed. If all remaining pods are terminating, the limit is
+/// `limits.retry` instead, because the watch reports everything that a poll would find.
 pub async fn settle(client: &Client, node: &str, pass: &DrainPass, limits: &DrainLimits) {
     let only_leaving = pass.outcome == DrainOutcome::Progressing
         && i32::try_from(pass.leaving.len()).is_ok_and(|n| n == pass.status.remaining);
@@ -41,12 +40,12 @@ pub async fn settle(client: &Client, node: &str, pass: &DrainPass, limits: &Drai
     };
     match timeout_at(until, gone(client, node, pass, version)).await {
         Err(_) | Ok(true) => {}
-        // No watch to be had: fall back on the poll.
+        // The watch failed, so fall back to polling.
         Ok(false) => sleep(limits.poll).await,
     }
 }
 
-/// Waits for the pods of `pass.leaving`; `false` where the watch fails or ends.
+/// Waits for the pods in `pass.leaving` to be deleted. Returns `false` if the watch fails or ends.
 async fn gone(client: &Client, node: &str, pass: &DrainPass, version: &str) -> bool {
     let pods: Api<PartialObjectMeta<Pod>> = Api::all(client.clone());
     let params = WatchParams::default().fields(&format!("spec.nodeName={node}"));

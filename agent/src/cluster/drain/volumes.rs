@@ -12,9 +12,8 @@ use kube::api::Api;
 use super::calls::{bounded, list, pods_on};
 use super::{DrainError, DrainLimits};
 
-/// Names of the VolumeAttachments that a drained Node still has and that ought to go.
-/// Volumes of pods that the drain left running (DaemonSet, mirror, `skipSelector`) stay
-/// attached and do not count.
+/// The names of the VolumeAttachments that should still detach from a drained Node. Volumes of pods
+/// that the drain skips (DaemonSet, mirror, `skipSelector`) stay attached and are excluded.
 pub async fn volume_attachments(
     client: &Client,
     node: &str,
@@ -49,7 +48,7 @@ pub async fn volume_attachments(
     Ok(names)
 }
 
-/// PersistentVolumes of pods that stay.
+/// The PersistentVolumes of pods that the drain skips.
 async fn kept_volumes(
     client: &Client,
     node: &str,
@@ -75,7 +74,7 @@ async fn kept_volumes(
     Ok(kept)
 }
 
-/// A finished pod stays too, but uses no volume any more.
+/// Excludes finished pods, which also stay but no longer use their volumes.
 fn stays(pod: &Pod, policy: &DrainPolicy) -> bool {
     matches!(
         classify(pod, policy, DrainContext::default()),

@@ -21,20 +21,20 @@ use super::DrainLimits;
 use super::Held;
 use super::evict::{Answer, evict};
 
-/// What became of one pod in a wave.
+/// The result for one pod in a wave of evictions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Sent {
-    /// Asked, and answered.
+    /// The eviction was sent, with this result.
     Answered(Answer),
-    /// Not asked: its budget has just refused another pod of its own by its numbers.
+    /// Not sent: the same PodDisruptionBudget just refused another pod.
     SameBudget(String),
-    /// Not asked: the API would answer with a server error. Names of the budgets.
+    /// Not sent: the API server would return an error. Holds the PodDisruptionBudget names.
     SeveralBudgets(Vec<String>),
-    /// Not asked: the pass had run long enough, or the lock was lost.
+    /// Not sent: the pass ran out of time, or the lock was lost.
     NotYet,
 }
 
-/// A budget as a key: namespace and name.
+/// The namespace and name of a PodDisruptionBudget.
 type BudgetKey = (String, String);
 
 fn key(budget: &PodDisruptionBudget) -> BudgetKey {
@@ -44,16 +44,15 @@ fn key(budget: &PodDisruptionBudget) -> BudgetKey {
     )
 }
 
-/// Pods that share one limit.
+/// Pods that share one concurrency limit.
 struct Group<'p> {
     pods: Vec<(usize, &'p Pod)>,
     limit: usize,
-    /// Whether a refusal of one is a refusal of all.
+    /// Whether a refusal of one pod applies to all.
     shared: bool,
 }
 
-/// Asks for the eviction of `pods`, in their order within each group; answers in the
-/// order of `pods`.
+/// Evicts `pods`, in order within each group. The results are in the order of `pods`.
 pub(super) async fn send(
     held: Held<'_>,
     client: &Client,
@@ -107,7 +106,7 @@ pub(super) async fn send(
 }
 
 impl<'p> Group<'p> {
-    /// Of one budget.
+    /// An empty group for one PodDisruptionBudget.
     fn one() -> Self {
         Self {
             pods: Vec::new(),
@@ -125,14 +124,14 @@ impl<'p> Group<'p> {
         let refusal = OnceLock::new();
         let (refusal, shared) = (&refusal, self.shared);
         let pace = shared.then(|| {
-            // An interval of nothing is none.
+            // `interval` panics on a zero period.
             let mut pace = interval(wave.limits.pace.max(Duration::from_micros(1)));
             pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
             Mutex::new(pace)
         });
         let pace = pace.as_ref();
-        // Futures made in a loop: a closure over borrowed pods is not general enough for a
-        // task that may move between threads.
+        // Build the futures in a loop: the compiler cannot prove that a closure over borrowed pods
+        // is `Send`.
         let mut evictions = Vec::with_capacity(self.pods.len());
         for (index, pod) in self.pods {
             evictions.push(async move {
@@ -141,7 +140,7 @@ impl<'p> Group<'p> {
                     _ if !wave.may_begin() => Some(Sent::NotYet),
                     _ => None,
                 };
-                // Asked before the wait for its turn, and after it.
+                // Check both before and after waiting for a slot.
                 if let Some(sent) = needless() {
                     return (index, sent);
                 }
@@ -154,8 +153,8 @@ impl<'p> Group<'p> {
                 }
                 let answer = wave.evict(pod).await;
                 if let Answer::Budget { text, settled } = &answer {
-                    // "Not worked out yet" is the budget's own word only for a ready pod; an
-                    // unready one is told so too if it changed just now.
+                    // "Still being processed" describes the PodDisruptionBudget only if the pod is
+                    // ready. An unready pod also gets it after a recent change.
                     if *settled || is_ready(pod) {
                         let _ = refusal.set(text.clone());
                     }
@@ -170,7 +169,7 @@ impl<'p> Group<'p> {
     }
 }
 
-/// What all groups of one wave share.
+/// State that all groups of a wave share.
 struct Wave<'a> {
     held: Held<'a>,
     client: &'a Client,

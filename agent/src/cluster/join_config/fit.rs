@@ -148,7 +148,7 @@ fn check_installation(file: &File<'_>, fit: &Fit<'_>) -> Result<(), Misfit> {
     }
 }
 
-/// The device that Talos is installed to, where it is named as the machine names it.
+/// The install disk, if it is given as a plain device path.
 fn install_disk<'f>(file: &'f File<'_>) -> Option<&'f str> {
     // Talos prefers a selector, and `talosctl gen config` leaves `disk` beside it.
     let is_set = |key| field(file, None, &["machine", "install", "diskSelector", key]).is_some();
@@ -192,7 +192,7 @@ fn named(text: &str, name: &str) -> Option<String> {
 mod tests {
     use super::*;
 
-    /// As `talosctl gen config` of 1.13 writes it, and that of 1.14.
+    /// The output of `talosctl gen config` 1.13 (`OLD`) and 1.14 (`NEW`).
     const OLD: &str = "version: v1alpha1\nmachine:\n    type: worker\n    kubelet:\n        image: kubelet:v1.35.0 # pinned\n    install:\n        disk: /dev/sda\ncluster:\n    proxy:\n        image: proxy:v1.35.0\n---\napiVersion: v1alpha1\nkind: HostnameConfig\nauto: stable\n";
     const NEW: &str = "version: v1alpha1\nmachine:\n    type: worker\n---\napiVersion: v1alpha1\nkind: HostnameConfig\nauto: stable\n---\napiVersion: v1alpha1\nkind: UnattendedInstallConfig\nprovisioning:\n    diskSelector:\n        match: disk.dev_path == \"/dev/sda\"\n---\napiVersion: v1alpha1\nkind: KubeletConfig\nimage: kubelet:v1.36.0\n";
 
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn it_gets_its_name_and_the_images_of_the_others_and_keeps_all_else() {
+    fn fitting_changes_only_the_host_name_and_images() {
         let named = "---\napiVersion: v1alpha1\nkind: HostnameConfig\nhostname: w-4\n";
         let auto = "---\napiVersion: v1alpha1\nkind: HostnameConfig\nauto: stable\n";
         for (own, like, from, to) in [
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_does_not_fit_is_refused_by_what_does_not() {
+    fn wrong_disk_or_role_is_refused() {
         for text in [OLD, NEW] {
             let why = fitted(text, &fit(&disk("/dev/vda"), None)).unwrap_err();
             let (wanted, found) = ("/dev/sda".to_owned(), "/dev/vda".to_owned());
@@ -248,7 +248,7 @@ mod tests {
             let other = text.replace("type: worker", "type: controlplane");
             let why = fitted(&other, &fit(&[], None)).unwrap_err();
             assert_eq!(why, Misfit::Role(MachineRole::Worker));
-            // A link tells nothing.
+            // A symbolic link cannot be checked.
             let link = text.replace("/dev/sda", "/dev/disk/by-id/x");
             fitted(&link, &fit(&disk("/dev/vda"), None)).unwrap();
         }

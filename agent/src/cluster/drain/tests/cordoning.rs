@@ -52,7 +52,7 @@ async fn it_stays_cordoned_through_five_blocked_passes_even_if_somebody_uncordon
 }
 
 #[tokio::test]
-async fn a_foreign_cordon_stays_foreign_and_stays() {
+async fn foreign_cordon_is_neither_claimed_nor_removed() {
     let fake = Fake::new();
     fake.world().node.as_mut().unwrap()["spec"] = json!({ "unschedulable": true });
     assert_eq!(run(&fake).await.outcome, DrainOutcome::Drained);
@@ -62,7 +62,7 @@ async fn a_foreign_cordon_stays_foreign_and_stays() {
 }
 
 #[tokio::test]
-async fn another_operations_cordon_is_not_ours_to_undo() {
+async fn cordon_of_another_operation_is_not_removed() {
     let fake = Fake::new();
     run(&fake).await;
     assert_eq!(undo(&fake, "op-2").await, Uncordon::NotOurs);
@@ -76,7 +76,7 @@ async fn our_cordon_is_undone_once_and_asking_again_does_no_harm() {
     assert_eq!(undo(&fake, "op-1").await, Uncordon::Undone);
     assert_eq!(node(&fake)["spec"]["unschedulable"], Value::Null);
     assert_eq!(node(&fake).pointer(MARK), None);
-    // Somebody cordons it afterwards: that is theirs.
+    // A later cordon by someone else stays.
     fake.world().node.as_mut().unwrap()["spec"] = json!({ "unschedulable": true });
     assert_eq!(undo(&fake, "op-1").await, Uncordon::NotOurs);
     assert_eq!(node(&fake)["spec"]["unschedulable"], true);
@@ -85,7 +85,7 @@ async fn our_cordon_is_undone_once_and_asking_again_does_no_harm() {
 }
 
 #[tokio::test]
-async fn a_node_of_that_name_with_another_uid_is_left_alone() {
+async fn node_with_another_uid_is_not_uncordoned() {
     let fake = Fake::new();
     run(&fake).await;
     fake.world().node.as_mut().unwrap()["metadata"]["uid"] = json!("node-2");
@@ -108,7 +108,7 @@ async fn a_node_that_changes_under_the_write_is_read_again() {
 }
 
 #[tokio::test]
-async fn the_node_says_in_kubernetes_own_words_how_far_its_drain_is() {
+async fn node_conditions_report_drain_progress() {
     let said = |fake: &Fake| -> Vec<String> {
         let node = node(fake);
         let conditions = node["status"]["conditions"].as_array().unwrap();
@@ -116,7 +116,7 @@ async fn the_node_says_in_kubernetes_own_words_how_far_its_drain_is() {
         conditions.iter().map(word).collect()
     };
     let fake = Fake::with([pod("web", "web")]).budgets([budget("web", "web", 0, 1, 1)]);
-    // Somebody else's, and a cordon that is not ours either.
+    // A condition and a cordon that Ichor did not set.
     let ready = json!({ "type": "Ready", "status": "True", "reason": "KubeletReady" });
     let world = |fake: &Fake, pointer, value| fake.world().node.as_mut().unwrap()[pointer] = value;
     world(&fake, "status", json!({ "conditions": [ready] }));

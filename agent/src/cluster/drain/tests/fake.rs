@@ -9,7 +9,7 @@ use kube::Client;
 use kube::client::Body;
 use serde_json::{Value, json};
 
-/// One request that came in.
+/// A received request.
 #[derive(Clone, Debug)]
 pub(super) struct Call {
     pub(super) method: Method,
@@ -18,7 +18,7 @@ pub(super) struct Call {
     pub(super) body: Value,
 }
 
-/// What it holds.
+/// The fake API server's state.
 #[derive(Default)]
 pub(super) struct World {
     pub(super) node: Option<Value>,
@@ -27,11 +27,11 @@ pub(super) struct World {
     pub(super) attachments: Vec<Value>,
     pub(super) claims: BTreeMap<String, Value>,
     pub(super) events: Vec<Value>,
-    /// Answers to the evictions of a pod, by name; when they are used up, as ever.
+    /// Scripted eviction responses by pod name. Normal handling resumes when they run out.
     pub(super) answers: BTreeMap<String, VecDeque<(u16, Value)>>,
-    /// Pods whose evictions are never answered.
+    /// Pods whose evictions never get a response.
     pub(super) silent: BTreeSet<String>,
-    /// What a watch of the pods tells before it ends; `None`: it is refused.
+    /// The events that a pod watch sends before it ends. `None` rejects the watch.
     pub(super) watch: Option<Vec<Value>>,
     /// How many patches of the Node are refused with a conflict.
     pub(super) conflicts: usize,
@@ -70,7 +70,7 @@ impl Fake {
         self
     }
 
-    /// The next evictions of pod `name` are answered so.
+    /// Scripts the responses to the next evictions of pod `name`.
     pub(super) fn answer(
         self,
         name: &str,
@@ -90,7 +90,7 @@ impl Fake {
         self.world().calls.clone()
     }
 
-    /// Names of the pods that were asked to be evicted, in order.
+    /// The pod names of the eviction requests, in order.
     pub(super) fn evicted(&self) -> Vec<String> {
         self.calls()
             .iter()
@@ -107,7 +107,7 @@ impl Fake {
             .count()
     }
 
-    /// A client of it, without retries, as the agent's.
+    /// A client for this server. Like the agent's, it does not retry evictions.
     pub(super) fn client(&self) -> Client {
         let (service, mut handle) = tower_test::mock::pair::<Request<Body>, Response<Body>>();
         let fake = self.clone();
@@ -116,7 +116,7 @@ impl Fake {
                 let fake = fake.clone();
                 tokio::spawn(async move {
                     fake.enter();
-                    // Lets every request that is ready come in before one is answered.
+                    // Lets all pending requests arrive before any gets a response.
                     for _ in 0..20 {
                         tokio::task::yield_now().await;
                     }
@@ -279,7 +279,7 @@ impl World {
         (200, node.clone())
     }
 
-    /// As a strategic merge: by their types.
+    /// Merges conditions by type, like a strategic merge patch.
     fn patch_conditions(&mut self, patch: &Value) -> (u16, Value) {
         let Some(node) = &mut self.node else {
             return not_found();
@@ -318,7 +318,7 @@ impl World {
         (200, list(self.pods[from..end].to_vec(), &next))
     }
 
-    /// As the API server: precondition, then the budget, then deletion.
+    /// Checks the precondition and the PodDisruptionBudget, then deletes, like the API server.
     fn evict(&mut self, namespace: &str, name: &str, body: &Value) -> (u16, Value) {
         if self.silent.contains(name) {
             return not_found();
@@ -391,7 +391,7 @@ fn list(items: Vec<Value>, next: &str) -> Value {
     })
 }
 
-/// A failure as the API server words it.
+/// A failure in the API server's format.
 pub(super) fn status(code: u16, reason: &str, message: &str, causes: Value) -> (u16, Value) {
     assert!(StatusCode::from_u16(code).is_ok());
     (
@@ -417,7 +417,7 @@ pub(super) fn uid_conflict() -> (u16, Value) {
     )
 }
 
-/// A budget's refusal: 429 with its cause.
+/// A PodDisruptionBudget refusal: 429 with its cause.
 pub(super) fn budget_refusal(budget: &str) -> (u16, Value) {
     status(
         429,
@@ -453,7 +453,7 @@ pub(super) fn set(mut pod: Value, pointer: &str, value: Value) -> Value {
     pod
 }
 
-/// A pod that was deleted and has until noon and 10 minutes.
+/// A terminating pod whose grace period ends at 12:10.
 pub(super) fn terminating(pod: Value, grace: i64) -> Value {
     let pod = set(
         pod,
@@ -463,7 +463,7 @@ pub(super) fn terminating(pod: Value, grace: i64) -> Value {
     set(pod, "/metadata/deletionGracePeriodSeconds", json!(grace))
 }
 
-/// A budget over the pods labelled `app`, with its numbers.
+/// A PodDisruptionBudget for the pods labeled `app`, with the given status.
 pub(super) fn budget(name: &str, app: &str, allowed: i32, current: i32, desired: i32) -> Value {
     json!({
         "metadata": { "namespace": "default", "name": name, "generation": 1 },

@@ -22,7 +22,7 @@ fn now() -> Timestamp {
     "2026-06-01T12:00:00Z".parse().unwrap()
 }
 
-/// What a test changes of a request.
+/// The parts of a request that tests vary.
 struct Ask {
     options: DrainOptions,
     dead: bool,
@@ -43,7 +43,7 @@ impl Default for Ask {
     }
 }
 
-/// The defaults, in no hurry to spread anything out.
+/// The default limits, without pacing.
 fn limits() -> DrainLimits {
     DrainLimits {
         pace: Duration::ZERO,
@@ -66,7 +66,7 @@ impl Ask {
         }
     }
 
-    /// One pass over `worker-1`; the lock's witness plays no part in what a pass does.
+    /// Runs one pass on `worker-1`, with the lock held throughout.
     async fn run(&self, fake: &Fake) -> DrainPass {
         self.try_run(fake).await.unwrap()
     }
@@ -75,7 +75,7 @@ impl Ask {
         self.run_while(fake, &|| true).await
     }
 
-    /// With a lock that is ours for as long as `held` says so.
+    /// Runs one pass. The lock is held while `held` returns true.
     async fn run_while(
         &self,
         fake: &Fake,

@@ -10,7 +10,7 @@ use super::{Ask, blocked, limits, reasons, run};
 use crate::cluster::drain::{AgentPod, DrainError, DrainLimits, DrainOutcome};
 
 #[tokio::test]
-async fn two_hundred_pods_under_one_budget_go_in_one_pass_of_206_calls() {
+async fn draining_200_pods_under_one_budget_takes_one_pass_of_206_calls() {
     let pods = (0..200).map(|i| pod(&format!("web-{i:03}"), "web"));
     let fake = Fake::with(pods).budgets([budget("web", "web", 200, 200, 0)]);
     let pass = run(&fake).await;
@@ -52,7 +52,7 @@ async fn pods_under_no_budget_do_not_wait_for_those_of_a_budget() {
 }
 
 #[tokio::test]
-async fn evictions_of_one_group_are_sent_by_namespace_and_name() {
+async fn evictions_are_ordered_by_namespace_and_name() {
     let limits = DrainLimits {
         unbudgeted: 1,
         ..limits()
@@ -65,13 +65,13 @@ async fn evictions_of_one_group_are_sent_by_namespace_and_name() {
     };
     assert_eq!(ask.run(&fake).await.outcome, DrainOutcome::Drained);
     assert_eq!(fake.evicted(), ["b", "c", "a"]);
-    // Two namespaces: all budgets in one list, not one list each.
+    // One list request covers the PodDisruptionBudgets of both namespaces.
     let all = "/apis/policy/v1/poddisruptionbudgets";
     assert_eq!(fake.count(&Method::GET, all), 1);
 }
 
 #[tokio::test]
-async fn a_pod_list_of_several_pages_is_read_to_its_end() {
+async fn all_pages_of_the_pod_list_are_read() {
     let fake = Fake::with((0..7).map(|i| pod(&format!("web-{i}"), "web")));
     fake.world().page = Some(3);
     assert_eq!(run(&fake).await.status.total, 7);
@@ -113,7 +113,7 @@ async fn a_terminating_pod_is_waited_for_and_never_evicted_again() {
     assert_eq!(pass.status.pods[0].budget, None);
     assert!(pass.status.pods[0].message.contains("600 s"));
     assert_eq!(fake.evicted(), Vec::<String>::new());
-    // Nor is a budget asked about it: Node, cordon, pods, the Node's conditions.
+    // No PodDisruptionBudgets are listed. The calls are Node, cordon, pods and Node conditions.
     assert_eq!(fake.calls().len(), 4);
     let pass = Ask::after(&pass).run(&fake).await;
     assert_eq!(pass.outcome, DrainOutcome::Progressing);
@@ -141,7 +141,7 @@ async fn an_evicted_pod_is_evicted_once_however_many_passes_it_takes() {
 }
 
 #[tokio::test]
-async fn a_pod_held_by_a_finalizer_is_named_with_it_and_blocks_once_it_is_overdue() {
+async fn overdue_pod_with_a_finalizer_blocks_and_names_the_finalizer() {
     let held = set(
         terminating(pod("web", "web"), 30),
         "/metadata/finalizers",
@@ -184,7 +184,7 @@ async fn a_pod_whose_kubelet_is_silent_blocks_a_live_node_and_is_gone_on_a_dead_
 }
 
 #[tokio::test]
-async fn on_a_dead_node_an_eviction_that_is_admitted_is_enough() {
+async fn admitted_eviction_is_enough_on_a_dead_node() {
     let slow = set(
         pod("web", "web"),
         "/spec/terminationGracePeriodSeconds",
@@ -249,7 +249,7 @@ async fn a_bare_pod_stops_the_whole_drain_and_every_one_of_them_is_named() {
 }
 
 #[tokio::test]
-async fn an_empty_dir_stops_the_drain_only_where_the_option_says_so() {
+async fn empty_dir_stops_the_drain_only_with_policy_refuse() {
     let data = set(
         pod("cache", "c"),
         "/spec/volumes",
@@ -311,7 +311,7 @@ async fn the_agents_own_pods_go_last_and_are_never_evicted() {
     );
     assert!(!fake.evicted().contains(&"ichor-agent-1".to_owned()));
 
-    // Another pod of that name is not ours to delete.
+    // Another pod with the same name is not deleted.
     let limits = DrainLimits::default();
     let other = AgentPod {
         uid: "another".into(),
@@ -336,7 +336,7 @@ async fn the_agents_own_pods_go_last_and_are_never_evicted() {
 }
 
 #[tokio::test]
-async fn a_dead_machines_missing_node_is_said_and_nothing_is_asked() {
+async fn missing_node_of_a_dead_machine_ends_the_pass() {
     let fake = Fake::with([pod("web", "web")]);
     fake.world().node = None;
     let mut ask = Ask::options(json!({}));
@@ -347,9 +347,9 @@ async fn a_dead_machines_missing_node_is_said_and_nothing_is_asked() {
     assert_eq!(fake.calls().len(), 1);
 }
 
-/// The Node object is gone, its kubelet and its pods are not: a budget holds as ever.
+/// The kubelet and pods outlive the Node object, so PodDisruptionBudgets still apply.
 #[tokio::test]
-async fn pods_of_a_live_machine_whose_node_object_is_gone_are_evicted_as_ever() {
+async fn live_machine_without_a_node_is_drained_normally() {
     let fake = Fake::with([pod("web", "web")]).budgets([budget("web", "web", 0, 1, 1)]);
     fake.world().node = None;
     let pass = run(&fake).await;
@@ -363,7 +363,7 @@ async fn pods_of_a_live_machine_whose_node_object_is_gone_are_evicted_as_ever() 
     assert_eq!(pass.node_uid, None);
     assert_eq!(pass.status.remaining, 1);
 
-    // The pod garbage collector asks no budget.
+    // The pod garbage collector ignores PodDisruptionBudgets.
     fake.world().pods.clear();
     let pass = Ask::after(&pass).run(&fake).await;
     assert_eq!(pass.outcome, DrainOutcome::Drained);
@@ -394,14 +394,14 @@ async fn at_the_time_limit_it_stands_still_and_forces_nothing() {
         .count();
     assert_eq!(deletes, 0);
 
-    // 0 is never.
+    // 0 disables the timeout.
     let mut ask = Ask::options(json!({ "timeout": 0 }));
     ask.elapsed = Duration::from_secs(1_000_000);
     blocked(&ask.run(&fake).await);
 }
 
 #[tokio::test]
-async fn a_pod_that_hangs_does_not_keep_the_others_from_their_turn() {
+async fn hanging_eviction_does_not_delay_other_pods() {
     let limits = DrainLimits {
         unbudgeted: 1,
         evict: Duration::from_millis(50),
@@ -422,7 +422,7 @@ async fn a_pod_that_hangs_does_not_keep_the_others_from_their_turn() {
     );
     assert_eq!(fake.evicted(), ["a", "b"]);
 
-    // In the next pass it comes after the others.
+    // The next pass evicts the hanging pod last.
     fake.world().pods.push(pod("c", "x"));
     let ask = Ask {
         limits,
@@ -435,7 +435,7 @@ async fn a_pod_that_hangs_does_not_keep_the_others_from_their_turn() {
 }
 
 #[tokio::test]
-async fn a_pass_that_has_run_long_enough_leaves_the_rest_to_the_next_one() {
+async fn evictions_past_the_start_deadline_wait_for_the_next_pass() {
     let fake = Fake::with([pod("a", "x"), pod("b", "x")]);
     let ask = Ask {
         limits: DrainLimits {
@@ -451,14 +451,14 @@ async fn a_pass_that_has_run_long_enough_leaves_the_rest_to_the_next_one() {
 }
 
 #[tokio::test]
-async fn with_the_lock_lost_nothing_more_is_begun() {
+async fn nothing_starts_after_the_lock_is_lost() {
     let fake = Fake::with([pod("web", "web")]);
     let error = Ask::default()
         .run_while(&fake, &|| false)
         .await
         .unwrap_err();
     assert!(matches!(error, DrainError::LockLost));
-    // The Node was read; it was not cordoned.
+    // The Node was read but not cordoned.
     assert_eq!(fake.calls().len(), 1);
 
     let fake = Fake::with((0..200).map(|i| pod(&format!("web-{i:03}"), "web")));
@@ -466,7 +466,7 @@ async fn with_the_lock_lost_nothing_more_is_begun() {
     let held = move || seen.evicted().len() < 40;
     let error = Ask::default().run_while(&fake, &held).await.unwrap_err();
     assert!(matches!(error, DrainError::LockLost));
-    // Those in flight when it was lost are answered; no other is sent.
+    // Evictions in flight complete, and no new ones are sent.
     assert!(
         (40..=64).contains(&fake.evicted().len()),
         "{}",
@@ -474,9 +474,9 @@ async fn with_the_lock_lost_nothing_more_is_begun() {
     );
 }
 
-/// A controller runs passes on a runtime of several threads.
+/// Controllers run passes on a multi-threaded runtime.
 #[test]
-fn a_pass_may_move_between_threads() {
+fn pass_future_is_send() {
     fn may_move<F: Send>(_: impl Fn() -> F) {}
     let (client, ask): (fn() -> kube::Client, Ask) = (|| unreachable!(), Ask::default());
     may_move(|| async {
@@ -486,7 +486,7 @@ fn a_pass_may_move_between_threads() {
 }
 
 #[tokio::test]
-async fn evictions_under_one_budget_are_spread_out_and_others_do_not_wait() {
+async fn pacing_applies_only_to_pods_under_a_budget() {
     let pods = ["web-1", "web-2", "web-3"].map(|name| pod(name, "web"));
     let free = ["free-1", "free-2"].map(|name| pod(name, "free"));
     let fake = Fake::with(pods.into_iter().chain(free)).budgets([budget("web", "web", 3, 3, 0)]);
@@ -515,7 +515,7 @@ async fn evictions_under_one_budget_are_spread_out_and_others_do_not_wait() {
 }
 
 #[tokio::test]
-async fn a_budget_that_refuses_ends_the_spread_at_once() {
+async fn budget_refusal_skips_the_remaining_paced_evictions() {
     let pods = (0..200).map(|i| pod(&format!("web-{i:03}"), "web"));
     let fake = Fake::with(pods).budgets([budget("web", "web", 0, 200, 200)]);
     let ask = Ask {
@@ -531,7 +531,7 @@ async fn a_budget_that_refuses_ends_the_spread_at_once() {
 }
 
 #[tokio::test]
-async fn while_pods_leave_those_that_are_blocked_are_asked_less_often() {
+async fn blocked_pods_are_retried_less_often_than_terminating_pods_are_polled() {
     let leaving = terminating(pod("slow", "slow"), 30);
     let fake = Fake::with([leaving.clone()]);
     assert_eq!(run(&fake).await.again, Duration::from_secs(1));

@@ -31,7 +31,7 @@ async fn a_blocked_pod_is_named_with_its_budget_and_the_numbers_in_one_pass() {
         "{}",
         blocked(&pass)
     );
-    // A budget that allows none is asked with one pod, not with all of them.
+    // A PodDisruptionBudget that allows no disruptions is tested with only one eviction.
     assert_eq!(fake.evicted(), ["web-1"]);
     assert_eq!(fake.count(&Method::GET, BUDGETS), 1);
     assert_eq!(pass.again, std::time::Duration::from_secs(15));
@@ -55,15 +55,15 @@ async fn the_first_pod_blocked_the_second_is_evicted_in_the_same_pass() {
 }
 
 #[tokio::test]
-async fn a_budget_is_charged_no_more_than_it_allows_and_its_numbers_are_fresh() {
+async fn evictions_stay_within_the_budget_and_report_its_current_status() {
     let pods = (0..10).map(|i| pod(&format!("web-{i}"), "web"));
     let fake = Fake::with(pods).budgets([budget("web", "web", 3, 10, 7)]);
     let pass = run(&fake).await;
     assert_eq!((pass.status.evicted, pass.status.remaining), (3, 7));
     assert_eq!(pass.outcome, DrainOutcome::Progressing);
-    // Three in flight, then refusals end it: never all ten.
+    // Three evictions run concurrently, and the first refusals stop the rest.
     assert!(fake.evicted().len() <= 6, "{:?}", fake.evicted());
-    // The list from before said 3; what is reported is what refused.
+    // The first list showed 3 allowed, but the report has the status that caused the refusal.
     assert_eq!(pass.status.pods[0].budget.clone().unwrap().allowed, 0);
     assert_eq!(fake.count(&Method::GET, BUDGETS), 2);
 }
@@ -87,7 +87,7 @@ async fn retry_after_is_not_obeyed_and_nothing_is_repeated_within_a_pass() {
 }
 
 #[tokio::test]
-async fn a_429_that_no_budget_caused_is_throttling_and_does_not_stop_the_others() {
+async fn other_429_is_throttling_and_does_not_stop_other_evictions() {
     let throttled = status(
         429,
         "TooManyRequests",
@@ -104,7 +104,7 @@ async fn a_429_that_no_budget_caused_is_throttling_and_does_not_stop_the_others(
 }
 
 #[tokio::test]
-async fn a_budget_that_appeared_meanwhile_is_named_by_the_api_servers_words() {
+async fn unlisted_budget_is_reported_with_the_api_servers_message() {
     let fake = Fake::with([pod("web", "web")]).answer("web", [budget_refusal("brand-new")]);
     let pass = run(&fake).await;
     assert!(blocked(&pass).contains("brand-new needs 2 healthy pods and has 2 currently"));
@@ -112,7 +112,7 @@ async fn a_budget_that_appeared_meanwhile_is_named_by_the_api_servers_words() {
 }
 
 #[tokio::test]
-async fn a_budget_that_is_still_worked_out_does_not_speak_for_its_other_unready_pods() {
+async fn stale_budget_refusal_does_not_apply_to_other_unready_pods() {
     let unready = |name| {
         set(
             pod(name, "web"),
@@ -135,7 +135,7 @@ async fn a_budget_that_is_still_worked_out_does_not_speak_for_its_other_unready_
 }
 
 #[tokio::test]
-async fn a_budget_that_nobody_works_out_is_asked_with_one_ready_pod_a_pass() {
+async fn stale_budget_is_tested_with_one_ready_pod_per_pass() {
     let mut stale = budget("web", "web", 5, 5, 0);
     stale["metadata"]["generation"] = json!(2);
     let cause = ichor_rules::drain::explain(&serde_json::from_value(stale.clone()).unwrap());
@@ -154,12 +154,12 @@ async fn a_budget_that_nobody_works_out_is_asked_with_one_ready_pod_a_pass() {
 }
 
 #[tokio::test]
-async fn a_pod_that_is_gone_or_is_another_one_by_now_is_no_failure() {
+async fn deleted_or_replaced_pod_is_not_a_failure() {
     let gone = status(404, "NotFound", "not found", json!([]));
     for answer in [gone, uid_conflict()] {
         let fake = Fake::with([pod("web", "web")]).answer("web", [answer]);
         let seen = fake.clone();
-        // It leaves the list as its eviction comes in: what is listed afterwards decides.
+        // The pod disappears as its eviction arrives. The next list decides the outcome.
         let leaves = tokio::spawn(async move {
             while seen.evicted().is_empty() {
                 tokio::task::yield_now().await;
@@ -174,7 +174,7 @@ async fn a_pod_that_is_gone_or_is_another_one_by_now_is_no_failure() {
 }
 
 #[tokio::test]
-async fn a_namespace_on_its_way_out_is_waited_for_by_its_own_reason() {
+async fn terminating_namespace_has_its_own_reason() {
     let terminating = status(
         403,
         "Forbidden",
@@ -188,7 +188,7 @@ async fn a_namespace_on_its_way_out_is_waited_for_by_its_own_reason() {
 }
 
 #[tokio::test]
-async fn a_403_for_any_other_cause_is_that_pods_error_alone() {
+async fn other_403_fails_only_that_pod() {
     let forbidden = status(403, "Forbidden", "pods \"web\" is forbidden: no", json!([]));
     let fake = Fake::with([pod("web", "web"), pod("x", "x")]).answer("web", [forbidden]);
     let pass = run(&fake).await;
@@ -219,7 +219,7 @@ async fn two_budgets_on_one_pod_are_both_named_and_no_eviction_is_sent() {
 
 #[tokio::test]
 async fn a_failure_in_the_body_of_a_201_is_a_failure() {
-    // So the API server tells of two budgets that the list did not show yet.
+    // This is how the API server reports two PodDisruptionBudgets that were not listed yet.
     let (_, mut body) = status(
         500,
         "",
@@ -257,7 +257,7 @@ async fn on_an_unreachable_node_a_budget_at_zero_healthy_is_explained_not_bypass
         .filter(|c| c.method == Method::DELETE)
         .count();
     assert_eq!(deletes, 0);
-    // Reachable: the ordinary words.
+    // A reachable Node gets the normal message.
     assert!(!blocked(&run(&fake).await).contains("unreachable"));
 }
 

@@ -10,7 +10,7 @@ use super::fake::{Fake, budget, pod, terminating};
 use super::run;
 use crate::cluster::drain::{DrainLimits, DrainPass, settle};
 
-/// Longer than any test: what ends, ends for its own reason.
+/// Longer than any test, so this timer never ends a wait.
 const NEVER: Duration = Duration::from_hours(1);
 const BOUND: Duration = Duration::from_secs(20);
 
@@ -34,7 +34,7 @@ async fn two_leaving() -> (Fake, DrainPass) {
 }
 
 #[tokio::test]
-async fn it_ends_when_the_last_pod_has_gone_and_watches_only_this_node() {
+async fn settle_watches_one_node_and_ends_when_its_last_pod_is_gone() {
     let (fake, pass) = two_leaving().await;
     fake.world().watch = Some(vec![
         event("MODIFIED", "uid-a"),
@@ -60,7 +60,7 @@ async fn it_ends_when_the_last_pod_has_gone_and_watches_only_this_node() {
 }
 
 #[tokio::test]
-async fn a_pod_that_only_changes_or_is_none_of_ours_does_not_end_it() {
+async fn settle_ignores_modified_and_unrelated_pods() {
     let (fake, pass) = two_leaving().await;
     fake.world().watch = Some(vec![
         event("MODIFIED", "uid-a"),
@@ -76,7 +76,7 @@ async fn a_pod_that_only_changes_or_is_none_of_ours_does_not_end_it() {
 }
 
 #[tokio::test]
-async fn without_a_watch_it_polls() {
+async fn settle_polls_if_the_watch_fails() {
     let (fake, pass) = two_leaving().await;
     let limits = limits(Duration::from_millis(10));
     timeout(BOUND, settle(&fake.client(), "worker-1", &pass, &limits))
@@ -85,7 +85,7 @@ async fn without_a_watch_it_polls() {
 }
 
 #[tokio::test]
-async fn with_nothing_on_its_way_out_it_watches_nothing() {
+async fn settle_does_not_watch_without_terminating_pods() {
     let fake = Fake::with([pod("web", "web")]).budgets([budget("web", "web", 0, 1, 1)]);
     let limits = limits(NEVER);
     let mut pass = run(&fake).await;

@@ -24,7 +24,7 @@ async fn the_status_lists_twenty_pods_and_counts_them_all() {
 }
 
 #[tokio::test]
-async fn pods_that_somebody_must_see_to_are_listed_before_those_that_go_by_themselves() {
+async fn pods_that_need_attention_are_listed_first() {
     let slow = |i| {
         set(
             pod(&format!("a-{i:02}"), "a"),
@@ -64,7 +64,7 @@ async fn since_is_kept_from_pass_to_pass_and_the_total_never_shrinks() {
         ),
         (2, 1, 1)
     );
-    // One more pod comes, whose node name is set by hand.
+    // Another pod arrives, with `spec.nodeName` set directly.
     fake.world().budgets[0]["status"]["disruptionsAllowed"] = json!(0);
     fake.world().pods.push(pod("web-2", "web"));
     let third = Ask::after(&second).run(&fake).await;
@@ -79,7 +79,7 @@ async fn since_is_kept_from_pass_to_pass_and_the_total_never_shrinks() {
 }
 
 #[tokio::test]
-async fn pods_that_come_back_to_the_cordoned_node_are_named_with_what_makes_them() {
+async fn returning_pods_are_reported_with_their_controller() {
     let fake = Fake::with([pod("pinned-1", "pinned")]);
     let first = run(&fake).await;
     assert_eq!(first.came_back, None);
@@ -91,7 +91,7 @@ async fn pods_that_come_back_to_the_cordoned_node_are_named_with_what_makes_them
         );
         set(pod, "/spec/terminationGracePeriodSeconds", json!(5))
     };
-    // Noon is when the drain began; the API server's clock may be a little ahead.
+    // The drain began at noon. The API server's clock may be slightly ahead.
     fake.world().pods = vec![made("early", "2026-06-01T12:00:09Z")];
     let pass = Ask::after(&first).run(&fake).await;
     assert_eq!(pass.came_back, None);
@@ -101,7 +101,7 @@ async fn pods_that_come_back_to_the_cordoned_node_are_named_with_what_makes_them
     for part in ["default/pinned-2", "spec.nodeName", "ReplicaSet pinned"] {
         assert!(told.contains(part), "{part}: {told}");
     }
-    // A drain that stands says it too.
+    // A blocked drain also reports returning pods.
     let fake = Fake::with([made("pinned-3", "2026-06-01T12:00:30Z")])
         .budgets([budget("pinned", "pinned", 0, 1, 1)]);
     let pass = Ask::after(&first).run(&fake).await;
@@ -181,7 +181,7 @@ async fn one_episode_is_one_event_however_often_it_is_told() {
     for _ in 0..30 {
         tell("2026-06-01T12:00:00Z", "agent-1").await;
     }
-    // Another instance, after a restart, tells the same episode.
+    // After a restart, another instance reports the same episode.
     tell("2026-06-01T12:00:00Z", "agent-2").await;
     assert_eq!(fake.world().events.len(), 1);
     tell("2026-06-01T13:00:00Z", "agent-2").await;
