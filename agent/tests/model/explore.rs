@@ -10,7 +10,7 @@ use super::world::{Broken, World};
 
 const SAFE: &str = "nothing that must not happen happens";
 
-/// Explores every state and expects every property to hold; how many states there are.
+/// Asserts that every property holds in every state. Returns the number of states.
 #[track_caller]
 pub fn safe(model: &Removals) -> usize {
     let checker = model.checker().threads(2).spawn_bfs().join();
@@ -27,7 +27,7 @@ pub fn safe(model: &Removals) -> usize {
     checker.unique_state_count()
 }
 
-/// Expects that a sentence left out breaks exactly what it is there for.
+/// Asserts that the model, with one safeguard disabled, violates the invariant `broken`.
 #[track_caller]
 pub fn violated(model: &Removals, broken: Broken) {
     let checker = model
@@ -47,7 +47,7 @@ pub fn violated(model: &Removals, broken: Broken) {
     );
 }
 
-/// A counterexample as a list of what happened and where it led.
+/// Formats a counterexample as a list of states and actions.
 fn trace(path: stateright::Path<World, super::steps::Action>) -> Vec<String> {
     path.into_vec()
         .iter()
@@ -60,8 +60,8 @@ fn trace(path: stateright::Path<World, super::steps::Action>) -> Vec<String> {
         .collect()
 }
 
-/// Expects that from every reachable state there is a way to one in which `goal` holds
-/// (`AG EF goal`, which the checker's own `eventually` does not say); how many there are.
+/// Asserts that every reachable state can reach `goal` (`AG EF goal`, which the checker's
+/// `eventually` cannot express). Returns the number of states.
 #[track_caller]
 pub fn every_state_reaches(model: &Removals, goal: fn(&Removals, &World) -> bool) -> usize {
     reachability(model, goal).unwrap_or_else(|stuck| panic!("no way out of {stuck:#?}"))

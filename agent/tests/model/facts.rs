@@ -19,10 +19,10 @@ use ichor_rules::etcd::{
 
 use super::world::{self, CONFIRM, DEAD, Kind, LEAVE, Power, RESET, Task, World};
 
-/// Control planes that the cluster declares.
+/// The cluster's declared number of control planes.
 pub const DECLARED: i32 = 3;
 
-/// The drain is not in question here: it is done whenever it is asked for.
+/// The drain is not modeled: it always counts as finished.
 const DRAINED: u8 = 0;
 
 const STEPS: [(u8, RemovalStep); 4] = [
@@ -48,12 +48,12 @@ fn boot(number: u8) -> String {
     format!("boot-{number}")
 }
 
-/// Reads the boot's number back.
+/// Parses the number in a boot ID.
 pub fn boot_number(text: &str) -> Option<u8> {
     text.strip_prefix("boot-")?.parse().ok()
 }
 
-/// etcd as the survivors list it: nothing without a quorum.
+/// The member list from the surviving members. There is none without a quorum.
 fn etcd(world: &World) -> LiveEtcd {
     if !world.has_quorum() {
         return LiveEtcd::NoList {
@@ -63,7 +63,7 @@ fn etcd(world: &World) -> LiveEtcd {
     }
     let owner = |id: u8, host: usize| {
         match world.objects.iter().find(|object| object.host == host) {
-            // A machine that is removed owns what it has recorded, until it is gone.
+            // A machine being removed owns its recorded member until its object is gone.
             Some(object) => (!object.gone && object.member == Some(id)).then(|| name(host)),
             None => Some(name(host)),
         }
@@ -112,8 +112,7 @@ fn target(world: &World, number: usize) -> TargetFact {
     }
     let etcd_service = match (host.member, host.data) {
         (Some(_), _) => "Running",
-        // Its data says that it is a member, the others say that it is none: it ends at
-        // every start.
+        // The member was removed but kept its data, so etcd exits at every start.
         (None, true) => "Waiting",
         (None, false) if host.stopped => "Finished",
         (None, false) => "Preparing",
@@ -213,7 +212,7 @@ fn intent(world: &World, agent: usize, number: usize, task: &Task) -> Option<Int
     })
 }
 
-/// What answered when the intent of removal `number` was written, if `now` is what answers now.
+/// The target's response when removal `number` wrote its intent, derived from the response `now`.
 pub fn intended(world: &World, number: usize, now: &TargetFact) -> TargetFact {
     let mut then = now.clone();
     if let TargetFact::Answers(answer) = &mut then
@@ -224,7 +223,7 @@ pub fn intended(world: &World, number: usize, now: &TargetFact) -> TargetFact {
     then
 }
 
-/// Notes what a look of this task sees for how long.
+/// Starts or clears the task's timers according to what it observes.
 pub fn note(world: &mut World, agent: usize, number: usize) {
     let object = world.objects[number];
     let fact = target(world, object.host);
@@ -240,7 +239,7 @@ pub fn note(world: &mut World, agent: usize, number: usize) {
     keep(&mut task.silent, resetting && silent);
 }
 
-/// What `agent` knows of removal `number` in this moment.
+/// What `agent` currently knows about removal `number`.
 pub fn snapshot(world: &World, agent: usize, number: usize) -> Snapshot {
     let object = &world.objects[number];
     let host = &world.hosts[object.host];

@@ -1,48 +1,47 @@
 //! Model-checks two removals from four control planes, with one agent or two that both act as
 //! leader. Agents crash, freeze and lose responses; machines reboot, rejoin, lose power and fail.
 //!
-//! # What is real
+//! # Production code
 //!
-//! Every decision is the shipping code: `removal::next::next` for each pass and for the look
+//! Production code makes every decision: `remove::decide::next` for each pass and for the recheck
 //! after the permit, `ichor_lock::protocol` (`decide`, `acquisition`, `still_held`,
 //! `in_force`, `intent_in_time`, `may_send`, `renewal`, `release`) for the lock, and
-//! `ichor_rules::etcd` (`live_etcd`, `member_owners`) for the rules. What is modelled is what
-//! surrounds them: the performer's small steps (`perform.rs`, `send.rs`), the lock's view
-//! (`view.rs`), the API server, the machines and their etcd.
+//! `ichor_rules::etcd` (`live_etcd`, `member_owners`) for the rules. The model supplies the rest:
+//! the steps that carry out a decision (`engine/send.rs`), the lock's view (`engine/view.rs`), the
+//! API server, the machines and their etcd.
 //!
-//! # What a step is
+//! # Steps
 //!
-//! A pass that sends nothing is one step: what it reads and the one status write that comes of
-//! it. A pass that sends is one step for each of: read and write the intent; renew the lock and
-//! read again; check the permit and send; the call takes effect; its answer arrives or is lost.
-//! Asking the rules without the lock is one step; taking the Lease and then looking at the
-//! others' intents is another. Where two things are one step, whatever could come between them
-//! could as well come before or after both; each place says why.
+//! A pass that sends nothing is one step: its reads and the resulting status write. A pass that
+//! sends a call has one step for each of: read and write the intent; renew the lock and read again;
+//! check the permit and send; the call takes effect; its response arrives or is lost. Checking the
+//! rules without the lock is one step; acquiring the Lease and then reading other intents is
+//! another. Two actions share a step only if any event between them is equivalent to one before or
+//! after both. A comment at each such place gives the reason.
 //!
-//! Between any two steps anything else may happen, for any time: a process that is frozen is
-//! one that takes no step, and thaws by taking one. Writes to a machine are compare-and-swap:
-//! one that was overtaken does nothing. Calls take effect at any time before their deadline, or
-//! never, whatever became of their sender; a call to a machine dies with the boot it was sent to.
-//! Worlds that differ only in which agent or which removal is called the first are one.
+//! Anything may happen between two steps, for any length of time. A frozen process simply takes no
+//! steps. Writes to a TalosMachine are compare-and-swap, so a stale write has no effect. A call
+//! takes effect at any time before its deadline, or never, whatever happens to its sender. A reboot
+//! drops the calls sent to that machine. States that differ only in the order of the agents or
+//! removals are merged.
 //!
-//! # What is assumed
+//! # Assumptions
 //!
-//! - **Nobody is frozen between the permit's last check and the send itself.** Talos takes no
-//!   fencing token, so that hole cannot be closed from outside.
-//!   [`Rules::no_freeze_before_the_send`] is this assumption, and
-//!   [`a_process_frozen_right_before_the_send_is_the_hole_that_is_known`] shows what happens
-//!   without it: a freeze as long as a machine takes to reboot and to join again is enough.
-//! - All monotonic clocks run at the same rate (the lock's margin is for the rest), a machine needs
-//!   a tick to boot, and a call is sent in the tick of its permit (10 s against minutes).
-//! - A member that joins votes at once: the learner between is left out. A member that was
-//!   removed by ID while its data stayed does not come back by itself, and its etcd ends
-//!   at every start. etcd commits a removal only with a quorum, at the moment it takes effect.
-//! - The drain succeeds at once. Rules on objects (who is approved, `n`) are not asked, since
-//!   their count can only be made from the API server; the same numbers are asked of etcd.
-//! - A machine counts as dead and as unhealthy for long by the time it really was silent, which
-//!   is the earliest that any process could think so.
+//! - **No process freezes between the permit's last check and the send.** Talos accepts no
+//!   fencing token, so a client cannot close this gap. [`Rules::no_freeze_before_the_send`] is this
+//!   assumption, and [`freeze_just_before_the_send_is_a_known_gap`] shows the result without it: a
+//!   freeze that lasts while the machine reboots and rejoins is enough to reset a member.
+//! - All monotonic clocks run at the same rate (the lock's margin covers drift), a machine needs
+//!   a tick to boot, and a call is sent in the tick of its permit (10 s, compared with minutes).
+//! - A joining member votes immediately; the learner phase is omitted. A member that was removed
+//!   by ID but kept its data does not rejoin automatically, and its etcd exits at every start.
+//!   etcd commits a removal only if it has a quorum when the call takes effect.
+//! - The drain succeeds immediately. Rules that count approved objects are skipped, because that
+//!   count requires an API server. The same limits are checked against etcd.
+//! - A machine counts as dead and as long unhealthy based on how long it was actually unreachable,
+//!   which is the earliest that any process could conclude this.
 //!
-//! Ordinary tests bound how much goes wrong; `make proof` runs more of it at once.
+//! The regular tests allow few faults. `make proof` combines more of them.
 
 mod explore;
 mod facts;
@@ -65,7 +64,7 @@ fn model(agents: usize, removals: usize, budget: Budget) -> Removals {
 }
 
 #[test]
-fn two_removals_at_once_never_go_below_the_declared_count_while_agents_die_and_answers_are_lost() {
+fn concurrent_removals_keep_the_declared_count_despite_crashes_and_lost_responses() {
     safe(&model(
         1,
         2,
@@ -78,7 +77,7 @@ fn two_removals_at_once_never_go_below_the_declared_count_while_agents_die_and_a
 }
 
 #[test]
-fn two_agents_that_both_believe_they_lead_never_remove_two_of_four() {
+fn two_leaders_never_remove_two_of_four() {
     safe(&model(2, 2, Budget::default()));
 }
 
@@ -98,7 +97,7 @@ fn one_removal_survives_a_machine_that_power_cycles_and_joins_again() {
 
 #[test]
 #[ignore = "make proof: large state space"]
-fn two_agents_at_one_removal_send_no_second_reset() {
+fn two_agents_on_one_removal_send_one_reset() {
     safe(&model(
         2,
         1,
@@ -111,7 +110,7 @@ fn two_agents_at_one_removal_send_no_second_reset() {
 }
 
 #[test]
-fn a_dead_machine_is_removed_by_its_id_and_comes_back_to_no_harm() {
+fn dead_machine_is_removed_by_id_and_returns_safely() {
     safe(&model(
         1,
         2,
@@ -125,7 +124,7 @@ fn a_dead_machine_is_removed_by_its_id_and_comes_back_to_no_harm() {
 }
 
 #[test]
-fn another_voter_that_fails_at_any_moment_is_not_followed_by_a_lost_quorum() {
+fn failure_of_another_voter_never_leads_to_lost_quorum() {
     safe(&model(
         1,
         2,
@@ -140,7 +139,7 @@ fn another_voter_that_fails_at_any_moment_is_not_followed_by_a_lost_quorum() {
 
 #[test]
 #[ignore = "make proof: large state space"]
-fn from_everywhere_there_is_a_way_to_the_end_or_to_a_standstill_that_names_its_reason() {
+fn every_state_can_finish_or_block_with_a_reason() {
     every_state_reaches(
         &model(
             1,
@@ -156,8 +155,8 @@ fn from_everywhere_there_is_a_way_to_the_end_or_to_a_standstill_that_names_its_r
         Removals::at_rest,
     );
     every_state_reaches(&model(2, 2, Budget::default()), Removals::at_rest);
-    // The leave dies with one boot, the member is removed by ID, and the machine boots once more
-    // with the data of a member that is no more.
+    // A reboot drops the leave call, the member is removed by ID, and the machine reboots again
+    // with the removed member's data.
     let twice = Budget {
         cycles: 2,
         ..Budget::default()
@@ -167,7 +166,7 @@ fn from_everywhere_there_is_a_way_to_the_end_or_to_a_standstill_that_names_its_r
 
 #[test]
 #[ignore = "make proof: millions of states"]
-fn proof_two_agents_two_removals_and_more_trouble_at_once() {
+fn proof_two_agents_and_two_removals_with_more_faults() {
     let some = |deadline: u8, change: fn(&mut Budget)| {
         let mut budget = Budget::default();
         change(&mut budget);
@@ -196,7 +195,7 @@ fn proof_two_agents_two_removals_and_more_trouble_at_once() {
 
 #[test]
 #[ignore = "make proof: millions of states"]
-fn proof_one_removal_and_everything_at_once() {
+fn proof_one_removal_with_combined_faults() {
     let all = Budget {
         crashes: 1,
         replaced: 1,
@@ -215,10 +214,10 @@ fn proof_one_removal_and_everything_at_once() {
     println!("proof: {states} states of one removal, each with a way to its end: 0 failed");
 }
 
-// Each sentence is there because leaving it out gives a counterexample.
+// Each safeguard is necessary: disabling it produces a counterexample.
 
 #[test]
-fn without_the_look_after_the_permit_a_machine_that_joined_again_is_wiped() {
+fn skipping_the_recheck_after_the_permit_wipes_a_rejoined_machine() {
     let mut model = model(
         1,
         1,
@@ -232,7 +231,7 @@ fn without_the_look_after_the_permit_a_machine_that_joined_again_is_wiped() {
 }
 
 #[test]
-fn without_a_look_at_unsettled_intents_an_acquirer_overtakes_a_call_that_is_still_on_its_way() {
+fn ignoring_unsettled_intents_overtakes_a_call_in_flight() {
     let mut model = model(
         1,
         2,
@@ -246,15 +245,14 @@ fn without_a_look_at_unsettled_intents_an_acquirer_overtakes_a_call_that_is_stil
 }
 
 #[test]
-fn without_the_recount_under_the_lock_a_second_removal_counts_on_the_first_one_not_having_happened()
-{
+fn skipping_the_recount_under_the_lock_breaks_the_declared_count() {
     let mut model = model(1, 2, Budget::default());
     model.rules.recount_under_the_lock = false;
     violated(&model, Broken::DeclaredCount);
 }
 
 #[test]
-fn with_a_settling_time_shorter_than_a_call_may_take_a_late_call_strikes_after_it_was_settled() {
+fn settling_too_early_lets_a_late_call_break_the_declared_count() {
     let mut model = model(
         1,
         2,
@@ -269,7 +267,7 @@ fn with_a_settling_time_shorter_than_a_call_may_take_a_late_call_strikes_after_i
 }
 
 #[test]
-fn a_process_frozen_right_before_the_send_is_the_hole_that_is_known() {
+fn freeze_just_before_the_send_is_a_known_gap() {
     let mut model = model(
         2,
         1,

@@ -13,18 +13,18 @@ use super::world::{
     Power, RESET, STOPPED, Task, Timing, World,
 };
 
-/// Sentences of the specification that can be left out, to see what they are for.
+/// Safeguards that a test can disable to show why they are needed.
 #[derive(Clone, Copy, Debug)]
 pub struct Rules {
-    /// After the permit's renewal, all that the step relies on is read once more.
+    /// After the permit renews the lock, the step's preconditions are read again.
     pub look_after_the_permit: bool,
     /// An acquirer lists the machines and waits for other operations' unsettled intents.
     pub unsettled_intents_hold_up_an_acquirer: bool,
-    /// What passed without the lock is asked again under it.
+    /// Checks that passed without the lock are repeated under it.
     pub recount_under_the_lock: bool,
-    /// A call counts as not having happened only when it cannot happen any more.
+    /// A call is declared not to have happened only once it can no longer take effect.
     pub settling_waits_for_late_calls: bool,
-    /// The assumption about the known hole.
+    /// Assumes that no process freezes between the permit's last check and the send.
     pub no_freeze_before_the_send: bool,
 }
 
@@ -40,7 +40,7 @@ impl Default for Rules {
     }
 }
 
-/// The model: how many agents and removals, and how much goes wrong.
+/// The model's parameters: agents, removals and faults.
 #[derive(Clone, Copy, Debug)]
 pub struct Removals {
     pub agents: usize,
@@ -53,29 +53,29 @@ pub struct Removals {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// A tick passes; the background renewals of the first, of the second agent succeed or not.
+    /// A tick passes. Each flag is whether that agent's background renewal succeeds.
     Tick([bool; 2]),
-    /// The next small step of agent's removal.
+    /// An agent takes the next step of a removal.
     Go(usize, usize),
-    /// The answer of a call does not come.
+    /// The response to a call is lost.
     Lose(usize, usize),
-    /// Agent dies and is started again, in another pod or not.
+    /// An agent crashes and restarts, in a new pod if the flag is set.
     Restart(usize, bool),
     /// A message takes effect; a reset may be accepted and not start.
     Deliver(usize, bool),
-    /// A reset that runs has wiped the machine, or has failed.
+    /// A running reset wipes the machine or fails.
     Wiped(usize, bool),
-    /// A machine is switched off and on.
+    /// A machine is power-cycled.
     Cycle(usize),
     PowerOff(usize),
     PowerOn(usize),
-    /// A machine is up again.
+    /// A machine finishes booting.
     Boot(usize),
     /// A machine without etcd data joins.
     Join(usize),
-    /// A voter that nobody removes fails for good.
+    /// A voter that is not being removed fails permanently.
     Fail(usize),
-    /// A person consents to leave the machine un-wiped.
+    /// An administrator consents to skip the wipe.
     Consent(usize),
 }
 
@@ -93,7 +93,7 @@ impl Model for Removals {
     }
 
     fn actions(&self, world: &World, actions: &mut Vec<Action>) {
-        // What is broken stays broken.
+        // A violation is final.
         if world.broken.is_some() {
             return;
         }
@@ -157,7 +157,7 @@ impl Model for Removals {
         let mut world = last.clone();
         match action {
             Action::Tick(renewing) => {
-                // A renewal in the course of the tick: the hold is as young at its end.
+                // A renewal during the tick leaves the hold at age zero when the tick ends.
                 let mut renewed = Vec::new();
                 for agent in (0..self.agents).filter(|agent| renewing[*agent]) {
                     for object in 0..self.machines {
@@ -285,7 +285,7 @@ fn host_actions(
 }
 
 impl Removals {
-    /// What `agent` knows, with the sentences that are left out left out.
+    /// What `agent` knows, adjusted for the disabled safeguards.
     fn look(&self, world: &World, agent: usize, object: usize) -> Snapshot {
         let mut snapshot = facts::snapshot(world, agent, object);
         if snapshot.lock_held && !self.rules.recount_under_the_lock {
@@ -311,7 +311,7 @@ impl Removals {
             At::Intended(kind) => self.permit_and_look(world, agent, object, kind),
             At::Looked(kind) => {
                 begin(world, agent, object, kind);
-                // Nobody is frozen between the two: one step.
+                // No freeze can separate the check from the send, so they are one step.
                 if self.rules.no_freeze_before_the_send
                     && world.agents[agent].tasks[object].at == At::Begun(kind)
                 {
@@ -370,10 +370,10 @@ impl Removals {
             Step::Wiped { confirmed, .. } => world.write(agent, object, |o| {
                 o.intent = None;
                 o.done |= RESET | CONFIRM;
-                // A power cut in the seconds of a wipe looks like the wipe from outside.
+                // From outside, a power cut during a wipe looks like a finished wipe.
                 o.not_wiped = !confirmed;
             }),
-            // Work that goes on is worked on under the lock.
+            // Work in progress continues under the lock.
             Step::Wait { .. } => {
                 if !snapshot.lock_held {
                     self.acquire(world, agent, object);
@@ -386,11 +386,11 @@ impl Removals {
         }
     }
 
-    /// `acquire_disruptive`. One step for the Lease write and the look at the machines after it:
-    /// an intent written between the two could as well be written before, and be seen, or after,
-    /// and get no permit.
+    /// Models `acquire_disruptive`. The Lease write and the following read of the machines are one
+    /// step: an intent written between them is equivalent to one written before, which is seen, or
+    /// after, which gets no permit.
     fn acquire(&self, world: &mut World, agent: usize, object: usize) {
-        // Other removals of this process exclude it.
+        // Only one removal per process can hold the lock.
         let claimed = world.agents[agent]
             .tasks
             .iter()
@@ -429,7 +429,7 @@ impl Removals {
         self.under_lock(world, agent, object);
     }
 
-    /// The lock's view, asked after the Lease write.
+    /// Checks the other removals' intents after the Lease write, as the lock's view does.
     fn under_lock(&self, world: &mut World, agent: usize, object: usize) {
         let mut unsettled = false;
         for other in 0..world.objects.len() {
@@ -438,7 +438,7 @@ impl Removals {
                 continue;
             };
             match intent.kind {
-                // Out of etcd: it blocks nobody.
+                // A machine that has left etcd blocks no other removal.
                 Kind::Reset if found.done & LEAVE != 0 => {}
                 Kind::Leave(id) | Kind::Remove(id)
                     if world.has_quorum()
@@ -461,9 +461,9 @@ impl Removals {
         }
     }
 
-    /// `DisruptiveLock::permit`, and what is read after it. One step: whatever happens between
-    /// the two could as well happen before the renewal, which it does not change, or after the
-    /// look, and a pause between them is one after both.
+    /// Models `DisruptiveLock::permit` and the following read as one step. An event between them is
+    /// equivalent to one before the renewal, which it does not affect, or after the read. A pause
+    /// between them is equivalent to one after both.
     fn permit_and_look(&self, world: &mut World, agent: usize, object: usize, kind: Kind) {
         let mark = world::ago(world.agents[agent].tasks[object].mark);
         let in_time = protocol::intent_in_time(mark, world::now(), &world::durations());
@@ -499,9 +499,9 @@ impl Removals {
         }
     }
 
-    /// Whether every removal is at its end, or stands still for a reason that a person can end,
-    /// and renews no lock. One that says that it goes on by itself has to. (A Lease that an agent left behind when it died may
-    /// still name it; that one expires.)
+    /// Whether every removal has finished, or is blocked for a reason that an administrator can fix
+    /// and renews no lock. Reasons that resolve automatically do not count. A crashed agent's Lease
+    /// may still name the removal, but it expires.
     pub fn at_rest(&self, world: &World) -> bool {
         let stands = |agent: usize, object: usize| {
             let task = &world.agents[agent].tasks[object];
@@ -537,7 +537,7 @@ fn record_left(object: &mut world::Object, boot: Option<u8>) {
     object.leave_boot = boot;
 }
 
-/// Renews a task's hold, if it may; answers whether it is still held.
+/// Renews a task's hold if allowed. Returns whether the lock is still held.
 fn renewal(world: &mut World, agent: usize, object: usize) -> bool {
     let Some(hold) = world.agents[agent].tasks[object].hold else {
         return false;
@@ -570,7 +570,7 @@ fn release(world: &mut World, agent: usize, object: usize) {
     }
 }
 
-/// `fenced`, its first write.
+/// Models the first write of `fenced`.
 fn intend(world: &mut World, agent: usize, object: usize, seen: &Snapshot, call: &Call) {
     use ichor_agent::remove::facts::TargetFact;
     let kind = kind(call);
@@ -591,7 +591,7 @@ fn intend(world: &mut World, agent: usize, object: usize, seen: &Snapshot, call:
     task.at = At::Intended(kind);
 }
 
-/// Takes the intent back on the version of its own write; overtaken, it stays.
+/// Withdraws the intent, unless another writer has changed the object since.
 fn withdraw(world: &mut World, agent: usize, object: usize) {
     let task = world.task(agent, object);
     task.at = At::Idle;
@@ -623,7 +623,7 @@ fn send(world: &mut World, agent: usize, object: usize, kind: Kind) {
     let object_now = world.objects[object];
     let host = world.hosts[object_now.host];
     world.task(agent, object).at = At::Calling;
-    // What does not answer is not connected to; a removal by ID goes through another node.
+    // An unreachable machine receives nothing. A removal by ID goes through another node.
     let reached = matches!(kind, Kind::Remove(_)) || (host.power == Power::Up && host.configured);
     if reached {
         world.messages.push(Message {
@@ -641,7 +641,7 @@ fn send(world: &mut World, agent: usize, object: usize, kind: Kind) {
     }
 }
 
-/// The call ends: with an answer where it took effect, else it is given up.
+/// Ends the call, with a response if it took effect. A call that was dropped is abandoned.
 fn answered(world: &mut World, agent: usize, object: usize) {
     let found = world
         .messages
@@ -658,7 +658,7 @@ fn answered(world: &mut World, agent: usize, object: usize) {
     world.messages.remove(found);
     let task = world.task(agent, object);
     task.at = At::Idle;
-    // While another wrote the object, nothing that is remembered is about what stands there.
+    // Another writer changed the object, so the task's memory may not match the stored intent.
     if task.overtaken {
         return;
     }
@@ -688,7 +688,7 @@ fn restart(world: &mut World, agent: usize, replaced: bool) {
     world.agents[agent].lease_seen = None;
     if replaced {
         world.budget.replaced -= 1;
-        // Its old pod is gone, and its new one is nobody's so far.
+        // The old pod is gone, and no intent or Lease names the new pod yet.
         let pod = world.agents[agent].pod;
         for intent in world.objects.iter_mut().filter_map(|o| o.intent.as_mut()) {
             if intent.pod == pod {
@@ -705,7 +705,7 @@ fn restart(world: &mut World, agent: usize, replaced: bool) {
     }
 }
 
-/// A call takes effect on the machine, or on etcd through another one.
+/// A call takes effect on the machine, or on etcd through another machine.
 fn deliver(world: &mut World, number: usize, starts: bool) {
     let message = world.messages[number];
     let object = world.objects[message.object];
@@ -729,7 +729,7 @@ fn deliver(world: &mut World, number: usize, starts: bool) {
         _ => done = false,
     }
     if !done {
-        // Refused, or the connection broke: it never happens, and nobody hears of it.
+        // The call was refused or the connection broke, so it has no effect and no response.
         world.messages.remove(number);
         return;
     }
@@ -741,10 +741,10 @@ fn deliver(world: &mut World, number: usize, starts: bool) {
     }
 }
 
-/// etcd removes member `id`; `meant` is the one that the intent named. `counts`: the declared
-/// count holds for it, since it was not dead when that was decided.
+/// etcd removes member `id`; the intent named `meant`. `counts` is whether the declared count
+/// applies, which it does unless the machine was dead when the intent was written.
 fn remove(world: &mut World, id: u8, meant: u8, by_itself: bool, counts: bool) -> bool {
-    // Gone already is an answer too.
+    // Removing a member that is already gone succeeds.
     let Some(found) = world.members.iter().position(|(member, _)| *member == id) else {
         return true;
     };
@@ -808,7 +808,7 @@ fn go_down(world: &mut World, number: usize, power: Power) {
 }
 
 fn boot(world: &mut World, number: usize) {
-    // Its etcd starts from its data, if the others still list that member.
+    // etcd starts from its data if the cluster still lists the member.
     let member = world
         .members
         .iter()

@@ -1,21 +1,20 @@
-//! The world of the model: hosts and their etcd, the objects on the API server, the Lease,
-//! the agents' tasks and the calls on their way. Everything is small and comparable.
+//! The model's state: hosts and their etcd, API objects, the Lease, the agents' tasks and the calls
+//! in flight. Every value is small and comparable.
 //!
-//! Times are ages in ticks, each capped where nothing more depends on it. Ages instead of
-//! clocks keep the state space finite, and every process has its own: what a process has not
-//! seen has no age for it.
+//! Times are ages in ticks, capped where a higher value makes no difference, which keeps the state
+//! space finite. Each process tracks its own ages, and only for what it has observed.
 
 use std::time::Duration;
 
 use ichor_lock::protocol::{Observation, Tenure};
 use ichor_lock::{Durations, Holder, LeaseRecord, Operation};
 
-/// Hosts there are at most.
+/// The maximum number of hosts.
 pub const HOSTS: usize = 4;
 
-/// One tick is one second to the protocol. Only the order of the durations matters: a hold is
-/// believed in for the tick of its renewal, others wait 2; a permit comes within 1 of its
-/// intent, and a call in the tick of its permit.
+/// One tick is one second to the protocol. Only the order of the durations matters: a holder trusts
+/// its hold for the tick of its renewal, and others wait 2 ticks. A permit follows its intent
+/// within 1 tick, and the call is sent in the tick of its permit.
 pub fn durations() -> Durations {
     Durations {
         lease: Duration::from_secs(2),
@@ -31,14 +30,14 @@ pub fn durations() -> Durations {
 /// How long a call may take, and how long after its intent was first seen it is settled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Timing {
-    /// A call takes effect within so many ticks after it was sent, or never.
+    /// A call takes effect within this many ticks after it is sent, or never.
     pub deadline: u8,
-    /// Deadline and settling time.
+    /// The deadline plus the settling time.
     pub settle: u8,
 }
 
 impl Timing {
-    /// A settling time longer than what lies between an intent and its call.
+    /// Uses a settling time longer than the delay between an intent and its call.
     pub const fn new(deadline: u8) -> Self {
         Self {
             deadline,
@@ -47,11 +46,11 @@ impl Timing {
     }
 }
 
-/// Silent for so long is dead, and unhealthy for long.
+/// A machine that is unreachable for this many ticks counts as dead and as long unhealthy.
 pub const DEAD: u8 = 2;
-/// A reset that was not seen to begin for so long did not begin.
+/// A reset that is not seen to start within this many ticks counts as not started.
 pub const NOT_STARTED: u8 = 2;
-/// A reset machine that is silent for so long is no longer waited for under the lock.
+/// How many ticks a removal holds the lock while a reset machine is unreachable.
 pub const WIPE_WAIT: u8 = 2;
 
 /// The clock's reading that ages are counted back from.
@@ -70,14 +69,14 @@ pub fn now() -> Duration {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Power {
     Up,
-    /// Between two boots; up again a tick later at the earliest.
+    /// Rebooting, which takes at least one tick.
     Booting {
         done: bool,
     },
     Off,
 }
 
-/// Every pod that is gone.
+/// Stands for any pod that no longer exists.
 pub const NO_POD: u8 = 9;
 
 /// A machine.
@@ -85,11 +84,11 @@ pub const NO_POD: u8 = 9;
 pub struct Host {
     pub power: Power,
     pub boot: u8,
-    /// It has its configuration; without, it is in maintenance mode.
+    /// Whether it has a configuration. Without one, it is in maintenance mode.
     pub configured: bool,
     /// Its etcd has data.
     pub data: bool,
-    /// It left etcd in this boot, in which Talos does not start it again.
+    /// It left etcd during this boot, so Talos does not restart etcd until the next boot.
     pub stopped: bool,
     /// The member that its etcd runs as.
     pub member: Option<u8>,
@@ -97,11 +96,11 @@ pub struct Host {
     pub resetting: bool,
     /// Resets that took effect in this boot.
     pub resets: u8,
-    /// Since when it does not answer.
+    /// Ticks since it became unreachable.
     pub quiet: u8,
 }
 
-/// What an intent or a message is for.
+/// The call that an intent or a message represents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Kind {
     Leave(u8),
@@ -112,7 +111,7 @@ pub enum Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Intent {
     pub kind: Kind,
-    /// The boot that answered when it was written.
+    /// The machine's boot when the intent was written, if it responded.
     pub boot: Option<u8>,
     /// The pod that wrote it: an agent's, or [`NO_POD`].
     pub pod: u8,
@@ -137,54 +136,54 @@ pub struct Object {
     pub member: Option<u8>,
     pub intent: Option<Intent>,
     pub skip_reset: bool,
-    /// Nobody saw it wiped.
+    /// The wipe was not confirmed.
     pub not_wiped: bool,
 }
 
-/// A hold of the lock as a task remembers it.
+/// A task's record of holding the lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Hold {
-    /// Whether the Lease still has the transitions of this hold's acquisition. Transitions only
-    /// ever grow, so that whether they are equal is all there is to know.
+    /// Whether the Lease's transition count is unchanged since this hold was acquired. The count
+    /// only grows, so equality is all that matters.
     pub latest: bool,
-    /// Since the last renewal was sent.
+    /// Ticks since the last renewal was sent.
     pub renewed: u8,
 }
 
-/// Where a task stands in the order of an irreversible call.
+/// A task's position in the sequence of an irreversible call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum At {
     /// Between two passes.
     Idle,
     /// The rules passed without the lock, which is taken next.
     Passed,
-    /// The intent stands.
+    /// The intent is written.
     Intended(Kind),
-    /// The lock was renewed for it, then all that it relies on was read once more.
+    /// The lock was renewed for the call, and its preconditions were read again.
     Looked(Kind),
-    /// The permit was used up; the next thing is the send.
+    /// The permit was consumed. The send comes next.
     Begun(Kind),
-    /// The answer is awaited.
+    /// Waiting for the response.
     Calling,
 }
 
-/// One removal as one agent carries it out, and what that process remembers of it.
+/// One agent's in-memory state for one removal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Task {
     pub at: At,
     pub hold: Option<Hold>,
-    /// Since the intent's mark was taken.
+    /// Ticks since the intent's mark was taken.
     pub mark: u8,
-    /// Since the permit's own renewal was sent; later renewals do not make it younger.
+    /// Ticks since the permit's own renewal was sent. Later renewals do not reset it.
     pub permit: u8,
-    /// Somebody else wrote the object since this task's last write.
+    /// Another writer changed the object since this task's last write.
     pub overtaken: bool,
-    /// Since the standing intent was first seen.
+    /// Ticks since the stored intent was first seen.
     pub intent_seen: Option<u8>,
     pub never_sent: bool,
     pub accepted: bool,
     pub locked: bool,
-    /// Since the machine was first seen running on, or silent, under a reset intent.
+    /// Ticks since the machine was first seen still running, or unreachable, under a reset intent.
     pub running_on: Option<u8>,
     pub silent: Option<u8>,
     pub forfeit_tried: bool,
@@ -214,65 +213,65 @@ impl Task {
 pub struct Agent {
     pub pod: u8,
     pub tasks: Vec<Task>,
-    /// Since this process has watched the Lease stand as it is.
+    /// Ticks for which this process has seen the Lease unchanged.
     pub lease_seen: Option<u8>,
 }
 
-/// A call on its way.
+/// A call in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Message {
     pub object: usize,
     pub kind: Kind,
-    /// The boot it was sent to: a connection does not outlive it.
+    /// The boot that the call was sent to. A connection does not survive a reboot.
     pub boot: u8,
     pub age: u8,
     pub done: bool,
-    /// The machine answered when its intent was written.
+    /// Whether the machine was reachable when the intent was written.
     pub answered: bool,
-    /// It was answered, and Talos then said that another sequence was running.
+    /// Talos accepted the call, then reported that another sequence was running.
     pub locked: bool,
-    /// The agent that waits for its answer.
+    /// The agent that waits for the response.
     pub caller: Option<usize>,
 }
 
-/// The Lease's holder: agent's pod and removal.
+/// The Lease's holder: a removal and an agent's pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Held {
     pub object: usize,
     pub pod: u8,
 }
 
-/// How much may still go wrong.
+/// The number of faults of each kind that may still occur.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Budget {
     /// Agents that are killed and started again, in the same pod.
     pub crashes: u8,
     /// Agents that are killed and started again in another pod.
     pub replaced: u8,
-    /// Answers that are lost.
+    /// Responses that are lost.
     pub lost: u8,
     /// Power cycles of a machine that is being removed.
     pub cycles: u8,
-    /// Machines being removed that lose power for good (unless put on again).
+    /// Machines being removed that lose power and stay off, unless `on` allows otherwise.
     pub off: u8,
-    /// Machines without power that are put on again.
+    /// Machines that are powered on again.
     pub on: u8,
     /// Other voters that fail.
     pub failures: u8,
     /// Resets that are accepted and do not start, or start and fail.
     pub resets: u8,
-    /// Consents to let a machine go un-wiped.
+    /// Consents to release a machine without a wipe.
     pub consents: u8,
 }
 
-/// What must never happen, found when it does.
+/// A violated invariant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Broken {
-    /// An operation of ours turned an etcd with quorum into one without.
+    /// An Ichor operation caused etcd to lose quorum.
     Quorum,
     /// A healthy voter was removed below the declared count.
     DeclaredCount,
-    /// A leave removed another member than its intent named.
+    /// A leave removed a different member than its intent named.
     OtherMember,
     /// A reset started on a machine whose member was listed.
     ResetOfMember,
@@ -364,7 +363,7 @@ impl World {
         &mut self.agents[agent].tasks[object]
     }
 
-    /// Changes an object's status on the version that `agent` has read.
+    /// Changes an object's status as `agent`, which invalidates the version that others have read.
     pub fn write(&mut self, agent: usize, object: usize, change: impl FnOnce(&mut Object)) {
         let before = self.objects[object].intent;
         change(&mut self.objects[object]);
@@ -388,7 +387,7 @@ impl World {
         self.agents[agent].tasks[object].overtaken = false;
     }
 
-    /// Puts `held` on the Lease; whoever watched it starts to wait anew.
+    /// Writes `held` to the Lease, which restarts every observer's wait.
     pub fn write_lease(&mut self, held: Option<Held>) {
         self.held = held;
         for agent in &mut self.agents {
@@ -396,7 +395,7 @@ impl World {
         }
     }
 
-    /// The Lease as the protocol reads it, at the latest transitions.
+    /// The Lease as the protocol reads it, with the latest transition count.
     pub fn lease(&self) -> LeaseRecord {
         LeaseRecord {
             uid: "lease".into(),
@@ -410,7 +409,7 @@ impl World {
         }
     }
 
-    /// What `agent` has watched of it.
+    /// `agent`'s observation of the Lease.
     pub fn observed(&self, agent: usize) -> Option<Observation> {
         self.agents[agent].lease_seen.map(|age| Observation {
             record: self.lease(),
@@ -418,7 +417,7 @@ impl World {
         })
     }
 
-    /// The hold of a task, in the protocol's words.
+    /// Converts a task's hold to the protocol's type.
     pub fn tenure(&self, agent: usize, object: usize, hold: Hold) -> Tenure {
         Tenure {
             uid: "lease".into(),
@@ -427,11 +426,11 @@ impl World {
         }
     }
 
-    /// The same world with everything left out that nothing depends on any more.
+    /// Clears the state that no longer affects behavior.
     pub fn essence(mut self) -> Self {
         for host in &mut self.hosts {
             if !host.configured {
-                // Nothing was sent to this boot, and nothing will be.
+                // No call was or will be sent to this boot.
                 host.boot = 0;
             }
         }
@@ -467,8 +466,8 @@ impl World {
         self
     }
 
-    /// One of the worlds that differ from this one only in which agent, and which of the
-    /// machines being removed, is called the first: always the same one.
+    /// The canonical form of the states that differ from this one only in the order of the agents
+    /// or of the machines being removed.
     pub fn representative(self) -> Self {
         let mut least = self;
         if least.agents.len() == 2 {
@@ -505,7 +504,7 @@ impl World {
     }
 
     fn removals_swapped(&self) -> Self {
-        // Their hosts are the first two, and so are the members that these began with.
+        // The removals use the first two hosts and, initially, the first two members.
         let id = |id: u8| match id {
             1 => 2,
             2 => 1,
@@ -556,7 +555,7 @@ impl World {
         world
     }
 
-    /// Lets a tick pass.
+    /// Advances time by one tick.
     pub fn tick(&mut self) {
         for host in &mut self.hosts {
             match &mut host.power {
@@ -574,7 +573,7 @@ impl World {
                 *age = (*age + 1).min(2);
             }
             for task in &mut agent.tasks {
-                // Of no account outside of the steps that they bound.
+                // These ages matter only during the steps that they limit.
                 match task.at {
                     At::Intended(_) => task.mark = (task.mark + 1).min(2),
                     At::Looked(_) => task.permit = 1,
@@ -592,7 +591,7 @@ impl World {
             }
         }
         for message in &mut self.messages {
-            // Of no account once it took effect.
+            // The age no longer matters once the call has taken effect.
             message.age = if message.done { 0 } else { message.age + 1 };
         }
         let deadline = self.timing.deadline;
