@@ -5,29 +5,28 @@ use ichor_api::{TalosCluster, TalosMachine, names};
 
 use crate::etcd::Members;
 
-/// How the TalosCluster that a machine names stands to it.
+/// The relationship between a machine and the TalosCluster that it refers to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Belonging {
-    /// It governs the machine: every rule applies.
+    /// The cluster governs the machine, and every rule applies.
     Governed,
-    /// It is the cluster that the machine recorded, and its teardown has begun: the cluster is
-    /// going away, not shrinking.
+    /// The machine's recorded cluster is being torn down, rather than scaled down.
     TearingDown,
-    /// There is none of that name: nothing is done to the node.
+    /// No cluster has that name. Ichor does not touch the machine.
     Missing,
-    /// There is one of that name, but another one: nothing is done to the node.
+    /// A different cluster now has that name. Ichor does not touch the machine.
     Replaced {
-        /// UID of the one that is there.
+        /// The UID of the current cluster.
         uid: String,
     },
 }
 
-/// Judges `cluster`, the one that `machine.spec.clusterRef` names as the API server has
-/// it, by the UID that the machine recorded.
+/// Compares `cluster`, the current object that `machine.spec.clusterRef` names, with the cluster
+/// UID that the machine recorded.
 ///
-/// A cluster with another UID is the same one where it reports the machine's etcd
-/// ([`same_etcd`]), or where annotation `ichor.maesh.dev/adopt-cluster` names it.
-/// A machine that recorded no cluster yet is governed by the one that is there.
+/// A cluster with another UID counts as the same if it lists the machine's etcd member
+/// ([`same_etcd`]), or if the annotation `ichor.maesh.dev/adopt-cluster` names it. A machine
+/// without a recorded cluster is governed by the current one.
 pub fn belonging(machine: &TalosMachine, cluster: Option<&TalosCluster>) -> Belonging {
     let Some(cluster) = cluster else {
         return Belonging::Missing;
@@ -47,19 +46,19 @@ pub fn belonging(machine: &TalosMachine, cluster: Option<&TalosCluster>) -> Belo
     }
 }
 
-/// Whether `cluster` lists the etcd member that `identity` was recorded with. (Talos' API tells
-/// no ID of an etcd cluster.)
+/// Whether `cluster` lists the etcd member in `identity`. The Talos API does not report an etcd
+/// cluster ID.
 pub fn same_etcd(identity: &MachineIdentity, cluster: &TalosCluster) -> bool {
     let etcd = cluster.status.as_ref().and_then(|s| s.etcd.as_ref());
     etcd.zip(identity.etcd_member_id.as_ref())
         .is_some_and(|(etcd, id)| etcd.members.iter().any(|m| m.id == *id))
 }
 
-/// Why nothing disruptive runs under `cluster`: an older one of `clusters` reports the etcd
-/// whose members are `own`.
+/// A message if an older one of `clusters` reports the etcd cluster with the members `own`, which
+/// blocks disruptive operations on `cluster`.
 ///
-/// Talos reports no etcd cluster ID, but members that joined have IDs of their own. That of
-/// the first one follows from its address, which two sites may share.
+/// Talos reports no etcd cluster ID, but members that joined have unique IDs. The first member's ID
+/// is derived from its address, which two sites may share.
 pub fn duplicate_of(
     clusters: &[TalosCluster],
     cluster: &TalosCluster,
@@ -143,7 +142,7 @@ mod tests {
     fn only_the_very_cluster_that_was_recorded_is_torn_down() {
         let mut deleted = cluster("a");
         deleted.metadata.deletion_timestamp = Some(time());
-        // Nobody has consented, or its policy is refused: its machines are protected as ever.
+        // The deletion is unconfirmed or its policy was refused, so the machines stay protected.
         assert_eq!(
             belonging(&recorded("a"), Some(&deleted)),
             Belonging::Governed
@@ -165,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_with_another_uid_is_the_same_by_annotation() {
+    fn annotation_adopts_a_cluster_with_another_uid() {
         let other = cluster("b");
         assert_eq!(
             belonging(&recorded("a"), Some(&other)),
@@ -181,8 +180,8 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_with_another_uid_that_lists_the_machines_member_is_the_same() {
-        // Talos reports no etcd cluster ID: this is how a cluster made again is known.
+    fn recreated_cluster_is_recognized_by_its_etcd_member() {
+        // Talos reports no etcd cluster ID, so the member identifies a recreated cluster.
         let mut other = cluster("b");
         other.status.get_or_insert_default().etcd = Some(EtcdStatus {
             members: vec![EtcdMemberStatus {
@@ -201,7 +200,7 @@ mod tests {
                 Belonging::Replaced { uid: "b".into() }
             );
         }
-        // Torn down like one of the same UID: the agent does nothing else to it either.
+        // Its teardown is handled like that of a cluster with the same UID.
         other.metadata.deletion_timestamp = Some(time());
         other.status.get_or_insert_default().teardown = Some(TeardownStatus::default());
         assert_eq!(
@@ -211,12 +210,12 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_that_is_gone_is_missing() {
+    fn absent_cluster_is_missing() {
         assert_eq!(belonging(&recorded("a"), None), Belonging::Missing);
     }
 
     #[test]
-    fn two_clusters_are_one_where_members_that_joined_are_the_same() {
+    fn clusters_that_share_joined_members_are_duplicates() {
         let member = |id: &u64| ListedMember {
             id: *id,
             name: String::new(),
@@ -241,7 +240,7 @@ mod tests {
             duplicate_of(&both, &both[1], &own).is_some()
         };
         assert!(same(&[1, 2, 3], &[1, 2, 3]));
-        // One has left, or joined, since the other one looked.
+        // A member has left or joined since the other cluster's last observation.
         assert!(same(&[1, 2], &[1, 2, 3]) && same(&[1, 2, 3, 4], &[1, 2, 3]));
         // Another site, whose first control plane has the same address.
         assert!(!same(&[1, 5, 6], &[1, 2, 3]));

@@ -23,13 +23,12 @@ use tokio::time::{Instant, Sleep, sleep};
 use tower::timeout::error::Elapsed;
 use tower::{BoxError, Service, ServiceBuilder};
 
-/// How long the API server may take to begin its answer. It ends what it works on for
-/// longer than 60 s itself, so beyond that nobody is there; a watch begins at once, and
-/// how long it then lasts is not limited by this.
+/// The timeout for the response headers. The API server ends its own requests after 60 s, so a
+/// longer wait means that it is dead. A watch responds at once, so this does not limit its length.
 const ANSWER_WITHIN: Duration = Duration::from_secs(65);
 
-/// How long an answer that has begun may be silent. The API server ends a quiet watch
-/// before that; anything else stands still for good, on a connection that looks alive.
+/// How long a response body may be idle. The API server closes a quiet watch sooner, so a longer
+/// gap means a stalled connection that still looks alive.
 const SILENT_FOR: Duration = Duration::from_secs(300);
 
 /// A server that loses power does not reset its connections. The kernel probes an idle
@@ -39,16 +38,16 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 /// The number of unacknowledged probes that ends a connection.
 const PROBES: u32 = 3;
 
-/// Who asks, in the API server's audit log; a `User-Agent` in the config goes before it.
+/// Identifies Ichor in the audit log, unless the config sets its own `User-Agent`.
 const AGENT: &str = concat!("ichor/", env!("CARGO_PKG_VERSION"));
 
-/// A client that could not be made.
+/// Why a client could not be created.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
     /// TLS material or credentials that cannot be used.
     #[error("failed to set up the connection to the API server: {0}")]
     Config(#[source] Box<kube::Error>),
-    /// A proxy of a kind that is not spoken.
+    /// The proxy scheme is not supported.
     #[error("unsupported proxy {0}: use an http:// or socks5:// URL")]
     Proxy(String),
 }
@@ -59,11 +58,10 @@ impl From<kube::Error> for ConnectError {
     }
 }
 
-/// A client from `config`, without Nagle's delay, that retries only throttled reads.
-/// A request that is not answered within 65 s ends with an error: what a dead server took
-/// in must not keep a controller waiting for ever.
+/// Builds a client without Nagle's delay that retries only throttled reads. A request fails after
+/// 65 s without a response, so that a dead server cannot block a controller forever.
 ///
-/// Errors: TLS material, credentials or a proxy in `config` that cannot be used.
+/// Errors: unusable TLS material, credentials or proxy in `config`.
 pub fn client(mut config: Config) -> Result<Client, ConnectError> {
     if !config.headers.iter().any(|(name, _)| name == USER_AGENT) {
         config
@@ -114,7 +112,7 @@ where
     Ok(Client::new(service, namespace))
 }
 
-/// An answer's body that fails once it has been silent for [`SILENT_FOR`].
+/// A response body that fails after it has been idle for [`SILENT_FOR`].
 struct Unbroken<B> {
     body: B,
     silent: Pin<Box<Sleep>>,
@@ -150,9 +148,9 @@ mod tests {
     use k8s_openapi::api::core::v1::Namespace;
     use kube::Api;
 
-    // The clock jumps ahead whenever nothing else is left to do.
+    // The paused clock advances whenever all tasks are idle.
     #[tokio::test(start_paused = true)]
-    async fn an_api_server_that_takes_a_request_and_never_answers_is_given_up() {
+    async fn request_without_a_response_times_out() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let mut config = Config::new(url.parse().unwrap());
@@ -185,7 +183,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_answer_that_begins_and_never_ends_is_given_up() {
+    async fn stalled_response_body_times_out() {
         let mut body = Unbroken::new(Silent);
         let frame = std::future::poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await;
         assert!(frame.is_some_and(|frame| frame.is_err()));

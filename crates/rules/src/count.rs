@@ -11,16 +11,14 @@ use ichor_api::{ConditionStatus, TalosMachine};
 
 use crate::reader::{DirectReader, FreshMachines, ReadError};
 
-/// What is known about who votes, where the count is taken.
+/// The source that a count uses to decide which machines are voters.
 #[derive(Clone, Copy, Debug)]
 pub enum Basis<'a> {
-    /// At admission: the agent's record (`Joined=False` with `NeverVoter` or
-    /// `MemberGone`), and siblings already being deleted count as gone.
+    /// At admission: the agent's record (`Joined=False` with `NeverVoter` or `MemberGone`). Other
+    /// control planes that are being deleted count as gone.
     Admission,
-    /// Under the lock: etcd's live list. The names of the machines whose member is a
-    /// listed started voter; `None` where no bootstrap was ever begun or the list is
-    /// not to be had (then only the agent's record speaks, and a sibling being deleted
-    /// is gone).
+    /// Under the lock: etcd's live member list. `voters` is `None` if etcd was never bootstrapped
+    /// or the list is unavailable. The count then works as it does at admission.
     UnderLock {
         /// Names of the TalosMachines whose member is a listed, started voter.
         voters: Option<&'a BTreeSet<String>>,
@@ -41,13 +39,13 @@ pub struct ApprovedControlPlanes {
 }
 
 impl ApprovedControlPlanes {
-    /// `n`: how many there are, the target included where it counts.
+    /// `n`: the number of control planes, including the target if it counts.
     pub fn n(&self) -> usize {
         self.counted.len()
     }
 
-    /// Whether the machine to be removed is one of them. One that is no voter (or was
-    /// never approved) is not, and may go at any time.
+    /// Whether the machine to be removed is counted. One that is not a voter, or was never
+    /// approved, is not counted and can be removed at any time.
     pub fn target_counts(&self) -> bool {
         self.target_counts
     }
@@ -58,13 +56,12 @@ impl ApprovedControlPlanes {
     }
 }
 
-/// Whether a control plane counts as approved: `spec.approved`, or Ichor's finalizer,
-/// whatever the field says.
+/// Whether a control plane has `spec.approved` or, regardless of that field, Ichor's finalizer.
 pub fn counts_as_approved(machine: &TalosMachine) -> bool {
     machine.is_control_plane() && (machine.spec.approved || machine.has_finalizer())
 }
 
-/// Whether the agent has recorded that the machine is no voter.
+/// Whether the agent has recorded that the machine is not a voter.
 pub fn recorded_as_no_voter(machine: &TalosMachine) -> bool {
     machine.condition(JOINED).is_some_and(|joined| {
         joined.status == ConditionStatus::False
@@ -74,15 +71,14 @@ pub fn recorded_as_no_voter(machine: &TalosMachine) -> bool {
     })
 }
 
-/// Whether the machine's leave is confirmed: it is out of etcd for good.
+/// Whether the machine is confirmed to have left etcd.
 pub fn leave_confirmed(machine: &TalosMachine) -> bool {
     machine.has_finished(ichor_api::conditions::RemovalStep::LeaveEtcd)
 }
 
-/// The control planes by which a cluster is stable or between two sizes: the approved
-/// ones, but for those that are out of etcd and only wait to be wiped, those that only somebody
-/// else's finalizer keeps, and second objects for a machine that is another one's. Each would hold up
-/// every worker for ever otherwise.
+/// The number of approved control planes that decides whether a cluster is transitioning. It
+/// excludes those that have left etcd, those that only a foreign finalizer keeps, and duplicate
+/// objects for another's machine. Any of these would otherwise block all workers indefinitely.
 pub fn stable_count<'m>(machines: impl IntoIterator<Item = &'m TalosMachine>) -> usize {
     let duplicate = MachineReadyReason::DuplicateMachine.as_str();
     let is_second = |m: &TalosMachine| {
@@ -95,8 +91,8 @@ pub fn stable_count<'m>(machines: impl IntoIterator<Item = &'m TalosMachine>) ->
 
 /// Counts the approved control planes of `cluster` for the removal of `target`.
 ///
-/// Reads the API server directly; see [`Basis`] for who is left out.
-/// Errors: the list could not be had; then nothing is known and nothing may be done.
+/// Reads the API server directly; see [`Basis`] for which machines are excluded. If the list fails,
+/// the count is unknown and the caller must not proceed.
 pub async fn count_approved(
     reader: &DirectReader,
     namespace: &str,
@@ -110,7 +106,7 @@ pub async fn count_approved(
     Ok(count(&machines, target, basis))
 }
 
-/// Counts in a list that a direct read has just given; see [`count_approved`].
+/// Counts the control planes in a list from a direct read; see [`count_approved`].
 pub fn count(machines: &FreshMachines, target: &str, basis: Basis<'_>) -> ApprovedControlPlanes {
     let mut counted = Vec::new();
     for machine in machines.iter().filter(|m| counts_as_approved(m)) {
@@ -129,13 +125,12 @@ pub fn count(machines: &FreshMachines, target: &str, basis: Basis<'_>) -> Approv
 
 fn is_counted(machine: &TalosMachine, name: &str, is_target: bool, basis: Basis<'_>) -> bool {
     match basis {
-        // The live list is the truth, whatever the record says: one that is a voter
-        // after all counts, rejoined or not.
+        // The live list overrides the record: every listed voter counts, even one that rejoined.
         Basis::UnderLock {
             voters: Some(voters),
         } => voters.contains(name),
-        // Without a list too, nothing shows a sibling being deleted to be a voter, so it
-        // is none: the low side is the safe one.
+        // Without a list, assume that another machine that is being deleted is not a voter.
+        // Undercounting is safe.
         Basis::Admission | Basis::UnderLock { voters: None } => {
             !recorded_as_no_voter(machine)
                 && !leave_confirmed(machine)
@@ -169,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_with_our_finalizer_counts_whatever_approved_says() {
+    fn finalizer_counts_regardless_of_spec_approved() {
         let mut machine = control_plane("cp-1");
         machine.spec.approved = false;
         machine.metadata.finalizers = Some(vec![ichor_api::names::MACHINE_FINALIZER.into()]);
@@ -208,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_recorded_as_no_voter_does_not_count_at_admission() {
+    fn recorded_non_voter_does_not_count_at_admission() {
         let all = [
             with_joined_false(control_plane("cp-1"), "NeverVoter"),
             with_joined_false(control_plane("cp-2"), "NameTaken"),
@@ -217,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_object_or_one_that_is_done_with_makes_no_control_plane_more() {
+    fn stable_count_excludes_duplicate_and_removed_machines() {
         let mut second = control_plane("cp-4");
         let status = second.status.get_or_insert_default();
         ichor_api::common::set_condition(

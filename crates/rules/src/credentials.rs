@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::Secret;
 
 use crate::shell::Command;
 
-/// What credentials are for.
+/// The purpose of the credentials in a Secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
     /// A talosconfig.
@@ -19,7 +19,7 @@ pub enum Purpose {
     Backup,
     /// A token for a Git host.
     Git,
-    /// The configurations that new machines are given.
+    /// The configurations for new machines.
     Configuration,
 }
 
@@ -36,10 +36,10 @@ impl Purpose {
     }
 }
 
-/// Whether `secret` says that it is for `purpose`: by its label, or, for Talos, by its owner,
-/// where Talos' own ServiceAccount controller wrote it.
+/// Checks that `secret` is labeled for `purpose`. For Talos, a Secret that Talos' ServiceAccount
+/// controller owns also qualifies.
 ///
-/// Errors: a sentence with the command that says so.
+/// Errors: a message with the command that adds the label.
 pub fn is_for(secret: &Secret, purpose: Purpose) -> Result<(), String> {
     let label = secret.metadata.labels.iter().flatten();
     let marked = label
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_is_used_only_for_what_it_says_it_is_for() {
+    fn secret_is_used_only_for_its_labeled_purpose() {
         let all = [Purpose::Talos, Purpose::Kubernetes, Purpose::Git];
         for said in all {
             let secret = secret(json!({"labels": {CREDENTIALS: said.as_str()}}));
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn the_secret_of_talos_own_serviceaccount_is_known_by_its_owner() {
+    fn talos_service_account_secret_is_recognized_by_its_owner() {
         let owned_by = |api_version: &str, controller: bool| {
             secret(json!({"ownerReferences": [{
                 "apiVersion": api_version, "kind": "ServiceAccount", "name": "s", "uid": "1",

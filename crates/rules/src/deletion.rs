@@ -12,10 +12,10 @@ fn number(n: usize) -> i64 {
     i64::try_from(n).unwrap_or(i64::MAX)
 }
 
-/// Removing one of `n` control planes is refused when `n-1 < n/2+1`, and when it would
-/// leave none. No override, no annotation and no flag gets past it.
+/// Refuses to remove one of `n` control planes if `n-1 < n/2+1` or none would remain. No override,
+/// annotation or flag bypasses this rule.
 ///
-/// A target that is not counted (no voter) passes: nothing is taken from the quorum.
+/// A target that is not a voter passes, because removing it does not affect the quorum.
 pub fn quorum(counted: &ApprovedControlPlanes, target: &str) -> Check {
     let n = counted.n();
     if !counted.target_counts() {
@@ -58,19 +58,19 @@ pub fn quorum(counted: &ApprovedControlPlanes, target: &str) -> Check {
     )
 }
 
-/// How the target stands as a voter, by the judging process's own watching.
+/// The target's health as a voter, as observed by this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TargetHealth {
     /// A healthy voter, or one that has not been unhealthy for five minutes.
     Healthy,
-    /// Not a healthy voter for five minutes on end.
+    /// Continuously unhealthy for five minutes.
     UnhealthyLong,
 }
 
-/// Refused while `n-1 < spec.controlPlane.count`, unless the target has not been a
-/// healthy voter for five minutes: then quorum and live etcd alone decide.
+/// Blocks the removal while `n-1 < spec.controlPlane.count`. A target that has been unhealthy for
+/// five minutes is exempt, leaving the decision to the quorum and live etcd rules.
 ///
-/// It never refuses at admission, so its verdict is `Wait`.
+/// This rule never refuses at admission, so its verdict is `Wait`.
 pub fn declared_count(
     counted: &ApprovedControlPlanes,
     target: &str,
@@ -113,7 +113,7 @@ pub fn declared_count(
         numbers,
         format!(
             "removing {target} would leave {left} of {n} control planes, but spec.controlPlane.count is {declared}. Add another control plane first{}",
-            // Lowering it helps only where what is left meets the next size down.
+            // Lowering the count helps only if enough remain for the next smaller size.
             if declared > 3 && left >= 3 {
                 ", or lower spec.controlPlane.count"
             } else {
@@ -123,8 +123,8 @@ pub fn declared_count(
     )
 }
 
-/// Deleting an approved control plane that has no finalizer yet is refused: it would
-/// go without a removal.
+/// Refuses to delete an approved control plane that has no finalizer yet, because the object would
+/// disappear without a removal.
 pub fn adopted(name: &str, approved: bool, has_finalizer: bool) -> Check {
     if approved && !has_finalizer {
         return Check::refuse(
@@ -142,7 +142,7 @@ pub fn adopted(name: &str, approved: bool, has_finalizer: bool) -> Check {
     Check::proceed(Rule::Adopted, None, "the finalizer is set")
 }
 
-/// Names in a sentence: at most five, then how many more.
+/// Joins up to five names for a message, and counts the rest.
 pub fn list(names: &[String]) -> String {
     const SHOWN: usize = 5;
     if names.is_empty() {

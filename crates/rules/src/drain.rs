@@ -19,26 +19,26 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use std::time::Duration;
 
-/// The kubelet's mark on the API object of a static pod.
+/// The annotation that the kubelet sets on the mirror pod of a static pod.
 const MIRROR_ANNOTATION: &str = "kubernetes.io/config.mirror";
 
-/// `spec.drain`, read and checked.
+/// The parsed and validated `spec.drain`.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct DrainPolicy {
-    /// What becomes of pods with emptyDir volumes.
+    /// How to handle pods with emptyDir volumes.
     pub empty_dir: EmptyDirPolicy,
-    /// What becomes of pods without a controller.
+    /// How to handle pods without a controller.
     pub unmanaged: UnmanagedPolicy,
     /// Grace period for every evicted pod, in seconds; `None`: each pod's own.
     pub grace_period_seconds: Option<i64>,
-    /// After how long a drain stands still; `None`: never.
+    /// How long a drain may run before it times out. `None` means no limit.
     pub timeout: Option<Duration>,
     skip: Option<LabelQuery>,
 }
 
 impl DrainPolicy {
-    /// Reads `options`. Errors: a `skipSelector` that cannot be read, which must stop a
-    /// drain before anything is cordoned or evicted.
+    /// Parses `options`. An invalid `skipSelector` is an error, which must stop a drain before
+    /// anything is cordoned or evicted.
     pub fn new(options: &DrainOptions) -> Result<Self, SelectorError> {
         let skip = match options.skip_selector.as_deref() {
             Some(selector) => LabelQuery::parse(selector)?,
@@ -58,23 +58,23 @@ impl DrainPolicy {
     }
 }
 
-/// What the judgement needs to know beside the pod and the policy.
+/// The input to [`classify`] besides the pod and the policy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DrainContext {
-    /// The Node is dead: nobody is there to finish a deletion.
+    /// The Node is dead, so no kubelet can finish a deletion.
     pub node_dead: bool,
 }
 
-/// Why a pod is left where it is.
+/// Why a drain skips a pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SkipReason {
     /// `spec.drain.skipSelector` matches it.
     Selector,
-    /// A DaemonSet would put it back at once.
+    /// A DaemonSet would recreate it immediately.
     DaemonSet,
-    /// It stands for a static pod; only the kubelet ends that.
+    /// It mirrors a static pod, which only the kubelet can stop.
     Mirror,
-    /// It has run to its end.
+    /// It has succeeded or failed.
     Finished,
 }
 
@@ -93,14 +93,14 @@ impl SkipReason {
 /// Why a pod stops the whole drain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RefuseReason {
-    /// It has an emptyDir volume and the policy says `Refuse`.
+    /// It has an emptyDir volume and the policy is `Refuse`.
     EmptyDir,
-    /// It has no controller and the policy says `Refuse`.
+    /// It has no controller and the policy is `Refuse`.
     Unmanaged,
 }
 
 impl RefuseReason {
-    /// The reason as it stands in `status.drain.pods[].reason`.
+    /// The value of `status.drain.pods[].reason`.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::EmptyDir => "EmptyDir",
@@ -108,7 +108,7 @@ impl RefuseReason {
         }
     }
 
-    /// Why, and what to do next; it follows the pod's name.
+    /// The cause and remedy, worded to follow the pod's name.
     pub fn explain(self) -> &'static str {
         match self {
             Self::EmptyDir => {
@@ -126,10 +126,10 @@ impl RefuseReason {
 pub enum Disposition {
     /// It stays, and the drain does not wait for it.
     Skip(SkipReason),
-    /// It is deleted already and its node is dead: it counts as gone, as it does for
-    /// Kubernetes on an unreachable node.
+    /// It is terminating on a dead Node. It counts as gone, as it does for Kubernetes on an
+    /// unreachable Node.
     Gone,
-    /// It is on its way out: waited for, never evicted again.
+    /// It is terminating. The drain waits for it and does not evict it again.
     Terminating,
     /// It is evicted.
     Evict,
@@ -138,7 +138,7 @@ pub enum Disposition {
 }
 
 impl Disposition {
-    /// Whether the drain is not done while this pod is there.
+    /// Whether the drain must wait until this pod is gone.
     pub fn must_go(self) -> bool {
         matches!(self, Self::Terminating | Self::Evict | Self::Refuse(_))
     }
@@ -153,7 +153,7 @@ pub fn pod_name(pod: &Pod) -> String {
     )
 }
 
-/// The claims that `pod` uses, those of its ephemeral volumes too; they are in its namespace.
+/// The claims that `pod` uses in its namespace, including those of ephemeral volumes.
 pub fn claims_of(pod: &Pod) -> impl Iterator<Item = String> + '_ {
     let name = pod.metadata.name.as_deref().unwrap_or_default();
     let volumes = pod.spec.iter().flat_map(|s| s.volumes.iter().flatten());
@@ -164,14 +164,13 @@ pub fn claims_of(pod: &Pod) -> impl Iterator<Item = String> + '_ {
     })
 }
 
-/// What makes `pod` again elsewhere once it is gone.
+/// The controller that recreates `pod` after it is deleted.
 pub fn controller(pod: &Pod) -> Option<&OwnerReference> {
     let mut owners = pod.metadata.owner_references.iter().flatten();
     owners.find(|o| o.controller == Some(true))
 }
 
-/// Whether `pod` is one of the agent's own, which go last.
-/// `namespace`: where the agent runs.
+/// Whether `pod` is an agent pod, which a drain removes last. `namespace` is the agent's.
 pub fn is_agent_pod(pod: &Pod, namespace: &str) -> bool {
     pod.metadata.namespace.as_deref() == Some(namespace)
         && pod
@@ -182,12 +181,11 @@ pub fn is_agent_pod(pod: &Pod, namespace: &str) -> bool {
             .is_some_and(|name| name == names::AGENT_APP)
 }
 
-/// What a drain does with `pod`. The first filter that applies decides:
-/// selector, dead node, DaemonSet, mirror, finished, terminating, emptyDir, unmanaged.
+/// What a drain does with `pod`. The first filter that applies decides: selector, dead node,
+/// DaemonSet, mirror, finished, terminating, emptyDir, unmanaged.
 ///
-/// Unlike kubectl, a DaemonSet is not looked up (a pod whose DaemonSet is gone is the
-/// garbage collector's), finished pods are left alone, and a pod that terminates already
-/// stops nothing.
+/// Unlike kubectl, this does not look up the DaemonSet (the garbage collector deletes orphaned
+/// pods), skips finished pods, and never refuses a pod that is already terminating.
 pub fn classify(pod: &Pod, policy: &DrainPolicy, context: DrainContext) -> Disposition {
     let meta = &pod.metadata;
     if policy
@@ -318,7 +316,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn each_option_turns_its_own_filter_and_no_other() {
+    fn each_option_affects_only_its_own_filter() {
         use Disposition::{Evict, Refuse};
         let refuse = json!({ "emptyDir": "Refuse" });
         let evict = json!({ "unmanaged": "Evict" });
@@ -347,7 +345,7 @@ pub(crate) mod tests {
         let daemon = json!({ "metadata": { "ownerReferences": [owner("apps/v1", "DaemonSet")] } });
         skipped(daemon.clone(), SkipReason::DaemonSet);
         skipped(both(daemon.clone(), empty_dir()), SkipReason::DaemonSet);
-        // A DaemonSet's pod that is being replaced is never waited for.
+        // The drain does not wait for a terminating DaemonSet pod.
         let dying = both(
             daemon,
             json!({ "metadata": { "deletionTimestamp": "2026-01-01T00:00:00Z" } }),
@@ -396,7 +394,7 @@ pub(crate) mod tests {
             classify(&pod(dying), &policy(json!({})), dead),
             Disposition::Gone
         );
-        // A dead node changes nothing for a pod that nobody deleted.
+        // A dead Node makes no difference for a pod that is not terminating.
         assert_eq!(
             classify(&pod(bare()), &policy(json!({})), dead),
             Disposition::Refuse(RefuseReason::Unmanaged)
@@ -415,7 +413,7 @@ pub(crate) mod tests {
             Disposition::Skip(SkipReason::Selector)
         );
         assert_eq!(judge(json!({}), options), Disposition::Evict);
-        // An empty one selects nothing, not everything.
+        // An empty selector matches nothing, not everything.
         assert_eq!(
             judge(labelled, json!({ "skipSelector": " " })),
             Disposition::Refuse(RefuseReason::Unmanaged)
@@ -423,7 +421,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn an_unreadable_skip_selector_stops_the_drain() {
+    fn invalid_skip_selector_stops_the_drain() {
         let options = DrainOptions {
             skip_selector: Some("drain in skip".into()),
             ..DrainOptions::default()
@@ -443,7 +441,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn the_agents_pods_are_told_by_label_and_namespace() {
+    fn agent_pods_are_identified_by_label_and_namespace() {
         let own = pod(
             json!({ "metadata": { "namespace": "ichor-system", "labels": { "app.kubernetes.io/name": "ichor-agent" } } }),
         );

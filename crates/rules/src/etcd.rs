@@ -12,7 +12,7 @@ use crate::shell::Command;
 use crate::text::{self, printable};
 use crate::verdict::{Check, Rule};
 
-/// A member as a list names it.
+/// An entry in etcd's member list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListedMember {
     /// Member ID.
@@ -26,13 +26,13 @@ pub struct ListedMember {
 }
 
 impl ListedMember {
-    /// A member that has not started has no name yet.
+    /// Whether the member has started. Until then, it has no name.
     pub fn started(&self) -> bool {
         !self.name.is_empty()
     }
 
-    /// Whether it votes. An unstarted member that is no learner votes too, and is a
-    /// voter that cannot be healthy.
+    /// Whether the member votes. An unstarted member that is not a learner counts as a voter, but
+    /// cannot be healthy.
     pub fn votes(&self) -> bool {
         !self.learner
     }
@@ -57,16 +57,16 @@ impl std::fmt::Display for ListedMember {
     }
 }
 
-/// An alarm that a member has raised. Every member lists those of all.
+/// An alarm that a member has raised. Each member reports the alarms of all members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Alarm {
-    /// Whose it is.
+    /// The member that raised it.
     pub member_id: u64,
-    /// What it is about.
+    /// The alarm type.
     pub kind: AlarmKind,
 }
 
-/// What a node's own etcd said of itself.
+/// The status that a node's etcd reports about itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeReport {
     /// Its member ID.
@@ -77,28 +77,28 @@ pub struct NodeReport {
     pub term: u64,
     /// Its applied index.
     pub applied_index: u64,
-    /// Whether it says it is a learner.
+    /// Whether it reports being a learner.
     pub learner: bool,
     /// The alarms of all members.
     pub alarms: Vec<Alarm>,
 }
 
-/// How a voter stands.
+/// The health of a voter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Health {
-    /// Its own node answered: started, no learner, no alarm, the leader of the highest
-    /// term, applied index near the leader's.
+    /// Its own node reports that it is a started voter without alarms, follows the leader of the
+    /// highest term, and has an applied index near the leader's.
     Healthy,
-    /// It is not, and why.
+    /// Unhealthy, with the cause.
     Unhealthy(String),
-    /// No TalosMachine stands for it, so nobody can be asked.
+    /// No TalosMachine matches the member, so it cannot be queried.
     Unknown,
 }
 
 /// A listed member with its owner and health.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// As listed.
+    /// The entry in the member list.
     pub listed: ListedMember,
     /// The TalosMachine that it belongs to by its recorded ID.
     pub machine: Option<String>,
@@ -113,26 +113,26 @@ impl Member {
     }
 }
 
-/// etcd's members as a survivor lists them, each asked through its own node.
+/// etcd's member list, with each member's health as reported by its own node.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Members {
     /// ID of the leader.
     pub leader: Option<u64>,
     /// Every listed member.
     pub all: Vec<Member>,
-    /// Alarms that stand, each once.
+    /// The active alarms, without duplicates.
     pub alarms: Vec<Alarm>,
 }
 
-/// How far behind the leader an applied index may be. etcd's own promotion asks for
-/// 90 %; a healthy voter under load is a few thousand entries behind at most.
+/// How far an applied index may lag behind the leader's. etcd requires 90% to promote a learner; a
+/// healthy voter under load is at most a few thousand entries behind.
 pub const APPLIED_LAG_LIMIT: u64 = 10_000;
 
 impl Members {
-    /// Puts a list and what each node said together.
+    /// Combines a member list with the nodes' reports.
     ///
-    /// `reports` holds, by machine name, what that machine's own etcd said of itself or
-    /// why it could not be asked; `owners` maps member IDs to machines.
+    /// `reports` holds each machine's etcd status, or the error, by machine name. `owners` maps
+    /// member IDs to machines.
     pub fn assess(
         list: &[ListedMember],
         owners: &BTreeMap<u64, String>,
@@ -204,8 +204,8 @@ impl Members {
     }
 }
 
-/// What the member of `id` said through its own machine. Another machine that answers
-/// as this member (two addresses of one machine) does not speak for it.
+/// The report of member `id` from its own machine. A report from another TalosMachine with the same
+/// member ID (two addresses of one machine) is ignored.
 fn own_report<'r>(
     id: u64,
     owners: &BTreeMap<u64, String>,
@@ -215,8 +215,8 @@ fn own_report<'r>(
     (report.member_id == id).then_some(report)
 }
 
-/// The leader of the highest term that a voter knows of: a term has one at most, elected by a
-/// majority. The list is given by one that has a leader, so nobody has to count them.
+/// The leader of the highest term that a voter reports. A term has at most one leader, elected by a
+/// majority, and the list came from a member with a leader, so votes need not be counted.
 fn leader(
     list: &[ListedMember],
     owners: &BTreeMap<u64, String>,
@@ -230,7 +230,7 @@ fn leader(
         .map(|report| report.leader)
 }
 
-/// A member that has raised an alarm, whatever else it says.
+/// A member that has raised an alarm is unhealthy, regardless of its report.
 fn alarmed(listed: &ListedMember, alarms: &[Alarm]) -> Option<Health> {
     let own = alarms.iter().find(|alarm| alarm.member_id == listed.id)?;
     Some(Health::Unhealthy(format!("alarm {} is active", own.kind)))
@@ -293,7 +293,7 @@ fn judge(
     Health::Healthy
 }
 
-/// What ends the alarms that stand; none where none does.
+/// Instructions for clearing the active alarms, if there are any.
 pub fn end_alarms(members: &Members) -> Option<String> {
     members.alarms.first()?;
     let raised = |kind, by: &Member| {
@@ -334,28 +334,28 @@ pub fn end_alarms(members: &Members) -> Option<String> {
     ))
 }
 
-/// What could be learnt of etcd.
+/// The result of querying etcd.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LiveEtcd {
     /// A member list with a leader.
     Listed(Members),
-    /// None could be had.
+    /// No member list is available.
     NoList {
-        /// Every endpoint that was asked and what came back.
+        /// Each queried endpoint and its error.
         endpoints: Vec<(String, String)>,
-        /// Whether, for five minutes of this process's watching, no node reported a leader.
+        /// Whether this process has seen no node report a leader for five minutes.
         no_leader_for_long: bool,
     },
 }
 
-/// The member that would go.
+/// The member to remove or take offline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Target<'a> {
     /// Name of its machine.
     pub machine: &'a str,
     /// Its member ID, if it has one.
     pub member_id: Option<u64>,
-    /// Whether it has not been a healthy voter for five minutes by this process's own watching.
+    /// Whether this process has observed it as unhealthy for five minutes.
     pub unhealthy_long: bool,
 }
 
@@ -363,14 +363,14 @@ fn numbers(before: usize, after: usize) -> Option<(i64, i64)> {
     Some((i64::try_from(before).ok()?, i64::try_from(after).ok()?))
 }
 
-/// Whether etcd survives the removal of `target`: V voters, H healthy voters other than
-/// the target. Every refusal names who or what is in the way and the remedy.
+/// Whether etcd survives the removal of `target`, given V voters and H healthy voters other than
+/// the target. Every refusal names the obstacle and the remedy.
 ///
-/// A voter is a member that is no learner: etcd counts one that has not started too.
-/// A target that is itself no started voter takes no vote away, and may go.
+/// Like etcd, this counts every non-learner as a voter, even if it has not started. A target that
+/// is not a started voter takes no vote away and can be removed.
 ///
-/// `Wait`: a removal is admitted and stands still, except where waiting mends nothing
-/// (quorum lost, the only voter): `Refuse`.
+/// The verdict is `Wait` (admitted, then blocked) unless waiting cannot help. Lost quorum and the
+/// only voter are `Refuse`.
 pub fn live_etcd(etcd: &LiveEtcd, target: Target<'_>, declared: i32) -> Check {
     let members = match etcd {
         LiveEtcd::Listed(members) => members,
@@ -514,7 +514,7 @@ pub fn live_etcd(etcd: &LiveEtcd, target: Target<'_>, declared: i32) -> Check {
     )
 }
 
-/// The ones of `members` that are not known to be healthy, each with its cause.
+/// Lists the `members` that are not known to be healthy, each with its cause.
 pub fn why_unhealthy(members: &[&Member]) -> String {
     members
         .iter()
@@ -530,7 +530,7 @@ pub fn why_unhealthy(members: &[&Member]) -> String {
         .join("; ")
 }
 
-/// Whether all that is wrong with `members` is that nobody can be asked about them.
+/// Whether the only problem with `members` is that some cannot be queried.
 fn only_unknown(members: &[&Member]) -> bool {
     let mut wrong = members.iter().filter(|m| !m.healthy_voter());
     wrong.all(|m| m.health == Health::Unknown)
@@ -544,8 +544,8 @@ fn reason(members: &[&Member]) -> BlockedReason {
     }
 }
 
-/// What helps where `wrong` are not known to be healthy. The list was given by one that has a
-/// leader, so etcd works: nothing is to be restored.
+/// The remedy when `wrong` are not known to be healthy. The list came from a member with a leader,
+/// so etcd works and needs no restore.
 fn remedy(members: &Members, wrong: &[&Member], otherwise: &str) -> String {
     if let Some(end) = end_alarms(members) {
         end
@@ -557,7 +557,7 @@ fn remedy(members: &Members, wrong: &[&Member], otherwise: &str) -> String {
     }
 }
 
-/// What each endpoint said, of those that were asked for a member list.
+/// Formats each endpoint's response to the member list request.
 pub fn answers(endpoints: &[(String, String)]) -> String {
     if endpoints.is_empty() {
         return "no control plane is available to query".to_owned();
@@ -591,15 +591,15 @@ fn no_list(endpoints: &[(String, String)], no_leader_for_long: bool) -> Check {
     )
 }
 
-/// Every listed member must belong to exactly one machine; while one does not, no
-/// healthy control plane is removed.
+/// Blocks the removal of a healthy control plane until every listed member belongs to exactly one
+/// machine.
 ///
-/// A target counts as healthy until it is known to be none: a listed learner or
-/// unstarted member, or a voter that is unhealthy and has been for five minutes. One
-/// without a listed member of its own is not: the unknown member may be its very own.
+/// A target counts as healthy unless it is a listed learner or unstarted member, or a voter that
+/// has been unhealthy for five minutes. A target without a listed member is not exempt, because the
+/// unknown member may be its own.
 ///
-/// `contested`: members that two machines claim. Such a one is neither's: whoever claims it
-/// waits like a healthy one.
+/// `contested` holds the members that two machines claim. Neither machine owns such a member, and
+/// both wait as if they were healthy.
 pub fn member_owners(members: &Members, target: Target<'_>, contested: &[Contested]) -> Check {
     let claimed_twice = |m: &Member| contested.iter().any(|c| c.member_id == m.listed.id);
     let unknown: Vec<String> = members
@@ -626,7 +626,7 @@ pub fn member_owners(members: &Members, target: Target<'_>, contested: &[Contest
     let known_ill = target
         .member_id
         .and_then(|id| members.by_id(id))
-        // One that somebody else claims too was never asked about itself.
+        // A contested member was never queried, so its health is unknown.
         .filter(|m| m.machine.is_some())
         .is_some_and(|m| {
             !m.listed.votes()
@@ -669,10 +669,10 @@ pub fn member_owners(members: &Members, target: Target<'_>, contested: &[Contest
     )
 }
 
-/// Whether a control plane may be away for a while (reboot, shutdown, upgrade): refused
-/// when the healthy voters other than it are fewer than a majority.
+/// Whether a control plane may go offline temporarily (reboot, shutdown, upgrade). The other
+/// healthy voters must form a majority.
 ///
-/// That refuses a sole control plane, unless it is `overridden`. Nothing waives the quorum of several.
+/// A sole control plane passes only if `overridden`. With several, nothing waives the quorum.
 pub fn away(etcd: &LiveEtcd, target: Target<'_>, overridden: bool) -> Check {
     let members = match etcd {
         LiveEtcd::Listed(members) => members,
@@ -735,8 +735,8 @@ pub fn away(etcd: &LiveEtcd, target: Target<'_>, overridden: bool) -> Check {
     )
 }
 
-/// No control plane goes away while another one may be about to: a tool that reboots by its own
-/// logic cordons first. `leaving`: those, each with what tells it.
+/// Keeps a control plane up while another may be about to go offline. Other reboot tools cordon the
+/// Node first. `leaving` names those control planes, each with the evidence.
 pub fn nobody_else_leaves(target: &str, leaving: &[String]) -> Check {
     if leaving.is_empty() {
         let message = "no other control plane is cordoned or restarting";

@@ -21,13 +21,13 @@ use crate::verdict::{Check, Rule};
 pub use read::read;
 pub use stores::recovery::{Recovery, Unrecovered};
 
-/// How many are named in a sentence.
+/// The most volumes that a message names.
 const NAMED: usize = 5;
 
-/// Data whose only copy is on the machine, as far as can be told.
+/// Data whose only known copy is on the machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Kept {
-    /// What a person accepts its loss by: `namespace/claim`.
+    /// The name for accepting its loss: `namespace/claim`.
     pub claim: String,
     /// Which volume, and what is known of other copies.
     pub what: String,
@@ -49,18 +49,17 @@ impl std::fmt::Display for Kept {
     }
 }
 
-/// What could be seen of it.
+/// The result of inspecting the machine's local data.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Seen {
-    /// What only this machine keeps.
+    /// The data that only this machine stores.
     pub kept: Vec<Kept>,
-    /// What could not be looked at, and why.
+    /// The resources that could not be read, with the cause.
     pub unseen: Vec<String>,
 }
 
 impl Seen {
-    /// What nobody has accepted the loss of. `accepted`: the machine's annotation
-    /// `accept-data-loss`.
+    /// The data whose loss is not covered by `accepted`, the annotation `accept-data-loss`.
     pub fn open(&self, accepted: &str) -> Vec<&Kept> {
         let is_open = |kept: &&Kept| {
             !accepted.split(',').map(str::trim).any(|name| {
@@ -70,7 +69,7 @@ impl Seen {
         self.kept.iter().filter(is_open).collect()
     }
 
-    /// Whether `claim` alone has this name, whatever its namespace.
+    /// Whether `claim` is the only claim called `name` in any namespace.
     fn alone_is_called(&self, name: &str, claim: &str) -> bool {
         let called = |claim: &str| claim.rsplit_once('/').is_some_and(|(_, last)| last == name);
         let mut others = self.kept.iter().filter(|k| k.claim != claim);
@@ -78,7 +77,7 @@ impl Seen {
     }
 }
 
-/// The rule. `accepted`: the machine's annotation `accept-data-loss`.
+/// The local data rule. `accepted` is the machine's annotation `accept-data-loss`.
 pub fn local_data(machine: &str, seen: &Seen, accepted: &str) -> Check {
     let numbers = i64::try_from(seen.kept.len()).ok().map(|n| (n, 0));
     let open = seen.open(accepted);
@@ -119,7 +118,7 @@ pub fn local_data(machine: &str, seen: &Seen, accepted: &str) -> Check {
     )
 }
 
-/// Where it cannot be told what the machine keeps.
+/// The result when the machine's local data cannot be determined.
 pub fn cannot_tell(machine: &str, seen: &Seen) -> Check {
     Check::wait(
         Rule::LocalData,
@@ -136,7 +135,7 @@ pub fn cannot_tell(machine: &str, seen: &Seen) -> Check {
     )
 }
 
-/// The machine's Node, as volumes name it.
+/// The name and labels by which volumes select the machine's Node.
 #[derive(Clone, Debug, Default)]
 struct Here {
     name: String,
@@ -149,8 +148,8 @@ fn phase_of(volume: &PersistentVolume) -> Option<&str> {
     volume.status.as_ref()?.phase.as_deref()
 }
 
-/// The claim that a volume is or was bound to, while its data is kept: an unbound volume holds
-/// none, and one that is released without `Retain` is being deleted.
+/// The claim that a volume is or was bound to, if its data is kept. An unbound volume has no data,
+/// and one that is released without `Retain` is being deleted.
 fn claim_of(volume: &PersistentVolume) -> Option<(&str, &str)> {
     let spec = volume.spec.as_ref()?;
     let retained = spec.persistent_volume_reclaim_policy.as_deref() == Some("Retain");
@@ -164,10 +163,10 @@ fn claim_of(volume: &PersistentVolume) -> Option<(&str, &str)> {
     Some((claim.namespace.as_deref()?, claim.name.as_deref()?))
 }
 
-/// Whether `volume` can be reached from this Node alone: then that is where its data lies.
+/// Whether `volume` is accessible only from this Node, which therefore holds its data.
 ///
-/// Each driver names the Node under a key of its own, but by its name; a zone has another one.
-/// A volume that is itself a path on a Node may tell the Node by any of its labels.
+/// Each driver uses its own topology key, but the value is the Node's name, unlike a zone's. A
+/// local or hostPath volume may select the Node by any of its labels.
 fn only_on(volume: &PersistentVolume, here: &Here) -> bool {
     let Some(spec) = &volume.spec else {
         return false;
@@ -198,13 +197,13 @@ fn only_on(volume: &PersistentVolume, here: &Here) -> bool {
     !terms.is_empty() && terms.iter().all(is_here)
 }
 
-/// Whether `volume` is a directory of whichever Node its pod runs on.
+/// Whether `volume` is a directory on whichever Node its pod runs on.
 fn is_anywhere(volume: &PersistentVolume) -> bool {
     let spec = volume.spec.as_ref();
     spec.is_some_and(|s| s.host_path.is_some() && s.node_affinity.is_none())
 }
 
-/// The names of those of `pods` that use the claim, and whether one of them runs here.
+/// The names of the `pods` that use the claim, and whether one of them runs on this Node.
 fn use_of(pods: &[Pod], claim: &str, here: &Here) -> (Vec<String>, bool) {
     let users: Vec<&Pod> = pods
         .iter()

@@ -8,8 +8,8 @@ use ichor_api::names::{ETCD_MEMBER_ID, format_etcd_id, parse_etcd_id};
 use crate::count::counts_as_approved;
 use crate::etcd::{ListedMember, NodeReport};
 
-/// The member ID that a person has assigned by annotation, unless the machine was seen to
-/// join again under another one since.
+/// The member ID that was assigned by annotation, unless the machine has since rejoined with
+/// another ID.
 pub fn assigned_member_id(machine: &TalosMachine) -> Option<u64> {
     let assigned = machine.annotation(ETCD_MEMBER_ID).and_then(parse_etcd_id)?;
     let superseded = machine.identity().superseded_member_id;
@@ -27,8 +27,8 @@ pub fn member_id_of(machine: &TalosMachine) -> Option<u64> {
     })
 }
 
-/// A member that several machines claim. It belongs to nobody until a person settles it: its
-/// health must never be judged by the wrong machine.
+/// A member that several machines claim. It has no owner until an administrator resolves the
+/// conflict, so that its health is never read from the wrong machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Contested {
     /// The member.
@@ -71,10 +71,10 @@ pub fn owners_on_record(machines: &[TalosMachine]) -> (BTreeMap<u64, String>, Ve
     (owners, contested)
 }
 
-/// Adds the machines that join: a member that nobody has on record belongs to the one approved
-/// control plane without a listed member whose own etcd says that it is this member, or at whose
-/// address it listens. Never to one that is being removed: what that joins as is about to go, and
-/// no other voter may go meanwhile.
+/// Adds the owners of joining members. An unrecorded member belongs to the one approved control
+/// plane without a listed member whose etcd reports that ID, or at whose address it listens.
+/// Machines being removed are excluded: a member that they rejoin as is about to be removed, and no
+/// other voter may be removed meanwhile.
 pub fn add_joining(
     owners: &mut BTreeMap<u64, String>,
     list: &[ListedMember],
@@ -151,7 +151,7 @@ mod tests {
     const TWO: &str = "0000000000000002";
 
     #[test]
-    fn a_member_that_two_machines_claim_is_nobodys() {
+    fn contested_member_has_no_owner() {
         let machines = [
             machine("cp-1", Some(ONE), None),
             machine("cp-2", Some(TWO), None),
@@ -163,7 +163,7 @@ mod tests {
             contested[0].to_string(),
             format!("{TWO} (claimed by cp-2 and cp-9)")
         );
-        // Nor does an address settle it.
+        // A matching address does not resolve the conflict.
         let list = [member(1, "192.0.2.11"), member(2, "192.0.2.12")];
         add_joining(
             &mut owners,
@@ -175,21 +175,21 @@ mod tests {
     }
 
     #[test]
-    fn an_assigned_id_counts_until_the_machine_joined_again_under_another() {
+    fn assigned_id_applies_until_the_machine_rejoins_with_another() {
         let mut joined_again = machine("cp-1", Some(TWO), Some(ONE));
         assert_eq!(member_id_of(&joined_again), Some(1));
         let identity = joined_again.status.get_or_insert_default();
         let identity = identity.identity.get_or_insert_default();
         identity.superseded_member_id = Some(ONE.to_owned());
         assert_eq!(member_id_of(&joined_again), Some(2));
-        // Another assignment is a person's word again.
+        // A new assignment takes precedence again.
         let annotations = joined_again.metadata.annotations.get_or_insert_default();
         annotations.insert(ETCD_MEMBER_ID.to_owned(), "0000000000000003".to_owned());
         assert_eq!(member_id_of(&joined_again), Some(3));
     }
 
     #[test]
-    fn a_member_that_joins_belongs_to_the_approved_machine_at_its_address_or_that_says_so() {
+    fn joining_member_is_matched_by_address_or_reported_id() {
         let mut machines = [
             machine("cp-1", Some(ONE), None),
             machine("cp-2", None, None),
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_is_told_from_scheme_and_port() {
+    fn host_strips_scheme_and_port() {
         for (text, expected) in [
             ("10.0.0.1", "10.0.0.1"),
             ("10.0.0.1:50000", "10.0.0.1"),

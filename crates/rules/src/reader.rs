@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use crate::text::printable;
 
-/// How many objects a page of a list holds at most: a large cluster's machines come in one.
+/// The page size for lists, large enough for the machines of a large cluster.
 const PAGE: u32 = 1000;
 
 /// How many machines [`DirectReader::first_workers`] reads.
@@ -21,16 +21,16 @@ const FIRST_WORKERS: u32 = 20;
 /// A read that failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
-    /// The API server did not answer as it should.
+    /// The request failed.
     #[error("failed to read {what} from the API server: {}", api_cause(.source))]
     Api {
         /// What was read.
         what: String,
-        /// Why.
+        /// The cause.
         #[source]
         source: Box<kube::Error>,
     },
-    /// It did not answer in time.
+    /// The API server did not respond in time.
     #[error("timed out after {deadline:?} reading {what} from the API server")]
     Timeout {
         /// What was read.
@@ -41,21 +41,20 @@ pub enum ReadError {
 }
 
 impl ReadError {
-    /// Whether what was to be listed is not defined: its CustomResourceDefinition is gone.
+    /// Whether the listed resource does not exist, because its CustomResourceDefinition is gone.
     pub fn is_undefined(&self) -> bool {
-        // By the code: such an answer is plain text, and has no reason.
+        // Match the code, because this response is plain text without a reason.
         matches!(self, Self::Api { source, .. }
             if matches!(source.as_ref(), kube::Error::Api(status) if status.code == 404))
     }
 
-    /// Whether the reader lacks the right.
+    /// Whether the reader lacks permission.
     pub fn is_forbidden(&self) -> bool {
         matches!(self, Self::Api { source, .. }
             if matches!(source.as_ref(), kube::Error::Api(status) if status.code == 403))
     }
 
-    /// Why it failed, in the API server's words and without the debug form that kube
-    /// prints them in.
+    /// The cause as the API server reported it, without kube's debug output.
     pub fn cause(&self) -> String {
         match self {
             Self::Timeout { deadline, .. } => format!("timed out after {deadline:?}"),
@@ -81,16 +80,16 @@ pub fn api_cause(error: &kube::Error) -> String {
     printable(&cause).into_owned()
 }
 
-/// A kind of somebody else's, known by its names alone.
+/// A kind that Ichor does not define and knows only by name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ForeignKind {
     /// API group; empty for the core group.
     pub group: &'static str,
-    /// The version to ask for first.
+    /// The version to request first.
     pub version: &'static str,
     /// Plural name, as in paths.
     pub plural: &'static str,
-    /// Kind, for texts.
+    /// The kind, for messages.
     pub kind: &'static str,
 }
 
@@ -108,8 +107,8 @@ impl ForeignKind {
     }
 }
 
-/// Whether Kubernetes takes this as a name (RFC 1123 subdomain). What it would not take
-/// names nothing, and never becomes part of a path.
+/// Whether `name` is a valid object name (RFC 1123 subdomain). An invalid name matches no object
+/// and is never put in a request path.
 pub fn is_object_name(name: &str) -> bool {
     !name.is_empty()
         && name.len() <= 253
@@ -122,11 +121,10 @@ pub fn is_object_name(name: &str) -> bool {
         })
 }
 
-/// Gets and lists straight from the API server, and can do nothing else.
+/// A read-only client that always reads from the API server.
 ///
-/// A cached store cannot become one: the client is private, and every list leaves
-/// `resourceVersion` unset, which the API server answers with a consistent read.
-/// (Architecture, "What the types enforce".)
+/// It cannot be built from a cache: the client is private, and every list leaves `resourceVersion`
+/// unset, which requests a consistent read.
 #[derive(Clone)]
 pub struct DirectReader {
     client: Client,
@@ -142,12 +140,12 @@ impl Debug for DirectReader {
 }
 
 impl DirectReader {
-    /// Reads through `client`, each read ended after 10 s.
+    /// Reads through `client`, with a timeout of 10 s per read.
     pub fn new(client: Client) -> Self {
         Self::with_deadline(client, Duration::from_secs(10))
     }
 
-    /// Reads through `client`, each read ended after `deadline`.
+    /// Reads through `client`, with a timeout of `deadline` per read.
     pub fn with_deadline(client: Client, deadline: Duration) -> Self {
         Self { client, deadline }
     }
@@ -167,13 +165,13 @@ impl DirectReader {
         }
     }
 
-    /// An object of somebody else's kind as it stands.
+    /// Reads an object of a foreign kind.
     ///
-    /// A 404 that does not name the object may also mean that the kind is served in
-    /// another version only (an older or a newer release); then the version that the
-    /// group prefers is asked, so that such an object is never taken for absent.
+    /// A 404 that does not name the object may mean that the kind is served only in another
+    /// version. The group's preferred version is then tried, so that the object is not mistaken for
+    /// absent.
     ///
-    /// Errors: any other answer, or none within the deadline that each read has.
+    /// Errors: any other failure, or a timeout.
     pub async fn get_foreign(
         &self,
         kind: &ForeignKind,
@@ -203,8 +201,8 @@ impl DirectReader {
         })
     }
 
-    /// Every object of somebody else's kind, of all namespaces; none where there is no such
-    /// kind. In which version it is served is found out as [`DirectReader::get_foreign`] does.
+    /// Lists a foreign kind in all namespaces. The list is empty if the kind is not served. The
+    /// version is discovered as in [`DirectReader::get_foreign`].
     pub async fn list_foreign(&self, kind: &ForeignKind) -> Result<Vec<Value>, ReadError> {
         let mut root = kind.root(kind.version);
         let mut asked_version = false;
@@ -236,7 +234,7 @@ impl DirectReader {
         }
     }
 
-    /// What the API server says of the kind's group; `None` where it serves none.
+    /// The discovery document of the kind's API group, or `None` if the group is not served.
     async fn group(&self, kind: &ForeignKind) -> Result<Option<Value>, ReadError> {
         if kind.group.is_empty() {
             return Ok(None);
@@ -271,7 +269,7 @@ impl DirectReader {
         Self::bounded(self.deadline, what, read.boxed()).await
     }
 
-    /// The object, or `None` where there is none.
+    /// The object, or `None` if it does not exist.
     pub async fn get<K>(&self, namespace: &str, name: &str) -> Result<Option<K>, ReadError>
     where
         K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>
@@ -286,7 +284,7 @@ impl DirectReader {
         Self::bounded(self.deadline, what, api.get_opt(name).boxed()).await
     }
 
-    /// The cluster-scoped object, or `None` where there is none.
+    /// The cluster-scoped object, or `None` if it does not exist.
     pub async fn get_cluster<K>(&self, name: &str) -> Result<Option<K>, ReadError>
     where
         K: Resource<Scope = kube::core::ClusterResourceScope, DynamicType = ()>
@@ -330,9 +328,9 @@ impl DirectReader {
             .await
     }
 
-    /// The machines of every cluster and namespace that have recorded something of `seen`: its
-    /// hardware UUID, Talos node ID, Node or etcd member. One list for each that is given; the
-    /// API server answers with the few that match.
+    /// The machines in any cluster or namespace that share a hardware UUID, Talos node ID, Node or
+    /// etcd member with `seen`. Makes one list request, filtered on the server, per field that is
+    /// set.
     pub async fn machines_recorded_as(
         &self,
         seen: &ichor_api::machine::MachineIdentity,
@@ -379,8 +377,7 @@ impl DirectReader {
         }
     }
 
-    /// The machines of `cluster`, by name. The spec's selectable field keeps other
-    /// clusters' machines on the server.
+    /// The machines of `cluster`, sorted by name. A field selector filters them on the server.
     pub async fn machines_of(
         &self,
         namespace: &str,
@@ -390,8 +387,8 @@ impl DirectReader {
             .await
     }
 
-    /// The machines of `cluster` that have `role`, by name: a few control planes among a
-    /// thousand workers need not be read with them.
+    /// The machines of `cluster` that have `role`, sorted by name. This avoids reading a thousand
+    /// workers to find a few control planes.
     pub async fn machines_with_role(
         &self,
         namespace: &str,
@@ -449,7 +446,7 @@ impl DirectReader {
     }
 }
 
-/// The version that the kind's group prefers, where the one to ask for first is not served.
+/// The group's preferred version, if `kind.version` is not served.
 fn other_version(group: &Value, kind: &ForeignKind) -> Option<String> {
     let versions = group["versions"].as_array();
     let served = versions.is_some_and(|all| all.iter().any(|v| v["version"] == kind.version));
@@ -459,7 +456,7 @@ fn other_version(group: &Value, kind: &ForeignKind) -> Option<String> {
         .map(str::to_owned)
 }
 
-/// What was read of somebody else's kind.
+/// The result of reading an object of a foreign kind.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Foreign {
     /// The object.

@@ -4,8 +4,8 @@ use ichor_api::cluster::TakenBack;
 use ichor_api::{TalosCluster, TalosMachine, names};
 use kube::api::ObjectMeta;
 
-/// The object that is created. It has no owner: had that one gone, the garbage collector would
-/// delete the machine at once.
+/// The TalosMachine to recreate. It has no owner references, because the garbage collector would
+/// delete it immediately if the owner were gone.
 pub fn object(namespace: Option<&str>, entry: &TakenBack) -> TalosMachine {
     let mut machine = TalosMachine::new(&entry.name, entry.spec.clone());
     machine.metadata = ObjectMeta {
@@ -22,7 +22,7 @@ pub fn object(namespace: Option<&str>, entry: &TakenBack) -> TalosMachine {
     machine
 }
 
-/// `machines` with those that have no object for a moment: their etcd members are somebody's.
+/// `machines` plus those waiting to be recreated, so that their etcd members keep an owner.
 pub fn with_taken_back(cluster: &TalosCluster, machines: &[TalosMachine]) -> Vec<TalosMachine> {
     let namespace = cluster.metadata.namespace.as_deref();
     let status = cluster.status.as_ref();

@@ -5,12 +5,11 @@ use ichor_api::conditions::{BlockedReason, TransitioningReason};
 use crate::etcd::Members;
 use crate::verdict::{Check, Rule};
 
-/// Judges it from the live count of approved control planes and, where one could be
-/// had, etcd's member list. `None`: stable.
+/// Why the cluster is transitioning, or `None` if it is stable. Uses the live count of approved
+/// control planes and, if available, etcd's member list.
 ///
-/// An even count of approved control planes or of voters (none at all is not), or a
-/// listed learner or unstarted member. Where several hold, the reason is the first in
-/// this order and the message names them all.
+/// The causes are an even, nonzero number of approved control planes or of voters, and a learner or
+/// unstarted member. The reason is the first that applies, and the message names them all.
 pub fn transitioning(
     approved: usize,
     members: Option<&Members>,
@@ -50,7 +49,7 @@ pub fn transitioning(
     Some((reason, message))
 }
 
-/// The rule: a disruptive operation that does not end the transition waits for its end.
+/// Blocks a disruptive operation during a transition, unless the operation completes it.
 pub fn may_disrupt(
     approved: usize,
     members: Option<&Members>,

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use ichor_api::TalosMachine;
 use ichor_api::machine::MachineIdentity;
 
-/// What two machines both claim.
+/// A value that two machines both claim.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Clash {
     /// The other machine.
@@ -27,11 +27,11 @@ impl std::fmt::Display for Clash {
     }
 }
 
-/// The port of Talos' API where an address names none.
+/// The default port of the Talos API.
 const DEFAULT_PORT: u16 = 50000;
 
-/// One spelling of an address: host in lower case, IP addresses in their shortest form,
-/// the port written. What is no address stays as it is.
+/// Normalizes an address: lowercase host, shortest IP form and explicit port. Text that is not an
+/// address is left unchanged.
 pub fn canonical(address: &str) -> (String, u16) {
     let host_of = |host: &str| match host.parse::<IpAddr>() {
         Ok(ip) => ip.to_canonical().to_string(),
@@ -57,8 +57,8 @@ pub fn same_address(a: &str, b: &str) -> bool {
     canonical(a) == canonical(b)
 }
 
-/// The first machine of `machines` (all of one cluster) that claims the address or the
-/// Node name of `machine` too. Machines being deleted count: their node is still there.
+/// The first of `machines` (all in one cluster) with the same address or Node name as `machine`.
+/// Machines that are being deleted count, because their node still exists.
 pub fn clash(machines: &[TalosMachine], machine: &TalosMachine) -> Option<Clash> {
     let name = machine.metadata.name.as_deref().unwrap_or_default();
     let others = || {
@@ -81,7 +81,7 @@ pub fn clash(machines: &[TalosMachine], machine: &TalosMachine) -> Option<Clash>
         .map(|other| found(other, "spec.nodeName", node))
 }
 
-/// The Node that a machine is: as its spec says, else as the agent has recorded it.
+/// The machine's Node name: from its spec, or else from its recorded identity.
 fn node_of(machine: &TalosMachine) -> Option<String> {
     machine
         .spec
@@ -90,28 +90,28 @@ fn node_of(machine: &TalosMachine) -> Option<String> {
         .or_else(|| machine.identity().node_name)
 }
 
-/// How the machine that another TalosMachine has recorded is known to be the one in question.
+/// How a machine was matched with the record of another TalosMachine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Same {
-    /// By its Talos node ID, its Node or its etcd member: it is the same one.
+    /// By Talos node ID, Node or etcd member, which proves that it is the same machine.
     Machine,
-    /// By its hardware UUID alone. It is the same one, installed anew, unless both answer at
-    /// the same time: firmware gives some boards one UUID.
+    /// By hardware UUID only. It is the same machine, reinstalled, unless both respond at the same
+    /// time: some firmware gives several boards the same UUID.
     Hardware,
 }
 
-/// A TalosMachine that has a machine on record which another one names as well.
+/// A TalosMachine that has recorded a machine which another one also refers to.
 #[derive(Clone, Copy, Debug)]
 pub struct Record<'m> {
-    /// It.
+    /// The TalosMachine with the record.
     pub of: &'m TalosMachine,
-    /// How that is known.
+    /// How the machine was matched.
     pub same: Same,
-    /// Whether it was the first, or is the older one where neither saw the other's record.
+    /// Whether it recorded the machine first, or is older if neither saw the other's record.
     pub first: bool,
 }
 
-/// The TalosMachines of `others`, whatever their cluster, that have the machine `seen` on record.
+/// The TalosMachines in `others`, from any cluster, that have recorded the machine `seen`.
 pub fn recorded_by<'m>(
     machine: &TalosMachine,
     seen: &MachineIdentity,
@@ -123,7 +123,7 @@ pub fn recorded_by<'m>(
         let same = |of: &fn(&MachineIdentity) -> &Option<String>| {
             of(seen).is_some() && of(seen) == of(theirs)
         };
-        // An etcd member's ID follows from its addresses: two sites may have the same.
+        // An etcd member ID is derived from its addresses, so two sites may have the same one.
         let one_cluster = is_of_one_cluster(other, machine);
         let marks: [fn(&MachineIdentity) -> &Option<String>; 3] =
             [|i| &i.node_id, |i| &i.node_uid, |i| &i.etcd_member_id];
@@ -137,7 +137,7 @@ pub fn recorded_by<'m>(
                 first,
             });
         }
-        // Who has recorded it beside another was told apart from that one then.
+        // If this machine already recorded the UUID, it was distinguished from the other then.
         let hardware = seen.hardware_uuid.is_some() && seen.hardware_uuid == theirs.hardware_uuid;
         (hardware && own.hardware_uuid != seen.hardware_uuid).then_some(Record {
             of: other,
@@ -157,7 +157,7 @@ pub fn is_of_one_cluster(a: &TalosMachine, b: &TalosMachine) -> bool {
     a.metadata.namespace == b.metadata.namespace && a.spec.cluster_ref == b.spec.cluster_ref
 }
 
-/// Whether `a` was created before `b`; of two in one second one is taken for it.
+/// Whether `a` was created before `b`. The UID breaks ties within one second.
 pub fn older(a: &TalosMachine, b: &TalosMachine) -> bool {
     let age = |m: &TalosMachine| {
         let created = m.metadata.creation_timestamp.as_ref().map(|t| t.0);
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_recorded_a_machine_first_keeps_it() {
+    fn first_to_record_a_machine_owns_it() {
         let one = recorded("a", machine("U", "N", "K"));
         let by = |own: MachineIdentity, seen: MachineIdentity| {
             let found = recorded_by(&recorded("b", own), &seen, [&one]);
@@ -199,11 +199,11 @@ mod tests {
         let nothing = MachineIdentity::default;
         let the_same = Some(Same::Machine);
         assert_eq!(by(nothing(), machine("U", "N", "K")), the_same);
-        // The disk in another board; and somebody else's machine that calls itself that Node.
+        // The same disk in another board, then another machine that claims the same Node.
         assert_eq!(by(nothing(), machine("V", "N", "")), the_same);
         assert_eq!(by(machine("V", "M", ""), machine("V", "M", "K")), the_same);
         assert_eq!(by(nothing(), machine("V", "M", "L")), None);
-        // An etcd member is one machine's within its cluster.
+        // An etcd member ID identifies a machine only within its cluster.
         let member = |cluster: &str| {
             let of = |name| {
                 let mut identity = machine("", name, "");
@@ -218,23 +218,23 @@ mod tests {
         };
         let same_cluster = one.spec.cluster_ref.name.as_str();
         assert_eq!((member(same_cluster), member("elsewhere")), (1, 0));
-        // Boards without a UUID are not alike by that.
+        // Two boards without a UUID do not match.
         assert_eq!(by(nothing(), machine("", "M", "")), None);
-        // A wiped machine that was installed anew, or another one with the same UUID.
+        // A reinstalled machine, or another one with the same UUID.
         assert_eq!(by(nothing(), machine("U", "M", "L")), Some(Same::Hardware));
-        // Once they were told apart they are two.
+        // Once distinguished, they stay separate machines.
         assert_eq!(by(machine("U", "M", "L"), machine("U", "M", "L")), None);
     }
 
     #[test]
-    fn of_two_that_recorded_a_machine_at_the_same_moment_exactly_one_keeps_it() {
+    fn simultaneous_records_yield_exactly_one_owner() {
         let both = ["a", "b"].map(|name| recorded(name, machine("U", "N", "K")));
         let keeps = |own: &TalosMachine| !recorded_by(own, &own.identity(), &both)[0].first;
         assert_eq!([keeps(&both[0]), keeps(&both[1])], [true, false]);
     }
 
     #[test]
-    fn one_endpoint_has_many_spellings() {
+    fn equivalent_addresses_are_equal() {
         for (a, b, same) in [
             ("10.0.0.1", "10.0.0.1:50000", true),
             ("10.0.0.1", "10.0.0.1:50001", false),
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_another_machine_was_recorded_as_is_not_to_be_had() {
+    fn recorded_node_name_of_another_machine_clashes() {
         let mut one = control_plane("cp-1");
         let mut two = control_plane("cp-2");
         two.spec.address = "192.0.2.2".into();
@@ -275,7 +275,7 @@ mod tests {
         status.identity.get_or_insert_default().node_name = Some("cp-1".into());
         let found = clash(std::slice::from_ref(&one), &two);
         assert_eq!(found.map(|c| c.field), Some("spec.nodeName"));
-        // What its spec says now counts, whatever was recorded before.
+        // The spec takes precedence over the recorded name.
         one.spec.node_name = Some("renamed".into());
         assert_eq!(clash(&[one], &two), None);
     }

@@ -3,29 +3,29 @@
 use ichor_api::conditions::BlockedReason;
 use serde::Serialize;
 
-/// The rules by name, as they stand in `plan -o json` and in refusals.
+/// The rule names, as they appear in `plan -o json` and in refusals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Rule {
-    /// Deleting needs the annotation.
+    /// Deletion requires the annotation `allow-delete`.
     AllowDelete,
-    /// Those left must be a majority of those there are.
+    /// The remaining control planes must be a majority of the current ones.
     Quorum,
-    /// Not below `spec.controlPlane.count`.
+    /// At least `spec.controlPlane.count` control planes must remain.
     DeclaredCount,
-    /// etcd itself, asked through several nodes.
+    /// etcd's live state, queried through several nodes, must allow the removal.
     LiveEtcd,
     /// Every listed member belongs to a machine.
     MemberOwners,
-    /// A control plane that is away for a while.
+    /// etcd must tolerate a control plane being offline temporarily.
     Away,
     /// The cluster is between two stable sizes.
     Transitioning,
-    /// The last machine that may run workloads.
+    /// Protects the last machine that can run workloads.
     LastWorker,
-    /// Data that only this machine keeps.
+    /// Protects data that only this machine stores.
     LocalData,
-    /// A control plane without its finalizer.
+    /// A control plane must have its finalizer before it is deleted.
     Adopted,
     /// The cluster lock.
     Lock,
@@ -34,7 +34,7 @@ pub enum Rule {
 }
 
 impl Rule {
-    /// The rule's name in texts.
+    /// The rule's name in messages.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::AllowDelete => "allow-delete",
@@ -59,40 +59,40 @@ impl std::fmt::Display for Rule {
     }
 }
 
-/// What comes of a removal as far as one rule can tell.
+/// One rule's decision about a removal.
 ///
-/// `Refuse` outranks `Wait`, which outranks `Proceed`: the verdict of a plan is the
-/// highest of its checks.
+/// `Refuse` outranks `Wait`, which outranks `Proceed`: the verdict of a plan is the highest of its
+/// checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub enum Verdict {
-    /// Nothing stands in the way.
+    /// The rule passes.
     Proceed,
-    /// It is admitted and then stands still until something changes.
+    /// The request is admitted, then blocked until something changes.
     Wait,
-    /// It is refused.
+    /// The request is refused.
     Refuse,
 }
 
-/// One rule's answer, with its numbers.
+/// The result of one rule, with its counts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Check {
-    /// Which rule.
+    /// The rule that was checked.
     pub rule: Rule,
-    /// Its answer.
+    /// Its decision.
     pub verdict: Verdict,
-    /// The condition reason while it stands in the way.
+    /// The condition reason, if the rule does not pass.
     #[serde(skip)]
     pub reason: Option<BlockedReason>,
-    /// The number the rule is about, as it is now. `null` where a rule has none.
+    /// The current value of the count that the rule checks. `null` if the rule has none.
     pub before: Option<i64>,
-    /// The same, if the removal went ahead.
+    /// The count after the removal.
     pub after: Option<i64>,
-    /// What happened, the numbers, what to do next.
+    /// The cause, the counts and the remedy.
     pub message: String,
 }
 
 impl Check {
-    /// Nothing stands in the way.
+    /// A check that passes.
     pub fn proceed(rule: Rule, numbers: Option<(i64, i64)>, message: impl Into<String>) -> Self {
         Self {
             rule,
@@ -104,7 +104,7 @@ impl Check {
         }
     }
 
-    /// It is admitted and stands still.
+    /// A check that admits the request but blocks it.
     pub fn wait(
         rule: Rule,
         reason: BlockedReason,
@@ -118,7 +118,7 @@ impl Check {
         }
     }
 
-    /// It is refused.
+    /// A check that refuses the request.
     pub fn refuse(
         rule: Rule,
         reason: BlockedReason,
@@ -132,7 +132,7 @@ impl Check {
         }
     }
 
-    /// Whether nothing stands in the way.
+    /// Whether the verdict is `Proceed`.
     pub fn passes(&self) -> bool {
         self.verdict == Verdict::Proceed
     }

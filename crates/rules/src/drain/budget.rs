@@ -10,7 +10,7 @@ use kube::core::{Selector, SelectorExt as _};
 use super::Operator;
 use crate::text::{count, printable};
 
-/// Whether the pod's condition `Ready` is true: what a budget calls healthy.
+/// Whether the pod is Ready, which a PodDisruptionBudget counts as healthy.
 pub fn is_ready(pod: &Pod) -> bool {
     pod.status
         .as_ref()
@@ -18,8 +18,8 @@ pub fn is_ready(pod: &Pod) -> bool {
         .is_some_and(|c| c.iter().any(|c| c.type_ == "Ready" && c.status == "True"))
 }
 
-/// Whether the eviction API asks no budget about this pod: it is finished, has not
-/// started, or is on its way out already.
+/// Whether the eviction API skips PodDisruptionBudgets for this pod, because it is finished,
+/// pending or terminating.
 pub fn ignores_budgets(pod: &Pod) -> bool {
     pod.metadata.deletion_timestamp.is_some()
         || matches!(
@@ -28,8 +28,8 @@ pub fn ignores_budgets(pod: &Pod) -> bool {
         )
 }
 
-/// policy/v1: an empty selector matches every pod of the namespace, a missing one none,
-/// one that cannot be read none.
+/// In policy/v1, an empty selector matches every pod in the namespace. A missing or invalid
+/// selector matches none.
 fn selects(selector: Option<&LabelSelector>, pod: &Pod) -> bool {
     let Some(selector) = selector else {
         return false;
@@ -48,7 +48,7 @@ fn selects(selector: Option<&LabelSelector>, pod: &Pod) -> bool {
     readable && query.matches(pod.metadata.labels.as_ref().unwrap_or(&none))
 }
 
-/// The budgets that cover `pod`, in the order given.
+/// The PodDisruptionBudgets that cover `pod`, in the order given.
 pub fn budgets_of<'b>(
     pod: &Pod,
     budgets: &'b [PodDisruptionBudget],
@@ -60,7 +60,7 @@ pub fn budgets_of<'b>(
         .collect()
 }
 
-/// The budget's numbers, as they stand in `status.drain`.
+/// The PodDisruptionBudget's counts, for `status.drain`.
 pub fn blocked_by(budget: &PodDisruptionBudget) -> BudgetStatus {
     let status = budget.status.clone().unwrap_or_default();
     BudgetStatus {
@@ -71,7 +71,7 @@ pub fn blocked_by(budget: &PodDisruptionBudget) -> BudgetStatus {
     }
 }
 
-/// Whether the budget's status was written for the budget as it is now.
+/// Whether the PodDisruptionBudget's status reflects its current generation.
 fn is_settled(budget: &PodDisruptionBudget) -> bool {
     let observed = budget
         .status
@@ -81,22 +81,21 @@ fn is_settled(budget: &PodDisruptionBudget) -> bool {
     observed >= budget.metadata.generation.unwrap_or(0)
 }
 
-/// What the eviction API would answer now.
+/// The predicted response of the eviction API.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Forecast<'b> {
-    /// No budget stands in the way and none is charged.
+    /// Allowed without using any PodDisruptionBudget's allowance.
     Free,
-    /// Its budget allows it, and is charged one disruption.
+    /// Allowed, using one disruption of this PodDisruptionBudget.
     Allowed(&'b PodDisruptionBudget),
-    /// Its budget refuses.
+    /// This PodDisruptionBudget refuses.
     Blocked(&'b PodDisruptionBudget),
-    /// More than one budget covers it: the API answers 500 whatever they say.
+    /// More than one PodDisruptionBudget covers the pod, so the API always returns 500.
     SeveralBudgets(Vec<&'b PodDisruptionBudget>),
 }
 
-/// What the eviction API would answer for `pod`, judged by the budgets' last status.
-/// It costs no call: a plan asks this, and a drain sends no eviction that is sure to
-/// end in a server error.
+/// Predicts the eviction API's response for `pod` from the last status of `budgets`, without a
+/// request. Plans use it, and a drain uses it to skip evictions that would cause a server error.
 pub fn forecast<'b>(pod: &Pod, budgets: &'b [PodDisruptionBudget]) -> Forecast<'b> {
     if ignores_budgets(pod) {
         return Forecast::Free;
@@ -140,8 +139,8 @@ pub fn explain_for(pod: &Pod, budget: &PodDisruptionBudget) -> String {
     )
 }
 
-/// Why `budget` holds its pods and what to do about it, with its numbers: one sentence
-/// that follows "blocked by", without a full stop.
+/// Why `budget` blocks its pods, with its counts and the remedy. The text follows "blocked by" and
+/// has no final period.
 pub fn explain(budget: &PodDisruptionBudget) -> String {
     let namespace = budget.metadata.namespace.as_deref().unwrap_or_default();
     let status = budget.status.clone().unwrap_or_default();
@@ -153,7 +152,7 @@ pub fn explain(budget: &PodDisruptionBudget) -> String {
         numbers.current,
         numbers.desired
     );
-    // Told first: a budget that cannot be worked out is never settled either.
+    // Check this first, because a status that failed to sync is also out of date.
     let failed = status
         .conditions
         .iter()
@@ -184,8 +183,8 @@ pub fn explain(budget: &PodDisruptionBudget) -> String {
 const RELAX: &str = "relax the PodDisruptionBudget, because adding replicas does not help";
 const SCALE: &str = "add a replica or relax the PodDisruptionBudget";
 
-/// What lets a pod go where the budget asks for all there are. Percentages are rounded up
-/// (`minAvailable` and `maxUnavailable` alike), so that only one of 100 % or 0 % never lets go.
+/// The remedy when the PodDisruptionBudget requires all of its pods. Both `minAvailable` and
+/// `maxUnavailable` round percentages up, so scaling up helps unless they are 100% or 0%.
 fn way_out(budget: &PodDisruptionBudget) -> &'static str {
     let spec = budget.spec.clone().unwrap_or_default();
     let percent = |text: &str| text.trim_end_matches('%').parse::<i32>().ok();
@@ -271,7 +270,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_ready_pod_goes_while_its_budget_allows_a_disruption() {
+    fn ready_pod_is_evictable_while_a_disruption_is_allowed() {
         let pod = running(json!({}), true);
         let allowing = [budget("b", json!({}), (1, 3, 2))];
         assert!(matches!(forecast(&pod, &allowing), Forecast::Allowed(_)));
@@ -280,7 +279,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn an_unready_pod_goes_while_the_workload_is_healthy_or_the_policy_says_always() {
+    fn unready_pod_is_evictable_if_the_workload_is_healthy_or_always_allowed() {
         let pod = running(json!({}), false);
         let healthy = [budget("b", json!({}), (0, 2, 2))];
         assert_eq!(forecast(&pod, &healthy), Forecast::Free);
@@ -306,7 +305,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn two_budgets_on_one_pod_are_told_before_anything_is_sent() {
+    fn overlapping_budgets_are_predicted() {
         let budgets = [
             budget("one", json!({}), (9, 9, 0)),
             budget("two", json!({}), (9, 9, 0)),
@@ -316,7 +315,7 @@ pub(crate) mod tests {
             Forecast::SeveralBudgets(found) => assert_eq!(names(&found), ["one", "two"]),
             other => panic!("{other:?}"),
         }
-        // The API asks no budget about a pod that has not started, nor about how many.
+        // The API ignores PodDisruptionBudgets for a pending pod, even overlapping ones.
         let pending = pod(json!({ "status": { "phase": "Pending" } }));
         assert_eq!(forecast(&pending, &budgets), Forecast::Free);
     }
@@ -364,7 +363,7 @@ pub(crate) mod tests {
             }))
             .unwrap()
         }]);
-        // The controller leaves the generation as it was when it fails.
+        // The controller does not update `observedGeneration` when it fails.
         failed.status.as_mut().unwrap().observed_generation = None;
         assert!(explain(&failed).ends_with(": found no controllers for pod"));
     }

@@ -6,11 +6,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A selector that cannot be read.
+/// An invalid label selector.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid label selector {selector:?}: {why}")]
 pub struct SelectorError {
-    /// What was given.
+    /// The selector as written.
     pub selector: String,
     /// What is wrong with it.
     pub why: String,
@@ -47,8 +47,8 @@ pub struct LabelQuery {
 }
 
 impl LabelQuery {
-    /// Reads `selector`. `None` where it is empty: an empty `--selector` of kubectl
-    /// means "not given", and an empty `skipSelector` must not skip every pod.
+    /// Parses `selector`. Returns `None` if it is empty: kubectl treats an empty `--selector` as
+    /// unset, and an empty `skipSelector` must not skip every pod.
     pub fn parse(selector: &str) -> Result<Option<Self>, SelectorError> {
         let requirements = Parser {
             tokens: tokens(selector),
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn what_kubectl_refuses_is_refused() {
+    fn selectors_that_kubectl_rejects_are_rejected() {
         for selector in [
             "app=web,",
             ",app",
@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_names_the_selector_and_the_place() {
+    fn error_names_the_selector_and_the_position() {
         let error = LabelQuery::parse("app in web").unwrap_err();
         assert!(error.to_string().contains("\"app in web\""), "{error}");
         assert!(

@@ -83,7 +83,7 @@ impl Reads<'_> {
         let kind = store.kind();
         let found = match self.reader.list_foreign(&kind).await {
             Ok(found) => found,
-            // A store that is broken must not look like one that has other copies.
+            // A broken store must not be mistaken for one that has other copies.
             Err(error) => {
                 let what = format!("{}.{}", kind.plural, kind.group);
                 if error.is_forbidden() {
@@ -134,7 +134,7 @@ impl Reads<'_> {
         Ok(self.pods.get(namespace).map_or(&[], Vec::as_slice))
     }
 
-    /// What was read; nothing where the right is missing, which is noted.
+    /// The result of `read`. If it was forbidden, records that and returns an empty value.
     fn allowed<T: Default>(
         &mut self,
         read: Result<T, ReadError>,

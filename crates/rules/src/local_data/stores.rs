@@ -33,8 +33,8 @@ pub(super) struct Placement {
 }
 
 impl Store {
-    /// Whether `volume` is one of its own. (Rook puts its operator's namespace before Ceph's
-    /// driver names.)
+    /// Whether this store provisioned `volume`. Rook prefixes Ceph's driver names with its
+    /// operator's namespace.
     pub(super) fn made(self, volume: &PersistentVolume) -> bool {
         let Some(driver) = driver(volume) else {
             return false;
@@ -46,7 +46,7 @@ impl Store {
         }
     }
 
-    /// Where it says where copies are, or how they are.
+    /// The resource that reports the location or health of the copies.
     pub(super) fn kind(self) -> ForeignKind {
         let (group, version, plural, kind) = match self {
             Self::Longhorn => ("longhorn.io", "v1beta2", "replicas", "Replica"),
@@ -122,7 +122,7 @@ fn full_name(object: &Value) -> String {
     format!("{namespace}/{}", text(object, "/metadata/name"))
 }
 
-/// A volume of which a replica here holds data, and none elsewhere is healthy.
+/// Reports a volume that has data in a replica on this Node and no healthy replica elsewhere.
 fn longhorn(
     volume: &PersistentVolume,
     replicas: &[Value],
@@ -140,7 +140,7 @@ fn longhorn(
     }
     // Longhorn marks a detached volume's replica as failed only at the next attach.
     others.retain(|r| ready_nodes.contains(text(r, "/spec/nodeID")));
-    // `healthyAt` is cleared while a replica is built anew, `failedAt` set while it is stale.
+    // `healthyAt` is cleared while a replica is rebuilt, and `failedAt` is set while it is stale.
     let built = |r: &&Value| !text(r, "/spec/healthyAt").is_empty();
     let failed = |r: &&Value| !text(r, "/spec/failedAt").is_empty();
     let leaves = |r: &&Value| r.pointer("/metadata/deletionTimestamp").is_some();
@@ -168,8 +168,8 @@ fn longhorn(
     })
 }
 
-/// Mayastor does not tell Kubernetes where replicas are, only which pools are used: a volume
-/// of one replica may lie in the pool here, and any, while another pool is not online.
+/// Mayastor reports pool usage to Kubernetes, but not replica locations. This Node's pool may hold
+/// the only copy of any single-replica volume, or of any volume while another pool is not online.
 fn mayastor(volumes: &[&PersistentVolume], pools: &[Value], here: &Here) -> Vec<Kept> {
     // An unreachable pool reports `used: 0`.
     let used = |pool: &&Value| {

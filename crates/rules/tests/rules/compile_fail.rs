@@ -33,9 +33,9 @@ twins! {
     write_through_the_direct_reader,
 }
 
-/// `Is<T>` has one more way to be read where `T` is what a copy or a stored count would
-/// need; then the call below is ambiguous and this file does not compile. (As a program
-/// of its own, its text would list whatever types happen to implement the trait.)
+/// If `T` can be cloned, defaulted or (de)serialized, it gets a second `Is` implementation, which
+/// makes the call below ambiguous and fails the build. A `compile_fail` program would be brittle
+/// here, because its error lists whichever types implement the trait.
 trait Is<Way> {
     fn no_copy_and_no_stored_value() {}
 }
@@ -46,7 +46,7 @@ impl<T: serde::de::DeserializeOwned> Is<u32> for T {}
 impl<T: serde::Serialize> Is<u64> for T {}
 
 #[test]
-fn a_count_is_neither_copied_nor_stored_nor_read_back() {
+fn count_cannot_be_cloned_or_serialized() {
     <ichor_rules::ApprovedControlPlanes as Is<_>>::no_copy_and_no_stored_value();
     <ichor_rules::reader::FreshMachines as Is<_>>::no_copy_and_no_stored_value();
 }

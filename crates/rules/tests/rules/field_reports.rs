@@ -27,7 +27,7 @@ fn page() -> String {
     std::fs::read_to_string(root().join("tests/field-reports.md")).unwrap()
 }
 
-/// Rows by ID: the cells after it.
+/// The remaining cells of each row, by report ID.
 fn rows(page: &str) -> BTreeMap<String, Vec<String>> {
     page.lines()
         .filter(|line| line.starts_with("| "))
@@ -45,7 +45,7 @@ fn rows(page: &str) -> BTreeMap<String, Vec<String>> {
         .collect()
 }
 
-/// Tests that a cell names, and those that it says have still to be written.
+/// The tests that a cell names: existing ones, and those marked `open:`.
 fn named(cell: &str) -> (Vec<String>, Vec<String>) {
     let (mut there, mut open) = (Vec::new(), Vec::new());
     let parts: Vec<&str> = cell.split('`').collect();
@@ -60,8 +60,7 @@ fn named(cell: &str) -> (Vec<String>, Vec<String>) {
     (there, open)
 }
 
-/// Every function in the workspace that stands right under a test attribute, or in a
-/// `proptest!` block.
+/// Every function in the workspace that has a test attribute or is in a `proptest!` block.
 fn tests_of_the_workspace() -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     let mut folders = ["crates", "webhook", "agent", "plugin", "tests"]

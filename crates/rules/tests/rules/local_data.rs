@@ -21,7 +21,7 @@ const REPLICAS: &str = "/apis/longhorn.io/v1beta2/replicas";
 const CEPH: &str = "/apis/ceph.rook.io/v1/cephclusters";
 const POOLS: &str = "/apis/openebs.io/v1beta2/diskpools";
 
-/// What stands at a path: the items of a list, an object, or a status code.
+/// The response for each path: the items of a list, an object, or a status code.
 struct World(BTreeMap<String, Value>);
 
 impl World {
@@ -45,7 +45,7 @@ impl World {
         self
     }
 
-    /// What is read, and the calls that it took.
+    /// The result of the read, and the paths that it requested.
     fn read(self) -> (Result<Seen, ReadError>, Vec<String>) {
         let calls = Arc::new(Mutex::new(Vec::new()));
         let noted = calls.clone();
@@ -72,7 +72,7 @@ impl World {
         self.read().0.unwrap()
     }
 
-    /// The claims that worker-1 alone keeps.
+    /// The claims whose only copy is on worker-1.
     fn kept(self) -> Vec<String> {
         let seen = self.seen();
         assert_eq!(seen.unseen, [""; 0]);
@@ -127,7 +127,7 @@ fn volume(name: &str, spec: Value) -> Value {
     volume
 }
 
-/// Reached where one of `terms` (label and its values) holds.
+/// A node affinity that matches any of `terms`, each a label and its values.
 fn only(terms: &[(&str, &[&str])]) -> Value {
     let terms: Vec<Value> = terms
         .iter()
@@ -156,7 +156,7 @@ fn pod(name: &str, claim: &str, node: &str) -> Value {
 }
 
 #[test]
-fn a_volume_is_the_machines_own_where_only_its_node_reaches_it() {
+fn volume_is_local_if_only_this_node_can_access_it() {
     const HOST: &str = "kubernetes.io/hostname";
     let mut beside = local("beside", &[(HOST, &["rack-8"])]);
     let term = &mut beside["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"][0];
@@ -199,7 +199,7 @@ fn a_volume_is_the_machines_own_where_only_its_node_reaches_it() {
 }
 
 #[test]
-fn a_directory_without_a_node_of_its_own_is_where_its_pod_runs() {
+fn host_path_without_affinity_is_local_to_its_pods_node() {
     let path = json!({"hostPath": {"path": "/var/data"}});
     let volumes = [volume("here", path.clone()), volume("there", path)];
     let pods = json!([pod("a", "here", "worker-1"), pod("b", "there", "worker-2")]);
@@ -207,7 +207,7 @@ fn a_directory_without_a_node_of_its_own_is_where_its_pod_runs() {
 }
 
 #[test]
-fn what_was_released_counts_while_it_is_retained_and_what_is_free_holds_nothing() {
+fn only_bound_and_retained_volumes_hold_data() {
     let in_phase = |name: &str, phase: &str, policy: &str| {
         let mut volume = local(name, &[("kubernetes.io/hostname", &["worker-1"])]);
         volume["status"]["phase"] = phase.into();
@@ -224,7 +224,7 @@ fn what_was_released_counts_while_it_is_retained_and_what_is_free_holds_nothing(
 }
 
 #[test]
-fn it_names_claim_volume_and_pods_and_waits_until_the_loss_is_accepted_by_name() {
+fn local_data_blocks_until_its_loss_is_accepted_by_name() {
     let volumes = ["db", "cache"].map(|n| local(n, &[("kubernetes.io/hostname", &["worker-1"])]));
     let pods = json!([
         pod("db-0", "db", "worker-1"),
@@ -251,7 +251,7 @@ fn it_names_claim_volume_and_pods_and_waits_until_the_loss_is_accepted_by_name()
     ] {
         assert_eq!(verdict(&seen, not), Verdict::Wait, "{not}");
     }
-    // What appears after the consent is not covered by it; and a name that two have is nobody's.
+    // Consent does not cover a later claim, and an ambiguous short name matches neither claim.
     let mut later = seen.kept[0].clone();
     later.claim = "shop/db".into();
     seen.kept.push(later);
@@ -278,7 +278,7 @@ fn a_longhorn_volume_counts_while_no_other_machine_has_a_healthy_replica() {
     };
     assert!(check(&[&here, &replica("worker-2", at, no)]).passes());
     assert!(check(&[&replica("worker-2", at, no)]).passes());
-    // Never written to.
+    // The replica never held data.
     assert!(check(&[&replica("worker-1", no, no)]).passes());
     let alone = check(&[&here]);
     assert!(!alone.passes());
@@ -291,7 +291,7 @@ fn a_longhorn_volume_counts_while_no_other_machine_has_a_healthy_replica() {
 }
 
 #[test]
-fn ceph_is_asked_whether_copies_are_missing_where_the_machine_has_disks_of_it() {
+fn ceph_redundancy_is_checked_if_the_machine_has_ceph_disks() {
     let disk = |node: Value, selected: &str| {
         json!({"metadata": {"namespace": "rook-ceph", "name": "osd", "labels": {"app": "rook-ceph-osd"}},
             "spec": {"containers": [], "nodeName": node,
@@ -317,13 +317,13 @@ fn ceph_is_asked_whether_copies_are_missing_where_the_machine_has_disks_of_it() 
         degraded.message.contains("PG_DEGRADED: 12 pgs"),
         "{degraded}"
     );
-    // Drained, its own disks are what is missing; but nothing may be unavailable without them.
+    // After the drain, degradation from its own disks is expected, but unavailable data is not.
     assert!(check(evicted(), "PG_DEGRADED").passes());
     assert!(!check(evicted(), "PG_AVAILABILITY").passes());
     let single = check(runs(), "POOL_NO_REDUNDANCY");
     assert!(!single.passes());
     insta::assert_snapshot!(format!("{degraded}\n{single}"));
-    // Its operator is down.
+    // The Rook operator is down.
     let silent = World::new(&[csi("db", "rook-ceph.rbd.csi.ceph.com", &[])])
         .with(
             CEPH,
@@ -334,7 +334,7 @@ fn ceph_is_asked_whether_copies_are_missing_where_the_machine_has_disks_of_it() 
 }
 
 #[test]
-fn mayastors_volumes_of_one_replica_may_lie_in_the_pool_here() {
+fn mayastor_single_replica_volumes_may_be_in_the_local_pool() {
     let pool = |node: &str, used: u64, status: &str| {
         json!({"metadata": {"namespace": "openebs", "name": format!("on-{node}")},
             "spec": {"node": node}, "status": {"used": used, "pool_status": status}})
@@ -362,7 +362,7 @@ fn mayastors_volumes_of_one_replica_may_lie_in_the_pool_here() {
 }
 
 #[test]
-fn a_store_that_is_gone_is_no_error_and_one_that_does_not_answer_is_said() {
+fn missing_store_is_not_an_error_and_failing_store_is_reported() {
     let world = || World::new(&[csi("db", "driver.longhorn.io", &[])]);
     assert_eq!(world().kept(), ["work/db"]);
     // Served in another version only.
@@ -387,7 +387,7 @@ fn a_store_that_is_gone_is_no_error_and_one_that_does_not_answer_is_said() {
 }
 
 #[test]
-fn a_missing_right_is_named_and_a_failing_api_server_is_an_error() {
+fn missing_permission_is_reported_and_api_failure_is_an_error() {
     let seen = World::new(&[]).with(VOLUMES, 403.into()).seen();
     assert!(seen.unseen[0].contains("persistentvolumes"), "{seen:?}");
     let blind = local_data("worker-1", &seen, "");
@@ -397,7 +397,7 @@ fn a_missing_right_is_named_and_a_failing_api_server_is_an_error() {
 }
 
 #[test]
-fn it_takes_one_call_without_volumes_and_one_for_each_thousand() {
+fn volumes_are_listed_with_one_call_per_thousand() {
     let (_, calls) = World::new(&[]).read();
     assert_eq!(calls, [VOLUMES]);
     let volumes: Vec<Value> = (0..2500)

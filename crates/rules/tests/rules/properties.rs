@@ -1,7 +1,5 @@
 //! Compares the rules with the oracle on random clusters, and checks their invariants.
 
-// Each test binary uses its own part of these.
-
 use std::collections::{BTreeMap, BTreeSet};
 
 use ichor_api::cluster::AlarmKind;
@@ -84,14 +82,14 @@ fn list() -> impl Strategy<Value = Vec<Mem>> {
     (0..=8_u64).prop_flat_map(|n| (1..=n).map(mem).collect::<Vec<_>>())
 }
 
-/// A list, the target's member ID (it may be none of the listed), whether it has been
-/// ill for five minutes, and the declared count.
+/// A member list, the target's member ID (possibly unlisted), whether the target has been unhealthy
+/// for five minutes, and the declared count.
 fn question() -> impl Strategy<Value = (Vec<Mem>, Option<u64>, bool, i32)> {
     let id = prop_oneof![9 => Just(Some(1)), 1 => Just(None), 1 => Just(Some(99))];
     (list(), id, any::<bool>(), select(vec![1, 3, 5]))
 }
 
-/// The same of a cluster in which little is wrong, so that removals do pass.
+/// Like `question`, but mostly healthy, so that some removals pass.
 fn mild_question() -> impl Strategy<Value = (Vec<Mem>, Option<u64>, bool, i32)> {
     let ill = prop_oneof![
         30 => Just(None),
@@ -155,7 +153,7 @@ proptest! {
     }
 
     #[test]
-    fn whoever_is_deleted_in_whatever_order_two_control_planes_are_never_passed_at_admission(
+    fn admitted_deletions_in_any_order_leave_two_control_planes(
         all in records(9),
         order in any::<Vec<Index>>(),
     ) {
@@ -163,7 +161,7 @@ proptest! {
         if all.is_empty() {
             return Ok(());
         }
-        // What counts when nobody is the target: "absent" is none of them.
+        // "absent" matches no machine, so this is the count without a target.
         let before = oracle::counted(&all, "absent", Place::Admission).len();
         for index in order.iter().take(12) {
             let i = index.index(all.len());
@@ -178,12 +176,12 @@ proptest! {
     }
 
     #[test]
-    fn a_count_under_the_lock_never_holds_a_machine_that_the_list_does_not_show_voting(
+    fn count_under_the_lock_includes_only_listed_voters(
         all in records(7),
         list in list(),
         target in any::<Index>(),
     ) {
-        // The voters as the rules make them out of the list itself.
+        // The voters that the rules derive from the list.
         let voters = etcd::members(&list).voting_machines();
         let expected: BTreeSet<String> = list
             .iter()
@@ -228,7 +226,7 @@ proptest! {
     }
 
     #[test]
-    fn a_removal_that_live_etcd_passes_leaves_a_healthy_majority_of_what_is_left(
+    fn removal_that_passes_live_etcd_leaves_a_healthy_majority(
         (list, id, long, declared) in mild_question(),
     ) {
         let passed = live_etcd(&etcd::live(&Etcd::Listed(list.clone())), etcd::target(id, long), declared);
@@ -239,7 +237,7 @@ proptest! {
     }
 
     #[test]
-    fn a_healthy_voter_passes_live_etcd_if_and_only_if_all_are_healthy_and_one_more_than_declared(
+    fn healthy_voter_is_removable_only_if_all_are_healthy_and_above_the_count(
         (list, _, long, declared) in mild_question(),
     ) {
         let mut list = list;
@@ -251,7 +249,7 @@ proptest! {
     }
 
     #[test]
-    fn an_unhealthy_member_more_never_lets_a_removal_or_a_reboot_pass_that_did_not_before(
+    fn adding_an_unhealthy_member_never_unblocks_a_removal_or_reboot(
         (list, id, long, declared) in question(),
         kind in 0..3_u8,
     ) {
@@ -265,21 +263,21 @@ proptest! {
             [live_etcd(&etcd, target, declared), away(&etcd, target, false)]
         };
         for (before, after) in ask(list).iter().zip(&ask(longer)) {
-            // A list without a voter is none; the first voter makes it one.
+            // A list without voters counts as no list, so adding the first voter is an exception.
             let none = before.before == Some(0);
             prop_assert!(before.passes() || !after.passes() || none, "{before}, then {after}");
         }
     }
 
     #[test]
-    fn a_member_that_recovers_never_gets_a_removal_refused(
+    fn recovery_of_another_member_never_blocks_a_removal(
         (list, id, long, declared) in question(),
         which in any::<Index>(),
     ) {
         prop_assume!(!list.is_empty());
         let mut better = list.clone();
         let i = which.index(better.len());
-        // A target that recovers is no longer the one that may go as an ill one.
+        // A target that recovers loses the exemption for unhealthy members.
         prop_assume!(!better[i].learner && better[i].started && Some(better[i].id) != id);
         better[i].healthy = true;
         let target = etcd::target(id, long);
@@ -289,7 +287,7 @@ proptest! {
     }
 
     #[test]
-    fn only_lost_quorum_and_the_only_voter_are_refused_all_else_waits(
+    fn live_etcd_with_a_list_refuses_only_the_last_voter(
         (list, id, long, declared) in question(),
     ) {
         let check = live_etcd(&etcd::live(&Etcd::Listed(list.clone())), etcd::target(id, long), declared);
@@ -300,7 +298,7 @@ proptest! {
 
 // ---- what nodes report ----
 
-/// What a node says, and what is wrong with it.
+/// The defect in a node's report, if any.
 #[derive(Clone, Debug)]
 enum Report {
     Fine,
@@ -329,7 +327,7 @@ fn report() -> impl Strategy<Value = Report> {
 const APPLIED: u64 = 1_000_000;
 
 impl Report {
-    /// As the oracle takes it, for the member `id` under `leader`.
+    /// The oracle's form of this report, for the member `id` under `leader`.
     fn said(&self, id: u64, leader: u64) -> Option<Said> {
         let fine = Said {
             member: id,
@@ -368,7 +366,7 @@ impl Report {
     }
 }
 
-/// The same as the rules take it.
+/// Converts the oracle's report to the rules' type.
 fn node_report(said: &Said) -> NodeReport {
     NodeReport {
         member_id: said.member,
@@ -389,7 +387,7 @@ fn node_report(said: &Said) -> NodeReport {
 
 proptest! {
     #[test]
-    fn who_is_a_healthy_voter_agrees_with_the_oracle(
+    fn voter_health_agrees_with_the_oracle(
         kinds in prop::collection::vec((report(), prop::bool::weighted(0.07), prop::bool::weighted(0.07), prop::bool::weighted(0.05)), 0..8),
         leader in 1..9_u64,
     ) {
@@ -473,7 +471,7 @@ proptest! {
     }
 
     #[test]
-    fn schedulable_does_not_become_false_without_a_worker_that_stays(
+    fn schedulable_cannot_become_false_without_a_remaining_worker(
         all in workers(),
         from in select(vec!["true", "false", "auto"]),
         to in select(vec!["true", "false", "auto"]),
@@ -491,9 +489,9 @@ proptest! {
     }
 }
 
-// ---- refusals as texts ----
+// ---- refusal messages ----
 
-/// Every refusal that a question can meet.
+/// Runs every control plane rule on one scenario.
 fn all_checks(list: &[Mem], id: Option<u64>, long: bool, declared: i32, n: usize) -> Vec<Check> {
     let live = etcd::live(&Etcd::Listed(list.to_vec()));
     let target = etcd::target(id, long);
@@ -517,7 +515,7 @@ proptest! {
             says_its_numbers(check);
             says_what_to_do(check);
             if check.reason.is_some_and(|r| r.as_str() == "EtcdUnhealthy") {
-                // One of those that are ill is named, where there is one.
+                // The message names an unhealthy member, if there is one.
                 let ill: Vec<String> = list
                     .iter()
                     .filter(|m| !m.learner && !m.healthy)
@@ -533,7 +531,7 @@ proptest! {
     }
 
     #[test]
-    fn an_approved_control_plane_goes_only_with_the_finalizer(
+    fn deleting_an_approved_control_plane_requires_the_finalizer(
         approved in any::<bool>(),
         finalizer in any::<bool>(),
     ) {

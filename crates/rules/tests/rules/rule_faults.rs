@@ -1,8 +1,6 @@
 //! One test for each failure scenario that the rules decide alone. `tests/field-reports.md` cites
 //! these tests by name.
 
-// Each test binary uses its own part of these.
-
 use std::collections::{BTreeMap, BTreeSet};
 
 use ichor_api::cluster::AlarmKind;
@@ -20,7 +18,7 @@ use crate::oracle::{Answer, Etcd, Mem, Place};
 use crate::support;
 use crate::support::{answer, control_plane, control_planes, count, etcd};
 
-/// The removal of member 1 by live etcd, with 3 declared.
+/// The live etcd check for removing member 1, with a declared count of 3.
 fn removal(list: &[Mem], unhealthy_long: bool) -> Check {
     let live = etcd::live(&Etcd::Listed(list.to_vec()));
     live_etcd(&live, etcd::target(Some(1), unhealthy_long), 3)
@@ -33,7 +31,7 @@ fn voters(from: u64, healthy: u64, dead: u64) -> Vec<Mem> {
         .collect()
 }
 
-/// Member 1 in this state, and the others.
+/// A member list of `target` followed by `others`.
 fn with_target(target: Mem, others: Vec<Mem>) -> Vec<Mem> {
     [vec![target], others].concat()
 }
@@ -47,8 +45,8 @@ fn says(check: &Check, words: &[&str]) {
 // ---- counts ----
 
 #[test]
-fn four_approved_with_three_voters_is_three_to_two_and_waits() {
-    // By the count it is 4 to 3; by etcd, where the fourth never joined, 3 to 2.
+fn removal_waits_with_four_approved_but_three_voters() {
+    // The count goes from 4 to 3, but etcd goes from 3 to 2 because the fourth never joined.
     let counted = count(&control_planes(4), "cp-1", Place::Admission);
     assert!(quorum(&counted, "cp-1").passes());
     assert!(declared_count(&counted, "cp-1", 3, TargetHealth::Healthy).passes());
@@ -57,7 +55,7 @@ fn four_approved_with_three_voters_is_three_to_two_and_waits() {
     assert_eq!(answer(&check), Answer::Wait("BelowDeclaredCount"));
     insta::assert_snapshot!(check);
 
-    // And the count under the lock sees it too.
+    // The count under the lock also detects this.
     let listed: BTreeSet<String> = (1..=3).map(|i| format!("cp-{i}")).collect();
     let counted = count(&control_planes(4), "cp-1", Place::Lock(Some(&listed)));
     assert_eq!(counted.n(), 3);
@@ -66,7 +64,7 @@ fn four_approved_with_three_voters_is_three_to_two_and_waits() {
 }
 
 #[test]
-fn three_to_two_waits_and_four_to_three_goes() {
+fn three_to_two_waits_and_four_to_three_proceeds() {
     for (n, expected) in [
         (3, Answer::Wait("BelowDeclaredCount")),
         (4, Answer::Proceed),
@@ -79,7 +77,7 @@ fn three_to_two_waits_and_four_to_three_goes() {
 
 #[test]
 fn of_two_deletes_in_a_cluster_of_three_the_second_is_refused_at_admission() {
-    // Q9: two destroyed one second apart.
+    // Q9: two control planes are deleted one second apart.
     let mut all = control_planes(3);
     assert!(quorum(&count(&all, "cp-1", Place::Admission), "cp-1").passes());
     all[0].deleting = true;
@@ -99,7 +97,7 @@ fn the_last_control_plane_is_refused_by_that_name() {
 
 #[test]
 fn two_to_one_is_refused_even_where_one_is_declared() {
-    // Q8, and a count of 3 that became 1: no field and no count gets past quorum.
+    // Q8, with the count lowered from 3 to 1: no setting bypasses the quorum rule.
     let counted = count(&control_planes(2), "cp-1", Place::Admission);
     assert!(declared_count(&counted, "cp-1", 1, TargetHealth::Healthy).passes());
     assert_eq!(
@@ -109,9 +107,9 @@ fn two_to_one_is_refused_even_where_one_is_declared() {
 }
 
 #[test]
-fn under_count_one_a_second_approved_control_plane_makes_the_cluster_transition() {
-    // The webhook does not let it be approved; where it is (the webhook was down),
-    // nothing disruptive runs until it is gone, and it may go while it has not joined.
+fn second_control_plane_with_count_one_starts_a_transition() {
+    // The webhook denies this approval. If the webhook was down, disruptive operations wait until
+    // the machine is removed, which is allowed as long as it has not joined.
     assert!(transitioning(2, None).is_some());
     let check = may_disrupt(2, None, false);
     assert_eq!(answer(&check), Answer::Wait("ClusterTransitioning"));
@@ -124,7 +122,7 @@ fn under_count_one_a_second_approved_control_plane_makes_the_cluster_transition(
 }
 
 #[test]
-fn a_machine_that_never_joined_may_go_at_any_time() {
+fn machine_that_never_joined_is_always_removable() {
     for recorded in ["NeverVoter", "MemberGone"] {
         let mut all = control_planes(3);
         all[2].not_joined = Some(recorded);
@@ -132,7 +130,7 @@ fn a_machine_that_never_joined_may_go_at_any_time() {
         assert!(quorum(&counted, "cp-3").passes());
         assert!(declared_count(&counted, "cp-3", 3, TargetHealth::Healthy).passes());
     }
-    // Nor does etcd hold it: it lists no member of it, whatever the others' state.
+    // The live etcd rule also passes for an unlisted machine, regardless of the others' health.
     for list in [voters(2, 3, 0), voters(2, 2, 1), voters(2, 1, 2)] {
         let live = etcd::live(&Etcd::Listed(list));
         assert!(live_etcd(&live, etcd::target(None, false), 3).passes());
@@ -140,7 +138,7 @@ fn a_machine_that_never_joined_may_go_at_any_time() {
 }
 
 #[test]
-fn a_machine_recorded_as_no_voter_that_votes_after_all_meets_every_rule_under_the_lock() {
+fn recorded_non_voter_that_votes_is_counted_under_the_lock() {
     let mut all = control_planes(2);
     all[0].not_joined = Some("NeverVoter");
     assert!(quorum(&count(&all, "cp-1", Place::Admission), "cp-1").passes());
@@ -150,7 +148,7 @@ fn a_machine_recorded_as_no_voter_that_votes_after_all_meets_every_rule_under_th
 }
 
 #[test]
-fn a_pending_control_plane_does_not_make_up_for_one_that_goes() {
+fn pending_control_plane_does_not_count_as_a_replacement() {
     let mut all = control_planes(3);
     all[2].approved = false;
     all[2].finalizer = false;
@@ -159,7 +157,7 @@ fn a_pending_control_plane_does_not_make_up_for_one_that_goes() {
 }
 
 #[test]
-fn three_replacements_at_once_admit_deletes_down_to_two_and_remove_only_above_the_count() {
+fn three_simultaneous_replacements_stop_at_the_declared_count() {
     // Six approved, three old ones deleted one after the other.
     let mut all = control_planes(6);
     for i in 0..3 {
@@ -172,7 +170,7 @@ fn three_replacements_at_once_admit_deletes_down_to_two_and_remove_only_above_th
         );
         all[i].deleting = true;
     }
-    // Under the lock, each in turn, as its forerunner has left etcd.
+    // Under the lock, each is counted after the previous one has left etcd.
     let mut listed: BTreeSet<String> = all.iter().map(|r| r.name.clone()).collect();
     for (i, n) in [(1, 6), (2, 5), (3, 4)] {
         let target = format!("cp-{i}");
@@ -211,8 +209,8 @@ fn a_finalizer_makes_an_unapproved_control_plane_count() {
 
 #[test]
 fn a_count_is_a_consistent_read_of_every_page_and_of_one_cluster_only() {
-    // The server answers 400 to a list at a resourceVersion, which a cache could have
-    // given, and to one that does not name its cluster; it has two machines to a page.
+    // The server returns 400 for a list with a resourceVersion, which a cache could serve, or
+    // without a cluster selector. Each page has two machines.
     for n in [0, 1, 2, 3, 5] {
         let counted = count(&control_planes(n), "cp-1", Place::Admission);
         let expected: Vec<String> = (1..=n).map(|i| format!("cp-{i}")).collect();
@@ -222,7 +220,7 @@ fn a_count_is_a_consistent_read_of_every_page_and_of_one_cluster_only() {
 
 #[test]
 fn a_list_that_fails_half_way_or_not_at_all_is_no_count() {
-    // C1, C2: what is not known is an error; never a smaller or an older count.
+    // C1, C2: a failed read is an error, never a partial or stale count.
     let failing = |good_pages: usize| {
         let (service, mut handle) = tower_test::mock::pair::<
             http::Request<kube::client::Body>,
@@ -266,7 +264,7 @@ fn a_list_that_fails_half_way_or_not_at_all_is_no_count() {
 #[test]
 fn an_api_server_that_does_not_answer_is_no_count() {
     let error = support::wait(async {
-        // The handle is kept, so that the request waits and is never answered.
+        // Keep the handle, so that the request hangs without a response.
         let (service, _handle) = tower_test::mock::pair::<
             http::Request<kube::client::Body>,
             http::Response<kube::client::Body>,
@@ -285,7 +283,7 @@ fn an_api_server_that_does_not_answer_is_no_count() {
 // ---- etcd ----
 
 #[test]
-fn without_a_member_list_each_answer_is_told_and_that_nobody_could_be_asked() {
+fn missing_member_list_reports_each_endpoints_error() {
     let said = |endpoints: &[(&str, &str)]| {
         let endpoints = endpoints
             .iter()
@@ -304,11 +302,11 @@ fn without_a_member_list_each_answer_is_told_and_that_nobody_could_be_asked() {
 
 #[test]
 fn a_dead_voter_goes_before_a_healthy_one_and_is_named() {
-    // Four voters, one dead: etcd itself would let the healthy one go.
+    // Four voters, one dead: etcd itself would allow removing a healthy one.
     let check = removal(&with_target(etcd::voter(1, true), voters(2, 2, 1)), false);
     assert_eq!(answer(&check), Answer::Wait("EtcdUnhealthy"));
     insta::assert_snapshot!(check);
-    // The dead one itself.
+    // The dead voter can be removed.
     let check = removal(&with_target(etcd::voter(1, false), voters(2, 3, 0)), true);
     assert!(check.passes(), "{check}");
 }
@@ -322,7 +320,7 @@ fn a_dead_voter_goes_below_the_declared_count_once_it_is_dead_for_five_minutes()
     let counted = count(&control_planes(3), "cp-1", Place::Lock(None));
     assert!(declared_count(&counted, "cp-1", 3, TargetHealth::UnhealthyLong).passes());
     assert!(quorum(&counted, "cp-1").passes());
-    // Not before: a node that only restarts is not taken for a dead one.
+    // Before five minutes, the node may only be restarting.
     assert_eq!(
         answer(&removal(&list, false)),
         Answer::Wait("BelowDeclaredCount")
@@ -330,7 +328,7 @@ fn a_dead_voter_goes_below_the_declared_count_once_it_is_dead_for_five_minutes()
 }
 
 #[test]
-fn a_voter_that_has_recovered_is_not_let_go_as_an_ill_one() {
+fn recovered_voter_loses_the_unhealthy_exemption() {
     let list = with_target(etcd::voter(1, true), voters(2, 2, 0));
     assert_eq!(
         answer(&removal(&list, true)),
@@ -353,7 +351,7 @@ fn with_four_voters_and_two_dead_none_is_removed() {
 }
 
 #[test]
-fn with_two_voters_and_one_dead_neither_goes_and_neither_is_rebooted() {
+fn with_two_voters_and_one_dead_neither_is_removed_or_rebooted() {
     for (target, other) in [(true, false), (false, true)] {
         let list = [etcd::voter(1, target), etcd::voter(2, other)];
         let check = removal(&list, true);
@@ -371,7 +369,7 @@ fn with_two_voters_and_one_dead_neither_goes_and_neither_is_rebooted() {
 
 #[test]
 fn of_five_voters_with_two_dead_a_dead_one_goes_and_a_live_one_does_not() {
-    // Q2. With the numbers, in both answers.
+    // Q2. Both messages include the counts.
     let dead = removal(&with_target(etcd::voter(1, false), voters(2, 3, 1)), true);
     assert!(dead.passes(), "{dead}");
     insta::assert_snapshot!(dead);
@@ -395,14 +393,14 @@ fn while_a_learner_is_listed_no_voter_goes_and_the_cluster_is_transitioning() {
     let (reason, message) = transitioning(3, Some(&etcd::members(&odd))).unwrap();
     assert_eq!(reason.as_str(), "LearnerPresent");
     assert!(message.contains("cp-4"), "{message}");
-    // A learner is no voter: it is itself free to go.
+    // A learner is not a voter, so it can be removed.
     let list = [vec![etcd::learner(1)], voters(2, 3, 0)].concat();
     assert!(removal(&list, false).passes());
 }
 
 #[test]
 fn an_unstarted_member_counts_as_a_voter_and_not_as_a_healthy_one() {
-    // Q18: a second member added that never started: quorum is 2 and nothing works.
+    // Q18: a second member was added but never started, so the quorum of 2 is lost.
     let check = removal(&[etcd::voter(1, true), etcd::unstarted(2)], false);
     assert_eq!(answer(&check), Answer::Wait("EtcdUnhealthy"));
     says(&check, &["1 of 2", "unstarted"]);
@@ -412,7 +410,7 @@ fn an_unstarted_member_counts_as_a_voter_and_not_as_a_healthy_one() {
     )
     .unwrap();
     assert_eq!(reason.as_str(), "EvenVoterCount");
-    // Where there is a majority without it, no healthy voter goes before it does.
+    // Even with a majority, the unstarted member must be removed before any healthy voter.
     let list = [voters(1, 4, 0), vec![etcd::unstarted(5)]].concat();
     let check = removal(&list, false);
     assert_eq!(answer(&check), Answer::Wait("LearnerPresent"));
@@ -420,7 +418,7 @@ fn an_unstarted_member_counts_as_a_voter_and_not_as_a_healthy_one() {
         &check,
         &["0000000000000005 (unstarted, https://192.0.2.5:2380)"],
     );
-    // It itself may, below the declared count too: it never was a vote.
+    // The unstarted member can be removed even below the declared count, because it never voted.
     let list = [vec![etcd::unstarted(1)], voters(2, 2, 0)].concat();
     assert!(removal(&list, false).passes());
 }
@@ -448,14 +446,14 @@ fn a_sole_control_plane_is_told_that_only_override_reboots_it() {
 }
 
 #[test]
-fn the_only_voter_is_refused_as_the_last_however_many_machines_are_approved() {
+fn only_voter_is_refused_as_the_last_control_plane() {
     let check = removal(&voters(1, 1, 0), false);
     assert_eq!(answer(&check), Answer::Refuse("LastControlPlane"));
     says(&check, &["1 now, 0 after"]);
 }
 
 #[test]
-fn without_a_leader_for_five_minutes_it_says_restore() {
+fn five_minutes_without_a_leader_suggests_a_restore() {
     let lost = etcd::live(&Etcd::Silent {
         no_leader_for_five_minutes: true,
     });
@@ -473,7 +471,7 @@ fn raised(by: &[u64], kind: AlarmKind) -> BTreeMap<u64, Vec<Alarm>> {
             kind,
         })
         .collect();
-    // Every member lists those of all.
+    // Each member reports the alarms of all members.
     (1..=3).map(|id| (id, alarms.clone())).collect()
 }
 
@@ -488,7 +486,7 @@ fn with_alarms(by: &[u64], kind: AlarmKind) -> LiveEtcd {
 }
 
 #[test]
-fn a_full_database_is_to_be_defragmented_and_not_restored() {
+fn full_database_suggests_defragmenting_not_restoring() {
     let full = with_alarms(&[1, 2, 3], AlarmKind::NoSpace);
     let check = live_etcd(&full, target("cp-1", 1), 3);
     assert_eq!(answer(&check), Answer::Wait("EtcdUnhealthy"));
@@ -499,7 +497,7 @@ fn a_full_database_is_to_be_defragmented_and_not_restored() {
 }
 
 #[test]
-fn a_corrupt_member_is_named_and_may_go_and_the_others_are_healthy() {
+fn corrupt_member_is_named_and_removable() {
     let corrupt = with_alarms(&[2], AlarmKind::Corrupt);
     let check = live_etcd(&corrupt, target("cp-1", 1), 1);
     assert_eq!(answer(&check), Answer::Wait("EtcdUnhealthy"));
@@ -509,8 +507,8 @@ fn a_corrupt_member_is_named_and_may_go_and_the_others_are_healthy() {
 }
 
 #[test]
-fn a_voter_that_nobody_can_be_asked_about_is_not_called_unhealthy() {
-    // cp-3 votes, and its TalosMachine is gone; cp-2 is dead, and etcd takes every write.
+fn voter_without_a_machine_is_unknown_not_unhealthy() {
+    // cp-3 votes but has no TalosMachine. cp-2 is dead, and etcd still accepts writes.
     let list = vec![listed(1), listed(2), listed(3)];
     let mut reports = reports(&[1, 2]);
     reports.insert("cp-2".to_owned(), Err("it does not answer".to_owned()));
@@ -527,7 +525,7 @@ fn a_voter_that_nobody_can_be_asked_about_is_not_called_unhealthy() {
     says(&check, &["1 of 3"]);
     insta::assert_snapshot!(check);
     assert!(!check.message.contains("restore"), "{check}");
-    // Alone it is no ill member, and the way out is another one.
+    // An unknown member alone gets a different reason and remedy than an unhealthy one.
     reports.insert("cp-2".to_owned(), Ok(report_of(2)));
     let members = Members::assess(&list, &owners(&[1, 2]), &reports);
     let check = live_etcd(&LiveEtcd::Listed(members), target("cp-1", 1), 1);
@@ -535,7 +533,7 @@ fn a_voter_that_nobody_can_be_asked_about_is_not_called_unhealthy() {
     insta::assert_snapshot!(check);
 }
 
-// ---- who is who ----
+// ---- member ownership ----
 
 fn listed(id: u64) -> ListedMember {
     ListedMember {
@@ -596,7 +594,7 @@ fn claimed_twice(other: &str) -> Contested {
 }
 
 #[test]
-fn a_member_that_two_machines_claim_keeps_healthy_ones_from_going() {
+fn contested_member_blocks_removing_healthy_machines() {
     let list = vec![listed(1), listed(2), listed(3)];
     let members = Members::assess(&list, &owners(&[1, 2, 3]), &reports(&[1, 2, 3]));
     assert!(member_owners(&members, target("cp-1", 1), &[]).passes());
@@ -607,9 +605,9 @@ fn a_member_that_two_machines_claim_keeps_healthy_ones_from_going() {
 }
 
 #[test]
-fn a_member_that_two_machines_claim_is_removed_for_neither_however_ill_it_looks() {
-    // cp-9 is annotated with member 2's ID by mistake, and is dead; so nobody's word on
-    // member 2 is heard.
+fn contested_member_blocks_removing_either_claimant() {
+    // cp-9 is dead and was annotated with member 2's ID by mistake, so no report about member 2 is
+    // trusted.
     let list = vec![listed(1), listed(2), listed(3)];
     let members = Members::assess(&list, &owners(&[1, 3]), &reports(&[1, 2, 3]));
     let twice = [claimed_twice("cp-9")];
@@ -623,16 +621,16 @@ fn a_member_that_two_machines_claim_is_removed_for_neither_however_ill_it_looks(
         assert_eq!(answer(&check), Answer::Wait("UnknownMember"), "{machine}");
         says(&check, &["cp-2 and cp-9"]);
         insta::assert_snapshot!(check);
-        // It is a healthy machine's: nobody is told to remove it.
+        // The member belongs to a healthy machine, so the message must not suggest removing it.
         assert!(!check.to_string().contains("remove-member"), "{check}");
     }
 }
 
 #[test]
 fn a_machine_whose_own_member_may_be_the_unknown_one_does_not_go_as_a_non_voter() {
-    // cp-1 votes as member 1, and nobody has recorded that. To live etcd it looks as if
-    // it had no member, to a watcher as if it had been ill for long: the owners rule is
-    // what keeps a healthy voter from leaving past all the others.
+    // cp-1 votes as member 1, but that is not recorded. The live etcd rule sees no member, and the
+    // health timer sees a long-unhealthy machine. Only the owners rule stops this healthy voter
+    // from bypassing the other checks.
     let list = vec![listed(1), listed(2), listed(3)];
     let members = Members::assess(&list, &owners(&[2, 3]), &reports(&[1, 2, 3]));
     for unhealthy_long in [false, true] {
@@ -647,8 +645,8 @@ fn a_machine_whose_own_member_may_be_the_unknown_one_does_not_go_as_a_non_voter(
 }
 
 #[test]
-fn an_address_that_answers_as_another_member_makes_its_own_member_unhealthy() {
-    // DHCP gave cp-1's address to cp-2: both names are answered by member 2.
+fn member_is_unhealthy_if_its_address_reports_another_member() {
+    // DHCP gave cp-1's address to cp-2, so member 2 responds for both machines.
     let list = vec![listed(1), listed(2), listed(3)];
     let mut reports = reports(&[1, 2, 3]);
     let two = reports["cp-2"].clone();
@@ -669,11 +667,11 @@ fn target(machine: &str, id: u64) -> Target<'_> {
     }
 }
 
-/// Makes a good report a bad one.
+/// Introduces a defect into a healthy report.
 type Spoil = fn(&mut NodeReport);
 
 #[test]
-fn an_etcd_that_lags_or_follows_another_leader_is_no_healthy_voter() {
+fn lagging_or_diverging_member_is_not_a_healthy_voter() {
     let list = vec![listed(1), listed(2), listed(3)];
     let spoil: [(&str, Spoil); 4] = [
         ("entries behind", |r| r.applied_index = 0),

@@ -1,7 +1,5 @@
 //! Compares each rule with the oracle on every small cluster.
 
-// Each test binary uses its own part of these.
-
 use ichor_rules::deletion::{TargetHealth, declared_count, quorum};
 use ichor_rules::etcd::{away, live_etcd};
 use ichor_rules::transition::{may_disrupt, transitioning};
@@ -68,7 +66,7 @@ fn declared_count_for_every_n_from_0_to_9_and_every_count() {
     }
 }
 
-/// How the target stands in the list.
+/// The target's state in the member list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     Healthy,
@@ -88,7 +86,7 @@ const STATES: [State; 6] = [
     State::NotListed,
 ];
 
-/// One row: the list, the target's ID, and whether it has been ill for five minutes.
+/// One row: the list, the target's ID, and whether it has been unhealthy for five minutes.
 struct Row {
     list: Vec<Mem>,
     id: Option<u64>,
@@ -96,8 +94,8 @@ struct Row {
     text: String,
 }
 
-/// Every (voters, healthy, learner, unstarted, target state) up to 7 voters. The target
-/// is one of the voters where it votes; an unstarted member comes on top of them.
+/// Every (voters, healthy, learner, unstarted, target state) up to 7 voters. A voting target is one
+/// of the voters; an unstarted member is additional.
 fn rows() -> Vec<Row> {
     let mut rows = Vec::new();
     for voters in 0..=7_u64 {
@@ -175,7 +173,7 @@ fn live_etcd_for_every_list_up_to_seven_voters() {
             *seen.entry(format!("{expected:?}")).or_default() += 1;
         }
     }
-    // The table reaches every answer that a list can give.
+    // The table covers every verdict that a member list can produce.
     for reason in [
         "EtcdUnhealthy",
         "LearnerPresent",
@@ -209,7 +207,7 @@ fn away_for_every_list_up_to_seven_voters() {
 }
 
 #[test]
-fn without_a_list_nothing_is_removed_and_nothing_goes_away() {
+fn missing_member_list_blocks_removals_and_reboots() {
     for no_leader_for_five_minutes in [false, true] {
         let etcd = Etcd::Silent {
             no_leader_for_five_minutes,

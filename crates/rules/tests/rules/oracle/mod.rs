@@ -2,18 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A rule's answer: what comes of it, and the condition reason where it stands in the way.
+/// A rule's verdict, with the condition reason if it does not pass.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// Nothing stands in the way.
+    /// The rule passes.
     Proceed,
-    /// Admitted, then it stands still.
+    /// Admitted, then blocked.
     Wait(&'static str),
-    /// Denied, or beyond repair by waiting.
+    /// Denied, or waiting cannot help.
     Refuse(&'static str),
 }
 
-/// What counting needs to know of a TalosMachine.
+/// The facts about a TalosMachine that counting needs.
 #[derive(Clone, Debug)]
 pub struct Record {
     pub name: String,
@@ -22,7 +22,7 @@ pub struct Record {
     pub finalizer: bool,
     pub deleting: bool,
     pub leave_confirmed: bool,
-    /// Reason of `Joined=False`, where it is that.
+    /// The reason, if `Joined` is False.
     pub not_joined: Option<&'static str>,
 }
 
@@ -30,31 +30,27 @@ pub struct Record {
 #[derive(Clone, Copy, Debug)]
 pub enum Place<'a> {
     Admission,
-    /// Names of the machines that a survivor's list shows as started voters, if a list
-    /// was to be had.
+    /// The machines that the member list shows as started voters, if a list is available.
     Lock(Option<&'a BTreeSet<String>>),
 }
 
-/// "Who counts": the names that make `n`.
+/// The names of the machines that count toward `n`.
 pub fn counted(records: &[Record], target: &str, place: Place<'_>) -> BTreeSet<String> {
     let mut n = BTreeSet::new();
     for r in records {
-        // "the cluster's control planes that are approved"; "with Ichor's finalizer
-        // counts as approved whatever spec.approved says"; "a pending one never".
+        // Only approved control planes count. Ichor's finalizer implies approval, regardless of
+        // `spec.approved`.
         if !r.control_plane || !(r.approved || r.finalizer) {
             continue;
         }
         let sibling = r.name != target;
         let no_voter_by_record = matches!(r.not_joined, Some("NeverVoter" | "MemberGone"));
         let in_the_way = match place {
-            // "The agent asks the live list again under the lock and, if it is a voter
-            // after all, every rule applies": the list decides, and a leave is only
-            // confirmed while the member is not listed.
+            // Under the lock, the live list decides. A leave is confirmed only while the member is
+            // not listed.
             Place::Lock(Some(voters)) => !voters.contains(&r.name),
-            // "Admission takes the agent's record"; "siblings already being deleted
-            // count as gone too". Under the lock without a list the same: of a sibling
-            // being deleted "whose member is not a listed started voter" it says that it
-            // "is not counted, confirmed or not".
+            // Admission uses the agent's record and counts other machines that are being deleted as
+            // gone. The same applies under the lock without a list.
             Place::Admission | Place::Lock(None) => {
                 r.leave_confirmed || no_voter_by_record || (sibling && r.deleting)
             }
@@ -69,7 +65,7 @@ pub fn counted(records: &[Record], target: &str, place: Place<'_>) -> BTreeSet<S
 /// **quorum**, for a target that counts among `n` (or does not).
 pub fn quorum(n: usize, target_counts: bool) -> Answer {
     if !target_counts {
-        // "such a machine may go at any time".
+        // A machine that does not count can be removed at any time.
         return Answer::Proceed;
     }
     match n {
@@ -98,19 +94,19 @@ pub fn declared_count(
     }
 }
 
-/// A listed member, judged.
+/// A listed member and its health.
 #[derive(Clone, Copy, Debug)]
 pub struct Mem {
     pub id: u64,
     pub started: bool,
     pub learner: bool,
-    /// As a voter; never for a learner or an unstarted one.
+    /// Always false for a learner or an unstarted member.
     pub healthy: bool,
     /// How many machines have recorded its ID.
     pub owners: usize,
 }
 
-/// What etcd could be asked.
+/// The result of querying etcd.
 #[derive(Clone, Debug)]
 pub enum Etcd {
     Listed(Vec<Mem>),
@@ -125,7 +121,7 @@ fn silent(no_leader_for_five_minutes: bool) -> Answer {
     }
 }
 
-/// etcd counts every member that is no learner, started or not.
+/// etcd counts every non-learner as a voter, started or not.
 fn v(list: &[Mem]) -> usize {
     list.iter().filter(|m| !m.learner).count()
 }
@@ -139,7 +135,7 @@ fn listed(list: &[Mem], id: Option<u64>) -> Option<&Mem> {
     list.iter().find(|m| Some(m.id) == id)
 }
 
-/// Of voters that stand in the way: are some ill, or can nobody be asked about them?
+/// Distinguishes blocking voters that are unhealthy from those that cannot be queried.
 fn ill<'m>(voters: impl Iterator<Item = &'m Mem>) -> Answer {
     let mut bad = voters.filter(|m| !(m.learner || m.started && m.healthy));
     if bad.all(|m| m.started && m.owners != 1) {
@@ -160,19 +156,17 @@ pub fn live_etcd(etcd: &Etcd, target: Option<u64>, long: bool, declared: i64) ->
     let v = v(list);
     let h = healthy_besides(list, target);
     let t = listed(list, target);
-    // "its member absent ... in a survivor's list": no voter, and "such a machine may
-    // go at any time". An empty list stands for "no bootstrap ever begun": the same. One
-    // that has members and no voter is no "member list with a leader".
+    // An unlisted target is not a voter and can be removed at any time. An empty list means that
+    // etcd was never bootstrapped. A list with members but no voter cannot have a leader.
     if t.is_none() && (v > 0 || list.is_empty()) {
         return Answer::Proceed;
     }
-    // "refused when no member list with a leader can be had".
+    // Without a voter, there is no member list with a leader.
     if v == 0 {
         return Answer::Wait("EtcdUnreachable");
     }
-    // "when healthy voters, the target included, are fewer than V/2+1". For a learner
-    // and an unstarted member the text says both this and "at any time"; its member is
-    // "removed by ID", which etcd cannot do without a majority, so this comes first.
+    // Healthy voters, including the target, must number at least V/2+1. This also applies to a
+    // learner or unstarted target, because etcd needs a majority to remove a member by ID.
     let target_healthy = t.is_some_and(|t| t.healthy && t.started && !t.learner);
     if h + usize::from(target_healthy) < v / 2 + 1 {
         return ill(list.iter());
@@ -181,21 +175,20 @@ pub fn live_etcd(etcd: &Etcd, target: Option<u64>, long: bool, declared: i64) ->
         return Answer::Proceed;
     };
     if h < (v - 1) / 2 + 1 {
-        // The text names no reason here. With one voter it is the last; else the ones
-        // left would be no majority because others are ill, and they are the remedy.
+        // A single voter is the last control plane. Otherwise the remaining voters lack a majority
+        // because some are unhealthy.
         return if v == 1 {
             Answer::Refuse("LastControlPlane")
         } else {
             ill(list.iter().filter(|m| Some(m.id) != target))
         };
     }
-    // "A target that has been unhealthy for those 5 minutes is exempt from these
-    // three": has been, and is.
+    // A target that has been unhealthy for five minutes, and still is, skips the next three checks.
     if long && !t.healthy {
         return Answer::Proceed;
     }
     let others = || list.iter().filter(|m| Some(m.id) != target);
-    // An unstarted member is named by the second of the three, not by the first.
+    // An unstarted member is reported by the second check, not the first.
     if others().any(|m| !m.learner && m.started && !m.healthy) {
         return ill(others().filter(|m| m.started));
     }
@@ -211,13 +204,12 @@ pub fn live_etcd(etcd: &Etcd, target: Option<u64>, long: bool, declared: i64) ->
 /// **every member has an owner**.
 pub fn member_owners(list: &[Mem], target: Option<u64>, long: bool) -> Answer {
     let all_owned = list.iter().all(|m| m.owners == 1);
-    // "no healthy control plane is removed". A voter that has not been unhealthy for
-    // five minutes is taken for healthy, as in live etcd. A target without a listed
-    // member of its own might be the very member that nobody owns, so it is no
-    // exception; a listed learner or unstarted member is.
+    // No healthy control plane may be removed. As in live etcd, a voter counts as healthy until it
+    // has been unhealthy for five minutes. A listed learner or unstarted member is exempt. A target
+    // without a listed member is not, because the unowned member may be its own.
     let known_ill = match listed(list, target) {
         None => false,
-        // One that two machines claim is known to neither.
+        // A contested member's health is unknown.
         Some(m) => m.owners == 1 && (m.learner || !m.started || (long && !m.healthy)),
     };
     if all_owned || known_ill {
@@ -227,7 +219,7 @@ pub fn member_owners(list: &[Mem], target: Option<u64>, long: bool) -> Answer {
     }
 }
 
-/// **away**, without the override that a sole control plane may go by.
+/// **away**, without the override for a sole control plane.
 pub fn away(etcd: &Etcd, target: Option<u64>) -> Answer {
     match etcd {
         Etcd::Silent {
@@ -245,7 +237,7 @@ pub fn away(etcd: &Etcd, target: Option<u64>) -> Answer {
 
 /// **transitioning**: its reason, or none.
 pub fn transitioning(approved: usize, list: Option<&[Mem]>) -> Option<&'static str> {
-    // "(none at all is not)", of control planes as of voters.
+    // Zero does not count as even, for control planes or voters.
     if approved != 0 && approved.is_multiple_of(2) {
         return Some("EvenControlPlaneCount");
     }
@@ -258,7 +250,7 @@ pub fn transitioning(approved: usize, list: Option<&[Mem]>) -> Option<&'static s
         .then_some("LearnerPresent")
 }
 
-/// What a node said of its own etcd.
+/// The status that a node's etcd reports about itself.
 #[derive(Clone, Debug)]
 pub struct Said {
     pub member: u64,
@@ -269,8 +261,8 @@ pub struct Said {
     pub alarm: bool,
 }
 
-/// The members of which their own node says that they are healthy voters.
-/// `list`: ID, started, learner. `said`: by owner's name, none where it was silent.
+/// The members that their own node reports as healthy voters. `list` holds (ID, started, learner).
+/// `said` holds the reports by owner name, with `None` for an unreachable node.
 pub fn healthy_voters(
     list: &[(u64, bool, bool)],
     owners: &BTreeMap<u64, String>,
@@ -282,9 +274,8 @@ pub fn healthy_voters(
         let said = said.get(owners.get(id)?)?.as_ref()?;
         (said.member == *id).then_some(said)
     };
-    // A term has one leader at most, and a majority has elected it; whoever names another
-    // one, of an earlier term, has not heard of that yet. One that is not listed belongs to
-    // another list than this one.
+    // A term has at most one leader, elected by a majority. A member that names the leader of an
+    // earlier term is out of date. A leader that is not listed belongs to another member list.
     let listed = |id: u64| list.iter().any(|m| m.0 == id);
     let leader = voters
         .iter()
@@ -317,7 +308,7 @@ pub fn healthy_voters(
         .collect()
 }
 
-/// What the last-worker rule needs to know of a TalosMachine.
+/// The facts about a TalosMachine that the last-worker rule needs.
 #[derive(Clone, Debug)]
 pub struct Worker {
     pub name: String,

@@ -5,7 +5,7 @@ use ichor_rules::owners::Contested;
 
 use crate::oracle::{Etcd, Mem};
 
-/// Name of the machine that the rules are asked about.
+/// The name of the target machine.
 pub const TARGET: &str = "cp-1";
 
 /// A listed, started voter with one owner.
@@ -37,7 +37,7 @@ pub fn unstarted(id: u64) -> Mem {
     }
 }
 
-/// The list that the rules take.
+/// Converts the oracle's list to the rules' type.
 pub fn members(list: &[Mem]) -> Members {
     Members {
         leader: list.iter().find(|m| m.healthy).map(|m| m.id),
@@ -69,7 +69,7 @@ fn member(m: &Mem) -> Member {
     }
 }
 
-/// What the rules are asked, made from the oracle's description.
+/// Converts the oracle's etcd state to the rules' type.
 pub fn live(etcd: &Etcd) -> LiveEtcd {
     match etcd {
         Etcd::Listed(list) => LiveEtcd::Listed(members(list)),
@@ -94,7 +94,7 @@ pub fn target(member_id: Option<u64>, unhealthy_long: bool) -> Target<'static> {
     }
 }
 
-/// Members with two owners, as the caller of the owners rule names them.
+/// The members with two owners, in the form that the owners rule takes.
 pub fn contested(list: &[Mem]) -> Vec<Contested> {
     list.iter()
         .filter(|m| m.owners > 1)

@@ -23,7 +23,7 @@ use crate::oracle::{Answer, Place, Record, Worker};
 pub const NAMESPACE: &str = "default";
 pub const CLUSTER: &str = "demo";
 
-/// A check as the oracle speaks: verdict and reason.
+/// Converts a check to the oracle's verdict and reason.
 pub fn answer(check: &Check) -> Answer {
     let reason = check.reason.map(BlockedReason::as_str);
     match (check.verdict, reason) {
@@ -34,7 +34,7 @@ pub fn answer(check: &Check) -> Answer {
     }
 }
 
-/// A refusal says the numbers before and after, as words of their own.
+/// Asserts that the message contains the counts before and after, as separate words.
 pub fn says_its_numbers(check: &Check) {
     for number in [check.before, check.after].into_iter().flatten() {
         let said = check
@@ -45,8 +45,7 @@ pub fn says_its_numbers(check: &Check) {
     }
 }
 
-/// A refusal's text goes on after what happened with what to do next, and is no longer
-/// than a person reads in a hurry.
+/// Asserts that the message follows the cause with a remedy, and is short enough to read quickly.
 pub fn says_what_to_do(check: &Check) {
     const STEPS: [&str; 16] = [
         ". Check ",
@@ -206,16 +205,15 @@ pub fn worker(record: &Worker) -> TalosMachine {
     worker
 }
 
-/// `spec.schedulable` by its word.
+/// Parses a value of `spec.schedulable`.
 pub fn schedulable(word: &str) -> Schedulable {
     serde_json::from_value(serde_json::Value::from(word)).unwrap()
 }
 
-/// Answers list requests for TalosMachines out of `machines`, `page` at a time.
+/// Serves list requests for TalosMachines from `machines`, `page` at a time.
 ///
-/// It is stricter than an API server: it answers 400 to anything but a consistent read
-/// (a `resourceVersion` in the query would let a stale answer through) of the machines
-/// of one cluster.
+/// Stricter than an API server, it returns 400 for anything but a consistent read of one cluster's
+/// machines. A `resourceVersion` in the query would allow a stale response.
 pub fn list_server(machines: Vec<TalosMachine>, page: usize) -> Client {
     let (service, mut handle) = tower_test::mock::pair::<Request<Body>, Response<Body>>();
     tokio::spawn(async move {
@@ -290,9 +288,9 @@ fn list_answer(
     })
 }
 
-/// Counts `records` the only way there is: through a [`DirectReader`], here over the
-/// in-memory server, two to a page so that paging is part of every count. The server
-/// also holds an approved control plane of another cluster, which never counts.
+/// Counts `records` through a [`DirectReader`] and the in-memory server, two per page so that every
+/// count exercises paging. The server also holds an approved control plane of another cluster,
+/// which must never count.
 pub fn count(records: &[Record], target: &str, place: Place<'_>) -> ApprovedControlPlanes {
     wait(async {
         let mut machines: Vec<_> = records.iter().map(|r| machine(r, CLUSTER)).collect();
@@ -304,7 +302,7 @@ pub fn count(records: &[Record], target: &str, place: Place<'_>) -> ApprovedCont
     })
 }
 
-/// Runs `work` to its end.
+/// Runs `work` to completion.
 pub fn wait<T>(work: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread()
         .enable_time()
