@@ -137,7 +137,7 @@ pub enum DeletionPolicy {
 }
 
 impl DeletionPolicy {
-    /// The word as it stands in the object.
+    /// The serialized value.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Orphan => "Orphan",
@@ -541,7 +541,7 @@ fn anythings(generator: &mut SchemaGenerator) -> Schema {
     json_schema!({"type": "array", "items": anything(generator)})
 }
 
-/// What the API server has checked once already.
+/// An open schema for values that the API server has already validated.
 fn anything(_: &mut SchemaGenerator) -> Schema {
     json_schema!({"type": "object", "x-kubernetes-preserve-unknown-fields": true})
 }
@@ -581,7 +581,7 @@ pub enum RemovalOutcome {
 }
 
 impl RemovalOutcome {
-    /// The word as it stands in the object.
+    /// The serialized value.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Wiped => "Wiped",
@@ -732,7 +732,7 @@ impl TalosCluster {
         self.metadata.deletion_timestamp.is_some()
     }
 
-    /// Whether its teardown has begun: deleted, consented to, and found to be possible.
+    /// Whether teardown has begun: the deletion was requested, confirmed and passed its checks.
     pub fn is_torn_down(&self) -> bool {
         let status = self.status.as_ref();
         self.is_being_deleted() && status.is_some_and(|s| s.teardown.is_some())
@@ -760,7 +760,7 @@ impl TalosCluster {
         self.annotation(key) == Some("true")
     }
 
-    /// The drain options for `machine`: the cluster's, with the machine's own over them.
+    /// The cluster's drain options, overridden by those of `machine`.
     pub fn drain_options(&self, machine: &crate::TalosMachine) -> DrainOptions {
         self.spec
             .drain

@@ -23,7 +23,7 @@ impl From<bool> for ConditionStatus {
 }
 
 impl ConditionStatus {
-    /// The word as Kubernetes writes it.
+    /// The serialized value.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::True => "True",
@@ -56,13 +56,13 @@ pub struct Condition {
     pub message: String,
 }
 
-/// Bytes of a message at most. The schema takes more, but nobody reads it.
+/// The longest message, in bytes. The schema allows more, but longer messages are unreadable.
 pub const MESSAGE: usize = 4096;
-/// Bytes of an Event's note at most: Kubernetes takes no more.
+/// Kubernetes' limit for an Event's note, in bytes.
 pub const NOTE: usize = 1024;
 
-/// `text` as one line of `most` bytes that a terminal shows and does not obey. It may quote what
-/// anybody wrote: a pod's owner, another program's error.
+/// `text` as one line of at most `most` bytes, without terminal control characters. It may quote
+/// untrusted input, such as a pod's metadata or another program's error.
 pub fn one_line(text: &str, most: usize) -> String {
     let mut line = String::with_capacity(text.len().min(most));
     for character in text.chars() {
@@ -79,8 +79,8 @@ pub fn one_line(text: &str, most: usize) -> String {
     line
 }
 
-/// Sets the condition of `type_` in `conditions`, keeping the transition time while status and
-/// reason stay the same: its age is that of the reason. Returns whether anything but the time changed.
+/// Sets the condition of `type_`. The transition time changes only when the status or reason does.
+/// Returns whether the status, reason or message changed.
 pub fn set_condition(
     conditions: &mut Vec<Condition>,
     type_: &str,
@@ -172,7 +172,7 @@ pub struct DrainOptions {
 }
 
 impl DrainOptions {
-    /// `over` where it says something, else `self`.
+    /// These options, with each field that `over` sets replaced.
     #[must_use]
     pub fn overridden_by(&self, over: Option<&Self>) -> Self {
         let Some(over) = over else {

@@ -7,15 +7,15 @@ macro_rules! words {
         pub enum $name { $($(#[$doc])* $variant),+ }
 
         impl $name {
-            /// Every word there is.
+            /// All values.
             pub const ALL: &'static [Self] = &[$(Self::$variant),+];
 
-            /// The word as it stands in the object.
+            /// The serialized value.
             pub fn as_str(self) -> &'static str {
                 match self { $(Self::$variant => stringify!($variant)),+ }
             }
 
-            /// Reads a word back.
+            /// Parses a serialized value.
             pub fn parse(word: &str) -> Option<Self> {
                 match word { $(stringify!($variant) => Some(Self::$variant),)+ _ => None }
             }
@@ -574,7 +574,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_read_back() {
+    fn removal_steps_round_trip_and_are_ordered() {
         for step in RemovalStep::ALL {
             assert_eq!(RemovalStep::parse(step.as_str()), Some(*step));
         }

@@ -21,7 +21,7 @@ pub enum MachineRole {
 }
 
 impl MachineRole {
-    /// The word as it stands in `spec.role`.
+    /// The value of `spec.role`.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::ControlPlane => "controlplane",
@@ -637,31 +637,31 @@ pub struct BootFailure {
 }
 
 impl ConfigurationEntry {
-    /// Whether its machine was given it, or had it taken back, and is not seen to be well since.
+    /// Whether the entry was sent or reverted, and the machine has not been seen healthy since.
     pub fn is_open(&self) -> bool {
         matches!(self.state, EntryState::Sending | EntryState::Tried)
             || (self.state == EntryState::TakenBack && self.boot_id.is_none())
     }
 
-    /// Whether it is a whole document: the map is its kind, and the key its name.
+    /// Whether the entry is a whole document. `map` is then its kind, and `key` its name.
     pub fn is_document(&self) -> bool {
         self.map.starts_with(char::is_uppercase)
     }
 
-    /// Whether it was never seen in effect as it is meant to be.
+    /// Whether the intended value has not been observed in effect yet.
     pub fn is_on_its_way(&self) -> bool {
         !matches!(self.state, EntryState::Applied | EntryState::Conflict)
     }
 
-    /// Whether both are records of the same place.
+    /// Whether both entries have the same `map` and `key`.
     pub fn is_of(&self, other: &Self) -> bool {
         (&self.map, &self.key) == (&other.map, &other.key)
     }
 }
 
 impl TalosMachineStatus {
-    /// Of a removal's record, what may stand there before the removal begins: who waived the
-    /// last-worker rule. `None` where nobody did.
+    /// The only part of the removal status that may exist before a removal begins: who waived the
+    /// last-worker rule. `None` if it was not waived.
     pub fn waiver(&self) -> Option<RemovalStatus> {
         let waived = self.removal.as_ref()?.last_worker_waived_by.clone()?;
         Some(RemovalStatus {
@@ -700,7 +700,7 @@ impl TalosMachine {
             .is_some_and(|f| f.iter().any(|f| f == names::MACHINE_FINALIZER))
     }
 
-    /// The finalizers of others that alone keep the deleted object: Ichor is done with it.
+    /// The finalizers of other controllers that keep the deleted object after Ichor has finished.
     pub fn kept_by_others(&self) -> Option<&[String]> {
         let finalizers = self.metadata.finalizers.as_deref().unwrap_or_default();
         let others = self.is_being_deleted() && !self.has_finalizer() && !finalizers.is_empty();
@@ -730,7 +730,8 @@ impl TalosMachine {
         self.status.as_ref()?.boot_failure.as_ref()
     }
 
-    /// Stands for what somebody else has set where patches say something else, and since when; none: nothing.
+    /// A token for the conflicting values and the time the conflict began. `None` without a
+    /// conflict.
     pub fn conflict(&self) -> Option<String> {
         let entries = &self.status.as_ref()?.configuration;
         let theirs = entries
@@ -776,8 +777,8 @@ impl TalosMachine {
             .unwrap_or_default()
     }
 
-    /// Where the drain stands; `None` before it has begun, and once it is finished: its last
-    /// counts are no news of the Node then.
+    /// The status of the drain in progress. `None` before it starts and after it finishes, when the
+    /// counts no longer describe the Node.
     pub fn drain_under_way(&self) -> Option<&DrainStatus> {
         self.status
             .as_ref()?
@@ -801,16 +802,15 @@ impl TalosMachine {
         })
     }
 
-    /// Whether the machine is out of etcd, or its reset is done with: from here on nothing
-    /// refuses its removal or takes it back.
+    /// Whether the machine has left etcd or finished its reset step. From then on, the removal
+    /// cannot be refused or canceled.
     pub fn is_past_leave(&self) -> bool {
         self.has_finished(RemovalStep::LeaveEtcd) || self.has_finished(RemovalStep::Reset)
     }
 
-    /// Whether the removal can no longer be taken back: it [is past its
-    /// leave](Self::is_past_leave), or the intent of the leave or the reset is written and not
-    /// settled. One that was withdrawn, since nothing was sent or nothing came of it, counts
-    /// no more.
+    /// Whether the removal can no longer be canceled: it [is past its leave](Self::is_past_leave),
+    /// or has an unsettled intent to leave or reset. An intent that was withdrawn, because the call
+    /// was not sent or had no effect, does not count.
     pub fn is_past_return(&self) -> bool {
         self.intent().is_some_and(|i| i.call().is_removal()) || self.is_past_leave()
     }

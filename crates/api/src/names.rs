@@ -6,26 +6,26 @@ use sha2::{Digest, Sha256};
 pub const GROUP: &str = "ichor.maesh.dev";
 /// The one served version.
 pub const VERSION: &str = "v1alpha1";
-/// The RBAC verb that lets a caller past the override gates.
+/// The RBAC verb that allows a caller to override safety checks.
 pub const OVERRIDE_VERB: &str = "override";
-/// Field manager of every write of the agent and the plugin.
-/// It must not start with `kubectl`: Flux would take such fields back.
+/// The field manager for all writes by the agent and the plugin. It must not start with `kubectl`,
+/// because Flux reverts the fields of such managers.
 pub const FIELD_MANAGER: &str = "ichor";
 
-/// Finalizer on a TalosMachine: the removal runs before the object goes.
+/// Finalizer on a TalosMachine: keeps the object until the machine is removed.
 pub const MACHINE_FINALIZER: &str = "ichor.maesh.dev/machine-removal";
-/// Finalizer on a TalosCluster: its machines go before it does.
+/// Finalizer on a TalosCluster: keeps the object until its machines are gone.
 pub const CLUSTER_FINALIZER: &str = "ichor.maesh.dev/cluster-teardown";
-/// Finalizer on a TalosOperation that is being done.
+/// Finalizer on a TalosOperation that is in progress.
 pub const OPERATION_FINALIZER: &str = "ichor.maesh.dev/operation";
-/// Every finalizer of ours starts so.
+/// The prefix of all Ichor finalizers.
 pub const FINALIZER_PREFIX: &str = "ichor.maesh.dev/";
 
-/// Annotation without which a TalosMachine or TalosCluster is not deleted (`"true"`).
+/// Annotation that is required to delete a TalosMachine or TalosCluster (`"true"`).
 pub const ALLOW_DELETE: &str = "ichor.maesh.dev/allow-delete";
-/// Annotation that takes a removal back, until its leave has begun (`"true"`).
+/// Annotation that cancels a removal, until the machine starts to leave etcd (`"true"`).
 pub const CANCEL_REMOVAL: &str = "ichor.maesh.dev/cancel-removal";
-/// Annotation that lets a held removal go on; its value equals `status.removal.hold`.
+/// Annotation that resumes a held removal. Its value must equal `status.removal.hold`.
 pub const CONTINUE_REMOVAL: &str = "ichor.maesh.dev/continue-removal";
 /// Annotation that resumes a TalosOperation, a restored TalosCluster or a reverted change on a
 /// TalosMachine. Its value is a token from the status of that object.
@@ -42,33 +42,33 @@ pub const SKIP: &str = "ichor.maesh.dev/skip";
 pub const SKIP_STORAGE_WAIT: &str = "ichor.maesh.dev/skip-storage-wait";
 /// TalosOperation annotation: the agent created the operation. The value identifies its cause.
 pub const AUTOMATIC: &str = "ichor.maesh.dev/automatic";
-/// Annotation: let a machine go un-wiped (`"true"`).
+/// Annotation: remove a machine without wiping it (`"true"`).
 pub const SKIP_RESET: &str = "ichor.maesh.dev/skip-reset";
-/// Annotation: what only this machine keeps may be lost with it (`namespace/claim`, several
-/// with commas between; `*`: whatever there is).
+/// Annotation: accept the loss of data that only this machine stores (`namespace/claim`, separated
+/// by commas, or `*` for all).
 pub const ACCEPT_DATA_LOSS: &str = "ichor.maesh.dev/accept-data-loss";
 /// Annotation: finish a removal whose machine was configured again (`"true"`).
 pub const ACCEPT_REJOIN: &str = "ichor.maesh.dev/accept-rejoin";
-/// TalosMachine annotation: once it is wiped it is declared again, for a person to let in.
+/// TalosMachine annotation: after the wipe, recreate the object for an administrator to approve.
 pub const JOIN_AGAIN: &str = "ichor.maesh.dev/join-again";
 /// TalosMachine annotation: each new value asks the agent whether the machine could rejoin after
 /// a wipe. The result is `status.rejoinCheck`.
 pub const CHECK_REJOIN: &str = "ichor.maesh.dev/check-rejoin";
-/// Annotation: another hardware UUID is this machine from now on (the UUID).
+/// Annotation: accept a new hardware UUID for this machine (the UUID).
 pub const ACCEPT_HARDWARE: &str = "ichor.maesh.dev/accept-hardware";
 /// Annotation: assigns an etcd member to this machine (16 hex digits; setting it needs `override`).
 pub const ETCD_MEMBER_ID: &str = "ichor.maesh.dev/etcd-member-id";
-/// Annotation: the last worker may go (`"true"`; setting it needs `override`).
+/// Annotation: allow removing the last worker (`"true"`; setting it needs `override`).
 pub const ALLOW_LAST_WORKER: &str = "ichor.maesh.dev/allow-last-worker";
-/// Annotation: a TalosCluster with another UID is the same cluster (its UID).
+/// Annotation: treat a TalosCluster with another UID as the same cluster (its UID).
 pub const ADOPT_CLUSTER: &str = "ichor.maesh.dev/adopt-cluster";
-/// TalosMachine annotation: what somebody else has set in its configuration is overwritten (what `conflict` says).
+/// TalosMachine annotation: overwrite changes made outside Ichor (the token from `conflict`).
 pub const OVERWRITE_CONFIGURATION: &str = "ichor.maesh.dev/overwrite-configuration";
-/// Annotation on a TalosCluster: drop an entry of `notWiped` or `abandoned` (hardware UUID; of
-/// `abandoned` also the UID that its TalosMachine had).
+/// TalosCluster annotation: drop an entry of `notWiped` or `abandoned` (the hardware UUID, or for
+/// `abandoned` also the UID of the deleted TalosMachine).
 pub const FORGET: &str = "ichor.maesh.dev/forget";
-/// The annotations by which a person answers a removal that stands still; changing
-/// nothing else on an object being deleted is no GitOps write.
+/// The annotations that resolve a blocked removal. Changing only these on an object that is being
+/// deleted does not count as a GitOps write.
 pub const CONSENT_ANNOTATIONS: [&str; 7] = [
     ALLOW_DELETE,
     CANCEL_REMOVAL,
@@ -78,7 +78,7 @@ pub const CONSENT_ANNOTATIONS: [&str; 7] = [
     ACCEPT_REJOIN,
     JOIN_AGAIN,
 ];
-/// The annotations of a TalosMachine that only a holder of `override` sets.
+/// The TalosMachine annotations that require the verb `override` to set.
 pub const OVERRIDE_ANNOTATIONS: [&str; 4] = [
     ALLOW_LAST_WORKER,
     ADOPT_CLUSTER,
@@ -86,8 +86,8 @@ pub const OVERRIDE_ANNOTATIONS: [&str; 4] = [
     OVERWRITE_CONFIGURATION,
 ];
 
-/// Label on a Secret: what its credentials are for (`talos`, `kubernetes`, `git` or `configuration`). Ichor uses
-/// no Secret for anything else, whoever names it.
+/// Label on a Secret: the purpose of its credentials, such as `talos`, `kubernetes`, `git` or
+/// `configuration`. Ichor never uses a Secret for another purpose, whatever refers to it.
 pub const CREDENTIALS: &str = "ichor.maesh.dev/credentials";
 /// Annotation on a Secret for Git: the one host that its token is sent to (`host[:port]`).
 pub const CREDENTIALS_HOST: &str = "ichor.maesh.dev/host";
@@ -95,14 +95,14 @@ pub const CREDENTIALS_HOST: &str = "ichor.maesh.dev/host";
 /// Label on a ClusterRole: grants its rules to the agent, for health checks (`"true"`).
 pub const AGGREGATE_TO_HEALTH_CHECKS: &str = "ichor.maesh.dev/aggregate-to-health-checks";
 
-/// Label on a Namespace: it is not deleted while it holds TalosMachines (`"true"`).
+/// Label on a Namespace: blocks its deletion while it contains TalosMachines (`"true"`).
 pub const GUARD_LABEL: &str = "ichor.maesh.dev/guard";
 
-/// Annotation on a Node: the UID of the operation that cordoned it.
-/// Only a cordon so marked is ever undone by the agent.
+/// Annotation on a Node: the UID of the operation that cordoned it. The agent uncordons only Nodes
+/// with this annotation.
 pub const CORDONED_BY: &str = "ichor.maesh.dev/cordoned-by";
 
-/// The namespace that is shipped for clusters, and in which the agent may work from the start.
+/// The namespace for clusters in the shipped manifests. The agent has access to it by default.
 pub const CLUSTERS_NAMESPACE: &str = "ichor-clusters";
 /// The agent's namespace in the shipped manifests.
 pub const AGENT_NAMESPACE: &str = "ichor-system";
@@ -131,7 +131,7 @@ pub fn lease_name(cluster: &str) -> String {
         use std::fmt::Write as _;
         let _ = write!(hash, "{byte:02x}");
     }
-    // Names are ASCII by Kubernetes' rules; be safe with what a person could pass in.
+    // Kubernetes names are ASCII, but user input may not be.
     let mut cut = LIMIT - hash.len() - 1;
     while !name.is_char_boundary(cut) {
         cut -= 1;
@@ -145,7 +145,7 @@ pub fn format_etcd_id(id: u64) -> String {
     format!("{id:016x}")
 }
 
-/// Reads an ID written by [`format_etcd_id`] (or by a person, without leading zeros).
+/// Parses an ID in the format of [`format_etcd_id`]. Leading zeros are optional.
 pub fn parse_etcd_id(text: &str) -> Option<u64> {
     let text = text.trim();
     let text = text.strip_prefix("0x").unwrap_or(text);

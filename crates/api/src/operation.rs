@@ -29,7 +29,7 @@ pub enum NodeAction {
 }
 
 impl NodeAction {
-    /// The word as it stands in the object.
+    /// The serialized value.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Reboot => "Reboot",
@@ -75,7 +75,7 @@ pub struct NodeOperation {
 }
 
 impl NodeOperation {
-    /// Whether it asks for `override`: by the field, or by a deprecated one being there.
+    /// Whether `override` is true or a deprecated reason field is present.
     pub fn is_override(&self) -> bool {
         self.override_rules || self.override_reason.is_some() || self.break_glass_reason.is_some()
     }
@@ -400,7 +400,7 @@ pub struct TalosOperationStatus {
 }
 
 impl TalosOperationSpec {
-    /// What is done, in one word; none where the spec says nothing, or several things.
+    /// The name of the operation. `None` unless the spec sets exactly one.
     pub fn operation(&self) -> Option<&'static str> {
         let mut said = [
             self.node.as_ref().map(|node| node.action.as_str()),
@@ -418,7 +418,7 @@ impl TalosOperationSpec {
 }
 
 impl OperationPhase {
-    /// The word as it stands in the object.
+    /// The serialized value.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Pending => "Pending",
@@ -429,14 +429,14 @@ impl OperationPhase {
         }
     }
 
-    /// Whether nothing more is done.
+    /// Whether the phase is final.
     pub fn is_over(self) -> bool {
         matches!(self, Self::Complete | Self::Failed)
     }
 }
 
 impl TalosOperation {
-    /// Where it stands.
+    /// The current phase.
     pub fn phase(&self) -> OperationPhase {
         let phase = self.status.as_ref().and_then(|status| status.phase);
         phase.unwrap_or_default()
@@ -473,7 +473,7 @@ impl TalosOperation {
         list.is_some_and(|list| list.split(',').any(|name| name.trim() == machine))
     }
 
-    /// What an annotation says.
+    /// The value of an annotation.
     pub fn annotation(&self, key: &str) -> Option<&str> {
         let annotations = self.metadata.annotations.as_ref()?;
         annotations.get(key).map(String::as_str)
@@ -499,7 +499,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deprecated_reason_counts_by_being_there() {
+    fn presence_of_a_deprecated_reason_requests_override() {
         assert!(!node(&json!({})).is_override());
         assert!(!node(&json!({"override": false})).is_override());
         assert!(node(&json!({"override": true})).is_override());
@@ -517,7 +517,7 @@ mod tests {
     }
 
     #[test]
-    fn an_operation_is_one_thing() {
+    fn spec_must_set_exactly_one_operation() {
         let spec = |extra: Value| -> TalosOperationSpec {
             let mut value = json!({"clusterRef": {"name": "demo"}});
             for (key, field) in extra.as_object().expect("a map") {

@@ -66,7 +66,7 @@ fn bound_values(schema: &mut schemars::Schema) {
 }
 
 impl MachineSelector {
-    /// Whether a machine with `labels` is meant. An empty selector means none.
+    /// Whether the selector matches `labels`. An empty selector matches nothing.
     pub fn matches(&self, labels: &BTreeMap<String, String>) -> bool {
         if self.match_labels.is_empty() && self.match_expressions.is_empty() {
             return false;
@@ -107,8 +107,8 @@ pub struct MachineTarget {
 }
 
 impl MachineTarget {
-    /// Whether `machine` is meant; which cluster it is of is the caller's to compare.
-    /// A target that says nothing, or several things, means no machine.
+    /// Whether the target includes `machine`. The caller must check the machine's cluster. A target
+    /// that does not set exactly one field includes no machines.
     pub fn includes(&self, machine: &crate::TalosMachine) -> bool {
         let name = machine.metadata.name.as_deref().unwrap_or_default();
         match (self.role, &self.machines, &self.selector) {
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_selector_means_what_it_means_to_kubernetes_except_that_nothing_selects_nothing() {
+    fn selectors_match_like_kubernetes_except_that_empty_matches_nothing() {
         let gpu = labels(&[("gpu", "a100"), ("zone", "b")]);
         let cases = [
             (json!({"matchLabels": {"gpu": "a100"}}), true),
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_target_that_says_two_things_or_none_means_no_machine() {
+    fn target_without_exactly_one_field_matches_no_machine() {
         let machine: crate::TalosMachine = serde_json::from_value(json!({
             "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosMachine",
             "metadata": {"name": "m1", "labels": {"a": "b"}},

@@ -34,7 +34,7 @@ fn rendered() -> Vec<(&'static str, String)> {
         .collect()
 }
 
-/// Writes them where `UPDATE` is set: once, before any test reads.
+/// Regenerates the CRD files if `UPDATE` is set, once, before any test reads them.
 fn update_if_asked() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
@@ -47,7 +47,7 @@ fn update_if_asked() {
 }
 
 #[test]
-fn the_shipped_definitions_are_those_of_the_code() {
+fn shipped_crds_match_the_code() {
     update_if_asked();
     for (file, expected) in rendered() {
         let shipped = std::fs::read_to_string(folder().join(file)).unwrap_or_default();
@@ -59,7 +59,7 @@ fn the_shipped_definitions_are_those_of_the_code() {
 }
 
 #[test]
-fn the_yaml_reads_back_to_the_very_definition() {
+fn crds_round_trip_through_yaml() {
     for ((file, crd), (_, yaml)) in ichor_api::crd::all().into_iter().zip(rendered()) {
         let read: serde_json::Value = serde_saphyr::from_str(&yaml).expect("YAML");
         let meant = serde_json::to_value(&crd).expect("JSON");
@@ -68,7 +68,7 @@ fn the_yaml_reads_back_to_the_very_definition() {
 }
 
 #[test]
-fn no_definition_is_shipped_that_the_code_does_not_know_and_all_are_listed() {
+fn shipped_crds_are_all_known_and_listed() {
     update_if_asked();
     let known: BTreeSet<String> = ichor_api::crd::all()
         .into_iter()
