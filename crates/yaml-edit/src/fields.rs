@@ -108,7 +108,7 @@ impl File<'_> {
         }
     }
 
-    /// Another value in the place of one, in the style that it has.
+    /// Replaces a scalar with `value`, keeping its style.
     fn scalar(
         &self,
         node: &Node,
@@ -140,7 +140,8 @@ impl File<'_> {
                 let behind =
                     header.trim_start_matches(|c: char| "|>+-".contains(c) || c.is_ascii_digit());
                 let kept = header.len() - behind.len();
-                // Blank lines below the text part it from what follows, unless they count.
+                // Keep the blank lines after the block as separators, unless `+` makes them
+                // content.
                 let blank = if header[..kept].contains('+') || mark == "|+" {
                     ""
                 } else {
@@ -151,7 +152,7 @@ impl File<'_> {
                 let new = format!("{mark}{behind}{}{lines}{blank}", self.end());
                 return self.replaced(place, &new);
             }
-            // What stands behind the value is a comment: it moves behind the header.
+            // Only a comment can follow the value. Move it after the block header.
             let line_end = self.text[place.end..]
                 .find('\n')
                 .map_or(self.text.len(), |n| place.end + n + 1);
@@ -179,7 +180,7 @@ impl File<'_> {
         self.replaced(place, &new)
     }
 
-    /// `value` below `keys`, on lines of its own.
+    /// Renders `value` nested under `keys`, as whole lines.
     fn lines(&self, keys: &[&str], value: &Value, column: usize) -> String {
         let below = keys.iter().rev().fold(value.clone(), |value, key| {
             Value::Object([((*key).to_owned(), value)].into_iter().collect())

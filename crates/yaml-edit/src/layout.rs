@@ -8,11 +8,11 @@ use granit_parser::{Event, Options, Parser, ScalarStyle, StructureStyle};
 
 use super::limits::{Meter, SIZE};
 
-/// A node and its place.
+/// A node and its position in the text.
 #[derive(Debug)]
 pub(super) struct Node {
-    /// From its anchor or tag (where it has one) to its end. A block's end is the end of
-    /// its last part; a block of text holds the blank lines that follow it.
+    /// From the node's anchor or tag, if any, to its end. A block collection ends with its last
+    /// child, and a block scalar includes its trailing blank lines.
     pub range: Range<usize>,
     pub kind: Kind,
     /// The parser's ID of the node's anchor, or 0.
@@ -40,7 +40,7 @@ pub(super) enum Kind {
     Scalar(String, ScalarStyle),
     /// `*name`, with the ID of its anchor.
     Alias(usize),
-    /// `flow`: in brackets.
+    /// `flow` is true for flow style (`{}` or `[]`).
     Map {
         flow: bool,
         entries: Vec<Entry>,
@@ -92,7 +92,7 @@ impl Node {
         }
     }
 
-    /// It as an item of a list: a text, or a map as JSON, with all values as texts.
+    /// The node as a list item: a string, or a map as JSON with every scalar as a string.
     pub fn as_item(&self) -> String {
         fn value(node: &Node) -> Value {
             match &node.kind {
@@ -120,8 +120,8 @@ struct Frame {
     key: Option<(String, Range<usize>)>,
 }
 
-/// The documents of a file that say something. `None`: it has parts that no manifest has, or
-/// cannot be parsed.
+/// The non-empty documents of a file. `None` if it cannot be parsed or uses YAML features that
+/// manifests do not.
 pub(super) fn read(text: &str) -> Option<Vec<Node>> {
     // Edits find line boundaries by `\n`, so a lone `\r` would hide a line from them.
     let has_lone_return = text.split('\r').skip(1).any(|rest| !rest.starts_with('\n'));
@@ -134,7 +134,8 @@ pub(super) fn read(text: &str) -> Option<Vec<Node>> {
     options.set_emit_comments(true);
     let mut stack: Vec<Frame> = Vec::new();
     let mut roots = Vec::new();
-    // Where the last token ended: a block of text is told by its lines, its mark stands before.
+    // The end of the last token. A block scalar's span omits its header, which is searched from
+    // here.
     let mut told = 0;
     let mut events = Parser::new_from_str_with_options(text, options).peekable();
     while let Some(event) = events.next() {
@@ -185,10 +186,10 @@ pub(super) fn read(text: &str) -> Option<Vec<Node>> {
                 let end = match style {
                     ScalarStyle::Literal | ScalarStyle::Folded => {
                         start = start.min(told + text.get(told..range.start)?.find(['|', '>'])?);
-                        // The next line's indentation is none of its business.
+                        // Exclude the next line's indentation.
                         start + text.get(start..range.end)?.trim_end_matches(' ').len()
                     }
-                    // An absent value is told at the next token; it ends where it begins.
+                    // The parser reports an absent value at the next token. Its range is empty.
                     _ => start + text.get(start..range.end)?.trim_ascii_end().len(),
                 };
                 told = told.max(end);
@@ -229,7 +230,7 @@ pub(super) fn read(text: &str) -> Option<Vec<Node>> {
             }) => {
                 let (key, place) = key.take()?;
                 let mut value = done;
-                // An absent value has its place behind the key's colon.
+                // An absent value is located after the key's colon.
                 if value.range.is_empty() {
                     let colon = place.end + text.get(place.end..)?.find(':')? + 1;
                     value.range = colon..colon;

@@ -22,14 +22,14 @@ use self::layout::Node;
 pub use self::lists::{item, item_text};
 pub use self::render::{block, inline, manifest};
 
-/// A file, and where its documents stand.
+/// A YAML file and the positions of its documents.
 #[derive(Debug)]
 pub struct File<'t> {
     text: &'t str,
     documents: Vec<Node>,
 }
 
-/// What a document says that it is.
+/// The identity of the Kubernetes object in a document.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Head<'f> {
     /// Its kind.
@@ -49,7 +49,7 @@ impl<'t> File<'t> {
         Some(Self { text, documents })
     }
 
-    /// What each document is; `None` for one that is no object.
+    /// The identity of each document, or `None` for one that is not a Kubernetes object.
     pub fn heads(&self) -> Vec<Option<Head<'_>>> {
         let head = |root: &'_ Node| -> Option<(usize, bool)> {
             let line = self.text.get(..root.range.start)?.matches('\n').count() + 1;
@@ -67,13 +67,14 @@ impl<'t> File<'t> {
         all.collect()
     }
 
-    /// The first document of `kind`; none: the first that says no kind.
+    /// The first document of `kind`. `None` finds the first document without a kind.
     pub fn find(&self, kind: Option<&str>) -> Option<usize> {
         let is_it = |root: &Node| root.get("kind").and_then(Node::text) == kind;
         self.documents.iter().position(is_it)
     }
 
-    /// The document of `kind` that has `name` at its top; empty: that has none.
+    /// The document of `kind` with the top-level `name`. An empty `name` matches one without a
+    /// name.
     pub fn named(&self, kind: &str, name: &str) -> Option<usize> {
         let is_it = |root: &Node| {
             let says = |key| root.get(key).and_then(Node::text).unwrap_or_default();
@@ -82,19 +83,19 @@ impl<'t> File<'t> {
         self.documents.iter().position(is_it)
     }
 
-    /// A document as it is written.
+    /// The source text of a document.
     pub fn document(&self, document: usize) -> Option<&'t str> {
         self.text.get(self.documents.get(document)?.range.clone())
     }
 
-    /// The text that stands at `path` of a document.
+    /// The scalar at `path` in a document.
     pub fn text(&self, document: usize, path: &[&str]) -> Option<&str> {
         let root = self.documents.get(document)?;
         let node = path.iter().try_fold(root, |node, key| node.get(key));
         node?.text()
     }
 
-    /// The line's end that the file is written with.
+    /// The file's line ending.
     fn end(&self) -> &'static str {
         let first = self.text.split_inclusive('\n').next().unwrap_or_default();
         if first.ends_with("\r\n") {
@@ -132,14 +133,15 @@ impl<'t> File<'t> {
         layout::line_start(self.text, at)
     }
 
-    /// Where the line of what ends at `at` ends. A block of text ends behind its own.
+    /// The end of the line on which a node ends at `at`. A block scalar already includes its
+    /// newline.
     fn line_end(&self, at: usize) -> usize {
         let from = at - usize::from(self.text[..at].ends_with('\n'));
         let end = self.text[from..].find('\n');
         end.map_or(self.text.len(), |n| from + n + 1)
     }
 
-    /// `lines` below the line that `at` is on.
+    /// Inserts `lines` below the line that contains `at`.
     fn inserted(&self, at: usize, lines: &str) -> String {
         let at = self.line_end(at);
         let open = !self.text[..at].ends_with('\n');

@@ -7,7 +7,7 @@ use super::value::slot;
 use super::{File, render, verified};
 
 impl File<'_> {
-    /// The items of a list, as [`item_text`] has them.
+    /// The items of a list, in the format of [`item_text`].
     pub fn items(&self, document: usize, path: &[&str]) -> Vec<String> {
         let root = self.documents.get(document);
         let list = root.and_then(|root| path.iter().try_fold(root, |node, key| node.get(key)));
@@ -97,7 +97,7 @@ impl File<'_> {
     }
 }
 
-/// A list's item as a text; none: it has something else in it than texts, lists and maps.
+/// Encodes a list item as a string. `None` if it contains anything but strings, lists and maps.
 pub fn item_text(item: &Value) -> Option<String> {
     fn is_text(value: &Value) -> bool {
         match value {
@@ -114,7 +114,7 @@ pub fn item_text(item: &Value) -> Option<String> {
     }
 }
 
-/// The item again.
+/// The inverse of [`item_text`].
 pub fn item(text: &str) -> Value {
     let map = serde_json::from_str(text).ok();
     let map = map.filter(|value| matches!(value, Value::Object(_)));

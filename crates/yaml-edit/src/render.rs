@@ -4,14 +4,14 @@ use std::fmt::Write as _;
 
 use serde_json::{Map, Value};
 
-/// Words that some reader takes for a boolean, nothing, or no number.
+/// Words that some YAML parser reads as a boolean, null, NaN or infinity.
 const WORDS: [&str; 11] = [
     "y", "n", "yes", "no", "on", "off", "true", "false", "null", "nan", "inf",
 ];
 
-/// Whether nobody takes `text` for anything but this string when it stands plain. Narrow on
-/// purpose: dates, `1_000`, `=`, `0o7`, `1:30` and their like are numbers and more to a
-/// reader of YAML 1.1, which Kubernetes' is.
+/// Whether every parser reads `text` as this string without quotes. Deliberately strict, because
+/// YAML 1.1 parsers, including Kubernetes', give other types to dates, `1_000`, `=`, `0o7`, `1:30`
+/// and similar values.
 fn is_plain(text: &str) -> bool {
     let mut bytes = text.bytes();
     bytes.next().is_some_and(|b| b.is_ascii_alphabetic())
@@ -20,7 +20,7 @@ fn is_plain(text: &str) -> bool {
         && !WORDS.contains(&text.to_ascii_lowercase().as_str())
 }
 
-/// A value on one line, as it may stand in brackets too.
+/// Renders a value on one line, in a form that is also valid in flow style.
 pub fn inline(value: &Value) -> String {
     match value {
         Value::String(text) if is_plain(text) => text.clone(),
@@ -50,8 +50,8 @@ pub(super) fn json(value: &Value) -> String {
     out
 }
 
-/// The lines of a text as a block (`|`), `indent` in front of each, behind its header. `None`:
-/// it cannot be one.
+/// Renders `text` as a literal block scalar (`|`): the header, and the lines with `indent`. `None`
+/// if the text cannot be written that way.
 pub fn block(text: &str, indent: &str, end: &str) -> Option<(&'static str, String)> {
     let first = text.trim_start_matches('\n').chars().next()?;
     let printable = |c: char| c == '\n' || c == '\t' || !needs_escape(c);
@@ -74,7 +74,7 @@ pub fn block(text: &str, indent: &str, end: &str) -> Option<(&'static str, Strin
     Some((mark, lines))
 }
 
-/// Keys that people write first, in this order; the rest follows that of the alphabet.
+/// The keys that conventionally come first, in order. Other keys follow alphabetically.
 const FIRST: [&str; 9] = [
     "apiVersion",
     "kind",
@@ -87,7 +87,7 @@ const FIRST: [&str; 9] = [
     "annotations",
 ];
 
-/// A manifest as a new document. The same object is always the same text.
+/// Renders a manifest as a new document. The output is deterministic.
 pub fn manifest(object: &Value) -> String {
     let mut out = String::new();
     match object {

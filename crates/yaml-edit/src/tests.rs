@@ -30,7 +30,7 @@ fn set(text: &str, document: usize, path: &[&str], value: Value) -> Option<Strin
 }
 
 #[test]
-fn a_field_is_set_in_its_own_place_and_style() {
+fn field_is_set_in_place_and_keeps_its_style() {
     let allow = "ichor.maesh.dev/allow-delete";
     for (document, path, value, from, to) in [
         (
@@ -91,7 +91,7 @@ fn a_field_is_set_in_its_own_place_and_style() {
 }
 
 #[test]
-fn what_is_empty_is_filled_and_json_stays_json() {
+fn empty_values_are_filled_and_json_stays_json() {
     let path = &["a", "b"];
     for (text, wanted) in [
         ("a:\nc: 1\n", "a: {b: x}\nc: 1\n"),
@@ -108,7 +108,7 @@ fn what_is_empty_is_filled_and_json_stays_json() {
 }
 
 #[test]
-fn an_item_comes_and_goes_with_its_line() {
+fn list_item_is_added_and_removed_with_its_line() {
     let block = "resources: # all\n  - a.yaml # first\n  - ./b.yaml\n";
     let flow = "resources: [a.yaml, b.yaml]\n";
     let listed = |text: &str, item, there| File::read(text)?.listed(0, &["resources"], item, there);
