@@ -108,8 +108,8 @@ pub(crate) fn problem(entry: &Entry, value: &Value) -> Option<String> {
     Some(problem.to_owned())
 }
 
-/// Whether a kubelet may set the label `key` on its own Node (the admission plugin `NodeRestriction`). Talos
-/// writes all labels at once, so one that is refused blocks the others.
+/// Whether the `NodeRestriction` admission plugin lets a kubelet set the label `key` on its Node.
+/// Talos writes all labels at once, so one refused label blocks the others.
 pub(crate) fn kubelet_may_set(key: &str) -> bool {
     let Some((domain, _)) = key.split_once('/') else {
         return true;
@@ -125,7 +125,7 @@ pub(crate) fn kubelet_may_set(key: &str) -> bool {
         .contains(&key)
 }
 
-/// Whether it is a label's value, or the last part of its key.
+/// Whether `text` is a valid label value, or the name part of a label key.
 fn is_word(text: &str) -> bool {
     let ends = |c: Option<char>| c.is_some_and(|c| c.is_ascii_alphanumeric());
     text.len() <= 63
@@ -136,7 +136,7 @@ fn is_word(text: &str) -> bool {
             .all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
 }
 
-/// Whether it is the key of a label or an annotation.
+/// Whether `key` is a valid label or annotation key.
 fn is_name(key: &str) -> bool {
     match key.split_once('/') {
         Some((domain, name)) => ichor_rules::reader::is_object_name(domain) && is_word(name),

@@ -11,27 +11,27 @@ use serde_saphyr::Spanned;
 
 use self::limits::{DEPTH, Limit, VALUES};
 
-/// What Talos' v1alpha1 document has at its top.
+/// The top-level fields of the Talos v1alpha1 document.
 const SECTIONS: [&str; 5] = ["version", "debug", "persist", "machine", "cluster"];
 
 /// What is wrong with a patch.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PatchError {
-    /// No YAML, and so no JSON either.
+    /// The text is not valid YAML or JSON.
     #[error("line {line}: invalid YAML: {cause}")]
     NotYaml {
-        /// Where, counted from 1.
+        /// The line number, from 1.
         line: u64,
-        /// What the parser says.
+        /// The parser's message.
         cause: String,
     },
     /// The patch is too large to process.
     #[error(transparent)]
     Exceeds(#[from] Limit),
-    /// Nothing but blanks and comments.
+    /// The patch contains only whitespace and comments.
     #[error("the patch is empty")]
     Empty,
-    /// A document that is no piece of configuration.
+    /// A document is not valid Talos configuration.
     #[error("line {line}: {problem}")]
     Document {
         /// Where the document begins, counted from 1.
@@ -42,7 +42,7 @@ pub enum PatchError {
     /// One path is refused.
     #[error("{path}: {problem}")]
     Unset {
-        /// Where.
+        /// The refused path.
         path: String,
         /// What to do instead.
         problem: String,
@@ -106,14 +106,13 @@ pub(crate) fn excerpt(text: &str) -> String {
     one_line(&printable(text), 300)
 }
 
-/// The documents of `text` that say something, each with the line that it begins on,
-/// counted from 1.
+/// The non-empty documents of `text`, each with its starting line number, from 1.
 ///
 /// # Errors
-/// [`PatchError::NotYaml`], which no reader of YAML or JSON takes.
+/// [`PatchError::NotYaml`] if the text cannot be parsed.
 pub fn documents(text: &str) -> Result<Vec<(u64, Value)>, PatchError> {
     let options = serde_saphyr::options! {
-        // A message that quotes the patch could quote a key.
+        // A snippet of the patch could reveal a secret.
         with_snippet: false,
         duplicate_keys: serde_saphyr::DuplicateKeyPolicy::Error,
         // The parser must not reject what the documented limits allow.
@@ -136,10 +135,10 @@ pub fn documents(text: &str) -> Result<Vec<(u64, Value)>, PatchError> {
         .collect())
 }
 
-/// Judges the text of a patch; answers its documents.
+/// Validates a patch and returns its documents.
 ///
 /// # Errors
-/// What is wrong with it first.
+/// The first problem found.
 pub fn check(text: &str) -> Result<Vec<(u64, Value)>, PatchError> {
     limits::check(text)?;
     let said = documents(text)?;
@@ -162,7 +161,7 @@ fn first_line(text: &str) -> String {
     excerpt(&line.replace(", set DuplicateKeyPolicy in Options if acceptable", ""))
 }
 
-/// One document of a strategic merge.
+/// Validates one document of a strategic merge patch.
 fn strategic(line: u64, document: &Value) -> Result<(), PatchError> {
     let wrong = |problem: String| Err(PatchError::Document { line, problem });
     let Value::Object(document) = document else {
@@ -185,7 +184,7 @@ fn strategic(line: u64, document: &Value) -> Result<(), PatchError> {
     }
 }
 
-/// The document without a kind: Talos' v1alpha1 configuration.
+/// Validates a document without a kind, which is the Talos v1alpha1 configuration.
 fn machine_config(line: u64, document: &Map<String, Value>) -> Result<(), PatchError> {
     if let Some(strange) = document
         .keys()
@@ -229,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn what_talosctl_takes_is_taken() {
+    fn patches_that_talosctl_accepts_are_accepted() {
         for text in [
             "machine:\n  sysctls:\n    a: \"1\"\n",
             "# one\n---\nmachine: {}\n---\napiVersion: v1alpha1\nkind: HostnameConfig\nhostname: a\n",
@@ -242,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_told_with_its_line() {
+    fn errors_report_their_line() {
         let cases = [
             "",
             "# only\n---\n# comments\n",
@@ -296,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn a_patch_that_would_blow_up_is_refused() {
+    fn alias_bombs_and_deep_nesting_are_refused() {
         let mut bomb = "a0: &a0 [x, x, x, x, x, x, x, x, x, x]\n".to_owned();
         for n in 1..9 {
             use std::fmt::Write as _;

@@ -61,7 +61,7 @@ fn states(plan: &Plan) -> Vec<EntryState> {
 }
 
 #[test]
-fn only_what_is_meant_changes_and_all_of_it_comes_back() {
+fn patch_changes_only_its_entries_and_reverts_fully() {
     let text = "machine:\n  sysctls: {vm.swappiness: 10, net.core.somaxconn: \"1024\"}\n  nodeLabels: {zone: b, rack: \"\"}\n";
     let patches = [patch("a", 0, text)];
     for own in [OLD, NEW] {
@@ -85,7 +85,7 @@ fn only_what_is_meant_changes_and_all_of_it_comes_back() {
         for line in kept {
             assert!(given.contains(line), "{line}: {given}");
         }
-        // Applying twice is applying once.
+        // Applying is idempotent.
         let again = plan(&first.entries, &wanted(&patches), &given, "boot").unwrap();
         assert_eq!(
             (states(&again), &again.text),
@@ -101,21 +101,21 @@ fn only_what_is_meant_changes_and_all_of_it_comes_back() {
 }
 
 #[test]
-fn who_else_writes_an_entry_keeps_it_and_is_named() {
+fn external_change_is_kept_and_reported_as_a_conflict() {
     let patches = [patch("a", 0, "machine: {sysctls: {vm.swappiness: \"10\"}}")];
     let first = plan(&[], &wanted(&patches), OLD, "boot").unwrap();
     let given = first.text.unwrap();
     let sent = plan(&first.entries, &wanted(&patches), &given, "boot")
         .unwrap()
         .entries;
-    // Another value takes its place, whatever has arrived so far.
+    // Changing the patch is not a conflict, whether or not the new value has arrived.
     let later = [patch("a", 0, "machine: {sysctls: {vm.swappiness: \"20\"}}")];
     let change = plan(&sent, &wanted(&later), &given, "boot").unwrap();
     for now in [&given, change.text.as_ref().unwrap()] {
         let seen = plan(&change.entries, &wanted(&later), now, "boot").unwrap();
         assert!(!states(&seen).contains(&EntryState::Conflict), "{seen:?}");
     }
-    // It never got there, or its answer was lost.
+    // The configuration never arrived, or the response was lost.
     let again = plan(&first.entries, &wanted(&patches), OLD, "boot").unwrap();
     assert_eq!(again.text.as_ref(), Some(&given));
     for other in ["30", "60"] {
@@ -126,14 +126,14 @@ fn who_else_writes_an_entry_keeps_it_and_is_named() {
             (vec![EntryState::Conflict], &None),
             "{other}"
         );
-        // Its own way out: without the patch theirs stays.
+        // Deleting the patch resolves the conflict and keeps the external value.
         let gone = plan(&met.entries, &wanted(&[]), &theirs, "boot").unwrap();
         assert_eq!((gone.entries, gone.text), (Vec::new(), None));
     }
 }
 
 #[test]
-fn an_entry_is_found_in_either_place_and_what_stands_for_two_is_left_alone() {
+fn entry_is_found_in_either_document_and_unsafe_configurations_are_refused() {
     let patches = [patch("a", 0, "machine: {sysctls: {vm.swappiness: \"10\"}}")];
     let both = format!("{OLD}---\napiVersion: v1alpha1\nkind: SysctlConfig\nparams:\n    a: b\n");
     let given = plan(&[], &wanted(&patches), &both, "boot").unwrap();
@@ -147,10 +147,10 @@ fn an_entry_is_found_in_either_place_and_what_stands_for_two_is_left_alone() {
 
 proptest::proptest! {
     #![proptest_config(proptest::prelude::ProptestConfig::with_cases(64))]
-    /// Whatever arrives, is lost, staged, booted with or edited in between: what is not ours stays, and
-    /// without patches all is as it was.
+    /// Under any sequence of applies, lost requests, reboots and external edits, external changes
+    /// are kept, and removing all patches restores the original values.
     #[test]
-    fn patches_that_come_and_go_leave_nothing(events in proptest::collection::vec((0..8_u8, 0..4_u8), 0..40)) {
+    fn removed_patches_leave_no_trace(events in proptest::collection::vec((0..8_u8, 0..4_u8), 0..40)) {
         let texts = [
             "{a: b}",
             "{vm.swappiness: \"10\"}",
@@ -174,7 +174,7 @@ proptest::proptest! {
                 Some((0, value)) => sysctls = value,
                 Some((1, value)) => etcd = value,
                 Some((2, _)) => { boot += 1; active.clone_from(&persistent); }
-                // Another tool writes from what the machine runs with.
+                // Another tool edits the active configuration.
                 Some((3, _)) => {
                     others += 1;
                     active = active.replace("token: secret", "token: secret#");
@@ -192,7 +192,7 @@ proptest::proptest! {
                     proptest::prop_assert!(!states(&now).contains(&EntryState::Conflict));
                     let is_recorded = record == now.entries;
                     record = now.entries;
-                    // It may never arrive.
+                    // The request may be lost.
                     if let Some(text) = now.text.filter(|_| event.is_none_or(|(_, luck)| luck > 0)) {
                         persistent = text;
                         if now.effect == Effect::Live {
@@ -212,7 +212,7 @@ proptest::proptest! {
 }
 
 #[test]
-fn what_waits_for_a_boot_is_told_until_then() {
+fn boot_time_change_stays_staged_until_reboot() {
     let patches = [patch(
         "a",
         0,
@@ -227,7 +227,7 @@ fn what_waits_for_a_boot_is_told_until_then() {
     let text = second.text.unwrap();
     let waits = plan(&second.entries, &all, &text, "one").unwrap();
     assert_eq!(states(&waits), [EntryState::Staged, EntryState::Applied]);
-    // Another tool wrote from what the machine runs with.
+    // Another tool wrote the active configuration, which dropped the staged change.
     let again = plan(&waits.entries, &all, &live, "one").unwrap();
     assert_eq!(again.effect, Effect::AtBoot);
     assert!(!is_in_between(&live, &text, &waits.entries));
@@ -254,7 +254,7 @@ fn what_waits_for_a_boot_is_told_until_then() {
 }
 
 #[test]
-fn what_can_break_a_control_plane_is_tried_and_then_kept_or_gone() {
+fn risky_control_plane_change_is_tried_then_kept_or_reverted() {
     let says = |value: u8| {
         let text = format!("cluster: {{scheduler: {{extraArgs: {{v: {value}}}}}}}");
         wanted(&[patch("a", 0, &text)])
@@ -277,7 +277,7 @@ fn what_can_break_a_control_plane_is_tried_and_then_kept_or_gone() {
         (states(&kept), kept.text),
         (vec![EntryState::Applied], None)
     );
-    // Before it is given anything else the trial ends.
+    // The trial ends before any other change is sent.
     let other = plan_in_trial(&first.entries, &says(5), &tried, OLD, "boot").unwrap();
     assert_eq!(
         (other.trial, other.text.as_deref()),
@@ -295,7 +295,7 @@ fn what_can_break_a_control_plane_is_tried_and_then_kept_or_gone() {
 }
 
 #[test]
-fn a_document_is_laid_on_the_machines_own_and_goes_without_a_trace() {
+fn document_is_merged_with_the_existing_one_and_reverts_fully() {
     let link = "apiVersion: v1alpha1\nkind: LinkConfig\nname: eth0\n";
     let own = format!("{OLD}---\n{link}addresses:\n    - address: 10.0.0.2/24\n");
     let text = format!(
@@ -323,7 +323,7 @@ fn a_document_is_laid_on_the_machines_own_and_goes_without_a_trace() {
         (vec![EntryState::Applied; 2], None)
     );
 
-    // What a machine has already is not added again.
+    // Items that the machine already has are not added again.
     let has = format!("{link}addresses: [{{address: 10.0.0.2/24}}]\n");
     let adopted = plan(&[], &wanted(&[patch("a", 0, &has)]), &own, "boot").unwrap();
     assert_eq!(
@@ -331,7 +331,7 @@ fn a_document_is_laid_on_the_machines_own_and_goes_without_a_trace() {
         (vec![EntryState::Applied], None)
     );
 
-    // What was there before is tried as well: the network may be another one by now.
+    // The revert also runs as a trial, because the network may have changed since.
     let none = wanted(&[]);
     let back = plan(&kept.entries, &none, &tried, "boot").unwrap();
     let given = back.text.clone().unwrap();
@@ -341,7 +341,7 @@ fn a_document_is_laid_on_the_machines_own_and_goes_without_a_trace() {
     assert_eq!((keep.trial, keep.text), (Trial::Runs, Some(given.clone())));
     let gone = plan(&keep.entries, &none, &given, "boot").unwrap();
     assert_eq!((gone.entries, gone.text), (Vec::new(), None));
-    // What stood there a moment ago comes back for good, what is older is tried.
+    // Reverting to the value that was just replaced needs no trial. An older value needs one.
     let mut sending = kept.entries;
     for (replaces, effect) in [(None, Effect::Live), (Some("{}"), Effect::Tried)] {
         for own in &mut sending {
@@ -362,7 +362,7 @@ fn a_document_is_laid_on_the_machines_own_and_goes_without_a_trace() {
 }
 
 #[test]
-fn what_failed_on_one_machine_reaches_no_other_and_the_rest_does() {
+fn failed_change_is_withheld_from_other_machines() {
     let machine = |name: &str, configuration: &[ConfigurationEntry]| -> TalosMachine {
         serde_json::from_value(serde_json::json!({
             "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosMachine",
@@ -394,7 +394,7 @@ fn what_failed_on_one_machine_reaches_no_other_and_the_rest_does() {
         said.collect()
     };
     assert_eq!(titles(&[]), ["vm.swappiness 10"]);
-    // What it had of that patch before stays.
+    // The machine keeps its earlier value from that patch.
     assert_eq!(
         titles(&given(&[link(1400)])),
         ["eth0 {\"mtu\":1400}", "vm.swappiness 10"]
@@ -418,7 +418,7 @@ fn what_failed_on_one_machine_reaches_no_other_and_the_rest_does() {
 }
 
 #[test]
-fn of_several_patches_the_higher_priority_counts_and_then_the_later_name() {
+fn higher_priority_wins_then_the_later_name() {
     let says = |value: &str| format!("machine: {{sysctls: {{a: \"{value}\"}}}}");
     let patches = [
         patch("b", 0, &says("b")),

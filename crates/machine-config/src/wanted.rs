@@ -14,12 +14,12 @@ use crate::{
     title,
 };
 
-/// A patch, and what it sets.
+/// A patch and its parsed entries.
 #[derive(Debug)]
 pub struct Said {
     /// The patch.
     pub patch: TalosConfigPatch,
-    /// What it sets, or why it sets nothing.
+    /// The entries that the patch sets, or why it is unusable.
     pub entries: Result<Entries, PatchError>,
 }
 
@@ -328,7 +328,7 @@ pub fn is_held(machine: &TalosMachine, (entry, value): &Change) -> bool {
     held.any(|held| (&held.map, &held.key, &held.value) == (&entry.map, &entry.key, value))
 }
 
-/// What is `wanted` and not on record, or on record and not wanted any more.
+/// The entries that are `wanted` but not recorded, or recorded but no longer wanted.
 pub fn changes(wanted: &Wanted, recorded: &[ConfigurationEntry]) -> Vec<Change> {
     let recorded = read_record(recorded);
     let is_new = |(entry, (value, patch)): &(&Entry, &(String, String))| {
