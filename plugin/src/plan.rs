@@ -20,9 +20,9 @@ use serde::Serialize;
 use crate::error::exit;
 use crate::view::advice::Advice;
 
-/// The name of the plan's own check of the Node's pods.
+/// The name of the check of the Node's pods, which only the plan runs.
 pub const DRAIN: &str = "drain";
-/// The name of the check that a removal under way is told by.
+/// The name of the check that reports the state of the removal itself.
 pub const REMOVAL: &str = "removal";
 /// The name of the check of the TalosCluster itself.
 pub const CLUSTER: &str = "cluster";
@@ -33,18 +33,18 @@ pub const CONTROL_PLANE: &str = "control-plane";
 /// The name of the check for a hold after an etcd restore.
 pub const RESTORED: &str = "restored";
 
-/// One answer, as it stands in `plan -o json`.
+/// The result of one check, as printed by `plan -o json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct PlanCheck {
-    /// The rule's name; `drain`, `removal` and `cluster` are the plan's own.
+    /// The rule's name. `drain`, `removal` and `cluster` exist only in the plan.
     pub rule: &'static str,
-    /// The answer.
+    /// The result of the check.
     pub verdict: Verdict,
-    /// The number that the rule is about, now.
+    /// The current value of the count that the rule checks.
     pub before: Option<i64>,
-    /// The same after the removal.
+    /// The value of that count after the removal.
     pub after: Option<i64>,
-    /// What, with the numbers, and what to do.
+    /// Describes the result, with the counts, and what to do.
     pub message: String,
     /// The condition reason that the agent reports while this check blocks.
     #[serde(
@@ -80,12 +80,12 @@ impl From<Check> for PlanCheck {
 }
 
 impl PlanCheck {
-    /// Whether it stands in nobody's way.
+    /// Whether the check lets the action proceed.
     pub fn passes(&self) -> bool {
         self.verdict == Verdict::Proceed
     }
 
-    /// An answer of the plan's own, without numbers.
+    /// Creates a result without counts, for a check that the plan evaluates itself.
     pub fn own(rule: &'static str, verdict: Verdict, message: impl Into<String>) -> Self {
         Self {
             rule,
@@ -98,19 +98,19 @@ impl PlanCheck {
     }
 }
 
-/// A pod of the Node, and what a drain does with it.
+/// A pod on the Node, and how a drain handles it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PlanPod {
-    /// Its namespace.
+    /// The pod's namespace.
     pub namespace: String,
-    /// Its name.
+    /// The pod's name.
     pub name: String,
-    /// `Evict`, `Skip`, `Refuse` (it stops the drain) or `Wait` (it ends already).
+    /// `Evict`, `Skip`, `Refuse` (stops the drain) or `Wait` (already terminating).
     pub action: &'static str,
-    /// What stands in the way: the name of a budget, or why the drain stops at it.
+    /// The name of the blocking PodDisruptionBudget, or the reason that the pod stops the drain.
     pub blocked_by: Option<String>,
-    /// The same for a person, with the numbers.
+    /// A human-readable explanation, with the counts.
     #[serde(skip)]
     pub detail: String,
     /// Whether the short plan shows `detail` although nothing blocks the pod.
@@ -121,12 +121,12 @@ pub struct PlanPod {
     pub overlapping_budgets: bool,
 }
 
-/// The answer.
+/// Whether a machine can be removed, rebooted or shut down, and why.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Plan {
-    /// The machine.
+    /// The machine's name.
     pub machine: String,
-    /// The highest of the checks' verdicts.
+    /// The most severe verdict of any check.
     pub verdict: Verdict,
     /// A reboot or shutdown. `None` is a removal.
     #[serde(skip)]
@@ -134,23 +134,23 @@ pub struct Plan {
     /// What a removal does to the machine's disks and power, if it resets the machine.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reset: Option<reset::Reset>,
-    /// Each rule's answer, in the order in which they are asked.
+    /// The result of each rule, in evaluation order.
     pub checks: Vec<PlanCheck>,
-    /// The pods of its Node.
+    /// The pods on the machine's Node.
     pub pods: Vec<PlanPod>,
-    /// What could not be seen, for want of rights or otherwise.
+    /// Data that could not be read, for example because of missing permissions.
     #[serde(skip)]
     pub unseen: Vec<String>,
-    /// Claims whose data would be lost, which nobody has accepted.
+    /// PersistentVolumeClaims whose data would be lost, if that loss has not been accepted.
     #[serde(skip)]
     pub lost: Vec<String>,
-    /// What to do next.
+    /// The suggested next step.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next: Option<Advice>,
 }
 
 impl Plan {
-    /// Puts a plan together; its verdict is the highest of its checks'.
+    /// Creates a plan with the most severe verdict of `checks`.
     pub fn new(
         machine: &str,
         checks: Vec<PlanCheck>,
@@ -170,7 +170,7 @@ impl Plan {
         }
     }
 
-    /// The plan as if the check of this name did not stand in the way.
+    /// Returns the plan as if the check named `rule` had passed.
     #[must_use]
     pub fn without(mut self, rule: &str) -> Self {
         for check in &mut self.checks {
@@ -182,11 +182,11 @@ impl Plan {
         self
     }
 
-    /// What stands in the way, the most important first, and each reason once.
+    /// Returns the blocking checks, most important first, without repeating a reason.
     pub fn blocking(&self) -> Vec<&PlanCheck> {
         let mut blocking: Vec<&PlanCheck> = self.checks.iter().filter(|c| !c.passes()).collect();
         blocking.sort_by_key(|check| {
-            // Without a quorum nothing else matters.
+            // Lost quorum takes priority over everything else.
             let lost = [BlockedReason::QuorumLost, BlockedReason::EtcdUnreachable];
             let is_lost = check.reason.is_some_and(|reason| lost.contains(&reason));
             std::cmp::Reverse((is_lost, check.verdict))
@@ -200,7 +200,7 @@ impl Plan {
         blocking
     }
 
-    /// The exit code that tells the verdict.
+    /// The exit code for the verdict.
     pub fn exit_code(&self) -> u8 {
         exit_code(self.verdict)
     }

@@ -137,7 +137,7 @@ pub async fn plan_in(
         let undrained =
             reboot && !elsewhere && is_only_node(session, node.as_deref(), machines.len()).await;
         if elsewhere {
-            // The Node is another API server's: a Node of that name here is not it.
+            // The Node belongs to another API server. A local Node with the same name is unrelated.
             seen = Seen::default();
             unseen =
                 vec!["pods, PodDisruptionBudgets and volumes: they are in the remote cluster that spec.kubernetes refers to".to_owned()];
@@ -348,7 +348,7 @@ async fn cordoned(
         .collect()
 }
 
-/// What the Node alone keeps.
+/// Reads the data that is stored only on the Node.
 async fn kept(reader: &DirectReader, node: Option<&str>) -> Result<Kept, ReadError> {
     match node {
         Some(node) => local_data::read(reader, node).await,
@@ -371,7 +371,7 @@ async fn lock(session: &Session, cluster: &str) -> Result<Lock, Error> {
     }
 }
 
-/// The Node's pods and all budgets. What the caller may not see is said, not failed at.
+/// Lists the Node's pods and all PodDisruptionBudgets. Missing permissions are noted, not fatal.
 async fn node_pods(session: &Session, node: Option<&str>) -> Result<(Seen, Vec<String>), Error> {
     let Some(node) = node else {
         return Ok((
@@ -431,8 +431,8 @@ async fn node_pods(session: &Session, node: Option<&str>) -> Result<(Seen, Vec<S
     Ok((seen, unseen))
 }
 
-/// One dry-run eviction for each budget that seems to refuse. A caller who may not
-/// evict, or an API server that does not answer, leaves the budget's status to speak.
+/// Tries one dry-run eviction for each PodDisruptionBudget that appears to block. Its status is
+/// used instead if the caller cannot evict or the API server does not respond.
 async fn try_budgets(
     session: &Session,
     seen: &Seen,
@@ -492,7 +492,7 @@ async fn try_eviction(session: &Session, pod: &Pod) -> Option<Tried> {
     };
     let status = error.status().filter(|status| status.code == 429)?;
     let mut causes = status.details.as_ref()?.causes.iter();
-    // Without that cause it is the server that is busy, not the budget.
+    // A 429 without this cause means that the API server is overloaded.
     causes.find(|cause| cause.reason == "DisruptionBudget")?;
     Some(Tried::Refused)
 }

@@ -23,42 +23,42 @@ use crate::resources::name_of;
 use crate::view::reachability::is_cut_off;
 use crate::view::status::{ETCD_STALE_AFTER, lock_line};
 
-/// After how long, in seconds, an unhealthy voter is one that may go first, and a lost
-/// leader a lost quorum.
+/// Seconds after which an unhealthy voter may be removed first, and after which a missing leader
+/// counts as lost quorum.
 const FIVE_MINUTES: i64 = 300;
 
-/// What the cluster lock looks like from here.
+/// The state of the cluster lock, as far as the caller can read it.
 #[derive(Clone, Debug)]
 pub enum Lock {
-    /// The Lease as the API server has it; `None`: there is none yet, so it is free.
+    /// The Lease from the API server. `None` means that it does not exist, so the lock is free.
     Lease(Option<Box<Lease>>),
-    /// The Lease may not be read: what the agent last reported.
+    /// The caller cannot read the Lease, so the agent's last report is used.
     Reported,
 }
 
-/// Everything that the rules are asked about.
+/// The inputs to the rules.
 #[derive(Debug)]
 pub struct Facts<'a> {
     /// The machine to remove.
     pub machine: &'a TalosMachine,
-    /// The TalosCluster that it names.
+    /// The TalosCluster that the machine refers to.
     pub cluster: Option<&'a TalosCluster>,
     /// Every machine of that cluster.
     pub machines: &'a [TalosMachine],
-    /// Those of them that vote.
+    /// The approved control planes that count as voters.
     pub counted: &'a ApprovedControlPlanes,
     /// The cluster lock.
     pub lock: &'a Lock,
-    /// Whether it is rebooted, and not removed.
+    /// Whether the plan is for a reboot instead of a removal.
     pub reboot: bool,
-    /// Whether the caller holds the verb `override` on the machine; asked only where it
-    /// could matter.
+    /// Whether the caller has the verb `override` on the machine. Checked only when it could change
+    /// the result.
     pub may_override: bool,
-    /// Now.
+    /// The current time.
     pub clock: Clock,
 }
 
-/// The checks that need no look at the Node, in the order of a removal.
+/// Runs the checks that do not read the Node, in the order that a removal runs them.
 pub fn checks(facts: &Facts<'_>) -> Vec<PlanCheck> {
     let mut checks = match belonging(facts.machine, facts.cluster) {
         Belonging::Governed => governed(facts),
@@ -95,7 +95,7 @@ pub fn checks(facts: &Facts<'_>) -> Vec<PlanCheck> {
     checks
 }
 
-/// A cluster under which a removal stands still.
+/// Creates a `cluster` check that blocks the removal.
 fn because(reason: BlockedReason, message: String) -> PlanCheck {
     PlanCheck {
         reason: Some(reason),
@@ -105,7 +105,7 @@ fn because(reason: BlockedReason, message: String) -> PlanCheck {
 
 fn allow_delete(facts: &Facts<'_>) -> PlanCheck {
     let key = names::ALLOW_DELETE;
-    // Not a refusal: `remove` sets it. Plain `kubectl delete` would be refused.
+    // A missing annotation passes, because `remove` sets it. `kubectl delete` would be rejected.
     let message = if facts.machine.consents(key) {
         format!("annotation {key} is set")
     } else if facts.machine.reset().is_some() {
@@ -211,7 +211,7 @@ fn governed(facts: &Facts<'_>) -> Vec<PlanCheck> {
     checks
 }
 
-/// What keeps the agent from telling the machine anything, by its last look.
+/// Reports why the agent cannot send requests to the machine, according to its last probe.
 fn unasked(machine: &TalosMachine, reboot: bool) -> Option<PlanCheck> {
     use MachineReadyReason::{CredentialsInvalid, NoHardwareUUID, NodeUnreachable};
     let ready = machine.condition(READY)?;
@@ -254,7 +254,7 @@ fn others_serve(facts: &Facts<'_>) -> Option<PlanCheck> {
     })
 }
 
-/// Whether the others keep quorum while this control plane is away.
+/// Checks that etcd keeps quorum while this control plane is down.
 fn away(seen: &Seen, machine: &TalosMachine) -> PlanCheck {
     if let Some(why) = &seen.too_old {
         return PlanCheck::own(Rule::Away.as_str(), Verdict::Wait, why.clone());
@@ -286,7 +286,7 @@ fn last_worker(facts: &Facts<'_>, cluster: &TalosCluster) -> PlanCheck {
     check
 }
 
-/// The rule `local-data`, and the claims whose loss is still to be accepted.
+/// Runs the rule `local-data`. Also returns the claims whose loss has not been accepted.
 pub fn local_data(machine: &TalosMachine, seen: &local_data::Seen) -> (PlanCheck, Vec<String>) {
     let name = name_of(&machine.metadata);
     let accepted = machine.annotation(names::ACCEPT_DATA_LOSS).unwrap_or("");
@@ -307,12 +307,12 @@ pub fn local_data(machine: &TalosMachine, seen: &local_data::Seen) -> (PlanCheck
     (check, open.into_iter().cloned().collect())
 }
 
-/// etcd as the agent reported it, in the rules' own terms.
+/// The etcd status that the agent reported, converted for the rules.
 struct Seen {
     etcd: LiveEtcd,
-    /// Why it cannot be relied on.
+    /// Why the status is too stale to use, if it is.
     too_old: Option<String>,
-    /// How old it is, as a person reads it.
+    /// The age of the status, formatted as a message suffix.
     age: String,
     unhealthy_long: BTreeSet<u64>,
 }
@@ -434,8 +434,8 @@ fn live(status: &EtcdStatus, cluster: &TalosCluster, facts: &Facts<'_>) -> LiveE
     }
 }
 
-/// Whether the agent's own watching, or five minutes by its records, say that etcd has
-/// no leader and will get none.
+/// Whether etcd has no leader and cannot elect one: either the agent reports lost quorum, or too
+/// many voters have been unhealthy for five minutes.
 fn quorum_lost(status: &EtcdStatus, cluster: &TalosCluster, facts: &Facts<'_>) -> bool {
     let word = BlockedReason::QuorumLost.as_str();
     let said_by_cluster = cluster.status.as_ref().is_some_and(|s| {
@@ -475,7 +475,7 @@ fn live_etcd(seen: &Seen, target: Target<'_>, declared: i32, facts: &Facts<'_>) 
         && target.member_id.is_none()
         && matches!(&seen.etcd, LiveEtcd::NoList { .. })
     {
-        // No bootstrap was ever begun, or it never joined: it takes nothing from etcd.
+        // etcd was never bootstrapped or the machine never joined, so etcd loses no member.
         return PlanCheck::own(
             Rule::LiveEtcd.as_str(),
             Verdict::Proceed,
@@ -578,7 +578,7 @@ fn lock(facts: &Facts<'_>, cluster: &TalosCluster) -> PlanCheck {
     }
 }
 
-/// A holder identity in words: who writes it puts `purpose/kind/name/uid@agent`.
+/// Formats a holder identity, which has the form `purpose/kind/name/uid@agent`.
 fn spoken(identity: &str) -> (String, String) {
     let words = identity.rsplit_once('@').and_then(|(operation, agent)| {
         let parts: Vec<&str> = operation.split('/').collect();
@@ -592,7 +592,7 @@ fn spoken(identity: &str) -> (String, String) {
     words.unwrap_or_else(|| (identity.to_owned(), String::new()))
 }
 
-/// A removal that is under way already: how it stands.
+/// Reports the state of a removal that has already started.
 fn under_way(facts: &Facts<'_>) -> Option<PlanCheck> {
     let machine = facts.machine;
     if !machine.is_being_deleted() {

@@ -17,28 +17,28 @@ use crate::plan::{DRAIN, PlanCheck, PlanPod};
 const AGENT_MOVES: &str =
     "agent replica: moves after the other pods, the standby before the leader";
 
-/// `namespace/name` of a budget.
+/// The namespace and name of a PodDisruptionBudget.
 pub type BudgetKey = (String, String);
 
-/// What the API server itself said of a budget, by one dry-run eviction under it.
+/// The result of a dry-run eviction of one pod that a PodDisruptionBudget covers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Tried {
     /// The eviction would be admitted.
     Allowed,
-    /// It would not.
+    /// The eviction would be rejected.
     Refused,
     /// It would not, but this operator allows it once the Node is cordoned.
     UntilCordon(Operator),
 }
 
-/// What could be seen of the Node.
+/// The data that could be read for the Node's drain.
 #[derive(Debug, Default)]
 pub struct Seen {
-    /// Its pods; `None`: they could not be seen.
+    /// The Node's pods, or `None` if they could not be read.
     pub pods: Option<Vec<Pod>>,
-    /// The budgets of all namespaces; `None`: they could not be seen.
+    /// The PodDisruptionBudgets in all namespaces, or `None` if they could not be read.
     pub budgets: Option<Vec<PodDisruptionBudget>>,
-    /// Dry runs, by budget.
+    /// The dry-run result for each PodDisruptionBudget.
     pub tried: BTreeMap<BudgetKey, Tried>,
 }
 
@@ -49,8 +49,8 @@ fn key(budget: &PodDisruptionBudget) -> BudgetKey {
     )
 }
 
-/// For each budget that seems to refuse, one pod to try: the budget's status may be
-/// behind, and the API server knows better.
+/// Picks one pod to evict in a dry run for each PodDisruptionBudget that appears to block. The
+/// status can be stale, so the API server's response takes precedence.
 pub fn worth_trying<'p>(
     pods: &'p [Pod],
     budgets: &[PodDisruptionBudget],
@@ -68,7 +68,7 @@ pub fn worth_trying<'p>(
     found
 }
 
-/// Judges every pod of the Node, those in the way first, and the drain as a whole.
+/// Evaluates the drain as a whole and each pod on the Node. Blocked pods are listed first.
 pub fn judge(seen: &Seen, options: &DrainOptions) -> (PlanCheck, Vec<PlanPod>) {
     let policy = match DrainPolicy::new(options) {
         Ok(policy) => policy,
@@ -164,11 +164,11 @@ fn judge_pod(
     }
 }
 
-/// A directory of the machine that `pod` keeps files in: not one of the system, nor one that
-/// it only reads.
+/// Returns a hostPath directory in which `pod` stores files. System directories and read-only
+/// mounts are ignored.
 fn own_directory(pod: &Pod) -> Option<&str> {
-    /// Sockets, logs and what the kubelet and its plugins keep; outside of `/var` Talos has
-    /// nothing that lasts.
+    /// Sockets, logs, and the data of the kubelet and its plugins. Talos persists nothing outside
+    /// `/var`.
     const SYSTEM: [&str; 5] = [
         "/var/run",
         "/var/log",
@@ -239,7 +239,7 @@ fn summary(pods: &[PlanPod], budgets_seen: bool) -> PlanCheck {
     let must_go = count(&|p| p.action != "Skip");
     let blocked = count(&|p| p.blocked_by.is_some());
     let mut check = PlanCheck::own(DRAIN, Verdict::Proceed, String::new());
-    // Before: pods that must go. After: those that nothing moves as things stand.
+    // `before` counts the pods that must leave, and `after` those that are currently blocked.
     check.before = Some(must_go);
     check.after = Some(blocked);
     if blocked == 0 {

@@ -8,7 +8,7 @@ use crate::format::{Format, abridged, escaped};
 use crate::plan::{DRAIN, Plan, PlanCheck};
 use crate::table::Table;
 
-/// How many pods are named of those that stay for one reason.
+/// The maximum number of pods to list for one reason.
 const PODS: usize = 3;
 
 fn number(number: Option<i64>) -> String {
@@ -23,7 +23,7 @@ pub(super) fn word(verdict: Verdict) -> &'static str {
     }
 }
 
-/// The answer, and what to run next.
+/// Renders the plan and the suggested next step.
 pub fn lines(plan: &Plan, format: &Format, wide: bool) -> Vec<String> {
     let mut lines = answer(plan, format, wide);
     lines.extend(
@@ -35,8 +35,8 @@ pub fn lines(plan: &Plan, format: &Format, wide: bool) -> Vec<String> {
     lines
 }
 
-/// The answer first, then what stands in the way, then the pods that are in it or lose
-/// something. `wide`: each rule and each pod.
+/// Renders the verdict, the blocking checks, and the pods that are blocked or would lose data. With
+/// `wide`, lists every rule and pod.
 pub fn answer(plan: &Plan, format: &Format, wide: bool) -> Vec<String> {
     let done = match plan.action {
         None => "removed",

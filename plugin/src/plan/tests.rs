@@ -20,7 +20,7 @@ use crate::testing::{
     worker,
 };
 
-/// Four control planes of which three are declared: the stable way to shrink by one.
+/// Four control planes with a declared count of three, so one can be removed safely.
 fn four() -> (TalosCluster, Vec<TalosMachine>) {
     let names = ["cp-1", "cp-2", "cp-3", "cp-4"];
     (cluster(&names), names.map(control_plane).to_vec())
@@ -97,7 +97,7 @@ fn verdict(plan: &Plan, rule: &str) -> Verdict {
 }
 
 #[test]
-fn the_fourth_of_four_with_three_declared_may_go() {
+fn surplus_control_plane_can_be_removed() {
     let plan = Scene::of(four()).plan("cp-1");
     assert_eq!(plan.verdict, Verdict::Proceed, "{plan:#?}");
     assert_eq!(plan.exit_code(), 0);
@@ -121,7 +121,7 @@ fn the_fourth_of_four_with_three_declared_may_go() {
 }
 
 #[test]
-fn a_missing_annotation_is_no_refusal_because_remove_sets_it() {
+fn missing_allow_delete_passes_because_remove_sets_it() {
     let mut scene = Scene::of(four());
     let plan = scene.plan("cp-1");
     assert_eq!(verdict(&plan, "allow-delete"), Verdict::Proceed);
@@ -147,7 +147,7 @@ fn a_control_plane_without_its_finalizer_is_refused() {
 }
 
 #[test]
-fn one_that_was_never_approved_may_go_at_any_time() {
+fn unapproved_machine_can_always_be_removed() {
     let mut scene = Scene::of(four());
     let machine = scene.machine("cp-4");
     machine.metadata.finalizers = None;
@@ -159,7 +159,7 @@ fn one_that_was_never_approved_may_go_at_any_time() {
 }
 
 #[test]
-fn what_is_known_of_etcd_is_relied_on_for_two_minutes() {
+fn etcd_status_is_stale_after_two_minutes() {
     let mut scene = Scene::of(four());
     scene.etcd().observed_at = Some(ago(120));
     assert_eq!(scene.plan("cp-1").verdict, Verdict::Proceed);
@@ -177,7 +177,7 @@ fn what_is_known_of_etcd_is_relied_on_for_two_minutes() {
 }
 
 #[test]
-fn a_workers_removal_waits_where_etcd_was_not_seen_lately() {
+fn worker_removal_waits_on_stale_etcd_status() {
     let mut scene = Scene::of(four());
     scene.machines = vec![
         control_plane("cp-1"),
@@ -201,7 +201,7 @@ fn a_workers_removal_waits_where_etcd_was_not_seen_lately() {
 }
 
 #[test]
-fn another_unhealthy_voter_goes_first() {
+fn unhealthy_voter_must_be_removed_first() {
     let mut scene = Scene::of(four());
     let sick = &mut scene.etcd().members[3];
     sick.healthy = false;
@@ -210,7 +210,7 @@ fn another_unhealthy_voter_goes_first() {
     let plan = scene.plan("cp-1");
     assert_eq!(verdict(&plan, "live-etcd"), Verdict::Wait);
     assert!(check(&plan, "live-etcd").message.contains("cp-4"));
-    // That one itself may go: removing it is how the cluster heals.
+    // The unhealthy voter itself can be removed, because that repairs the cluster.
     assert_eq!(verdict(&scene.plan("cp-4"), "live-etcd"), Verdict::Proceed);
     assert_eq!(
         verdict(&scene.plan("cp-4"), "declared-count"),
@@ -219,7 +219,7 @@ fn another_unhealthy_voter_goes_first() {
 }
 
 #[test]
-fn a_voter_heals_the_count_only_after_five_minutes() {
+fn declared_count_exempts_a_voter_unhealthy_for_five_minutes() {
     let names = ["cp-1", "cp-2", "cp-3"];
     let mut scene = Scene::of((cluster(&names), names.map(control_plane).to_vec()));
     let sick = &mut scene.etcd().members[2];
@@ -237,7 +237,7 @@ fn a_voter_heals_the_count_only_after_five_minutes() {
 }
 
 #[test]
-fn without_a_leader_it_waits_and_with_quorum_lost_it_is_refused() {
+fn missing_leader_waits_and_lost_quorum_refuses() {
     let mut scene = Scene::of(four());
     scene.etcd().leader = None;
     assert_eq!(verdict(&scene.plan("cp-1"), "live-etcd"), Verdict::Wait);
@@ -258,7 +258,7 @@ fn without_a_leader_it_waits_and_with_quorum_lost_it_is_refused() {
 }
 
 #[test]
-fn the_agents_own_word_that_quorum_is_lost_is_taken() {
+fn quorum_loss_reported_by_the_agent_is_trusted() {
     let mut scene = Scene::of(four());
     scene.etcd().leader = None;
     scene.etcd().message = "no member list with a leader could be had: 192.0.2.1: silent".into();
@@ -284,7 +284,7 @@ fn the_agents_own_word_that_quorum_is_lost_is_taken() {
 }
 
 #[test]
-fn members_without_an_owner_and_members_with_two_are_named() {
+fn unowned_and_doubly_owned_members_are_reported() {
     let mut scene = Scene::of(four());
     let mut stray = member("cp-9");
     stray.machine = None;
@@ -306,7 +306,7 @@ fn members_without_an_owner_and_members_with_two_are_named() {
 }
 
 #[test]
-fn a_machine_that_never_joined_takes_nothing_from_etcd() {
+fn machine_that_never_joined_etcd_can_be_removed() {
     let mut scene = Scene::of((cluster(&[]), vec![control_plane("cp-1")]));
     scene.etcd().leader = None;
     let machine = scene.machine("cp-1");
@@ -338,7 +338,7 @@ fn lease(holder: &str) -> Lock {
 }
 
 #[test]
-fn a_held_lock_is_waited_for_by_name_and_since_when() {
+fn held_lock_waits_and_reports_holder_and_age() {
     let mut scene = Scene::of(four());
     scene.lock = lease("removal/TalosMachine/cp-4/uid-cp-4@pod-1");
     let plan = scene.plan("cp-1");
@@ -352,7 +352,7 @@ fn a_held_lock_is_waited_for_by_name_and_since_when() {
         "{}",
         check.message
     );
-    // Somebody unknown holds it all the same.
+    // A holder identity in an unknown format still holds the lock.
     scene.lock = lease("somebody");
     assert!(
         super::tests::check(&scene.plan("cp-1"), "lock")
@@ -360,14 +360,14 @@ fn a_held_lock_is_waited_for_by_name_and_since_when() {
             .contains("somebody")
     );
     scene.lock = lease("removal/TalosMachine/cp-4/uid-cp-4@pod-1");
-    // Its own removal's lock stands in nobody's way.
+    // A lock held by the machine's own removal does not block.
     assert_eq!(verdict(&scene.plan("cp-4"), "lock"), Verdict::Proceed);
     scene.lock = lease("");
     assert_eq!(verdict(&scene.plan("cp-1"), "lock"), Verdict::Proceed);
 }
 
 #[test]
-fn where_the_lease_may_not_be_read_the_agents_report_speaks() {
+fn unreadable_lease_falls_back_to_the_reported_lock() {
     let mut scene = Scene::of(four());
     scene.lock = Lock::Reported;
     assert_eq!(verdict(&scene.plan("cp-1"), "lock"), Verdict::Proceed);
@@ -389,7 +389,7 @@ fn where_the_lease_may_not_be_read_the_agents_report_speaks() {
 }
 
 #[test]
-fn the_last_worker_is_refused_except_to_a_holder_of_override() {
+fn removing_the_last_worker_requires_override() {
     let names = ["cp-1", "cp-2", "cp-3"];
     let mut machines = names.map(control_plane).to_vec();
     machines.push(worker("worker-1"));
@@ -406,11 +406,11 @@ fn the_last_worker_is_refused_except_to_a_holder_of_override() {
 }
 
 #[test]
-fn nothing_is_done_under_a_cluster_that_is_missing_or_another() {
+fn missing_or_replaced_cluster_blocks_removal() {
     let mut scene = Scene::of(four());
     scene.cluster().metadata.uid = Some("another".into());
     let status = scene.machine("cp-1").status.as_mut().unwrap();
-    // Of another etcd than the one that this cluster reports.
+    // The member belongs to a different etcd cluster than the one in the status.
     let identity = status.identity.as_mut().unwrap();
     identity.etcd_member_id = Some("00000000000000ff".into());
     let plan = scene.plan("cp-1");
@@ -428,11 +428,11 @@ fn nothing_is_done_under_a_cluster_that_is_missing_or_another() {
 }
 
 #[test]
-fn a_cluster_that_is_torn_down_takes_its_machines_with_it() {
+fn cluster_teardown_allows_removing_its_machines() {
     let names = ["cp-1"];
     let mut scene = Scene::of((cluster(&names), names.map(control_plane).to_vec()));
     scene.cluster().metadata.deletion_timestamp = Some(ago(5));
-    // Until the agent has taken it up, nobody has consented.
+    // The deletion does not count as consent until the agent starts the teardown.
     assert_eq!(scene.plan("cp-1").verdict, Verdict::Refuse);
     scene.cluster().status.get_or_insert_default().teardown = Some(TeardownStatus::default());
     let plan = scene.plan("cp-1");
@@ -440,7 +440,7 @@ fn a_cluster_that_is_torn_down_takes_its_machines_with_it() {
 }
 
 #[test]
-fn a_removal_under_way_is_told_with_its_reason() {
+fn removal_in_progress_reports_its_reason() {
     let mut scene = Scene::of(four());
     *scene.machine("cp-1") = deleted(control_plane("cp-1"));
     removal_condition(
@@ -495,7 +495,7 @@ fn seen(budgets: Vec<k8s_openapi::api::policy::v1::PodDisruptionBudget>) -> Seen
 }
 
 #[test]
-fn a_budget_that_allows_nothing_makes_the_removal_wait_and_is_named() {
+fn exhausted_pdb_blocks_removal_and_is_named() {
     let (check, pods) = judge(&seen(vec![budget("web", 0)]), &DrainOptions::default());
     assert_eq!(check.verdict, Verdict::Wait);
     assert_eq!((check.before, check.after), (Some(3), Some(3)));
@@ -520,7 +520,7 @@ fn a_budget_that_allows_nothing_makes_the_removal_wait_and_is_named() {
 }
 
 #[test]
-fn a_budget_that_allows_one_blocks_nothing() {
+fn pdb_that_allows_a_disruption_does_not_block() {
     let options = DrainOptions {
         unmanaged: Some(ichor_api::common::UnmanagedPolicy::Evict),
         ..DrainOptions::default()
@@ -530,7 +530,7 @@ fn a_budget_that_allows_one_blocks_nothing() {
 }
 
 #[test]
-fn each_budget_is_tried_once_and_the_api_servers_answer_wins() {
+fn one_dry_run_per_pdb_overrides_its_status() {
     let mut seen = seen(vec![budget("web", 0)]);
     let policy = ichor_rules::drain::DrainPolicy::default();
     let tries = worth_trying(
@@ -549,7 +549,7 @@ fn each_budget_is_tried_once_and_the_api_servers_answer_wins() {
 }
 
 #[test]
-fn files_in_a_directory_of_the_machine_are_worth_a_word_where_they_are_the_pods_own() {
+fn writable_non_system_host_paths_are_noted() {
     let detail = |path: &str, read_only: bool| {
         let mut pod = pod("web", json!({}));
         pod.spec = serde_json::from_value(json!({
@@ -576,7 +576,7 @@ fn files_in_a_directory_of_the_machine_are_worth_a_word_where_they_are_the_pods_
 }
 
 #[test]
-fn what_a_dead_machine_keeps_stands_in_nobodys_way() {
+fn local_data_on_a_dead_machine_does_not_block() {
     let kept = ichor_rules::local_data::Kept {
         claim: "work/db".into(),
         what: "PersistentVolume pv-db".into(),
@@ -607,7 +607,7 @@ fn what_a_dead_machine_keeps_stands_in_nobodys_way() {
 }
 
 #[test]
-fn two_budgets_over_one_pod_are_both_named() {
+fn overlapping_pdbs_are_both_named() {
     let (check, pods) = judge(
         &seen(vec![budget("a", 1), budget("b", 1)]),
         &DrainOptions::default(),
@@ -617,12 +617,12 @@ fn two_budgets_over_one_pod_are_both_named() {
 }
 
 #[test]
-fn what_may_not_be_seen_is_said_and_does_not_fail_the_plan() {
+fn unreadable_pods_are_noted_without_failing_the_plan() {
     let (check, pods) = judge(&Seen::default(), &DrainOptions::default());
     assert_eq!(check.verdict, Verdict::Proceed);
     assert_eq!(check.before, None);
     assert!(pods.is_empty());
-    // Nor is it promised that the removal would complete.
+    // The output must not promise that the removal would complete.
     let concluded = |unseen| {
         let plan = Plan::new("cp-1", vec![check.clone()], Vec::new(), unseen);
         render::answer(&plan, &format(), false).swap_remove(0)
@@ -632,7 +632,7 @@ fn what_may_not_be_seen_is_said_and_does_not_fail_the_plan() {
 }
 
 #[test]
-fn an_unreadable_skip_selector_stops_every_drain() {
+fn invalid_skip_selector_blocks_every_drain() {
     let options = DrainOptions {
         skip_selector: Some("a in b".into()),
         ..DrainOptions::default()
@@ -641,7 +641,7 @@ fn an_unreadable_skip_selector_stops_every_drain() {
 }
 
 #[test]
-fn the_document_has_exactly_the_agreed_keys() {
+fn json_plan_has_exactly_the_expected_keys() {
     let (check, pods) = judge(&seen(vec![budget("web", 0)]), &DrainOptions::default());
     let plan = Plan::new("cp-1", vec![check], pods, vec!["x".into()]);
     let value = serde_json::to_value(&plan).unwrap();
@@ -661,7 +661,7 @@ fn the_document_has_exactly_the_agreed_keys() {
 }
 
 #[test]
-fn a_plan_reads_well() {
+fn plan_renders_in_short_and_wide_form() {
     let mut plan = Scene::of(four()).plan("cp-1");
     let (check, pods) = judge(&seen(vec![budget("web", 0)]), &DrainOptions::default());
     plan.checks.push(check);

@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn every_reason_has_a_way_out_or_says_that_it_goes_on_by_itself() {
+    fn advice_has_a_command_exactly_when_its_text_introduces_one() {
         let machine = control_plane("cp-1");
         for reason in BlockedReason::ALL {
             let advice = said(*reason, &machine);
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn where_more_control_planes_are_there_than_declared_one_is_to_go() {
+    fn surplus_control_plane_suggests_a_removal() {
         let names = ["cp-1", "cp-2", "cp-3", "cp-4"];
         let (cluster, worker) = (cluster(&names), worker("worker-1"));
         let mut machines = names.map(control_plane);
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dead_machine_has_its_countdown() {
+    fn unreachable_machine_shows_a_countdown() {
         let mut machine = control_plane("cp-1");
         let status = ichor_api::ConditionStatus::False;
         removal_condition(&mut machine, status, "NodeUnreachable", "");

@@ -46,39 +46,39 @@ const INSTALL: &str = concat!(
     "/install.yaml"
 );
 const RESTART: &str = "rollout restart -n ichor-system deployment/ichor-agent";
-/// The agent's list of the accounts that write for Git.
+/// The agent's environment variable that lists the GitOps service accounts.
 const EXEMPT: &str = "ICHOR_OVERRIDE_EXEMPT_USERS";
 const DAY: i64 = 86_400;
 /// Seconds until the agent uses new credentials: it caches them for 60 and reconciles every 30.
 const RELOAD: i64 = 90;
 
-/// What was asked for: nothing where it is not there, and why where it may not be seen.
+/// The result of a read: `Ok(None)` if the object is absent, `Err` with the reason if forbidden.
 pub type Seen<T> = Result<Option<T>, String>;
 
-/// What the API server says.
+/// The state read from the API server.
 #[derive(Debug)]
 pub struct Found {
     /// The agent's Deployment.
     pub agent: Seen<Deployment>,
-    /// Each object of [`shipped`], and what there is of it.
+    /// Each object from [`shipped`], with its installed counterpart.
     pub shipped: Vec<(Value, Seen<Value>)>,
     /// The webhook configuration.
     pub webhook: Seen<ValidatingWebhookConfiguration>,
-    /// Why the API server gets no answer from the webhook, where it gets none.
+    /// Why the API server cannot call the webhook, if it cannot.
     pub silence: Seen<String>,
     /// ServiceAccounts of Argo CD and Flux.
     pub gitops: Seen<Vec<ServiceAccount>>,
-    /// Talos' own ServiceAccounts, for which it makes talosconfigs.
+    /// The Talos ServiceAccounts, for which Talos generates talosconfigs.
     pub talos_accounts: Seen<Vec<Value>>,
     /// Every TalosCluster.
     pub clusters: Seen<Vec<TalosCluster>>,
     /// Every TalosMachine.
     pub machines: Seen<Vec<TalosMachine>>,
-    /// Whether the agent may work in the namespaces of the clusters.
+    /// Whether the agent has access to each namespace that contains a cluster.
     pub listed: BTreeMap<String, Seen<()>>,
     /// The agent's access to the objects of each rollout health check.
     pub health_checks: Vec<(HealthCheck, Access)>,
-    /// For the commands that are printed.
+    /// The connection flags for suggested commands.
     pub given: Given,
     /// Details that explain failed checks.
     pub evidence: Evidence,
@@ -104,7 +104,7 @@ pub struct Evidence {
 }
 
 impl Found {
-    /// The command of kubectl, for this cluster.
+    /// Builds a kubectl command for this cluster.
     fn kubectl(&self, words: &'static str) -> String {
         self.command(Command::new("kubectl").words(words))
     }
@@ -115,27 +115,27 @@ impl Found {
     }
 }
 
-/// How a check came out. What is wrong is told first.
+/// The result of a check. Failures sort first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub enum State {
-    /// It has to be mended.
+    /// The check found a problem that must be fixed.
     Wrong,
-    /// It could not be told.
+    /// The result could not be determined.
     Unknown,
-    /// All is well.
+    /// The check passed.
     Ok,
 }
 
 /// One check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Check {
-    /// What was looked at.
+    /// The name of the check.
     pub check: String,
-    /// How it came out.
+    /// The result.
     pub state: State,
-    /// The answer.
+    /// Describes the result.
     pub message: String,
-    /// What mends it.
+    /// The commands that fix the problem.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub commands: Vec<String>,
     /// How long to repeat the check before reporting this result.
@@ -180,7 +180,7 @@ fn wrong(name: impl Into<String>, message: impl Into<String>, command: String) -
     }
 }
 
-/// Every check; what is wrong stands first.
+/// Runs every check. Failures are listed first.
 pub fn checks(found: &Found, clock: Clock) -> Vec<Check> {
     // The agent is not ready until the CA exists, so the CA's failure comes first.
     let publisher = pods::diagnose(found, "webhook CA", "ichor-webhook-ca", clock);
@@ -218,7 +218,7 @@ pub fn checks(found: &Found, clock: Clock) -> Vec<Check> {
     checks
 }
 
-/// The lines that a person reads.
+/// Renders the checks as text.
 pub fn lines(checks: &[Check]) -> Vec<String> {
     let mut lines = Vec::new();
     for check in checks {
@@ -236,7 +236,7 @@ pub fn lines(checks: &[Check]) -> Vec<String> {
     lines
 }
 
-/// How long a certificate is still good, and whether that leaves time to renew it by hand.
+/// Reports how long a certificate remains valid, and whether that leaves time for a manual renewal.
 fn lasts(until: i64, clock: Clock) -> (State, String) {
     let left = until - clock.now.as_second();
     if left <= 0 {

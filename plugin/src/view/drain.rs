@@ -15,7 +15,7 @@ use crate::view::operation::of_an_operation;
 use crate::view::status::Group;
 use crate::view::trouble::{Subject, Trouble};
 
-/// A budget with its numbers, as a person reads them.
+/// Formats a PodDisruptionBudget with its counts.
 pub fn budget(budget: &BudgetStatus) -> String {
     format!(
         "{} ({} allowed; {} healthy, {} required)",
@@ -26,7 +26,7 @@ pub fn budget(budget: &BudgetStatus) -> String {
     )
 }
 
-/// What is left of the drain, for one line.
+/// Summarizes the drain's progress in one line.
 pub fn totals(drain: &DrainStatus) -> String {
     format!(
         "{} of {} evicted, {} left",
@@ -36,7 +36,7 @@ pub fn totals(drain: &DrainStatus) -> String {
     )
 }
 
-/// Those that a budget or a refusal holds before those that merely end.
+/// The sort key that puts blocked pods before terminating pods.
 fn urgency(pod: &DrainPodStatus) -> u8 {
     if pod.budget.is_some() {
         0
@@ -126,7 +126,7 @@ fn for_removal(machine: &TalosMachine, format: &Format) -> Vec<String> {
     lines
 }
 
-/// `-o json` and `-o yaml`.
+/// The output of `-o json` and `-o yaml`.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Report<'a> {

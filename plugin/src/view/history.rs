@@ -15,7 +15,7 @@ use crate::table::Table;
 use crate::view::operation::single_machine;
 use crate::view::rollout::Machines;
 
-/// A removal, and whose it was.
+/// A removal record and the cluster that it belongs to.
 #[derive(Debug)]
 pub struct Removal<'c> {
     namespace: &'c str,
@@ -24,7 +24,7 @@ pub struct Removal<'c> {
 }
 
 impl Removal<'_> {
-    /// The machine that it was of.
+    /// The name of the machine.
     pub fn machine(&self) -> &str {
         &self.record.machine
     }
@@ -63,7 +63,7 @@ fn of(cluster: &TalosCluster) -> impl Iterator<Item = Removal<'_>> {
     })
 }
 
-/// Those of all `clusters`, the latest first.
+/// Returns the removals of all `clusters`, most recent first.
 pub fn removals(clusters: &[TalosCluster]) -> Vec<Removal<'_>> {
     let mut removals: Vec<_> = clusters.iter().flat_map(of).collect();
     removals.sort_by_key(|removal| std::cmp::Reverse(removal.record.finished_at.0));

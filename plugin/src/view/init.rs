@@ -12,7 +12,7 @@ use crate::view::advice;
 const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 const ACCESS: &str = include_str!("../../../deploy/components/credentials/role.yaml");
 
-/// What there is.
+/// The current state of the cluster.
 #[derive(Debug, Default)]
 pub struct Found {
     /// Every Node.
@@ -21,28 +21,28 @@ pub struct Found {
     pub clusters: Vec<TalosCluster>,
     /// The TalosMachines of all namespaces.
     pub machines: Vec<TalosMachine>,
-    /// Whether Talos makes talosconfigs for what runs in the cluster.
+    /// Whether Talos generates talosconfigs for workloads in the cluster.
     pub talos_access: bool,
-    /// For the commands that are printed.
+    /// The connection flags for suggested commands.
     pub given: Given,
 }
 
-/// What is to be written.
+/// The objects that `init` generates.
 #[derive(Debug, Default)]
 pub struct Declared {
-    /// Where it goes.
+    /// The namespace for the objects.
     pub namespace: String,
     /// The objects, in the order in which they can be created.
     pub objects: Vec<Value>,
     /// Addresses of the control planes.
     pub control_planes: Vec<String>,
-    /// What is declared already.
+    /// The objects that already exist.
     pub there: Vec<String>,
-    /// What is left for a person to do.
+    /// The remaining manual steps.
     pub notes: Vec<String>,
 }
 
-/// A namespace in which the agent may work.
+/// Generates a Namespace, and the RBAC objects that give the agent access to it.
 pub fn namespace(name: &str) -> Declared {
     let labels = json!({names::GUARD_LABEL: "true"});
     let metadata = json!({"name": name, "labels": labels});
@@ -58,8 +58,8 @@ pub fn namespace(name: &str) -> Declared {
     }
 }
 
-/// A TalosCluster for this Kubernetes cluster and a TalosMachine for each Node, as far as there
-/// are none. `at` and `name`: where and how a person wants it.
+/// Generates a TalosCluster for this Kubernetes cluster and a TalosMachine for each Node, unless
+/// they exist. `at` and `name` are the namespace and cluster name that the user requested.
 pub fn declare(found: &Found, at: Option<&str>, name: Option<&str>) -> Result<Declared, Error> {
     let is_this_one = |cluster: &&TalosCluster| {
         let elsewhere = cluster.spec.kubernetes.as_ref();
@@ -136,7 +136,7 @@ pub fn declare(found: &Found, at: Option<&str>, name: Option<&str>) -> Result<De
             declared.there.push(format!("TalosMachine {name}"));
             continue;
         }
-        // It runs already, so there is nothing to be asked: nothing is sent to it.
+        // The machine is already running and nothing is sent to it, so it is pre-approved.
         let spec = json!({"clusterRef": {"name": cluster}, "role": role, "approved": true, "address": address});
         machines.push(object("TalosMachine", at, name, &spec));
     }
@@ -173,7 +173,7 @@ pub fn declare(found: &Found, at: Option<&str>, name: Option<&str>) -> Result<De
                 commands.join("\n  ")
             ));
         }
-        // 1, 3 or 5: an even number is on its way to the next odd one, and more are not declared.
+        // The count must be 1, 3 or 5. Round an even number up, and cap it at 5.
         let count = match control_planes.len() {
             1 => 1,
             2..=4 => 3,
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_without_talos_access_is_declared_with_the_commands_for_its_secret() {
+    fn cluster_without_talos_access_gets_commands_to_create_the_secret() {
         let declared = declare(&nodes(3), None, Some("prod")).unwrap();
         let titles = declared.objects.iter().map(|object| {
             let text = |path| object.pointer(path).and_then(Value::as_str).unwrap_or("-");
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn where_talos_gives_access_its_own_account_stands_in_for_the_secret() {
+    fn talos_service_account_replaces_the_secret_when_available() {
         let found = Found {
             talos_access: true,
             ..nodes(1)
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn the_declared_count_is_the_odd_number_that_the_cluster_has_or_goes_to() {
+    fn declared_count_rounds_up_to_odd_and_is_at_most_five() {
         let count = |n| {
             let objects = declare(&nodes(n), None, None).unwrap().objects;
             let cluster = objects.iter().find(|o| o["kind"] == "TalosCluster");
@@ -295,8 +295,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_declared_is_left_alone_and_no_second_cluster_is_made() {
-        // `cp-1` by its name, `other-2` by its address.
+    fn existing_cluster_and_machines_are_not_generated_again() {
+        // `cp-1` matches by name, and `other-2` by address.
         let mut other = control_plane("other-2");
         other.spec.address = "192.0.2.2".into();
         let found = Found {

@@ -17,7 +17,7 @@ use crate::view::operation::of_an_operation;
 use crate::view::status::{Group, etcd_word};
 use crate::view::trouble;
 
-/// What a person can do now, where there is something.
+/// Returns the suggested next step, if there is one.
 fn next_step(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Option<Advice> {
     if let Some(since) = group.agents_silence(format.clock) {
         let text = format!(
@@ -72,7 +72,7 @@ fn headline(machine: &TalosMachine, format: &Format) -> String {
     format.headline(colour, &format!("{name} {told}"), &rest)
 }
 
-/// Where and what it is.
+/// Describes the machine's role, location and versions.
 fn place(machine: &TalosMachine, group: &Group<'_>) -> String {
     let etcd = group.cluster.and_then(|c| c.status.as_ref()?.etcd.as_ref());
     let status = machine.status.as_ref();
@@ -103,7 +103,7 @@ fn steps(removal: &RemovalStatus, clock: Clock) -> Vec<String> {
     for step in &removal.steps {
         let (finished, took) = match &step.finished_at {
             Some(at) => (point(at), human(seconds_between(&step.started_at, at.0))),
-            // Still running: on a pipe the line must not change with the time of day.
+            // The step is still running. Piped output must not change as time passes.
             None if clock.absolute => (String::new(), String::new()),
             None => (
                 String::new(),
@@ -118,7 +118,7 @@ fn steps(removal: &RemovalStatus, clock: Clock) -> Vec<String> {
     table.lines()
 }
 
-/// One machine's story: how it stands, how far its removal is, and what to do.
+/// Renders one machine's state, the progress of its removal, and the next step.
 pub fn lines(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Vec<String> {
     let clock = format.clock;
     if !machine.is_being_deleted()
@@ -207,7 +207,7 @@ pub fn lines(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Vec<
     [vec![headline(machine, format)], escaped(lines)].concat()
 }
 
-/// `-o json` and `-o yaml`.
+/// The output of `-o json` and `-o yaml`.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Report<'a> {

@@ -27,24 +27,24 @@ use crate::view::operation::{running_operation, single_machine};
 use crate::view::trouble::{self, Activity, Subject, Trouble};
 use crate::view::{advice, reachability, rollout};
 
-/// What is said of etcd is not relied on when it is older than this, in seconds.
+/// The age in seconds after which the reported etcd status is stale.
 pub const ETCD_STALE_AFTER: i64 = 120;
 
-/// How many matters are told of each cluster at most.
+/// The maximum number of issues to show for each cluster.
 const MATTERS: usize = 10;
 
-/// A TalosCluster (or what is left of one) with its machines.
+/// A TalosCluster, which may no longer exist, and its machines.
 #[derive(Debug)]
 pub struct Group<'a> {
-    /// Its namespace.
+    /// The cluster's namespace.
     pub namespace: &'a str,
-    /// Its name.
+    /// The cluster's name.
     pub name: &'a str,
-    /// The object; `None`: machines name a cluster that is not there.
+    /// The TalosCluster, or `None` if the machines refer to one that does not exist.
     pub cluster: Option<&'a TalosCluster>,
     /// Its machines: control planes first, then by name.
     pub machines: Vec<&'a TalosMachine>,
-    /// Its operations, also those that are over.
+    /// The cluster's operations, including finished ones.
     pub operations: Vec<&'a TalosOperation>,
 }
 
@@ -57,7 +57,7 @@ impl<'a> Group<'a> {
             .map_or(&[], |record| &record.held)
     }
 
-    /// Its name, with the namespace where that is not the one that is asked by default.
+    /// The cluster's name, prefixed with its namespace unless that is the current one.
     pub fn title(&self, given: &Given) -> String {
         if given.is_default(self.namespace) {
             self.name.to_owned()
@@ -66,27 +66,27 @@ impl<'a> Group<'a> {
         }
     }
 
-    /// Since when the agent has said nothing of the cluster, where that is too long.
+    /// Describes how long the agent has not reported on the cluster, if the status is stale.
     pub fn agents_silence(&self, clock: Clock) -> Option<String> {
         let cluster = self.cluster?;
         let status = cluster.status.as_ref();
         let ready = status.and_then(|s| find_condition(&s.conditions, READY));
         let ready = ready.and_then(|ready| ClusterReason::parse(&ready.reason));
-        // Then it asks nobody about etcd.
+        // In these states the agent does not probe etcd.
         if let Some(ClusterReason::CredentialsInvalid | ClusterReason::NoMachines) = ready {
             return None;
         }
         let etcd = status.and_then(|s| s.etcd.as_ref());
         let seen = etcd.and_then(|etcd| etcd.observed_at.as_ref());
-        // A new one is looked at within seconds.
+        // The agent probes a new cluster within seconds.
         let last = seen.or(cluster.metadata.creation_timestamp.as_ref())?;
         let too_old = seconds_between(last, clock.now) > ETCD_STALE_AFTER;
         too_old.then(|| clock.lasting(Some(last)))
     }
 }
 
-/// Puts machines to their clusters, by namespace and name. Machines whose cluster is
-/// not there get a group of their own, unless one cluster alone was asked for.
+/// Groups machines by the namespace and name of their cluster. Machines whose cluster does not
+/// exist get their own group, unless `only` selects one cluster.
 pub fn group<'a>(
     clusters: impl IntoIterator<Item = &'a TalosCluster>,
     machines: impl IntoIterator<Item = &'a TalosMachine>,
@@ -137,7 +137,7 @@ pub fn group<'a>(
     groups
 }
 
-/// The same, with what is done to the machines beside their removal.
+/// Like [`group`], but also adds each cluster's operations.
 pub fn group_all<'a>(
     clusters: impl IntoIterator<Item = &'a TalosCluster>,
     machines: impl IntoIterator<Item = &'a TalosMachine>,
@@ -158,7 +158,7 @@ pub fn group_all<'a>(
     groups
 }
 
-/// How a machine's etcd member stands, in one word.
+/// The state of a machine's etcd member, in one word.
 pub fn etcd_word(machine: &TalosMachine, etcd: Option<&EtcdStatus>) -> &'static str {
     if machine.spec.role != MachineRole::ControlPlane {
         return "<none>";
@@ -179,12 +179,12 @@ pub fn etcd_word(machine: &TalosMachine, etcd: Option<&EtcdStatus>) -> &'static 
     }
 }
 
-/// The member that the agent has put to this machine.
+/// Returns the etcd member that the agent has matched to this machine.
 pub fn member_of<'e>(machine: &TalosMachine, etcd: &'e EtcdStatus) -> Option<&'e EtcdMemberStatus> {
     let name = name_of(&machine.metadata);
     let id = machine.identity().etcd_member_id;
     let removal = machine.status.as_ref().and_then(|s| s.removal.as_ref());
-    // The cluster's status may list it for a moment yet.
+    // The cluster's status can briefly list a member that has already left.
     let left = removal.and_then(|removal| removal.left_member_id.as_ref());
     etcd.members.iter().find(|m| {
         left != Some(&m.id)
@@ -290,8 +290,8 @@ fn etcd_line(etcd: Option<&EtcdStatus>, clock: Clock) -> String {
     line
 }
 
-/// How old what is said of etcd is. On a pipe it is left out: it would make a new line
-/// of every look at etcd.
+/// Formats the age of the etcd status. Piped output omits it, because every etcd probe would
+/// otherwise print a new line.
 fn as_of(etcd: &EtcdStatus, clock: Clock) -> String {
     match &etcd.observed_at {
         _ if clock.absolute => String::new(),
@@ -344,7 +344,7 @@ fn transition_line(cluster: &TalosCluster, clock: Clock) -> String {
     }
 }
 
-/// What is worth knowing while something is looked into.
+/// Renders the cluster details that help with troubleshooting.
 fn details(group: &Group<'_>, cluster: &TalosCluster, clock: Clock) -> Vec<String> {
     let status = cluster.status.as_ref();
     let control_planes = counts(group, MachineRole::ControlPlane);
@@ -360,7 +360,7 @@ fn details(group: &Group<'_>, cluster: &TalosCluster, clock: Clock) -> Vec<Strin
     ]
 }
 
-/// The machines that have something to tell: `wide` lists all of them, with more of each.
+/// Builds the table of `machines`. `wide` adds more columns.
 fn machine_table(
     group: &Group<'_>,
     machines: &[&TalosMachine],
@@ -412,7 +412,7 @@ fn machine_table(
     table
 }
 
-/// How the cluster stands, in one line.
+/// Summarizes the cluster's state in one line.
 fn verdict(group: &Group<'_>, matters: &[Trouble<'_>], format: &Format) -> String {
     let name = group.title(&format.given);
     let told =
@@ -508,7 +508,7 @@ fn activity(group: &Group<'_>) -> Option<String> {
     })
 }
 
-/// How many voters may still fail, where some have.
+/// Describes how many more voter failures etcd tolerates, if a voter is unhealthy.
 fn still_has_quorum(cluster: &TalosCluster) -> String {
     let etcd = cluster.status.as_ref().and_then(|s| s.etcd.as_ref());
     let Some(etcd) = etcd.filter(|etcd| etcd.healthy < etcd.voters && etcd.leader.is_some()) else {
@@ -522,7 +522,7 @@ fn still_has_quorum(cluster: &TalosCluster) -> String {
     format!(". {healthy} of {voters} etcd voters are healthy; {more}")
 }
 
-/// Whether etcd has lost its quorum, and who brings it back.
+/// Reports lost etcd quorum, and how to restore it.
 fn without_quorum(group: &Group<'_>, matters: &[Trouble<'_>]) -> Option<String> {
     if reachability::cut_off_control_plane(group).is_some() {
         return None;
@@ -553,8 +553,7 @@ fn without_quorum(group: &Group<'_>, matters: &[Trouble<'_>]) -> Option<String> 
     })
 }
 
-/// Everything about every group, as lines: the verdict, the trouble, the machines, and what
-/// to run next.
+/// Renders each group: the summary, the issues, the machines, and the commands to run next.
 pub fn lines(groups: &[Group<'_>], format: &Format, wide: bool) -> Vec<String> {
     let mut lines = Vec::new();
     let mut trouble_in: Vec<&str> = Vec::new();
@@ -667,7 +666,7 @@ pub fn lines(groups: &[Group<'_>], format: &Format, wide: bool) -> Vec<String> {
     lines
 }
 
-/// `-o json` and `-o yaml`.
+/// The output of `-o json` and `-o yaml`.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Report<'a> {

@@ -20,7 +20,7 @@ fn joined(lines: &[String]) -> String {
     lines.join("\n")
 }
 
-/// A machine's own, where nothing around it may be seen.
+/// Renders a machine's status when no other objects can be read.
 fn story(machine: &TalosMachine) -> Vec<String> {
     let groups = status::group(None, [machine], None);
     removal::lines(machine, &groups[0], &format())
@@ -31,7 +31,7 @@ fn drain_text(machine: &TalosMachine) -> String {
     joined(&drain::lines(machine, &groups[0], &format()))
 }
 
-/// A cluster in the middle of things: cp-1 being drained, cp-4 joined, worker-2 away.
+/// A busy cluster: cp-1 is draining, cp-4 has joined, and worker-2 is unreachable.
 fn busy() -> (TalosCluster, Vec<TalosMachine>) {
     let names = ["cp-2", "cp-1", "cp-3", "cp-4"];
     let mut cluster = cluster(&names);
@@ -101,7 +101,7 @@ fn busy() -> (TalosCluster, Vec<TalosMachine>) {
 }
 
 #[test]
-fn a_busy_cluster_at_a_glance_at_each_width() {
+fn busy_cluster_status_fits_each_width() {
     let (cluster, machines) = busy();
     let clusters = [cluster];
     let groups = status::group(&clusters, &machines, None);
@@ -143,7 +143,7 @@ fn healthy_workers_take_one_line_however_many_there_are() {
 }
 
 #[test]
-fn the_first_line_says_the_worst() {
+fn first_line_reports_the_most_severe_problem() {
     type Change = fn(&mut TalosCluster, &mut Vec<TalosMachine>);
     let names = ["cp-1", "cp-2", "cp-3"];
     let silent = |machine: &mut TalosMachine| {
@@ -192,7 +192,7 @@ fn the_first_line_says_the_worst() {
 }
 
 #[test]
-fn what_stops_every_machine_is_told_once() {
+fn problem_shared_by_all_machines_is_reported_once() {
     let names = ["cp-1", "cp-2", "cp-3"];
     let (mut cluster, mut machines) = (cluster(&names), names.map(control_plane));
     let all = machines
@@ -216,7 +216,7 @@ fn what_stops_every_machine_is_told_once() {
 }
 
 #[test]
-fn why_names_the_cause_and_the_command_of_each_matter() {
+fn why_shows_a_cause_and_a_command_for_each_issue() {
     let (cluster, machines) = busy();
     let clusters = [cluster];
     let groups = status::group(&clusters, &machines, None);
@@ -255,7 +255,7 @@ fn a_control_plane_that_etcd_no_longer_lists_must_be_wiped_before_it_returns() {
 }
 
 #[test]
-fn another_programs_finalizer_is_named() {
+fn foreign_finalizer_is_named() {
     let mut machine = deleted(control_plane("cp-1"));
     machine.metadata.finalizers = Some(vec!["example.com/never".into()]);
     let groups = status::group(None, [&machine], None);
@@ -267,7 +267,7 @@ fn another_programs_finalizer_is_named() {
 }
 
 #[test]
-fn a_quiet_cluster_at_a_glance_and_wide() {
+fn wide_status_of_a_healthy_cluster() {
     let names = ["cp-1", "cp-2", "cp-3"];
     let clusters = [cluster(&names)];
     let machines = names.map(control_plane);
@@ -276,7 +276,7 @@ fn a_quiet_cluster_at_a_glance_and_wide() {
 }
 
 #[test]
-fn a_cluster_whose_etcd_is_in_trouble() {
+fn status_reports_unhealthy_etcd() {
     let names = ["cp-1", "cp-2", "cp-3"];
     let mut cluster = cluster(&names);
     let etcd = cluster.status.as_mut().unwrap().etcd.as_mut().unwrap();
@@ -299,14 +299,14 @@ fn a_cluster_whose_etcd_is_in_trouble() {
 }
 
 #[test]
-fn machines_of_a_cluster_that_is_not_there_are_shown_too() {
+fn machines_of_a_missing_cluster_are_shown() {
     let machines = [control_plane("cp-1")];
     let groups = status::group(&[], &machines, None);
     insta::assert_snapshot!(joined(&status::lines(&groups, &format(), false)));
 }
 
 #[test]
-fn control_planes_come_first_and_names_are_counted_through() {
+fn control_planes_sort_first_and_names_sort_numerically() {
     let machines = ["cp-10", "cp-9", "cp-1"].map(control_plane);
     let mut all = vec![worker("a-1")];
     all.extend(machines);
@@ -320,7 +320,7 @@ fn control_planes_come_first_and_names_are_counted_through() {
 }
 
 #[test]
-fn a_line_on_a_pipe_does_not_change_because_time_passes() {
+fn piped_output_does_not_change_as_time_passes() {
     let (cluster, machines) = busy();
     let clusters = [cluster];
     let groups = status::group(&clusters, &machines, None);
@@ -333,7 +333,7 @@ fn a_line_on_a_pipe_does_not_change_because_time_passes() {
 }
 
 #[test]
-fn the_status_document() {
+fn status_serializes_to_json() {
     let (cluster, machines) = busy();
     let clusters = [cluster];
     let groups = status::group(&clusters, &machines, None);
@@ -388,12 +388,12 @@ fn draining() -> TalosMachine {
 }
 
 #[test]
-fn a_blocked_drain_names_pod_budget_and_numbers_first() {
+fn blocked_drain_lists_pods_with_pdb_counts_first() {
     insta::assert_snapshot!(drain_text(&draining()));
 }
 
 #[test]
-fn a_machine_that_is_not_drained_says_so() {
+fn drain_status_reports_when_no_drain_is_running() {
     insta::assert_snapshot!(drain_text(&control_plane("cp-1")));
 }
 
@@ -430,14 +430,14 @@ fn resetting() -> TalosMachine {
 }
 
 #[test]
-fn a_removal_shows_its_steps_what_it_waits_for_and_what_to_do() {
+fn removal_shows_steps_blocker_and_next_action() {
     insta::assert_snapshot!(joined(&story(&resetting())));
     insta::assert_snapshot!(joined(&story(&draining())));
     insta::assert_snapshot!(joined(&story(&control_plane("cp-1"))));
 }
 
 #[test]
-fn there_is_a_way_back_until_the_leave_is_intended_and_none_after() {
+fn removal_is_reversible_until_the_leave_intent_is_recorded() {
     assert!(!draining().is_past_return());
     assert!(resetting().is_past_return());
     let mut machine = draining();
@@ -451,7 +451,7 @@ fn there_is_a_way_back_until_the_leave_is_intended_and_none_after() {
     intent.step = "LeaveEtcd".into();
     machine.status.as_mut().unwrap().intent = Some(intent);
     assert!(machine.is_past_return());
-    // A worker has no leave: its reset is the point of no return.
+    // A worker does not leave etcd, so its reset is the point of no return.
     let mut machine = deleted(worker("worker-1"));
     machine
         .status
@@ -463,7 +463,7 @@ fn there_is_a_way_back_until_the_leave_is_intended_and_none_after() {
     assert!(!machine.is_past_return());
     machine.status.as_mut().unwrap().intent = resetting().status.unwrap().intent;
     assert!(machine.is_past_return());
-    // Withdrawn: nothing was sent, or nothing came of it.
+    // The intent was withdrawn: the request was not sent, or had no effect.
     let status = machine.status.as_mut().unwrap();
     status.intent = None;
     let removal = status.removal.get_or_insert_default();
@@ -475,7 +475,7 @@ fn there_is_a_way_back_until_the_leave_is_intended_and_none_after() {
 }
 
 #[test]
-fn counts_of_a_drain_that_is_finished_are_no_news() {
+fn counts_of_a_finished_drain_are_hidden() {
     let mut machine = draining();
     assert!(drain_text(&machine).contains("28"));
     let removal = machine
@@ -498,7 +498,7 @@ fn counts_of_a_drain_that_is_finished_are_no_news() {
 }
 
 #[test]
-fn removals_that_have_ended_are_listed_the_latest_first() {
+fn finished_removals_are_listed_most_recent_first() {
     let record = |machine: &str, requested_by: Option<&str>, finished, outcome| RemovalRecord {
         machine: machine.into(),
         uid: format!("uid-{machine}"),
@@ -555,7 +555,7 @@ fn operation(action: &str, phase: &str, reason: &str) -> TalosOperation {
 }
 
 #[test]
-fn a_machine_tells_what_is_done_to_it_beside_its_removal() {
+fn machine_status_shows_configuration_changes_and_operations() {
     let names = ["cp-1", "cp-2", "cp-3"];
     let clusters = [cluster(&names)];
     let well = worker("worker-1");

@@ -24,36 +24,36 @@ use crate::view::drain;
 use crate::view::operation::{self, of_an_operation, running_operation};
 use crate::view::status::Group;
 
-/// Something that moves, or stands still and says why.
+/// Work that is in progress, or that is blocked for a reported reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Activity {
     /// Kind of the object.
     pub kind: &'static str,
-    /// Its name.
+    /// The object's name.
     pub name: String,
     /// The condition's reason.
     pub reason: String,
-    /// Whether it moves; otherwise it waits, or a person should look.
+    /// Whether the work is progressing. Otherwise it is waiting or needs attention.
     pub moving: bool,
-    /// Since when.
+    /// When this state began.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since: Option<Time>,
     /// The cause, or the current step.
     pub message: String,
 }
 
-/// Whose matter it is.
+/// The subject of an issue.
 #[derive(Clone, Copy, Debug)]
 pub enum Subject<'a> {
     /// The agent, which has stopped updating the cluster's status.
     Agent,
     /// A machine that has not booted since its removal reset it.
     PowerOn(&'a TalosMachine),
-    /// The cluster's.
+    /// The cluster.
     Cluster,
-    /// A machine's.
+    /// A machine.
     Machine(&'a TalosMachine),
-    /// A machine's that does not run with what its TalosConfigPatches say.
+    /// A machine whose running configuration does not match its TalosConfigPatches.
     Configuration(&'a TalosMachine),
     /// A control plane whose static pods are not ready.
     ControlPlane(&'a TalosMachine),
@@ -63,18 +63,18 @@ pub enum Subject<'a> {
     Rollouts,
     /// An operation, or one of its machines.
     Operation(&'a TalosOperation),
-    /// A machine's that was let go with its data.
+    /// A machine that was removed without being wiped.
     NotWiped(&'a NotWiped),
-    /// A machine's whose removal was broken off by force.
+    /// A machine whose removal was abandoned by force.
     Abandoned(&'a AbandonedRemoval),
 }
 
-/// Something that goes on, and whose it is.
+/// An activity and its subject.
 #[derive(Clone, Debug)]
 pub struct Trouble<'a> {
-    /// What goes on.
+    /// The activity.
     pub on: Activity,
-    /// Whose it is.
+    /// The subject that the activity affects.
     pub subject: Subject<'a>,
 }
 
@@ -124,13 +124,13 @@ impl Trouble<'_> {
         }
     }
 
-    /// Whether a person has to do something.
+    /// Whether a user needs to act.
     pub fn wants_somebody(&self) -> bool {
         let by_itself = match self.subject {
             Subject::Machine(machine) if machine.is_being_deleted() => {
                 goes_on_by_itself(&self.on.reason)
             }
-            // It is on record until it is wiped; an alarm only if it is there again.
+            // The entry remains until a wipe, but needs attention only if the machine reappears.
             Subject::NotWiped(entry) => entry.seen_again_at.is_none(),
             Subject::Machine(machine) => machine.spec.rejected,
             Subject::Configuration(_) => {
@@ -158,7 +158,7 @@ impl Trouble<'_> {
         !self.on.moving && !by_itself
     }
 
-    /// Why, in short: the agent names each pod that a budget holds, and the numbers are enough.
+    /// The cause in brief. For a blocked drain, counts replace the agent's full list of pods.
     pub fn cause(&self) -> String {
         let blocked = self.on.reason == Reason::DrainFailed.as_str();
         let drain = match self.subject {
@@ -182,7 +182,7 @@ impl Trouble<'_> {
             && matches!(self.subject, Subject::Configuration(m) if m.boot_failure().is_none())
     }
 
-    /// What and since when, without why.
+    /// Describes the activity and its duration, without the cause.
     pub fn headline(&self, format: &Format) -> String {
         let lasting = format.clock.lasting(self.on.since.as_ref());
         let is_paused =
@@ -206,7 +206,7 @@ impl Trouble<'_> {
     }
 }
 
-/// Since when a removal is at the step that its condition names; a standstill, since when it lasts.
+/// When the removal's current step started or, if the removal is blocked, when it became blocked.
 pub fn since<'m>(machine: &'m TalosMachine, removal: &'m Condition) -> &'m Time {
     let status = machine.status.as_ref().and_then(|s| s.removal.as_ref());
     let mut steps = status.iter().flat_map(|status| &status.steps);
@@ -225,7 +225,7 @@ fn from_condition(kind: &'static str, name: &str, condition: &Condition, moving:
     }
 }
 
-/// What is going on in a group, the cluster's own matters first.
+/// Returns a group's current activities, starting with those of the cluster itself.
 pub fn going_on<'a>(group: &Group<'a>) -> Vec<Trouble<'a>> {
     let mut found = clusters_own(group);
     found.extend(operation::matters(group));
@@ -390,7 +390,7 @@ pub fn control_plane(machine: &TalosMachine) -> Option<Trouble<'_>> {
     })
 }
 
-/// What of its TalosConfigPatches a machine does not run with.
+/// Reports a machine whose TalosConfigPatches are not fully applied.
 pub fn configuration(machine: &TalosMachine) -> Option<Trouble<'_>> {
     let condition = machine.condition(CONFIG_APPLIED)?;
     let reason = ConfigurationReason::parse(&condition.reason)?;
@@ -405,7 +405,7 @@ pub fn configuration(machine: &TalosMachine) -> Option<Trouble<'_>> {
     })
 }
 
-/// What there is to say of how a machine is; of one that nobody approved it is no trouble.
+/// Reports a machine that is not healthy. For an unapproved machine, that is not a problem.
 pub fn unready(machine: &TalosMachine) -> Option<Trouble<'_>> {
     let ready = machine.condition(READY)?;
     let is_healthy = ready.reason == MachineReadyReason::Healthy.as_str();
@@ -415,10 +415,10 @@ pub fn unready(machine: &TalosMachine) -> Option<Trouble<'_>> {
     })
 }
 
-/// The reason where control planes are missing, which the plugin finds by itself.
+/// The reason for missing control planes. The plugin detects this, not the agent.
 pub const MISSING: &str = "ControlPlaneMissing";
 
-/// Fewer control planes than are declared, once there were some: a dead one was let go.
+/// Reports too few control planes (but at least one), as after a dead one was removed.
 fn missing(group: &Group<'_>) -> Option<Activity> {
     let cluster = group.cluster?;
     let declared = usize::try_from(cluster.spec.control_plane.count).ok()?;
@@ -444,7 +444,7 @@ fn clusters_own<'a>(group: &Group<'a>) -> Vec<Trouble<'a>> {
     for type_ in [READY, HEALTHY] {
         if let Some(condition) = find_condition(&status.conditions, type_)
             && condition.status == ConditionStatus::False
-            // The teardown says it itself.
+            // The teardown is reported separately.
             && condition.reason != ClusterReason::TearingDown.as_str()
             && !(condition.reason == ClusterReason::EtcdUnhealthy.as_str() && is_planned_outage(group))
 && found.iter().all(|on| on.message != condition.message)
@@ -505,10 +505,10 @@ pub fn merged<'a>(matters: &[Trouble<'a>]) -> Vec<Trouble<'a>> {
     named.collect()
 }
 
-/// Everything that a person may want to know of: what is going on, and what was left behind.
+/// Returns a group's current activities, and the leftovers of earlier removals.
 pub fn matters<'a>(group: &Group<'a>) -> Vec<Trouble<'a>> {
     let mut found = going_on(group);
-    // Each entry says it itself.
+    // Drop these summary conditions, because each entry is reported individually below.
     let summed_up = [
         ClusterReason::AbandonedRemoval,
         ClusterReason::NotWipedSeenAgain,

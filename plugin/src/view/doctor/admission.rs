@@ -47,7 +47,7 @@ pub(super) fn webhook(found: &Found, is_starting: bool) -> Check {
     }
 }
 
-/// The webhook's authority. Nothing where there is none to be seen: the webhook's check says so.
+/// Checks the webhook's CA. Returns `None` if it cannot be read, which the webhook check reports.
 pub(super) fn authority(found: &Found, clock: Clock) -> Option<Check> {
     let webhook = found.webhook.as_ref().ok()?.as_ref()?;
     let bundle = webhook
@@ -122,7 +122,7 @@ pub(super) fn gitops(found: &Found) -> Check {
             ),
         );
     }
-    // No command: whoever may create a ServiceAccount can give it such a name.
+    // Suggest no command: anyone who can create a ServiceAccount can give it such a name.
     let told = format!(
         "admission may reject syncs by these service accounts: {}. If you trust them, add them to the chart value gitopsAccounts or to your overlay",
         missing.join(", ")

@@ -43,7 +43,7 @@ pub(super) fn clusters(found: &Found, clock: Clock) -> Vec<Check> {
         Ok(clusters) => clusters.iter().flatten(),
         Err(why) => return vec![check("clusters", State::Unknown, why)],
     };
-    // Where the agent may not read the talosconfig, the namespace's check says so.
+    // If the agent cannot read the talosconfig, the namespace check reports that.
     let listed = |c: &&TalosCluster| found.listed.get(namespace_of(&c.metadata)) != Some(&Ok(None));
     let check = |cluster| talosconfig(found, cluster, clock);
     clusters.filter(listed).map(check).collect()
@@ -95,7 +95,7 @@ fn talosconfig(found: &Found, cluster: &TalosCluster, clock: Clock) -> Check {
         (Some(refused), _) => (State::Wrong, refused.message.clone()),
         (None, None) => return check(title, State::Unknown, "not yet read by the agent"),
         (None, Some(at)) => match lasts(at.0.as_second(), clock) {
-            // Talos renews its own, which live for hours.
+            // Talos renews the talosconfigs that it generates, which are valid for only hours.
             (_, message) if account.is_some() && at.0 > clock.now => (State::Ok, message),
             other => other,
         },

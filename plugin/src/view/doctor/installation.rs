@@ -9,7 +9,7 @@ use super::{Check, Found, INSTALL, OWN, State, check, election, is_recent, pods,
 use crate::age::Clock;
 use crate::resources::agent_container;
 
-/// What this release ships and a cluster may have in an older shape: definitions and roles.
+/// Returns this release's CRDs and roles, which may be outdated in a cluster.
 pub fn shipped() -> Vec<Value> {
     let files = [
         include_str!("../../../../deploy/crds/talosclusters.yaml"),
@@ -29,8 +29,8 @@ pub fn shipped() -> Vec<Value> {
         .collect()
 }
 
-/// Whether `there` says all that `shipped` does. The API server adds what is default, and leaves
-/// out what is empty.
+/// Whether `there` contains everything in `shipped`. The API server adds defaults and omits empty
+/// values.
 pub(super) fn covers(there: &Value, shipped: &Value) -> bool {
     match (there, shipped) {
         (_, Value::Object(fields)) => fields.iter().all(|(key, value)| covers(&there[key], value)),
@@ -45,7 +45,7 @@ pub(super) fn covers(there: &Value, shipped: &Value) -> bool {
     }
 }
 
-/// `v1.2.3`, alone or as the tag of an image, as numbers.
+/// Parses `v1.2.3`, alone or as an image tag, into numbers.
 fn version(text: &str) -> Option<Vec<u64>> {
     let tag = text.split('@').next()?.rsplit(':').next()?;
     let numbers = tag.strip_prefix('v')?.split('-').next()?;
@@ -57,7 +57,7 @@ fn image(agent: &Deployment) -> &str {
     image.unwrap_or_default()
 }
 
-/// The command that renews the older one of plugin and cluster.
+/// The command that upgrades the plugin or the installation, whichever is older.
 fn renew(found: &Found) -> String {
     match &found.agent {
         Ok(Some(agent)) if version(image(agent)) > version(OWN) => {

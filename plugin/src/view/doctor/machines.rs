@@ -62,7 +62,7 @@ pub(super) fn machines(found: &Found, clock: Clock) -> Vec<Check> {
             || (reason == Some(MachineReadyReason::CredentialsInvalid)
                 && !accepted.contains(&(namespace, &machine.spec.cluster_ref.name)))
         {
-            // The talosconfig has a check of its own.
+            // A separate check covers the talosconfig.
             unasked |= ready.status != ConditionStatus::True;
             continue;
         }

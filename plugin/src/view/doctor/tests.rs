@@ -60,7 +60,7 @@ fn well() -> Found {
 }
 
 #[test]
-fn an_installation_with_which_all_is_well() {
+fn healthy_installation_passes_every_check() {
     let checks = checks(&well(), clock());
     assert!(checks.iter().all(|check| check.state == State::Ok));
     insta::assert_snapshot!(lines(&checks).join("\n").replace(OWN, "VERSION"));
@@ -82,7 +82,7 @@ fn ready_pods_without_a_leader_are_reported_instead_of_the_talosconfig() {
 }
 
 #[test]
-fn what_is_wrong_comes_first_with_the_command_that_mends_it() {
+fn failures_are_listed_first_with_a_fix() {
     fn there<T>(seen: &mut Seen<T>) -> &mut T {
         seen.as_mut().unwrap().as_mut().unwrap()
     }
@@ -172,7 +172,7 @@ fn what_is_wrong_comes_first_with_the_command_that_mends_it() {
 }
 
 #[test]
-fn what_may_not_be_seen_is_not_taken_for_well() {
+fn forbidden_reads_are_reported_as_unknown() {
     let mut found = well();
     found.gitops = Err("User \"eve\" cannot list resource \"serviceaccounts\"".into());
     let checks = checks(&found, clock());
@@ -184,7 +184,7 @@ fn what_may_not_be_seen_is_not_taken_for_well() {
 }
 
 #[test]
-fn a_talosconfig_is_renewed_by_hand_in_time_unless_talos_does_it() {
+fn expiring_talosconfig_fails_unless_talos_renews_it() {
     let mut found = well();
     let state = |found: &Found| clusters(found, clock())[0].clone();
     let expire = |found: &mut Found, left: i64| {
@@ -209,7 +209,7 @@ fn a_talosconfig_is_renewed_by_hand_in_time_unless_talos_does_it() {
 }
 
 #[test]
-fn what_the_api_server_adds_or_leaves_out_is_no_difference_and_what_is_missing_is() {
+fn comparison_ignores_server_defaults_but_detects_missing_fields() {
     let shipped = json!({"rules": [{"verbs": ["get", "list"], "minimum": 0.0, "properties": {}}]});
     let there = json!({"rules": [{"verbs": ["x"]}, {"verbs": ["list", "get"], "minimum": 0}], "status": {}});
     assert!(covers(&there, &shipped));
