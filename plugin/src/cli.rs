@@ -50,7 +50,7 @@ pub enum Output {
 }
 
 impl Output {
-    /// The word as it is typed.
+    /// The value as written on the command line.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Json => "json",
@@ -61,7 +61,7 @@ impl Output {
     }
 }
 
-/// A path that may be empty, as a flag that was not given.
+/// Parses a path that may be empty. An empty path is treated as an unset flag.
 fn path() -> impl TypedValueParser<Value = PathBuf> {
     clap::builder::OsStringValueParser::new().map(PathBuf::from)
 }
@@ -135,8 +135,8 @@ pub struct ConnectionFlags {
 }
 
 impl ConnectionFlags {
-    /// Without those that were given as nothing (`--context ''`, as a script's unset variable
-    /// comes out): to kubectl they were not given.
+    /// Unsets flags that have an empty value, as kubectl does. For example, an unset variable in a
+    /// script produces `--context ''`.
     pub fn drop_empty(&mut self) {
         let words = [
             &mut self.context,
@@ -373,7 +373,7 @@ pub enum Command {
 #[derive(Args, Debug)]
 pub struct InitArgs {
     /// Name of the TalosCluster. Defaults to the existing one, or "main"
-    // An id of its own: --cluster is another thing.
+    // The argument needs its own ID, because --cluster is the kubeconfig cluster.
     #[arg(id = "talos-cluster", value_name = "CLUSTER", value_parser = parse_cluster)]
     pub cluster: Option<String>,
     /// Create the objects instead of printing them
@@ -502,10 +502,10 @@ pub struct WhereArgs {
     pub object: Object,
 }
 
-/// An object of Ichor's.
+/// A reference to an Ichor object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Object {
-    /// Plural name, as in paths.
+    /// The plural resource name, as in API paths.
     pub plural: &'static str,
     /// Kind.
     pub kind: &'static str,
@@ -573,7 +573,7 @@ pub struct VersionArgs {
     pub client: bool,
 }
 
-/// A limit on each request.
+/// A timeout for each request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timeout(pub Option<std::time::Duration>);
 
@@ -586,12 +586,12 @@ impl Default for Timeout {
 /// Parses a command line.
 ///
 /// # Errors
-/// What is wrong with it, or the help that it asks for.
+/// If the command line is invalid or requests help.
 pub fn parsed(command: clap::Command, args: Vec<OsString>) -> Result<Cli, clap::Error> {
     let plain = command.clone().try_get_matches_from(&args);
     let matches = match plain {
-        // kubectl takes `--watch=true` and `--watch=false` of every switch, and people and
-        // scripts write it. Help stays without.
+        // kubectl accepts `--watch=true` and `--watch=false` for every boolean flag, and users and
+        // scripts rely on that. Accept values only on a retry, so that help does not show them.
         Err(error) if error.kind() == ErrorKind::TooManyValues => {
             switches_with_values(command).try_get_matches_from(&args)
         }
@@ -615,12 +615,12 @@ fn switches_with_values(command: clap::Command) -> clap::Command {
         .mut_subcommands(switches_with_values)
 }
 
-/// How the program was called, for its usage lines: by its file name,
-/// or through kubectl, which starts plugins by their full path.
+/// Returns the program name for usage lines, which depends on whether the program was run directly
+/// or through kubectl. kubectl starts plugins by their full path.
 pub fn called_as(argv0: &std::path::Path, env: &crate::io::Env) -> &'static str {
     const DIRECT: &str = "kubectl-ichor";
     let stem = |path: &std::path::Path| path.file_stem().map(|s| s.to_string_lossy().into_owned());
-    // A shell passes on what was typed, and says in `_` which program it started.
+    // A shell passes the name as typed, and sets `_` to the program that it started.
     let typed = argv0.components().count() == 1;
     let by_shell = env
         .get("_")

@@ -6,7 +6,7 @@ use k8s_openapi::jiff::SignedDuration;
 
 use super::{DryRun, Object, Target, Timeout};
 
-/// A gated write has nothing to show that the API server was not asked about.
+/// Gated writes have no client dry run, because everything they show depends on the API server.
 pub(super) fn parse_server_dry_run(text: &str) -> Result<DryRun, String> {
     match text {
         "none" => Ok(DryRun::None),
@@ -24,7 +24,7 @@ pub(super) fn parse_timeout(text: &str) -> Result<Timeout, String> {
     Ok(Timeout((!limit.is_zero()).then_some(limit)))
 }
 
-/// A name that may stand in a URL: a DNS subdomain, as Kubernetes asks of names.
+/// Checks that a name is a DNS subdomain, as Kubernetes requires, and therefore safe in a URL.
 fn check_name(name: &str) -> Result<String, String> {
     let legal = !name.is_empty()
         && name.len() <= 253
@@ -40,7 +40,7 @@ fn check_name(name: &str) -> Result<String, String> {
     }
 }
 
-/// `KIND/NAME` is taken too, as `-o name` prints it.
+/// Also accepts `KIND/NAME`, as printed by `-o name`.
 pub(super) fn parse_kinds(text: &str, kinds: &[&str]) -> Result<String, String> {
     let Some((kind, name)) = text.split_once('/') else {
         return check_name(text);

@@ -12,7 +12,7 @@ fn the_command_line_is_well_formed() {
 }
 
 #[test]
-fn no_command_takes_a_global_flag_for_its_own() {
+fn no_command_shadows_a_global_flag() {
     let cli = Cli::command();
     let globals: Vec<_> = cli.get_arguments().map(|a| a.get_id().clone()).collect();
     let mut commands: Vec<&clap::Command> = cli.get_subcommands().collect();
@@ -43,12 +43,12 @@ fn kubectls_flags_are_taken_before_and_after_the_command() {
 }
 
 #[test]
-fn what_alerts_and_the_dashboard_say_to_type_can_be_typed() {
+fn commands_in_alerts_and_the_dashboard_parse() {
     for text in [
         include_str!("../../../deploy/monitoring/rules.yaml"),
         include_str!("../../../deploy/monitoring/ichor.json"),
     ] {
-        // Any name will do for what a label brings, or the reader.
+        // Any name can replace a label value or a placeholder.
         let text = text.replace("{{ $labels.", "").replace(" }}", "");
         let mut commands = text.split("kubectl ichor ").skip(1).peekable();
         assert!(commands.peek().is_some());
@@ -65,7 +65,7 @@ fn what_alerts_and_the_dashboard_say_to_type_can_be_typed() {
 }
 
 #[test]
-fn names_that_are_no_names_do_not_reach_a_url() {
+fn invalid_names_are_rejected() {
     for name in [
         "../x",
         "a/b/c",
@@ -90,7 +90,7 @@ fn names_that_are_no_names_do_not_reach_a_url() {
 }
 
 #[test]
-fn request_timeouts_read_as_kubectls() {
+fn request_timeouts_parse_like_kubectl() {
     let limit = |text| parse_timeout(text).map(|t| t.0);
     assert_eq!(limit("0"), Ok(None));
     assert_eq!(limit("0s"), Ok(None));
@@ -104,7 +104,7 @@ fn request_timeouts_read_as_kubectls() {
 }
 
 #[test]
-fn connection_flags_that_say_nothing_were_not_given_as_to_kubectl() {
+fn empty_connection_flags_are_treated_as_unset() {
     let words = [
         "--kubeconfig",
         "--context",
@@ -132,7 +132,7 @@ fn connection_flags_that_say_nothing_were_not_given_as_to_kubectl() {
 }
 
 #[test]
-fn switches_take_kubectls_true_and_false() {
+fn boolean_flags_accept_true_and_false() {
     let parse = |line: &str| {
         let args = line.split(' ').map(Into::into).collect();
         parsed(Cli::command(), args)
@@ -150,7 +150,7 @@ fn switches_take_kubectls_true_and_false() {
     assert!(insecure("x --insecure-skip-tls-verify=true status"));
     assert!(insecure("x status -A --insecure-skip-tls-verify=true"));
     assert!(!insecure("x status --insecure-skip-tls-verify=false"));
-    // No word beside it is its value, and nothing else is a yes or a no.
+    // A separate argument is not the flag's value, and only `true` and `false` are valid.
     assert!(parse("x status demo --watch true").is_err());
     let error = parse("x remove cp-1 --yes=maybe").unwrap_err().to_string();
     assert!(error.contains("true, false"), "{error}");
@@ -175,7 +175,7 @@ fn usage_follows_how_the_program_was_called() {
 }
 
 #[test]
-fn cancelling_and_waiting_are_two_wishes() {
+fn cancel_conflicts_with_wait_and_override() {
     assert!(Cli::try_parse_from(["x", "remove", "cp-1", "--cancel", "--wait"]).is_err());
     assert!(Cli::try_parse_from(["x", "remove", "cp-1", "--cancel"]).is_ok());
     let cli = Cli::try_parse_from(["x", "remove", "cp-1", "--dry-run"]).unwrap();
@@ -187,7 +187,7 @@ fn cancelling_and_waiting_are_two_wishes() {
 }
 
 #[test]
-fn what_people_type_is_taken() {
+fn shorthands_and_aliases_are_accepted() {
     let parse = |line: &str| Cli::try_parse_from(line.split(' ')).map(|cli| cli.command);
     for line in [
         "x plan cp-2",

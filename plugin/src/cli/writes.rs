@@ -145,7 +145,7 @@ pub struct DeletePatchWriteArgs {
 }
 
 impl DeletePatchWriteArgs {
-    /// The same for the one way through.
+    /// Converts to the arguments that all gated writes share.
     pub fn gated(&self, override_: bool) -> GatedArgs {
         GatedArgs {
             write: GatedWriteArgs {

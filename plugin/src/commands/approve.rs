@@ -11,7 +11,7 @@ use crate::write::plan::Action;
 use crate::write::words::words;
 use crate::{interrupt, output};
 
-/// Runs it for each name in turn. The exit code is that of the first that failed.
+/// Runs `action` for each name in turn. Returns the exit code of the first failure.
 pub async fn run(
     session: &Session,
     action: Action,
@@ -24,7 +24,7 @@ pub async fn run(
     run_until(session, action, args, output, env, io, interrupt.as_mut()).await
 }
 
-/// The same, broken off when `interrupt` ends.
+/// Like [`run`], but stops when `interrupt` completes.
 pub async fn run_until(
     session: &Session,
     action: Action,

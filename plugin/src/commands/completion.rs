@@ -19,22 +19,22 @@ use crate::kubeconfig;
 use crate::resources;
 use crate::session::Session;
 
-/// The name by which kubectl calls for completions.
+/// The name of the executable that kubectl runs for completions.
 pub const COMPLETER: &str = "kubectl_complete-ichor";
-/// The variable that the shells' own scripts set.
+/// The environment variable that the shell completion scripts set.
 pub const SHELL_VARIABLE: &str = "_KUBECTL_ICHOR_COMPLETE";
 
-/// cobra's `ShellCompDirectiveNoFileComp`: do not complete file names on top.
+/// cobra's `ShellCompDirectiveNoFileComp`: do not also complete file names.
 const NO_FILES: u8 = 4;
-/// cobra's `ShellCompDirectiveDefault`: do.
+/// cobra's `ShellCompDirectiveDefault`: also complete file names.
 const DEFAULT: u8 = 0;
 
-/// A completion that takes longer than this is of no use to a person.
+/// The timeout for a completion. A slower result is not useful.
 const PATIENCE: Duration = Duration::from_secs(3);
 
 thread_local! {
-    // clap's completers are plain functions; what they need to know of the command
-    // line lies here while one completion runs.
+    // clap's completers are plain functions, so the connection flags and environment are stored
+    // here while a completion runs.
     static ASKED: RefCell<Option<(ConnectionFlags, Env)>> = const { RefCell::new(None) };
 }
 
@@ -75,8 +75,8 @@ pub fn run(args: &CompletionArgs, io: &mut Io<'_>) -> Result<u8, Error> {
     Ok(exit::DONE)
 }
 
-/// Writes the wrapper into `folder`: krew links one program only, and kubectl looks for
-/// another name.
+/// Writes the wrapper script into `folder`. krew links only one executable, and kubectl looks for
+/// completions under a different name.
 fn install(folder: &Path) -> Result<std::path::PathBuf, Error> {
     let (name, text) = if cfg!(windows) {
         (
@@ -103,7 +103,7 @@ fn install(folder: &Path) -> Result<std::path::PathBuf, Error> {
     Ok(file)
 }
 
-/// Answers kubectl: `words` are what follows `kubectl ichor`, the last being completed.
+/// Prints completions for kubectl. `words` follow `kubectl ichor`; the last one is being completed.
 pub fn answer_kubectl(words: &[OsString], env: &Env, io: &mut Io<'_>) -> u8 {
     let current = words.last().cloned().unwrap_or_default();
     let mut line: Vec<OsString> = vec!["kubectl-ichor".into()];
@@ -112,7 +112,7 @@ pub fn answer_kubectl(words: &[OsString], env: &Env, io: &mut Io<'_>) -> u8 {
         line.push(OsString::new());
     }
     let candidates = candidates(line, env);
-    // Asked for nothing in particular, the engine offers every flag beside the words.
+    // For an empty word, clap also offers every flag. Hide flags until the user types a dash.
     let only_words = !current.to_string_lossy().starts_with('-');
     let mut lines: Vec<String> = candidates
         .iter()
@@ -137,7 +137,7 @@ pub fn answer_kubectl(words: &[OsString], env: &Env, io: &mut Io<'_>) -> u8 {
     exit::DONE
 }
 
-/// Whether the word before is a flag that names a file.
+/// Whether the previous word is a flag that takes a path.
 fn wants_a_file(words: &[OsString]) -> bool {
     let before = words.len().checked_sub(2).and_then(|i| words.get(i));
     before.is_some_and(|flag| {
@@ -161,7 +161,7 @@ fn candidates(line: Vec<OsString>, env: &Env) -> Vec<CompletionCandidate> {
     clap_complete::engine::complete(&mut Cli::command(), line, last, None).unwrap_or_default()
 }
 
-/// Reads the connection flags out of a line that is not finished.
+/// Stores the connection flags from an incomplete command line.
 fn remember(line: &[OsString], env: &Env) {
     let before = line.get(..line.len().saturating_sub(1)).unwrap_or_default();
     let flags = Cli::command()
@@ -173,7 +173,7 @@ fn remember(line: &[OsString], env: &Env) {
     ASKED.with(|asked| *asked.borrow_mut() = Some((flags, env.clone())));
 }
 
-/// Answers one of the shells' own scripts, where it is that which called. `None`: it is not.
+/// Prints completions for a shell's script. Returns `None` if the caller is not such a script.
 pub fn answer_shell(args: &[OsString], env: &Env, io: &mut Io<'_>) -> Option<u8> {
     let name = env.get(SHELL_VARIABLE)?;
     let stem = Path::new(name).file_stem()?.to_string_lossy().into_owned();
@@ -196,7 +196,7 @@ pub fn answer_shell(args: &[OsString], env: &Env, io: &mut Io<'_>) -> Option<u8>
     Some(exit::DONE)
 }
 
-/// Asks the API server, or says nothing: a completion never complains.
+/// Queries the API server. Returns nothing on failure, because completion must not print errors.
 fn ask<F, T>(question: F) -> Vec<T>
 where
     F: AsyncFnOnce(&Session) -> Result<Vec<T>, Error>,
@@ -298,7 +298,7 @@ pub fn complete_config_patch(current: &OsStr) -> Vec<CompletionCandidate> {
     matching(current, config_patch_candidates(""))
 }
 
-/// Names of the TalosMachines; behind a kind and a slash, those of that kind.
+/// Names of the TalosMachines or, after `KIND/`, of the objects of that kind.
 pub fn complete_object(current: &OsStr) -> Vec<CompletionCandidate> {
     let typed = current.to_string_lossy();
     let Some((kind, _)) = typed.split_once('/') else {
@@ -377,7 +377,7 @@ pub fn complete_namespace(current: &OsStr) -> Vec<CompletionCandidate> {
     )
 }
 
-/// Names of the contexts; nothing is asked of an API server.
+/// Names of the contexts. Does not contact the API server.
 pub fn complete_context(current: &OsStr) -> Vec<CompletionCandidate> {
     let Some((flags, env)) = ASKED.with(|asked| asked.borrow().clone()) else {
         return Vec::new();

@@ -96,7 +96,7 @@ pub async fn diff(
     let (mut theirs, mut waits) = (None, false);
     let others: Vec<&TalosMachine> = all.iter().collect();
     let asked = one.as_ref().map_or(all.as_slice(), std::slice::from_ref);
-    // Nobody gives anything to one that is not approved.
+    // Configuration is never applied to unapproved machines.
     for machine in asked.iter().filter(|machine| machine.has_finalizer()) {
         report.unchecked.extend(Unchecked::of(machine));
         let all = differences(&patches, machine, &others);

@@ -60,7 +60,7 @@ pub async fn run(
     }
 }
 
-/// What may not be seen is an answer too; any other failure ends the command.
+/// Treats not-found and forbidden errors as results. Any other error ends the command.
 fn seen<T>(answer: Result<T, Error>) -> Result<Seen<T>, Error> {
     match answer {
         Ok(found) => Ok(Ok(Some(found))),
@@ -133,7 +133,7 @@ fn named(verb: &'static str, resource: &'static str, name: &str) -> Request {
     }
 }
 
-/// What there is of a shipped object.
+/// Reads the installed version of a shipped object.
 async fn cluster_wide(session: &Session, shipped: &Value) -> Result<Value, Error> {
     let (resource, path) = match shipped["kind"].as_str() {
         Some("ClusterRole") => (
@@ -150,8 +150,8 @@ async fn cluster_wide(session: &Session, shipped: &Value) -> Result<Value, Error
     session.get(named("get", resource, name), &path).await
 }
 
-/// Whether the API server gets an answer from the webhook: it has to ask about every operation,
-/// also about one that is not kept.
+/// Tests whether the API server can call the webhook. Every TalosOperation goes through the
+/// webhook, even in a dry run.
 async fn silence(session: &Session) -> Result<Seen<String>, Error> {
     const OPERATIONS: &str = "talosoperations.ichor.maesh.dev";
     let operation = json!({
@@ -174,7 +174,7 @@ async fn silence(session: &Session) -> Result<Seen<String>, Error> {
     }
 }
 
-/// Whether the agent may read the Secrets of a namespace, which is what listing it gives.
+/// Whether the agent can read Secrets in a namespace, which shows that it was granted access there.
 async fn is_listed(session: &Session, namespace: &str) -> Result<bool, Error> {
     let attributes = ResourceAttributes {
         verb: Some("get".to_owned()),

@@ -18,7 +18,7 @@ use crate::resources::{self, MACHINES, name_of};
 use crate::session::Session;
 use crate::view::drain;
 
-/// Runs it.
+/// Runs `drain`.
 pub async fn run(
     session: &Session,
     name: &str,

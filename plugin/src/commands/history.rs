@@ -8,7 +8,7 @@ use crate::resources;
 use crate::session::Session;
 use crate::view::history;
 
-/// Runs it.
+/// Runs `history`.
 pub async fn run(
     session: &Session,
     all: bool,

@@ -20,7 +20,7 @@ use crate::view::talos_account::{self, Rejection};
 
 const TALOS_ACCOUNTS: &str = "serviceaccounts.talos.dev";
 
-/// Runs it. `namespace`: the one that was named on the command line.
+/// Runs `init`. `namespace` is the one given on the command line, if any.
 pub async fn run(
     session: &Session,
     args: &InitArgs,
@@ -34,7 +34,7 @@ pub async fn run(
     } else {
         declare(session, args, namespace).await?
     };
-    // All is read before anything is written: half of it would be applied from a pipe.
+    // Finish all reads before printing, or a failure could pipe partial output to `kubectl apply`.
     let mut missing = Vec::new();
     for object in declared.objects {
         let place = Place::of(session, &object);
@@ -116,7 +116,7 @@ async fn declare(
     args: &InitArgs,
     namespace: Option<&str>,
 ) -> Result<Declared, Error> {
-    // Served where the machine configuration has kubernetesTalosAPIAccess.
+    // This API is served if the machine configuration enables kubernetesTalosAPIAccess.
     const TALOS: &str = "/apis/talos.dev/v1alpha1";
     let (nodes, clusters, machines, talos) = tokio::join!(
         session.list::<Node, Node>(Request::many("list", "nodes", None), "/api/v1/nodes", ""),
@@ -137,7 +137,7 @@ async fn declare(
     init::declare(&found, namespace, args.cluster.as_deref())
 }
 
-/// Where an object is kept.
+/// The API location of an object.
 struct Place {
     api: Api<DynamicObject>,
     resource: &'static str,

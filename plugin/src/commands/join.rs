@@ -19,7 +19,7 @@ use crate::io::Io;
 use crate::resources;
 use crate::session::Session;
 
-/// The fingerprint that a person has confirmed; none where the machine does not wait in maintenance
+/// Returns the fingerprint that the user confirmed, or `None` if the machine is not in maintenance
 /// mode.
 pub async fn confirmed(
     session: &Session,
@@ -27,11 +27,11 @@ pub async fn confirmed(
     args: &GatedWriteArgs,
     io: &mut Io<'_>,
 ) -> Result<Option<String>, Error> {
-    // What is wrong with a name is told by who writes.
+    // The write that follows reports any problem with the name.
     let Ok(mut machine) = resources::machine(session, name).await else {
         return Ok(None);
     };
-    // One that was declared a moment ago is about to be looked at.
+    // The agent is about to probe a newly created machine, so wait for the result.
     let created = machine.metadata.creation_timestamp.clone();
     let is_new = created.is_some_and(|at| seconds_between(&at, session.clock().now) < 30);
     for _ in 0..20 {
@@ -164,8 +164,8 @@ pub async fn needs_fingerprint(
     }
 }
 
-/// Follows it until it has joined, or needs a person. Where Git manages it, that begins with the
-/// merge.
+/// Watches the machine until it has joined or needs attention. For a Git-managed machine, the join
+/// starts only after the merge.
 pub async fn follow(
     session: &Session,
     name: &str,
@@ -195,7 +195,7 @@ pub async fn follow(
         };
         let ready = machine.condition(READY);
         match machine.condition(JOINING) {
-            // It speaks of what was asked for before.
+            // The condition describes an earlier generation.
             Some(joining) if joining.observed_generation < machine.metadata.generation => {
                 Frame::NotYet
             }
@@ -232,7 +232,7 @@ pub async fn follow(
             }
             None => match ready.and_then(|r| Ready::parse(&r.reason)) {
                 Some(Ready::Maintenance | Ready::NodeNotReady | Ready::EtcdUnhealthy) | None => {
-                    // Of a machine that has joined the agent says so with its next look.
+                    // After a join, the agent reports the machine as ready on its next probe.
                     let line = vec![format!("{name}: waiting for the agent to start the join")];
                     if began {
                         Frame::NotYet
@@ -262,7 +262,7 @@ pub async fn follow(
     Ok(code)
 }
 
-/// Waits until the cluster's status has its member, which the next command may go by.
+/// Waits until the cluster's status lists the machine's etcd member, which later commands rely on.
 async fn is_counted(session: &Session, machine: &TalosMachine) {
     let (name, cluster) = (&machine.metadata.name, &machine.spec.cluster_ref.name);
     for _ in 0..60 {

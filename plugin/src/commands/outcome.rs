@@ -15,29 +15,29 @@ use crate::write::plan::{Action, Edit};
 use crate::write::words::words;
 use crate::{access, output};
 
-/// How one write is asked for and shown.
+/// Options for performing one write and printing its result.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Shown {
-    /// What is done.
+    /// The action to perform.
     pub action: Action,
     /// `-o`.
     pub output: Option<Output>,
     /// Whether the write only adds the fingerprint to an approval that was already reported.
     pub fingerprint_only: bool,
-    /// Whether nothing is to be asked.
+    /// Whether to skip prompts.
     pub silent: bool,
     /// `--dry-run=server`.
     pub dry_run: bool,
 }
 
-/// How one write ended.
+/// The result of one write.
 #[derive(Debug)]
 pub(crate) struct Ended {
     /// The exit code.
     pub code: u8,
     /// Whether the change was written or proposed, even if the exit code reports a problem in Git.
     pub completed: bool,
-    /// What the API server says of the content that it does not take, where that is why.
+    /// The API server's message, if the write failed because the content was rejected.
     pub content_refused: Option<String>,
 }
 
@@ -51,8 +51,8 @@ struct Document<'a> {
 }
 
 impl Shown {
-    /// Does it, shows what came of it, and does it again under override where a person who
-    /// was asked says so.
+    /// Performs the write and prints the result. Repeats the write as an override if the user
+    /// accepts that offer.
     pub async fn perform(
         self,
         call: &mut Call<'_>,
@@ -83,7 +83,7 @@ impl Shown {
         })
     }
 
-    /// A question needs a person in front of it, who has not said that none is wanted.
+    /// Whether to prompt: only on a terminal, and only if no flag disables prompts.
     pub fn may_ask(self, io: &Io<'_>) -> bool {
         io.in_is_terminal
             && io.err_is_terminal
@@ -93,7 +93,7 @@ impl Shown {
             && !self.dry_run
     }
 
-    /// Offers the override to who holds the verb.
+    /// Offers an override if the caller has the verb `override`.
     pub async fn asked(
         self,
         session: &Session,
@@ -123,7 +123,7 @@ impl Shown {
         yes
     }
 
-    /// Shows how it ended; the exit code.
+    /// Prints the result and returns the exit code.
     pub fn show(
         self,
         ended: &Result<Finished, Box<Failed>>,
@@ -143,7 +143,7 @@ impl Shown {
         }
     }
 
-    /// A patch is a result, unless a program reads those.
+    /// Prints a patch to stdout, or to stderr if `-o` is set.
     fn patch(self, patch: Option<&str>, io: &mut Io<'_>) {
         let Some(patch) = patch.filter(|patch| !patch.is_empty()) else {
             return;
@@ -203,7 +203,7 @@ impl Shown {
     }
 }
 
-/// What became of the pull request.
+/// Describes the outcome of the pull request.
 fn in_git(finished: &Finished, outcome: &Outcome) -> String {
     let Outcome::AlreadyInGit = outcome else {
         return outcome.to_string();
@@ -225,7 +225,7 @@ fn in_git(finished: &Finished, outcome: &Outcome) -> String {
     }
 }
 
-/// What an override would do instead.
+/// Returns the override that can be offered instead, if any.
 pub(crate) fn offer_of(ended: &Result<Finished, Box<Failed>>) -> Option<&Offer> {
     match ended {
         Ok(finished) => finished.offer.as_ref(),

@@ -10,7 +10,7 @@ use crate::io::{Env, Io};
 use crate::session::Session;
 use crate::write::plan::Action;
 
-/// Runs it.
+/// Runs `override`.
 pub async fn run(
     session: &Session,
     action: &OverrideAction,

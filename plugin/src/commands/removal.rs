@@ -20,7 +20,7 @@ use crate::session::Session;
 use crate::view::status::{self, Group};
 use crate::view::{history, removal};
 
-/// `removal status`.
+/// Runs `removal status`.
 pub async fn run(
     session: &Session,
     action: &RemovalAction,
@@ -31,7 +31,7 @@ pub async fn run(
     show(session, machine, *watch, output, io).await
 }
 
-/// Tells one machine's story.
+/// Prints or watches the status of one machine.
 pub async fn show(
     session: &Session,
     name: &str,
@@ -77,7 +77,7 @@ pub async fn show(
     Ok(exit::DONE)
 }
 
-/// The cluster of a machine and its other machines, as far as the caller may see them.
+/// A machine's cluster, and that cluster's machines, as far as the caller can read them.
 #[derive(Debug, Default)]
 pub struct Around {
     clusters: Vec<TalosCluster>,
@@ -86,7 +86,7 @@ pub struct Around {
 }
 
 impl Around {
-    /// Those around `machine`.
+    /// Reads the objects related to `machine`.
     pub async fn of(session: &Session, machine: &TalosMachine) -> Self {
         let namespace = Some(namespace_of(&machine.metadata));
         let cluster = Some(machine.spec.cluster_ref.name.as_str());
@@ -106,7 +106,7 @@ impl Around {
         self.operations = known.0.iter().flatten().map(|(_, o)| o.clone()).collect();
     }
 
-    /// All of them with `machine`, which may have changed since.
+    /// Groups the objects, replacing the listed copy of `machine`, which may be stale.
     pub fn group<'a>(&'a self, machine: &'a TalosMachine) -> Group<'a> {
         let others = self
             .machines
@@ -118,8 +118,8 @@ impl Around {
     }
 }
 
-/// The machine that a person means. Of one that is gone it is said what became of it, before
-/// another name is guessed.
+/// Finds the machine that `name` refers to. If it was removed, the error describes the removal
+/// instead of suggesting a similar name.
 pub async fn find(session: &Session, name: &str) -> Result<TalosMachine, Error> {
     match resources::find_machine(session, name).await {
         Err(Error::NotFound {
@@ -135,7 +135,7 @@ pub async fn find(session: &Session, name: &str) -> Result<TalosMachine, Error> 
     }
 }
 
-/// What a machine that is gone left behind, or how its removal ended.
+/// Describes the leftovers of a removed machine, or how its removal ended.
 pub(crate) async fn became(session: &Session, name: &str) -> Option<String> {
     let clusters = resources::clusters(session, Some(&session.namespace), None).await;
     let clusters = clusters.ok()?;
@@ -149,7 +149,7 @@ pub(crate) async fn became(session: &Session, name: &str) -> Option<String> {
     })
 }
 
-/// What a cluster lists as left behind by the machine of that name.
+/// Describes the leftovers of `machine` that the cluster's status lists.
 fn leftover(cluster: &TalosCluster, machine: &str, given: &Given) -> Option<String> {
     let status = cluster.status.as_ref()?;
     let here = given.at(namespace_of(&cluster.metadata));
@@ -169,7 +169,7 @@ fn leftover(cluster: &TalosCluster, machine: &str, given: &Given) -> Option<Stri
         .then(|| format!("The removal of {machine} was abandoned because its finalizer was removed. For next steps:\n  kubectl ichor why{here}"))
 }
 
-/// Follows the removal of this very machine until it is gone.
+/// Watches the removal until this TalosMachine no longer exists.
 pub async fn follow_removal(
     session: &Session,
     machine: &TalosMachine,
@@ -288,7 +288,7 @@ async fn watch_machine(
     Ok(exit::DONE)
 }
 
-/// How it ended, in a sentence.
+/// Describes how the removal ended.
 fn ending(
     name: &str,
     last: &TalosMachine,

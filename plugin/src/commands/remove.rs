@@ -35,7 +35,7 @@ const RESUME: &str = "resume-removal";
 /// Annotations to set.
 type Annotations = Vec<(&'static str, String)>;
 
-/// Whether Argo CD or Flux would create it again.
+/// Whether Argo CD or Flux would recreate the TalosMachine.
 pub async fn is_in_git(session: &Session, env: &Env, machine: &TalosMachine) -> bool {
     let argocd = env.get(ARGOCD_VARIABLE).unwrap_or(ARGOCD_NAMESPACE);
     let tracked = track(&session.reader(), &Subject::of(machine), argocd).await;
@@ -56,16 +56,16 @@ pub(super) fn require_confirmation(waived: bool, machines: &str, io: &Io<'_>) ->
 struct Remove<'a> {
     session: &'a Session,
     args: &'a RemoveWriteArgs,
-    /// Of the machine.
+    /// The machine's name.
     name: String,
-    /// Claims whose data may be lost.
+    /// The PersistentVolumeClaims whose data loss the user has accepted.
     accepted: Vec<String>,
     overridden: bool,
     output: Option<Output>,
     env: &'a Env,
 }
 
-/// Removes them in turn, up to the first that is not. `overridden`: `--override`.
+/// Removes the machines in turn, and stops at the first failure. `overridden` is `--override`.
 pub async fn run(
     session: &Session,
     args: &RemoveWriteArgs,
@@ -80,7 +80,7 @@ pub async fn run(
         io,
     )?;
     for name in &args.machines {
-        // Unasked, a Node's name is not taken for it: names are used again.
+        // Without a prompt, do not accept a Node name, because names are reused.
         let read = if args.yes {
             resources::machine(session, name).await
         } else {
@@ -105,7 +105,7 @@ pub async fn run(
     Ok(exit::DONE)
 }
 
-/// Takes removals back.
+/// Cancels removals.
 pub async fn cancel(
     session: &Session,
     args: &RemoveWriteArgs,
@@ -168,7 +168,7 @@ impl Remove<'_> {
         )
     }
 
-    /// Whether the result is one document.
+    /// Whether the output is a JSON or YAML document.
     fn is_for_programs(&self) -> bool {
         matches!(self.output, Some(Output::Json | Output::Yaml))
     }
@@ -206,7 +206,7 @@ impl Remove<'_> {
         output::changed(self.session, self.output, action, machine, &line, io).await
     }
 
-    /// Shows the plan; ends the command where its verdict does.
+    /// Prints the plan. Returns an error if its verdict stops the command.
     async fn plan(&mut self, machine: &TalosMachine, io: &mut Io<'_>) -> Result<(), Error> {
         let mut marked = machine.clone();
         if let Some((key, value)) = self.data_loss(machine) {
@@ -215,7 +215,7 @@ impl Remove<'_> {
         }
         let planned = gather::plan_for(self.session, &marked, None).await;
         self.session.tell(io);
-        // A removal's own standing still does not stop a plan for going on.
+        // Ignore the removal's own blocked state, which must not prevent resuming it.
         let mut plan = planned?.without(plan::REMOVAL);
         if self.args.before_replacement {
             // `replace` has explained this wait. The rule's advice, to join another control plane
@@ -240,7 +240,7 @@ impl Remove<'_> {
             || (without.verdict == Verdict::Wait && self.args.wait);
         if !plan.lost.is_empty() && may_ask && goes_on {
             let claims = plan.lost.join(", ");
-            // Not the word of the next question, which would be typed unread.
+            // Require a different phrase than the next prompt, so that the user reads both.
             self.confirm(
                 io,
                 &format!(
@@ -282,7 +282,7 @@ impl Remove<'_> {
         }
     }
 
-    /// Goes on where the person types `word`.
+    /// Continues only if the user types `word`.
     fn confirm(&self, io: &mut Io<'_>, what: &str, word: &str) -> Result<(), Error> {
         if self.args.yes || self.args.dry_run != DryRun::None {
             return Ok(());
@@ -329,7 +329,7 @@ impl Remove<'_> {
         Ok(exit::DONE)
     }
 
-    /// A removal that is under way: lets it go on where it is held, else says how it stands.
+    /// Handles a removal in progress: resumes it if it is held, and otherwise prints its status.
     async fn go_on(&mut self, machine: TalosMachine, io: &mut Io<'_>) -> Result<u8, Error> {
         let answers = consents_for(&machine);
         let keeps_data = machine
@@ -383,7 +383,7 @@ impl Remove<'_> {
         self.follow(&machine, io).await
     }
 
-    /// The annotation by which the loss is accepted, beside what it names already.
+    /// Builds the annotation that accepts data loss, keeping the claims that it already lists.
     fn data_loss(&self, machine: &TalosMachine) -> Option<(&'static str, String)> {
         let before = machine.annotation(names::ACCEPT_DATA_LOSS).unwrap_or("");
         let named = before.split(',').map(str::trim).filter(|c| !c.is_empty());
@@ -416,8 +416,8 @@ impl Remove<'_> {
                 .await?;
             return Ok(exit::DONE);
         }
-        // On the version just judged: what was done meanwhile makes this a conflict, and it is
-        // judged anew.
+        // The write is conditional on the version just checked. A concurrent change causes a
+        // conflict, and the check runs again.
         let machine = self.annotate(machine, &judge).await?;
         self.session.tell(io);
         if machine.is_past_return() {
@@ -441,7 +441,7 @@ impl Remove<'_> {
     }
 }
 
-/// The annotations that let a held removal go on; none where it is not held.
+/// Returns the annotations that resume a held removal, or none if it is not held.
 fn consents_for(machine: &TalosMachine) -> Annotations {
     let mut answers = Vec::new();
     let held = machine
@@ -473,7 +473,7 @@ fn replaced(name: &str) -> Error {
     }
 }
 
-/// The step that a removal is at.
+/// The removal's current step.
 fn step(machine: &TalosMachine) -> &str {
     let removal = machine.status.as_ref().and_then(|s| s.removal.as_ref());
     removal
@@ -500,7 +500,7 @@ mod tests {
     use crate::testing::{control_plane, deleted, removal_condition};
 
     #[test]
-    fn only_a_held_removal_asks_for_a_new_consent() {
+    fn only_a_held_removal_needs_new_consent() {
         let mut machine = deleted(control_plane("cp-1"));
         assert!(consents_for(&machine).is_empty());
         removal_condition(&mut machine, ConditionStatus::False, "Held", "");

@@ -343,7 +343,7 @@ fn powers_off(machine: &TalosMachine) -> bool {
         == Some(true)
 }
 
-/// Whether the cluster has a control plane more than it declares.
+/// Whether `new` is a control plane, and the cluster has more of them than it declares.
 async fn is_spare(session: &Session, new: &TalosMachine) -> Result<bool, Error> {
     let cluster = &new.spec.cluster_ref.name;
     let namespace = Some(session.namespace.as_str());
@@ -364,8 +364,8 @@ async fn is_spare(session: &Session, new: &TalosMachine) -> Result<bool, Error> 
     Ok(new.is_control_plane() && declared.is_some_and(|declared| stay > declared))
 }
 
-/// Whether its object was made anew within the last hour, after a removal under its name: the same
-/// command typed again does not wipe it again.
+/// Whether an earlier TalosMachine with this name was wiped within the last hour. This keeps a
+/// repeated command from wiping the machine again.
 async fn was_wiped(session: &Session, machine: &TalosMachine) -> Result<bool, Error> {
     let (meta, now) = (&machine.metadata, session.clock().now);
     let clusters = resources::clusters(session, Some(&session.namespace), None).await?;
@@ -403,7 +403,7 @@ fn is_well(machine: &TalosMachine) -> bool {
     ready.is_some_and(|ready| ready.status == ConditionStatus::True)
 }
 
-/// Waits until it is seen to be dead.
+/// Waits until the machine counts as dead.
 async fn dies(session: &Session, machine: &TalosMachine) {
     let name = name_of(&machine.metadata);
     loop {
@@ -416,7 +416,7 @@ async fn dies(session: &Session, machine: &TalosMachine) {
     }
 }
 
-/// Whether it leaves first. Only etcd minds, and elects now and then.
+/// Whether to remove the machine first. Only etcd needs this, and a brief election does not count.
 fn is_dead(machine: &TalosMachine, now: Timestamp) -> bool {
     use MachineReadyReason::{EtcdUnhealthy, NodeUnreachable};
     let is_silent = machine.condition(READY).is_some_and(|ready| {

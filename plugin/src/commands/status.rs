@@ -21,7 +21,7 @@ use crate::resources::{self, CLUSTERS, MACHINES, OPERATIONS, name_of, namespace_
 use crate::session::Session;
 use crate::view::status;
 
-/// Runs it.
+/// Runs `status`.
 pub async fn run(
     session: &Session,
     args: &StatusArgs,
@@ -57,14 +57,14 @@ pub async fn run(
         return Box::pin(watch(session, args, namespace.as_deref(), output, io)).await;
     }
     let only = args.name.as_ref().map(|named| named.name.as_str());
-    // All lists at once: one round trip in all.
+    // List concurrently, so that the command takes one round trip.
     let (clusters, machines, operations) = tokio::join!(
         resources::clusters(session, namespace.as_deref(), only),
         resources::machines(session, namespace.as_deref(), only),
         resources::operations(session, namespace.as_deref()),
     );
     session.tell(io);
-    // Without the right to see operations the rest is shown.
+    // If operations cannot be listed, show the rest.
     let (clusters, machines, operations) = (clusters?, machines?, operations.unwrap_or_default());
     let groups = status::group_all(&clusters, &machines, &operations, only);
     match output {
@@ -88,7 +88,7 @@ pub async fn run(
     Ok(exit::DONE)
 }
 
-/// Whether `name` is a TalosCluster; else it is a machine's.
+/// Whether `name` is a TalosCluster. Otherwise it is treated as a machine's name.
 async fn is_cluster(session: &Session, name: &str, namespace: Option<&str>) -> Result<bool, Error> {
     let found = resources::clusters(session, namespace, Some(name)).await?;
     Ok(found
@@ -112,7 +112,7 @@ fn key(object: &impl Resource) -> Key {
     )
 }
 
-/// What a watch has told so far; `None` before its first list.
+/// The objects that a watch has reported so far, or `None` before its initial list.
 #[derive(Debug)]
 pub(super) struct Known<K>(pub Option<BTreeMap<Key, K>>);
 
@@ -137,7 +137,7 @@ impl<K: Resource> Known<K> {
     }
 }
 
-/// A change of any of them, so that all watches are one stream.
+/// A change to any watched kind, so that the watches can be merged into one stream.
 pub(super) enum Either {
     Clusters(Box<Change<TalosCluster>>),
     Machines(Box<Change<TalosMachine>>),
@@ -145,7 +145,7 @@ pub(super) enum Either {
 }
 
 impl Either {
-    /// As one stream's change: trouble is the follower's to tell, whichever watch it is.
+    /// Wraps the change for the merged stream, passing watch errors on for the follower to report.
     pub fn change(self) -> Change<Self> {
         let trouble = match &self {
             Self::Clusters(change) => change.trouble(),
@@ -159,7 +159,7 @@ impl Either {
     }
 }
 
-/// Follows the operations of a namespace or of all. Without the right to see them the rest is shown.
+/// Watches operations in one or all namespaces. Errors are dropped so that the rest is still shown.
 pub(super) fn operations(
     session: &Session,
     namespace: Option<&str>,

@@ -22,10 +22,10 @@ use crate::{interrupt, output};
 
 const ACTION: Action = Action::UpdatePatch;
 
-/// The most that is read, in bytes: the longest patch in the longest characters, indented.
+/// The input limit in bytes. It fits the longest patch, indented and in multibyte characters.
 const READ_AT_MOST: u64 = 4 * 1024 * 1024;
 
-/// Runs it.
+/// Runs `update-patch`.
 pub async fn run(
     session: &Session,
     args: &UpdatePatchWriteArgs,
@@ -79,7 +79,7 @@ impl Update<'_> {
             )));
         }
         let content = Content::read(&bytes).map_err(|wrong| wrong.refusal(&whence))?;
-        // Where stdin was the content, there is nobody left to ask.
+        // If the content came from stdin, prompts cannot be answered.
         Ok(self.perform(&content, stdin, io).await?.code)
     }
 
@@ -117,7 +117,7 @@ impl Update<'_> {
         shown.perform(&mut call, io, interrupt.as_mut()).await
     }
 
-    /// Which machines the patch reaches with this text, where that can be read.
+    /// Describes the machines that the patch would target with this text, if they can be read.
     async fn reach(&self, text: &str) -> Option<String> {
         let (kind, name) = (ACTION.kind(), &self.args.name);
         let object = resources::object(self.session, ACTION.resource(), kind, name).await;
@@ -150,8 +150,8 @@ impl Update<'_> {
         })
     }
 
-    /// kubectl edit's manners: comments on top, unchanged is cancelled, what cannot be used
-    /// comes back with the reason, and nothing that a person typed is lost.
+    /// Behaves like `kubectl edit`: a comment header explains the file, an unchanged file cancels,
+    /// invalid content reopens the editor with the error, and the user's edits are never lost.
     async fn in_editor(&self, io: &mut Io<'_>) -> Result<u8, Error> {
         let name = &self.args.name;
         let object = resources::object(self.session, ACTION.resource(), ACTION.kind(), name).await;
@@ -170,7 +170,7 @@ impl Update<'_> {
                 Ok(None) => {}
                 Ok(Some(code)) => return Ok(code),
                 Err(error) => {
-                    // The editor failed, or its file could not be read: what was typed stays.
+                    // The editor failed or its file could not be read. Keep the user's edits.
                     edit.keep(&draft, io);
                     return Err(error);
                 }
@@ -178,7 +178,7 @@ impl Update<'_> {
         }
     }
 
-    /// Once through the editor. `None`: it comes back.
+    /// Runs the editor once. Returns `None` if the editor must reopen.
     async fn round(
         &self,
         edit: &mut Edit,
@@ -211,7 +211,7 @@ impl Update<'_> {
             }
         };
         if content.text == edit.live {
-            // Another layout of the same: nothing to do.
+            // Only the formatting changed, so there is nothing to write.
             return Ok(Some(edit.cancelled("no changes made", draft, io)));
         }
         let ended = self.perform(&content, false, io).await;
@@ -236,14 +236,14 @@ impl Update<'_> {
     }
 }
 
-/// Where an edit stands.
+/// The state of an editing session.
 struct Edit {
     object: Value,
-    /// The patch's text as it was when the editor opened first.
+    /// The patch's text when the editor first opened.
     live: String,
-    /// What the editor opens with, its comments aside.
+    /// The text that the editor opens with, excluding the comment header.
     shown: String,
-    /// What was typed last and not used, and why.
+    /// The last rejected text, and the reason.
     rejected: Option<(String, String)>,
 }
 
@@ -253,7 +253,7 @@ impl Edit {
         self.rejected = Some((edited, reason));
     }
 
-    /// Nothing was changed; the exit code. What was typed before and not used is kept.
+    /// Cancels the edit and returns the exit code. Keeps any text that was rejected earlier.
     fn cancelled(&self, why: &str, draft: &Draft, io: &mut Io<'_>) -> u8 {
         if self.rejected.is_none() {
             draft.remove();
@@ -265,11 +265,11 @@ impl Edit {
         exit::ERROR
     }
 
-    /// Leaves what was typed in its file, and says where that is. What cannot be left so is
-    /// shown.
+    /// Keeps the user's edits in the file and prints its path. If the file cannot be written,
+    /// prints the edits instead.
     fn keep(&self, draft: &Draft, io: &mut Io<'_>) {
         let Some((typed, _)) = &self.rejected else {
-            // Nothing was typed yet, or the editor ended before it was taken over.
+            // The user has not edited yet, or the editor failed before the edits were read.
             if draft.read().is_ok_and(|there| there != self.shown) {
                 io.note(&draft.kept());
             } else {

@@ -13,7 +13,7 @@ use crate::session::Session;
 /// The plugin's own version.
 pub const CLIENT: &str = env!("CARGO_PKG_VERSION");
 
-/// `-o json` and `-o yaml`.
+/// The output of `-o json` and `-o yaml`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Versions {
@@ -33,7 +33,7 @@ struct Client {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 struct Agent {
-    /// The image of the agent's Deployment, where it may be seen.
+    /// The image of the agent's Deployment, if the caller can read it.
     image: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     message: Option<String>,
@@ -52,7 +52,7 @@ fn client() -> Client {
     }
 }
 
-/// Prints the plugin's version alone.
+/// Prints only the plugin's version.
 pub fn client_only(output: Option<Output>, io: &mut Io<'_>) -> Result<u8, Error> {
     show(
         &Versions {

@@ -16,28 +16,28 @@ use crate::{output, propose, resources};
 const SEARCH_MANUALLY: &str =
     "Search the Argo CD or Flux source for the object's manifest manually.";
 
-/// Where an object comes from.
+/// The location of an object's manifest in Git.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Whereabouts {
     /// `KIND/NAME`.
     pub object: String,
-    /// Who deploys it; `None`: nobody.
+    /// The GitOps manager that deploys the object, if any.
     pub manager: Option<String>,
     /// The repository, without credentials.
     pub repository: Option<String>,
     /// The branch.
     pub branch: Option<String>,
-    /// The file, from the repository's root.
+    /// The file's path, relative to the repository root.
     pub file: Option<String>,
-    /// The line that its document begins on, from 1.
+    /// The line on which the object's document starts, counting from 1.
     pub line: Option<usize>,
-    /// What its marks say although nobody deploys it.
+    /// A note on the object's tracking labels and annotations, if no manager deploys it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub notice: Option<String>,
 }
 
-/// Reads the object and what is to be known of it.
+/// Reads the object, its GitOps manager and its source.
 pub(crate) async fn gather(
     session: &Session,
     env: &Env,
@@ -47,7 +47,7 @@ pub(crate) async fn gather(
     Gathered::about(session, env, &object.name, found).await
 }
 
-/// Runs it.
+/// Runs `where`.
 pub async fn run(
     session: &Session,
     args: &WhereArgs,

@@ -43,7 +43,7 @@ pub async fn run(
         .await;
     }
     let name = subject.map(|subject| subject.name.as_str());
-    // One that is gone may have left something behind.
+    // A removed machine may still have leftovers to explain.
     let mut gone = None;
     let machine = match name {
         Some(name) => match removal::find(session, name).await {
@@ -181,7 +181,7 @@ async fn advise(
     }
 }
 
-/// The first pod that holds a drain up.
+/// The first pod that blocks a drain.
 fn blocking_pod<'a>(matter: &Trouble<'a>) -> Option<&'a DrainPodStatus> {
     let Subject::Machine(machine) = matter.subject else {
         return None;

@@ -13,35 +13,35 @@ use crate::session::Session;
 use crate::write::plan::AccessReview;
 use crate::{access, output};
 
-/// Who writes when no agent answers.
+/// Explains how overrides behave while no agent is running.
 const WHEN_THE_AGENT_IS_DOWN: &str = "If no Ichor agent is running, updates with override still work but are recorded only in the API server's audit log, and deletions are rejected.";
 
-/// What is found out.
+/// The result of `override check`.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Checked {
-    /// Who asks, as the API server says.
+    /// The caller's username, according to the API server.
     actor: String,
-    /// Whether they hold the verb.
+    /// Whether the caller has the verb `override`.
     may: bool,
-    /// The rules that give it, as far as the API server tells.
+    /// The rules that grant the verb, as far as the API server reports them.
     through: Vec<String>,
-    /// Whether the API server could not tell all rules.
+    /// Whether the list of rules is incomplete.
     incomplete: bool,
-    /// `KIND/NAME`; `None`: every TalosMachine of the namespace is asked about.
+    /// `KIND/NAME`, or `None` if the check covers every TalosMachine in the namespace.
     object: Option<String>,
-    /// Who manages it.
+    /// The object's GitOps manager.
     tracking: Option<String>,
-    /// Whether anybody does, as far as can be told.
+    /// Whether the object is known to be managed.
     #[serde(skip)]
     managed: bool,
-    /// What would become of a write.
+    /// A prediction of whether a write would be reverted.
     forecast: Option<String>,
     /// The same forecast as fields.
     revert: Option<Forecast>,
 }
 
-/// Runs it: 0 if the caller may, 3 if not.
+/// Runs `override check`. Exits with 0 if the caller may override, and with 3 otherwise.
 pub(super) async fn run(
     session: &Session,
     object: Option<&Object>,
@@ -114,7 +114,7 @@ async fn check(
     };
     let review = access::override_of(session, resource, &name);
     let may = access::may(session, &review).await?;
-    // What gives the right is told as far as it can be: the answer stands without it.
+    // Listing the granting rules is best effort. The result does not depend on it.
     let (through, incomplete) = access::rules_for(session, &review)
         .await
         .unwrap_or((Vec::new(), true));

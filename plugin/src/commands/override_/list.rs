@@ -19,7 +19,7 @@ use crate::table::Table;
 use crate::write::git;
 use crate::write::plan::Action;
 
-/// Where the state of a request is not known.
+/// Shown when the state of a pull request is unknown.
 const UNKNOWN: &str = "unknown";
 
 /// One override.
@@ -34,15 +34,15 @@ struct Listed {
     changed: Vec<String>,
     user: String,
     time: Time,
-    /// Whether Git and the object agree again, as the manager found.
+    /// Whether Git and the object match again, according to the GitOps manager.
     settled: bool,
-    /// The newest request on its branch: `merged`, `open`, `closed`, `none`, or `unknown`.
+    /// The state of the newest pull request: `merged`, `open`, `closed`, `none`, or `unknown`.
     git: String,
-    /// The request's page.
+    /// The pull request's URL.
     pull_request: Option<String>,
 }
 
-/// Runs it.
+/// Runs `override list`.
 pub(super) async fn run(
     session: &Session,
     all: bool,
@@ -59,7 +59,6 @@ pub(super) async fn run(
     for cluster in clusters? {
         listed.extend(of(session, env, interactive, &cluster, io).await);
     }
-    // The latest first.
     listed.sort_by_key(|one| std::cmp::Reverse(one.time.0));
     if let Some(form) = output {
         output::document(io, form, &listed)?;
@@ -183,7 +182,7 @@ async fn of(
                 }
                 Err(why) => {
                     io.note(&format!("Cannot look up pull requests: {why}"));
-                    // A host that does not answer is not asked fifty times.
+                    // After one failure, skip the remaining lookups on this host.
                     host = None;
                 }
             }

@@ -42,8 +42,8 @@ impl Remove<'_> {
         }
     }
 
-    /// Does what the plan of the write says. `confirmed`: the person said yes to this very
-    /// thing already.
+    /// Carries out the write plan. `confirmed` means that the user has already confirmed this
+    /// removal.
     pub(super) async fn decided(
         &self,
         machine: TalosMachine,
@@ -126,7 +126,7 @@ impl Remove<'_> {
         }
     }
 
-    /// What nobody tracks.
+    /// Removes a machine that is not managed from Git.
     async fn direct(
         &self,
         machine: TalosMachine,
@@ -148,7 +148,7 @@ impl Remove<'_> {
         self.follow(&machine, io).await
     }
 
-    /// Shows how it ended; then offers the override, or follows what it began.
+    /// Prints the result, then offers an override or watches the removal that started.
     async fn ended(
         &self,
         machine: TalosMachine,
@@ -177,15 +177,15 @@ impl Remove<'_> {
         Ok(code)
     }
 
-    /// The pull request for a removal that is under way already: where the one that was due
-    /// after its override could not be opened, or somebody deleted it by other means.
+    /// Opens the pull request for a removal that is already in progress. This is needed if the pull
+    /// request failed after an override, or if the TalosMachine was deleted by other means.
     pub(super) async fn propose_again(&self, io: &mut Io<'_>) -> Result<u8, Error> {
         let call = self.call(true, io);
         let begun = Box::pin(Run::begin(&call)).await;
         self.session.tell(io);
         let mut run = begun.map_err(|failed| failed.error)?;
         let ended = match run.plan().await {
-            // Nobody tracks it: there is nothing to propose.
+            // The machine is not managed from Git, so there is nothing to propose.
             WritePlan::Direct if !self.is_for_programs() => return Ok(exit::DONE),
             WritePlan::Direct | WritePlan::PullRequest(_) => {
                 run.identify().await;
@@ -195,7 +195,7 @@ impl Remove<'_> {
             WritePlan::Override { review, then, .. } => {
                 run.identify().await;
                 let mut interrupt = std::pin::pin!(interrupt::pressed());
-                // It is deleted already, so there is nothing to write.
+                // The deletion has already been requested, so there is nothing to write.
                 let nothing = std::future::ready(Ok(()));
                 Box::pin(run.over(&review, &then, interrupt.as_mut(), nothing)).await
             }

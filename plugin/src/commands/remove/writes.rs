@@ -14,7 +14,7 @@ use crate::interrupt::{self, Listening};
 use crate::io::Io;
 use crate::resources::{self, MACHINES, name_of};
 
-/// How often a write is tried again on a fresh read: the agent writes status often.
+/// The maximum number of write attempts. The agent's frequent status updates cause conflicts.
 const TRIES: usize = 5;
 
 /// How long admission may be unavailable after a control plane has lost power.
@@ -49,7 +49,7 @@ pub(in crate::commands) async fn admitted<T>(
     }
 }
 
-/// Has the agent declare the machine again once it is wiped.
+/// The annotation that makes the agent recreate the TalosMachine after the wipe.
 pub(super) fn join_again() -> (&'static str, String) {
     (names::JOIN_AGAIN, "true".to_owned())
 }
@@ -63,8 +63,8 @@ impl Remove<'_> {
         Request::one(verb, MACHINES, &self.session.namespace, &self.name)
     }
 
-    /// Sets the annotation that lets the machine go, and deletes it. On a dry run without
-    /// the annotation the deletion cannot be tried, and that is said.
+    /// Sets the allow-delete annotation and deletes the TalosMachine. A dry run cannot test the
+    /// deletion unless the annotation is already stored, and prints a note instead.
     pub(super) async fn mark_and_delete(
         &self,
         machine: TalosMachine,
@@ -92,7 +92,7 @@ impl Remove<'_> {
         let machine = admitted(io, async || self.annotate(machine.clone(), &wanted).await).await?;
         self.session.tell(io);
         if self.dry() && !marked_before {
-            // A delete would be asked about the object as it is, without the annotation.
+            // Admission would check the deletion against the stored, unannotated object.
             io.note("The server dry run covered only the allow-delete annotation. The deletion requires that annotation to be stored, so only the plan checked it.");
             return Ok(machine);
         }
@@ -107,8 +107,8 @@ impl Remove<'_> {
         Ok(machine)
     }
 
-    /// Sets what `wanted` says of the machine, on the very version that it was asked
-    /// about. Nothing is sent where all is set already.
+    /// Sets the annotations that `wanted` returns, conditional on the version that was passed to
+    /// it. Sends no request if they are already set.
     pub(super) async fn annotate(
         &self,
         machine: TalosMachine,
@@ -128,7 +128,7 @@ impl Remove<'_> {
             }
             match self.patch(&machine, annotations).await {
                 Ok(patched) => return Ok(patched),
-                // The agent wrote meanwhile, or no answer came: look again.
+                // The agent wrote concurrently, or the response was lost. Read the machine again.
                 Err(error) if error.is_conflict() || error.is_unknown_outcome() => {
                     last = Some(error);
                 }
@@ -164,8 +164,8 @@ impl Remove<'_> {
         self.session.bounded(self.request("patch"), call).await
     }
 
-    /// Deletes this very machine. No answer is not taken for a failure: it is looked at
-    /// again, and only one that still stands unmarked was not deleted.
+    /// Deletes the TalosMachine with this UID. If the response is lost, reads the object again: the
+    /// deletion failed only if the object still exists without a deletion timestamp.
     async fn delete(&self, machine: &TalosMachine) -> Result<(), Error> {
         let uid = machine.metadata.uid.clone();
         let params = DeleteParams {
@@ -193,8 +193,8 @@ impl Remove<'_> {
         }
     }
 
-    /// Takes back the annotation that this run set, so that a refused removal leaves the
-    /// machine as protected as it was.
+    /// Removes the annotation that this run set, so that a rejected removal does not leave the
+    /// machine unprotected.
     async fn unmark(&self, machine: &TalosMachine, io: &mut Io<'_>) {
         let uid = &machine.metadata.uid;
         for _ in 0..TRIES {

@@ -9,10 +9,10 @@ use crate::io::Env;
 use crate::session::Session;
 use crate::write::patch_file;
 
-/// Without a choice of the person's, as kubectl has it.
+/// The editor to use if none is configured, as in kubectl.
 const DEFAULT: &str = if cfg!(windows) { "notepad" } else { "vi" };
 
-/// The lines above what is edited.
+/// The comment header above the editable text.
 pub(super) fn header(namespace: &str, name: &str, reason: Option<&str>) -> String {
     let mut lines = vec![
         format!(
@@ -36,7 +36,7 @@ pub(super) fn header(namespace: &str, name: &str, reason: Option<&str>) -> Strin
     text
 }
 
-/// The file that is edited. It may hold what a patch holds: only its owner may read it.
+/// The file being edited. Only its owner can read it, because a patch may contain secrets.
 #[derive(Debug)]
 pub(super) struct Draft {
     path: PathBuf,
@@ -45,7 +45,7 @@ pub(super) struct Draft {
 }
 
 impl Draft {
-    /// A new, empty file among the temporary ones.
+    /// Creates an empty file in the temporary directory.
     pub fn new(env: &Env, session: &Session, name: &str) -> Result<Self, Error> {
         let namespace = &session.namespace;
         let folder = patch_file::temporary(env);
@@ -63,13 +63,13 @@ impl Draft {
         Ok(Self { path, retry })
     }
 
-    /// Writes it anew.
+    /// Overwrites the file.
     pub fn write(&self, header: &str, text: &str) -> Result<(), Error> {
         std::fs::write(&self.path, format!("{header}{text}"))
             .map_err(|error| failed(&format!("failed to write {}: {error}", self.path.display())))
     }
 
-    /// What it says, the comments on top left out.
+    /// Reads the file without its comment header.
     pub fn read(&self) -> Result<String, Error> {
         let text = std::fs::read_to_string(&self.path)
             .map_err(|error| failed(&format!("failed to read {}: {error}", self.path.display())))?;
@@ -82,13 +82,13 @@ impl Draft {
         Ok(text[comments..].to_owned())
     }
 
-    /// Nobody needs it any more.
+    /// Deletes the file.
     pub fn remove(&self) {
-        // One that is gone already is as well.
+        // Ignore errors: the file may already be gone.
         let _ = std::fs::remove_file(&self.path);
     }
 
-    /// What a person is told of a file that stays.
+    /// The message that tells the user where the edits are saved.
     pub fn kept(&self) -> String {
         let path = self.path.display();
         format!(
@@ -105,8 +105,8 @@ fn failed(what: &str) -> Error {
     }
 }
 
-/// Opens `draft` with `KUBE_EDITOR`, else `EDITOR`, and waits for its end. Either may be a
-/// command with words of its own.
+/// Opens `draft` in `KUBE_EDITOR` or else `EDITOR`, and waits for the editor to exit. Either
+/// variable may include arguments.
 pub(super) async fn opened_with(env: &Env, draft: &Draft) -> Result<(), Error> {
     let editor = env
         .get("KUBE_EDITOR")
