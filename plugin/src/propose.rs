@@ -34,27 +34,27 @@ pub use self::remote::Remote;
 pub use self::request::{Host, PullRequest, Secret};
 use crate::io::Env;
 
-/// How the person gets to Git.
+/// The user's settings and credentials for accessing Git.
 #[derive(Clone)]
 pub struct Access {
-    /// Their environment.
+    /// The user's environment.
     pub env: Env,
-    /// Whether git may ask them.
+    /// Whether git may prompt the user.
     pub interactive: bool,
-    /// What the cluster declares of its Git host.
+    /// The Git provider that the TalosCluster declares.
     pub provider: Option<GitProvider>,
-    /// The cluster's own token, or why there is none (empty: none is declared).
+    /// The cluster's token, or why it is unavailable. The error is empty if none is declared.
     pub secret: Result<Secret, String>,
 }
 
 impl std::fmt::Debug for Access {
-    // The environment holds tokens.
+    // Omit all fields, because the environment contains tokens.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Access").finish_non_exhaustive()
     }
 }
 
-/// The object that is meant.
+/// Identifies the object to change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Object {
     /// API group.
@@ -76,25 +76,25 @@ impl std::fmt::Display for Object {
 /// A field and its new value.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Change {
-    /// The keys that lead to it.
+    /// The path of keys to the field.
     pub path: &'static [&'static str],
-    /// What it becomes.
+    /// The new value.
     pub value: Value,
 }
 
 impl Change {
-    /// What `object` has there.
+    /// Returns the field's current value in `object`.
     pub fn read<'v>(&self, object: &'v Value) -> &'v Value {
         self.path.iter().fold(object, |at, key| &at[*key])
     }
 
-    /// Whether `object` has it already. What is not written down may well mean false.
+    /// Whether `object` already has the new value. An absent field counts as false.
     pub fn is_made(&self, object: &Value) -> bool {
         let there = self.read(object);
         *there == self.value || (there.is_null() && self.value == Value::Bool(false))
     }
 
-    /// Makes it in `object`.
+    /// Applies the change to `object`.
     pub fn make(&self, object: &mut Value) {
         *self.path.iter().fold(object, |at, key| &mut at[*key]) = self.value.clone();
     }
@@ -113,12 +113,12 @@ impl std::fmt::Display for Change {
     }
 }
 
-/// What becomes of the object in Git.
+/// The change to make to the object in Git.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Work {
-    /// Fields change. Where Git has no such object, this manifest comes, if one is given.
+    /// Sets fields. If the object is not in Git, adds this manifest, if one is given.
     Set(Vec<Change>, Option<Value>),
-    /// Its document goes.
+    /// Removes the object's document.
     Remove,
 }
 

@@ -26,12 +26,12 @@ use crate::error::Error;
 use crate::propose::Change;
 use crate::write::plan::Action;
 
-/// What is done to the object.
+/// A change to an object.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Write {
-    /// Fields change, as Git's document is to have them.
+    /// Sets fields to the values that the manifest in Git should also have.
     Fields(Vec<Change>),
-    /// It is deleted.
+    /// Deletes the object.
     Deletion,
 }
 
@@ -45,7 +45,7 @@ impl Write {
         change?.value.as_str()
     }
 
-    /// The fields that change; none of a deletion.
+    /// The changed fields. Empty for a deletion.
     pub fn changes(&self) -> &[Change] {
         match self {
             Self::Fields(changes) => changes,
@@ -54,17 +54,17 @@ impl Write {
     }
 }
 
-/// What a verb makes of its object.
+/// The write that an action requires.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Wanted {
-    /// What is done.
+    /// The write to perform.
     pub write: Write,
-    /// Whether the object is so already.
+    /// Whether the live object already has the change.
     pub is_live: bool,
 }
 
 impl Wanted {
-    /// The same, and the machine that shows `fingerprint` is given its configuration.
+    /// Also sets `spec.join`, so that the machine with `fingerprint` receives its configuration.
     #[must_use]
     pub fn joining(mut self, fingerprint: &str, machine: &Value) -> Self {
         let change = Change {
@@ -79,11 +79,11 @@ impl Wanted {
     }
 }
 
-/// What `action` makes of `object`, as it is stored. `content`: for an update. `versions`: for an upgrade.
-/// `flags`: the connection flags for suggested commands.
+/// Computes the write that `action` requires for the stored `object`. `content` is for a patch
+/// update, `versions` for an upgrade, and `flags` are the connection flags for suggested commands.
 ///
 /// # Errors
-/// [`Error::Refused`] where the object is not in a state for it, or the content not for it.
+/// [`Error::Refused`] if the object's state or the content does not allow the action.
 pub fn wanted(
     action: Action,
     name: &str,
@@ -150,7 +150,7 @@ fn updated(
     })
 }
 
-/// A machine that is let in, or kept out.
+/// Computes the write that approves or rejects a machine.
 fn judged(action: Action, name: &str, machine: &Value, flags: &str) -> Result<Wanted, Error> {
     const APPROVED: &[&str] = &["spec", "approved"];
     const REJECTED: &[&str] = &["spec", "rejected"];
@@ -164,7 +164,7 @@ fn judged(action: Action, name: &str, machine: &Value, flags: &str) -> Result<Wa
         Action::Reject => (REJECTED, APPROVED),
         _ => (APPROVED, REJECTED),
     };
-    // The two exclude each other.
+    // The two fields are mutually exclusive.
     let changes = [(set, true), (clear, false)].map(|(path, value)| Change {
         path,
         value: value.into(),
@@ -175,7 +175,7 @@ fn judged(action: Action, name: &str, machine: &Value, flags: &str) -> Result<Wa
     })
 }
 
-/// The merge patch that makes `changes`, on the very version that was read.
+/// Builds the merge patch for `changes`, conditional on the version that was read.
 pub fn merge_patch(changes: &[Change], object: &Value) -> Value {
     let mut patch = json!({"metadata": {
         "resourceVersion": object["metadata"]["resourceVersion"],

@@ -16,19 +16,19 @@ use super::remote::{Remote, names_host, redirected};
 use super::request::{Credential, REDIRECTS};
 use super::{Access, Error};
 
-/// Git, as it is run here.
+/// Runs git with the user's configuration.
 #[derive(Debug)]
 pub(super) struct Git {
     pub access: Access,
     folder: PathBuf,
-    /// Hosts that the person has confirmed.
+    /// The hosts that the user trusts.
     pub hosts: Vec<String>,
-    /// Whether hooks would come out of the checkout.
+    /// Whether `core.hooksPath` is relative, so that git would run hooks from the checkout.
     has_hooks_inside: bool,
     ssh: String,
 }
 
-/// A repository that git was started for in another place.
+/// Environment variables that would point git at a different repository.
 const NOT_OURS: [&str; 6] = [
     "GIT_DIR",
     "GIT_WORK_TREE",
@@ -39,7 +39,7 @@ const NOT_OURS: [&str; 6] = [
 ];
 
 impl Git {
-    /// Reads what of the person's configuration matters. `folder`: outside of any repository.
+    /// Reads the user's relevant Git settings. `folder` must be outside any repository.
     pub async fn new(access: Access, folder: PathBuf) -> Result<Self, Error> {
         let ssh = access
             .env
@@ -91,7 +91,7 @@ impl Git {
             git.args(["-c", "core.hooksPath=/dev/null"]);
         }
         if !interactive {
-            // An empty GIT_ASKPASS also keeps git from core.askPass and SSH_ASKPASS.
+            // An empty GIT_ASKPASS also stops git from using core.askPass and SSH_ASKPASS.
             git.env("GIT_TERMINAL_PROMPT", "0")
                 .env("GIT_ASKPASS", "")
                 .env("GCM_INTERACTIVE", "never")
@@ -103,7 +103,7 @@ impl Git {
         git
     }
 
-    /// A setting that git has for an address.
+    /// Reads the Git setting `key` that applies to a URL.
     pub async fn setting(&self, key: &str, address: &str) -> Option<String> {
         let args = ["config", "--type=path", "--get-urlmatch", key, address];
         let found = ended(self.command(&args), "").await.ok()?;
@@ -111,7 +111,7 @@ impl Git {
         (found.status.success() && !value.is_empty()).then_some(value)
     }
 
-    /// User and password that the person's credential helper has for a host.
+    /// Gets the username and password for a host from the user's credential helper.
     pub async fn credentials(&self, host: &str, asks: bool) -> Option<(String, String)> {
         let mut fill = self.command(&["credential", "fill"]);
         if !asks {
@@ -132,20 +132,20 @@ impl Git {
 #[derive(Debug)]
 pub struct Checkout {
     pub(super) git: Git,
-    /// Where it comes from.
+    /// The remote repository.
     pub remote: Remote,
     /// The branch that is deployed.
     pub branch: String,
-    /// For git, where its own helper is not to be asked.
+    /// The credential to use instead of the user's credential helper.
     credential: Option<Credential>,
     _folder: TempDir,
 }
 
 impl Checkout {
-    /// Checks out the newest commit of a branch; `None`: of the repository's default one.
+    /// Checks out the latest commit of `branch`, or of the default branch if it is `None`.
     ///
     /// # Errors
-    /// If the address is not one that the person knows, or git does not get there.
+    /// If the user does not trust the host, or git cannot reach the repository.
     pub async fn open(
         access: Access,
         repository: &str,
@@ -182,7 +182,7 @@ impl Checkout {
         Ok(checkout)
     }
 
-    /// Where its files are.
+    /// The checkout's directory.
     pub fn folder(&self) -> &Path {
         &self.git.folder
     }
@@ -257,12 +257,12 @@ impl Checkout {
         let args = args.as_slice();
         match &self.credential {
             None => self.git.command(args),
-            // As a helper, which git asks for this host alone: a header goes along to wherever
-            // the host redirects. By the environment, since everybody sees arguments.
+            // Use a credential helper scoped to this host, because a header would follow redirects.
+            // Pass the token in the environment, because other users can see arguments.
             Some(credential) => {
                 let helper = format!("credential.https://{}.helper", self.remote.web_host());
                 let ours = "!f() { test \"$1\" = get && printf 'username=%s\\npassword=%s\\n' \"$ICHOR_USER\" \"$ICHOR_TOKEN\"; }; f";
-                // An empty one takes the person's own away.
+                // An empty value disables the user's own helpers.
                 let (none, ours) = (format!("{helper}="), format!("{helper}={ours}"));
                 let settings = ["-c", none.as_str(), "-c", ours.as_str()];
                 let mut git = self.git.command(&[&settings[..], args].concat());
@@ -350,12 +350,12 @@ impl Checkout {
             .await
     }
 
-    /// Takes back what was staged.
+    /// Discards the staged changes.
     pub(super) async fn restore(&self) -> Result<(), Error> {
         self.run(&["reset", "--quiet", "--hard"]).await.map(drop)
     }
 
-    /// The branches of that name, and of names that begin with it, at the host.
+    /// Lists the remote branches whose names start with `name`.
     pub(super) async fn branches(&self, name: &str) -> Result<Vec<String>, Error> {
         let pattern = format!("refs/heads/{name}*");
         let found = self
@@ -367,7 +367,7 @@ impl Checkout {
         Ok(names.map(str::to_owned).collect())
     }
 
-    /// Goes to another branch, as it is at the host.
+    /// Resets the checkout to a remote branch.
     pub(super) async fn switch(&self, branch: &str) -> Result<(), Error> {
         let reference = format!("refs/heads/{branch}");
         self.run(&["fetch", "--quiet", "--depth=1", "origin", &reference])
@@ -377,7 +377,7 @@ impl Checkout {
             .map(drop)
     }
 
-    /// Whether a branch at the host is what is staged here, on today's base.
+    /// Whether a remote branch already has the staged changes, on top of the current base commit.
     pub(super) async fn is_pushed(&self, branch: &str) -> bool {
         let reference = format!("refs/heads/{branch}");
         let same = async {
@@ -392,7 +392,7 @@ impl Checkout {
         same.await.unwrap_or(false)
     }
 
-    /// Commits what is staged and pushes it to `branch`; the link that the host answers with.
+    /// Commits the staged changes and pushes to `branch`. Returns the link that the host prints.
     pub(super) async fn push(&self, branch: &str, title: &str) -> Result<Option<String>, Error> {
         self.run(&["commit", "--quiet", "-m", title]).await?;
         let to = format!("HEAD:refs/heads/{branch}");

@@ -11,16 +11,16 @@ use tokio::process::Command;
 use super::Error;
 use crate::io::Env;
 
-/// A host that says nothing, or a build that does not end.
+/// The timeout for an unresponsive host or a build that hangs.
 const LIMIT: Duration = Duration::from_mins(3);
 
 /// The most output that is read, in MiB.
 const OUTPUT: u64 = 128;
 
-/// The longest message of theirs that is shown.
+/// The maximum length of a subprocess's error message to show.
 const LONGEST: usize = 600;
 
-/// `program`, to be run in `folder` with the person's environment.
+/// Builds a command that runs `program` in `folder` with the user's environment.
 pub(super) fn command(program: &str, env: &Env, folder: &Path) -> Command {
     let mut command = Command::new(program);
     command
@@ -34,10 +34,10 @@ pub(super) fn command(program: &str, env: &Env, folder: &Path) -> Command {
     command
 }
 
-/// Runs it to its end, whatever that is.
+/// Runs the command to completion, whatever its exit status.
 ///
 /// # Errors
-/// If it cannot be started, or does not end.
+/// If the command cannot start or times out.
 pub(super) async fn ended(mut command: Command, input: &str) -> Result<Output, Error> {
     let program = command
         .as_std()
@@ -55,7 +55,7 @@ pub(super) async fn ended(mut command: Command, input: &str) -> Result<Output, E
         .spawn()
         .map_err(|error| failed(format!("cannot run {program}: {error}")))?;
     if let Some(mut stdin) = child.stdin.take() {
-        // One that ended early reads nothing; its exit says why.
+        // A process that exited early reads nothing. Its exit status reports the cause.
         let _ = stdin.write_all(input.as_bytes()).await;
     }
     let finished = async {
@@ -94,7 +94,7 @@ async fn read(stream: Option<impl AsyncRead + Unpin>) -> std::io::Result<Vec<u8>
     Ok(bytes)
 }
 
-/// What a program said of its failure, fit to be shown: others may have written it.
+/// Sanitizes and truncates a program's stderr, which may contain untrusted text.
 pub(super) fn said(stderr: &[u8]) -> String {
     let text = String::from_utf8_lossy(stderr);
     let text: String = text

@@ -3,46 +3,46 @@
 use super::source::Source;
 use super::{Access, Checkout, Error, Host, Object, Prepared, PullRequest, Remote, Work, checkout};
 
-/// Names that a branch may have before a person must tidy up: hosts keep those that are merged.
+/// The number of branch names to try before manual cleanup is needed. Hosts keep merged branches.
 const BRANCHES: usize = 99;
-/// GitLab and Gitea take titles of 255 characters.
+/// GitLab and Gitea limit titles to 255 characters.
 const TITLE: usize = 250;
-/// What the title of an override begins with.
+/// The title prefix of an override's pull request.
 const OVERRIDE: &str = "[override]";
 
-/// What a request says.
+/// The content of a pull request.
 #[derive(Clone, Debug)]
 pub struct Description {
-    /// As in the branch's name: `approve`, `update`, `delete`.
+    /// The verb in the branch name: `approve`, `update`, `delete`.
     pub verb: &'static str,
-    /// Title, without the mark of an override.
+    /// The title, without the override prefix.
     pub title: String,
-    /// Description, Markdown.
+    /// The description, in Markdown.
     pub body: String,
-    /// Whether the cluster has the change already.
+    /// Whether the change has already been applied to the cluster.
     pub overridden: bool,
 }
 
-/// How it went.
+/// The result of proposing a change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// A request was opened.
+    /// A pull request was opened.
     Opened(PullRequest),
-    /// One was open already; it has the change now, or had it.
+    /// A pull request was already open, and it now contains the change.
     Extended(PullRequest),
-    /// The branch is pushed, and a person opens the request.
+    /// The branch was pushed, and the user must open the pull request.
     Pushed {
         /// The branch.
         branch: String,
-        /// Where, as far as the host said.
+        /// The link for opening the pull request, if the host printed one.
         link: Option<String>,
     },
-    /// Git already has it.
+    /// Git already contains the change.
     AlreadyInGit,
 }
 
 impl Outcome {
-    /// The request, where one is open.
+    /// The open pull request, if there is one.
     pub fn request(&self) -> Option<&PullRequest> {
         match self {
             Self::Opened(request) | Self::Extended(request) => Some(request),
@@ -167,13 +167,13 @@ impl Checkout {
     }
 }
 
-/// The branch for a verb and an object. A file system takes names of 255 characters.
+/// The branch name for a verb and an object. File systems limit names to 255 characters.
 fn branch(verb: &str, name: &str) -> String {
     let name: String = name.chars().take(200).collect();
     format!("ichor/{verb}-{name}")
 }
 
-/// The next names, where a branch is merged and still there.
+/// Numbers the branch name, for when an earlier branch was merged but not deleted.
 fn numbered(first: &str, number: usize) -> String {
     match number {
         1 => first.to_owned(),
@@ -181,20 +181,20 @@ fn numbered(first: &str, number: usize) -> String {
     }
 }
 
-/// Tells a request's object; Markdown hides it.
+/// A marker that identifies a pull request's object. It is hidden in rendered Markdown.
 fn mark(object: &Object) -> String {
     format!("<!-- ichor: {object} -->")
 }
 
-/// A namesake's request says so; one that a person opened says nothing.
+/// Excludes pull requests marked for another object. Manually opened ones have no marker and match.
 fn is_about(request: &PullRequest, object: &Object) -> bool {
     request.body.contains(&mark(object)) || !request.body.contains("<!-- ichor: ")
 }
 
-/// The newest request that proposed `verb` for an object.
+/// Finds the newest pull request that proposed `verb` for an object.
 ///
 /// # Errors
-/// What the host says.
+/// If a request to the host fails.
 pub async fn request_of(
     host: &Host,
     verb: &str,
@@ -212,10 +212,10 @@ pub async fn request_of(
     Ok(newest)
 }
 
-/// The requests of a repository; `None`: its host cannot be asked.
+/// Connects to a repository's pull request API. Returns `None` if no API is available.
 ///
 /// # Errors
-/// If the address is not one that the person knows, or the host cannot be reached.
+/// If the user does not trust the host, or the host is unreachable.
 pub async fn requests(access: Access, repository: &str) -> Result<Option<Host>, Error> {
     let remote = Remote::parse(repository)?;
     let folder = crate::write::patch_file::temporary(&access.env);

@@ -7,7 +7,7 @@ use ichor_rules::shell::Command;
 
 use super::Error;
 
-/// Hosts that everybody knows.
+/// Well-known public Git hosts.
 const PUBLIC: [&str; 7] = [
     "github.com",
     "ssh.github.com",
@@ -18,10 +18,10 @@ const PUBLIC: [&str; 7] = [
     "bitbucket.org",
 ];
 
-/// A repository on a Git host. A password in its URL is gone.
+/// A repository on a Git host. Any password in its URL is discarded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Remote {
-    /// For ssh: as whom.
+    /// The SSH user, or `None` for HTTPS.
     user: Option<String>,
     host: String,
     port: Option<u16>,
@@ -29,10 +29,10 @@ pub struct Remote {
 }
 
 impl Remote {
-    /// Reads `https://`, `ssh://` and `user@host:path`.
+    /// Parses `https://`, `ssh://` and `user@host:path` URLs.
     ///
     /// # Errors
-    /// For anything else.
+    /// If the URL has any other form.
     pub fn parse(url: &str) -> Result<Self, Error> {
         let refuse = |why: &str| {
             Error::Impossible(format!(
@@ -78,7 +78,7 @@ impl Remote {
         })
     }
 
-    /// As git takes it.
+    /// The URL to pass to git.
     pub fn address(&self) -> String {
         let port = self.port.map_or_else(String::new, |p| format!(":{p}"));
         match &self.user {
@@ -87,7 +87,7 @@ impl Remote {
         }
     }
 
-    /// Host and port of its pages and its API. ssh's port is not theirs.
+    /// The host and port of the web interface and API. An SSH port does not apply to them.
     pub fn web_host(&self) -> String {
         let host = match self.host.as_str() {
             "ssh.github.com" => "github.com",
@@ -100,26 +100,25 @@ impl Remote {
         }
     }
 
-    /// Owner and name, and what stands before them.
+    /// The repository's owner and name, with any preceding path segments.
     pub fn path(&self) -> &str {
         self.path.strip_suffix(".git").unwrap_or(&self.path)
     }
 
-    /// Its page.
+    /// The repository's web URL.
     pub fn page(&self) -> String {
         format!("https://{}/{}", self.web_host(), self.path())
     }
 
-    /// Whether git goes there by https.
+    /// Whether git uses HTTPS.
     pub fn is_https(&self) -> bool {
         self.user.is_none()
     }
 
-    /// Refuses a host that is neither a big public one nor among those that the person
-    /// `confirmed`.
+    /// Rejects a host that is neither a well-known public host nor in the user's `confirmed` list.
     ///
     /// # Errors
-    /// With the command that confirms it.
+    /// If the host is not trusted. The error includes the command that adds it.
     pub fn check_known(&self, confirmed: &[String]) -> Result<(), Error> {
         let host = self.web_host();
         if PUBLIC.contains(&self.host.as_str())
@@ -139,7 +138,7 @@ impl Remote {
     }
 }
 
-/// Whether a variable's value (a host, with a port or not, or a URL) names `host`.
+/// Whether a variable's value (a host, `host:port` or a URL) refers to `host`.
 pub(super) fn names_host(value: &str, host: &str) -> bool {
     path_on(value, host).is_some()
 }
@@ -201,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn what_git_could_take_for_something_else_is_refused_and_shows_no_password() {
+    fn unsafe_urls_are_rejected_without_revealing_passwords() {
         for url in [
             "",
             "/srv/git/infra",
@@ -224,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn only_hosts_that_the_person_knows_are_gone_to() {
+    fn only_trusted_hosts_are_accepted() {
         let known = |url: &str, confirmed: &[&str]| {
             let confirmed: Vec<String> = confirmed.iter().map(|c| (*c).to_owned()).collect();
             Remote::parse(url).unwrap().check_known(&confirmed).is_ok()

@@ -18,7 +18,7 @@ use super::{Access, Error, items};
 /// How many redirects on the same host are followed.
 pub(super) const REDIRECTS: usize = 5;
 
-/// Pages of a list that are read at most.
+/// The maximum number of list pages to read.
 const PAGES: usize = 10;
 
 /// A pull request; on GitLab a merge request.
@@ -26,11 +26,11 @@ const PAGES: usize = 10;
 pub struct PullRequest {
     /// Its number in the repository.
     pub number: u64,
-    /// Its page.
+    /// The web URL.
     pub url: String,
-    /// The branch that it brings.
+    /// The source branch.
     pub branch: String,
-    /// The branch that it goes to.
+    /// The target branch.
     pub base: String,
     /// `open`, `merged` or `closed`.
     pub state: &'static str,
@@ -46,7 +46,7 @@ impl PullRequest {
     }
 }
 
-/// What differs between the hosts.
+/// The differences between the APIs of Git hosts.
 trait Api: Send + Sync {
     /// The API URL of an installation, given as `HOST` or `HOST/PATH`.
     fn root(&self, installation: &str) -> String;
@@ -66,17 +66,17 @@ trait Api: Send + Sync {
     fn requests(&self) -> &'static str {
         "/pulls"
     }
-    /// The query for those that bring `branch`, the newest first.
+    /// The query that lists pull requests from `branch`, newest first.
     fn query(&self, path: &str, branch: &str) -> String;
-    /// One of them; `None` for what is no request of this very repository's.
+    /// Parses a pull request. Returns `None` if it is invalid or comes from another repository.
     fn read(&self, request: &Value) -> Option<PullRequest>;
-    /// What a new one is made from.
+    /// The request body that creates a pull request.
     fn fields(&self, branch: &str, base: &str, title: &str, body: &str) -> Value;
-    /// How a title is changed.
+    /// The HTTP method that updates a pull request.
     fn change(&self) -> Method;
-    /// Where a token for `host` may stand in the environment, and what names the host there.
+    /// The environment variables that may hold a token for `host`, and the one that names the host.
     fn variables(&self, host: &str) -> (&'static [&'static str], &'static str);
-    /// The user that git gives beside a token.
+    /// The username that git sends with a token.
     fn user(&self) -> &'static str;
     /// The header that carries a token.
     fn header(&self, user: &str, token: &str) -> String {
@@ -87,7 +87,7 @@ trait Api: Send + Sync {
 
 const ALL: [&dyn Api; 3] = [&github::GitHub, &gitlab::GitLab, &gitea::Gitea];
 
-/// What everybody knows a host for.
+/// The provider of a well-known public host.
 fn public(host: &str) -> Option<GitProvider> {
     match host {
         "github.com" => Some(GitProvider::Github),
@@ -98,8 +98,8 @@ fn public(host: &str) -> Option<GitProvider> {
     }
 }
 
-/// What a host is: one of the big ones, as its cluster declares, or as the person's own
-/// environment names it.
+/// Selects a host's API: by its well-known name, by the provider that the cluster declares, or by
+/// the user's environment variables.
 fn api_of(access: &Access, host: &str) -> Option<&'static dyn Api> {
     let named = |api: &&&'static dyn Api| {
         let named = access.env.get(api.variables(host).1);
@@ -113,7 +113,7 @@ fn api_of(access: &Access, host: &str) -> Option<&'static dyn Api> {
     }
 }
 
-/// The token of a Secret, which says itself which host it is for.
+/// A token from a Secret, and the host that the Secret restricts it to.
 #[derive(Clone)]
 pub struct Secret {
     /// The host.
@@ -122,7 +122,7 @@ pub struct Secret {
     pub token: String,
 }
 
-/// Who one is to a host.
+/// A username and token for a host.
 #[derive(Clone)]
 pub(super) struct Credential {
     user: String,
@@ -142,8 +142,8 @@ impl std::fmt::Debug for Credential {
 }
 
 impl Credential {
-    /// What git's own helper does not know: a token that the person's environment has for this
-    /// very host, else the cluster's, where the helper has none.
+    /// Finds a token outside git's credential helper: one for this host in the user's environment,
+    /// or else the cluster's token if the helper has no credentials.
     pub async fn beside_helper(git: &Git, remote: &Remote) -> Option<Self> {
         let access = &git.access;
         let host = remote.web_host();
@@ -178,14 +178,14 @@ impl Credential {
         }
     }
 
-    /// Puts it where git's helper finds it.
+    /// Sets the environment variables that the inline credential helper reads.
     pub fn give(&self, git: &mut tokio::process::Command) {
         git.env("ICHOR_USER", &self.user)
             .env("ICHOR_TOKEN", &self.token);
     }
 }
 
-/// The requests of one repository.
+/// A client for the pull requests of one repository.
 pub struct Host {
     api: &'static dyn Api,
     client: Client,
@@ -202,7 +202,7 @@ impl std::fmt::Debug for Host {
 }
 
 impl Host {
-    /// `None`: its API is not known, or there is no token for it.
+    /// Returns `None` if the host's API is unknown or there is no token for it.
     pub(super) async fn connect(git: &Git, remote: &Remote) -> Result<Option<Self>, Error> {
         let host = remote.web_host();
         let Some(api) = api_of(&git.access, &host) else {
@@ -255,10 +255,10 @@ impl Host {
         Some(request)
     }
 
-    /// The requests that bring `branch`, the newest first.
+    /// Lists the pull requests from `branch`, newest first.
     ///
     /// # Errors
-    /// If the host does not answer so.
+    /// If a request to the host fails.
     pub async fn find(&self, branch: &str) -> Result<Vec<PullRequest>, Error> {
         let mut found = Vec::new();
         for page in 1..=PAGES {
@@ -274,10 +274,10 @@ impl Host {
         Ok(found)
     }
 
-    /// Opens one.
+    /// Opens a pull request.
     ///
     /// # Errors
-    /// If the host does not take it.
+    /// If the host rejects the pull request.
     pub async fn create(
         &self,
         branch: &str,
@@ -296,10 +296,10 @@ impl Host {
         }
     }
 
-    /// Gives one another title and description.
+    /// Updates a pull request's title and description.
     ///
     /// # Errors
-    /// If the host does not take it.
+    /// If the host rejects the update.
     pub async fn change(
         &self,
         request: &PullRequest,

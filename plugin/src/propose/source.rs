@@ -10,22 +10,22 @@ pub use super::variables::{VariableSource, Variables, variable_sources};
 use super::{items, text};
 use crate::write::plan::Source as Plan;
 
-/// A folder of a branch that documents are deployed from.
+/// A directory on a branch from which manifests are deployed.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Source {
-    /// URL of the repository, as its object has it.
+    /// The repository URL, as written in the GitOps object.
     pub repository: String,
-    /// The branch; `None`: the repository's default one.
+    /// The branch, or `None` for the default branch.
     pub branch: Option<String>,
-    /// Folder from the repository's root; empty for the root.
+    /// The directory, relative to the repository root. Empty for the root.
     pub path: String,
-    /// Which files count where the folder has no kustomization.
+    /// Which files are deployed if the directory has no kustomization.
     pub files: Files,
-    /// What the deploying object adds to the folder's kustomization, as fields of one.
+    /// The kustomization fields that the Application or Kustomization adds.
     pub overlay: Map<String, Value>,
     /// The variables that Flux substitutes, if `spec.postBuild` is set.
     pub variables: Option<Variables>,
-    /// Namespace of documents that name none.
+    /// The namespace for manifests that do not specify one.
     pub default_namespace: String,
     /// The GitRepository's `spec.ignore`.
     pub ignore: String,
@@ -50,16 +50,16 @@ impl Source {
 /// Which files of a folder without a kustomization are deployed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Files {
-    /// As Argo CD reads it.
+    /// Argo CD's directory source.
     Documents {
-        /// Folders below it too.
+        /// Whether to include subdirectories.
         recurse: bool,
-        /// Only what matches this; empty: everything.
+        /// Only files that match this pattern are included. Empty includes every file.
         include: String,
-        /// Nothing that matches this.
+        /// Files that match this pattern are excluded.
         exclude: String,
     },
-    /// As Flux does: everything below it, and kustomizations below it as such.
+    /// Flux's generated kustomization: all files recursively, building any nested kustomizations.
     Generated,
 }
 
@@ -135,7 +135,7 @@ fn is_filled(value: Option<&Value>) -> bool {
     }
 }
 
-/// Fields of `value` under the names that a kustomization has for them.
+/// Copies fields of `value`, renamed to the corresponding kustomization fields.
 fn overlay(value: &Value, fields: &[(&str, &str)]) -> Map<String, Value> {
     let found = fields.iter().filter_map(|(theirs, name)| {
         let field = value.pointer(theirs).filter(|f| is_filled(Some(f)))?;
@@ -144,13 +144,13 @@ fn overlay(value: &Value, fields: &[(&str, &str)]) -> Map<String, Value> {
     found.collect()
 }
 
-/// Where an Argo CD Application takes its objects from.
+/// Returns the sources of an Argo CD Application.
 ///
 /// # Errors
-/// Why none of its sources is a folder of a branch.
+/// If none of the sources is a directory on a branch.
 pub fn argocd(application: &Value) -> Origin {
     let spec = &application["spec"];
-    // The hydrated branch is written by Argo CD: a fix goes to where it is hydrated from.
+    // Argo CD writes the hydrated branch, so changes must go to the dry source.
     let sources = match spec.pointer("/sourceHydrator/drySource") {
         Some(dry) => vec![dry.clone()],
         None => match spec["sources"].as_array().filter(|all| !all.is_empty()) {
@@ -158,7 +158,7 @@ pub fn argocd(application: &Value) -> Origin {
             None => vec![spec["source"].clone()],
         },
     };
-    // What only lends its files to another renders nothing.
+    // A source that only provides files to another source renders nothing.
     let lends = |source: &Value| {
         is_filled(source.get("ref"))
             && !is_filled(source.get("path"))
@@ -269,7 +269,7 @@ fn argocd_source(source: &Value, detected: &str, namespace: &str) -> Result<Sour
     })
 }
 
-/// A path without `/` at its ends and without `.`.
+/// Normalizes a path by removing `.` segments and leading or trailing slashes.
 pub(super) fn folder(path: &str) -> Result<String, String> {
     let parts: Vec<&str> = path
         .split('/')
@@ -283,8 +283,8 @@ pub(super) fn folder(path: &str) -> Result<String, String> {
     Ok(parts.join("/"))
 }
 
-/// The branch that a `targetRevision` names; `None`: the default one. A name that could be a
-/// tag's as well is taken for a branch's: git says whether there is one.
+/// The branch that a `targetRevision` names, or `None` for the default branch. A name that could
+/// also be a tag is assumed to be a branch, and the checkout verifies that.
 fn revision(revision: &str) -> Result<Option<String>, String> {
     let revision = revision.trim();
     let fixed = |what: &str| {
@@ -316,12 +316,12 @@ fn revision(revision: &str) -> Result<Option<String>, String> {
     Ok(Some(revision.to_owned()))
 }
 
-/// Where a Flux Kustomization takes its objects from. `repository`: the GitRepository that
-/// its `sourceRef` names, `None` if it is not there. `variables`: the data of each of its
-/// [`variable_sources`], `None` if unreadable.
+/// Returns the source of a Flux Kustomization. `repository` is the GitRepository that its
+/// `sourceRef` names, or `None` if that does not exist. `variables` has the data of each of its
+/// [`variable_sources`], or `None` if unreadable.
 ///
 /// # Errors
-/// Why that is no folder of a branch.
+/// If the source is not a directory on a branch.
 pub fn flux(
     kustomization: &Value,
     repository: Option<&Value>,
@@ -344,7 +344,7 @@ pub fn flux(
     }
     let repository = repository.ok_or_else(|| format!("the GitRepository {name} was not found"))?;
     let of = |field: &str| text(repository, &format!("/spec/ref/{field}"));
-    // In the order in which Flux lets one beat the other.
+    // The fields are in Flux's order of precedence.
     let reference = match (
         of("commit"),
         of("name"),
@@ -407,7 +407,7 @@ pub fn flux(
     }])
 }
 
-/// What a HelmRelease makes cannot be edited.
+/// Rejects a HelmRelease, because its rendered objects cannot be edited.
 ///
 /// # Errors
 /// Always.
@@ -451,7 +451,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_merge_moves_and_what_a_program_renders_is_refused_by_name() {
+    fn pinned_and_generated_sources_are_rejected_by_name() {
         let commit = "0123456789abcdef0123456789abcdef01234567";
         for (source, said) in [
             (json!({"targetRevision": "refs/tags/v1"}), "v1"),
@@ -493,7 +493,7 @@ mod tests {
     }
 
     #[test]
-    fn of_several_sources_those_that_render_count() {
+    fn only_sources_that_render_manifests_are_used() {
         let spec = json!({"source": {"repoURL": "no", "path": "no"}, "sources": [
             {"repoURL": "u", "path": "a"}, {"repoURL": "charts", "chart": "c"},
             {"repoURL": "values", "ref": "values"}, {"repoURL": "u", "path": "b"}]});
@@ -506,7 +506,7 @@ mod tests {
     }
 
     #[test]
-    fn flux_follows_a_branch_or_nothing_that_can_be_written_to() {
+    fn flux_sources_must_track_a_branch() {
         let kustomization = |kind: &str| {
             json!({"metadata": {"namespace": "flux-system"}, "spec": {
             "path": "./a", "targetNamespace": "talos", "components": ["../c"], "postBuild": {"substitute": {"a": "b"}},

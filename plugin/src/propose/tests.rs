@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::source::{Files, Source, Variables};
 use super::*;
 
-/// A host, and a person who gets there.
+/// A test Git host, and the home directory of a user who can access it.
 struct Bed {
     server: Server,
     home: tempfile::TempDir,
@@ -53,7 +53,7 @@ impl Bed {
         format!("{}/acme/infra.git", self.server.url())
     }
 
-    /// Commits files to a branch of their own, and checks it out.
+    /// Commits files to a new branch, and checks it out.
     async fn checkout(&self, branch: &str, files: &[(&str, &str)]) -> Checkout {
         let files: Vec<_> = files
             .iter()
@@ -104,7 +104,7 @@ fn reason(error: &Error) -> String {
     }
 }
 
-/// What comes of approving `name`: the lines that change, or why none do.
+/// Prepares `work` for `name`. Returns the changed lines, or the error.
 async fn outcome(
     bed: &Bed,
     files: &[(&str, &str)],
@@ -129,7 +129,7 @@ async fn outcome(
 const APPROVED: [&str; 2] = ["-  approved: false # wait", "+  approved: true # wait"];
 
 #[tokio::test]
-async fn one_machine_is_approved_where_one_is_meant_and_else_nothing() {
+async fn approval_edits_only_an_unambiguous_machine() {
     let bed = Bed::new(Kind::Gitea).await;
     let (m1, m2) = (machine("m1"), machine("m2"));
     let both = format!("{m1}---\n{m2}");
@@ -244,7 +244,7 @@ async fn one_machine_is_approved_where_one_is_meant_and_else_nothing() {
 }
 
 #[tokio::test]
-async fn what_the_managers_object_adds_counts() {
+async fn overlay_from_the_gitops_object_is_applied() {
     let bed = Bed::new(Kind::Gitea).await;
     let m1 = machine("m1");
     let files = [
@@ -289,7 +289,7 @@ async fn what_the_managers_object_adds_counts() {
 }
 
 #[tokio::test]
-async fn a_document_goes_with_its_file_and_its_line_or_not_at_all() {
+async fn removal_deletes_the_file_and_its_kustomization_entry_together() {
     let bed = Bed::new(Kind::Gitea).await;
     let (m1, m2) = (machine("m1"), machine("m2"));
     let docs = || source("apps", Files::default());
@@ -325,7 +325,7 @@ async fn a_document_goes_with_its_file_and_its_line_or_not_at_all() {
             .unwrap(),
         [""; 0]
     );
-    // And one that Git does not have comes.
+    // An object that is not in Git is added.
     let manifest = json!({"apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosMachine",
         "metadata": {"name": "m3", "namespace": "default"}, "spec": {"approved": true}});
     let add = Work::Set(Vec::new(), Some(manifest));
@@ -337,7 +337,7 @@ async fn a_document_goes_with_its_file_and_its_line_or_not_at_all() {
 }
 
 #[tokio::test]
-async fn a_hostile_repository_gets_nothing_run_read_or_fetched() {
+async fn hostile_repository_cannot_run_read_or_fetch_anything() {
     let bed = Bed::new(Kind::Gitea).await;
     let marker = bed.home.path().join("ran");
     let touch = format!("#!/bin/sh\ntouch {}\n", marker.display());
@@ -346,7 +346,7 @@ async fn a_hostile_repository_gets_nothing_run_read_or_fetched() {
     let outside = bed.home.path().join("outside.yaml");
     std::fs::write(&outside, &m1).unwrap();
     let link = format!("resources: [{}]\n", outside.display());
-    // A person whose hooks are a folder of each repository.
+    // The user's hooks path points inside each repository.
     let mut access = bed.access();
     for (n, (key, value)) in [("core.hooksPath", ".githooks")].iter().enumerate() {
         access
@@ -380,7 +380,7 @@ async fn a_hostile_repository_gets_nothing_run_read_or_fetched() {
     let refused = checkout.prepare(&sources, &object("m1"), &approved()).await;
     assert!(refused.is_err(), "{refused:?}");
     assert!(!marker.exists());
-    // A link that leads out of the repository.
+    // A symlink that points outside the repository.
     let outside_path = outside.display().to_string();
     bed.server.repository(|r| {
         r.write(
@@ -449,13 +449,13 @@ async fn each_host_opens_finds_and_renames_a_request() {
             assert_eq!(r.pulls[0].title, "[override] approve m1");
             assert_eq!(r.changed(&r.pulls[0]), APPROVED);
             r.merge(1).unwrap();
-            // Taken back, and proposed anew: not on the branch that was merged.
+            // After a revert, a new proposal must not reuse the merged branch.
             r.write("main", "apps/m.yaml", Some(m1.as_bytes()));
         });
         assert!(
             matches!(propose(&access, false).await, Outcome::Opened(r) if r.branch == "ichor/approve-m1-2")
         );
-        // Without a token for the API, the branch is there, and a person opens the request.
+        // Without an API token, the branch is pushed and the user opens the pull request.
         access.secret = Err(String::new());
         bed.server.with(|state| state.token = None);
         bed.server.repository(|r| r.pulls.clear());

@@ -12,15 +12,15 @@ use crate::session::Session;
 use crate::write::plan::Action;
 use crate::{access, resources};
 
-/// Set in a dry run and so never stored: something has to change, or nothing is judged.
+/// Set only in a dry run, so never stored. Admission does not check a write that changes nothing.
 const ASKED: &str = "ichor.maesh.dev/asked-at-admission";
 
-/// Asks admission, by a server dry run of a write that changes nothing that matters, where
-/// `why` keeps the caller from telling. Whoever holds `override` is let through whoever
-/// manages the object, so to them that answer says nothing, and they are not asked.
+/// Determines whether Git manages the object when `why` prevents reading that directly, by sending
+/// a harmless write through admission as a server dry run. Callers with `override` are always
+/// admitted, so the dry run would prove nothing and is skipped for them.
 ///
 /// # Errors
-/// If the caller may not write the object at all.
+/// If the caller has no permission to write the object.
 pub async fn asked(
     session: &Session,
     action: Action,

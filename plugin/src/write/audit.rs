@@ -6,21 +6,21 @@ use serde::Serialize;
 
 use crate::propose::{Error, Outcome, PullRequest};
 
-/// The result of `approve`, `reject` and their like.
+/// The result of `approve`, `reject` and similar commands.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct AuditRecord {
-    /// Who did it, as the API server says.
+    /// The user who ran the command, according to the API server.
     pub actor: String,
     /// `approve`, `approve-override`, ….
     pub action: String,
-    /// What it was done to.
+    /// The target object.
     pub object: ObjectReference,
-    /// When, by the API server's clock, to the second.
+    /// The time on the API server's clock, to the second.
     pub time: String,
-    /// The pull request, where there is one.
+    /// The pull request, if there is one.
     pub pull_request: Option<PullRequestReference>,
-    /// What is to be known beside it; none where all is said.
+    /// Additional information, if there is any.
     pub notice: Option<String>,
 }
 
@@ -80,7 +80,7 @@ impl From<&Error> for GitResult {
     }
 }
 
-/// An object.
+/// A reference to an object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct ObjectReference {
     /// Kind.
@@ -94,9 +94,9 @@ pub struct ObjectReference {
 /// A pull request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct PullRequestReference {
-    /// Its page.
+    /// The web URL.
     pub url: String,
-    /// The branch that it brings.
+    /// The source branch.
     pub branch: String,
     /// `open`, `merged` or `closed`.
     pub state: String,
@@ -112,7 +112,7 @@ impl From<&PullRequest> for PullRequestReference {
     }
 }
 
-/// A time as Kubernetes writes it.
+/// Formats a timestamp as Kubernetes does.
 pub fn stamp(time: Timestamp) -> String {
     time.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
 }

@@ -16,70 +16,70 @@ use crate::error::Error;
 /// Kind of the object.
 const KIND: &str = "TalosConfigPatch";
 
-/// Annotations that kubectl and the managers write, and people do not.
+/// Annotations that are written by kubectl and GitOps managers, not by users.
 const NOBODYS: [&str; 1] = ["kubectl.kubernetes.io/last-applied-configuration"];
 
-/// What is wrong with a content that is given.
+/// Why the provided content is invalid.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Wrong {
-    /// No text.
+    /// The content is not text.
     #[error("the content is not valid UTF-8 or UTF-16")]
     NotText,
-    /// More than the resource takes.
+    /// The patch exceeds the resource's size limit.
     #[error("the patch has {has} characters, which exceeds the limit of {PATCH_LIMIT}")]
     TooLong {
-        /// Characters.
+        /// The patch's length in characters.
         has: usize,
     },
-    /// The patch's own text, given as such.
+    /// The content is a bare patch, and is invalid.
     #[error(transparent)]
     Patch(#[from] PatchError),
-    /// The patch's own text, within the object.
+    /// The content is a manifest whose `spec.patch` is invalid.
     #[error("spec.patch: {0}")]
     InObject(PatchError),
-    /// Not the object that is meant, or not an object.
+    /// The content describes a different object, or is not a valid object.
     #[error("{0}")]
     Object(String),
-    /// More than the content is another one.
+    /// The manifest changes fields other than `spec.patch`.
     #[error(
         "update-patch can change only spec.patch, but the manifest also changes {}. Edit other fields in Git, or with kubectl edit tcp if the object is not deployed from Git", .fields.join(", ")
     )]
     OtherFields {
-        /// Which.
+        /// The other changed fields.
         fields: Vec<String>,
     },
-    /// It was written for a state that is past.
+    /// The manifest is based on an outdated generation.
     #[error(
         "the manifest is based on generation {theirs}, but the object in the cluster is now at generation {now}. Get the current version and make your change again"
     )]
     Stale {
-        /// `metadata.generation` that is given.
+        /// The manifest's `metadata.generation`.
         theirs: i64,
-        /// The object's.
+        /// The live object's generation.
         now: i64,
     },
 }
 
-/// A new content.
+/// The new content of a TalosConfigPatch.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Content {
     /// The text of `spec.patch`.
     pub text: String,
-    /// The object that it came in, if it did.
+    /// The manifest that contained the patch, if any.
     object: Option<Value>,
-    /// `spec.patch` as it was when the person began to change it, where that is known.
+    /// The value of `spec.patch` when the user started editing, if known.
     pub base: Option<String>,
 }
 
 impl Content {
-    /// Reads and judges what is given.
+    /// Parses and validates the provided content.
     ///
     /// # Errors
-    /// What is wrong with it. No message quotes a value: a patch may hold a secret.
+    /// If the content is invalid. Messages never quote values, because a patch may hold secrets.
     pub fn read(bytes: &[u8]) -> Result<Self, Wrong> {
         let text = ichor_rules::text::decode(bytes).ok_or(Wrong::NotText)?;
-        // To YAML either is a line's end; as part of a text only one of them can be written
-        // as a block that people can read.
+        // YAML accepts both line endings, but only text with LF endings can be written as a
+        // readable block scalar.
         let text = text.replace("\r\n", "\n");
         let documents = patch_text::documents(&text)?;
         let Some((line, object)) = documents.iter().find(|(_, value)| is_of_kubernetes(value))
@@ -122,8 +122,8 @@ impl Content {
         })
     }
 
-    /// The same, made from an object whose `spec.patch` was `base`: it is not written over
-    /// another one.
+    /// Records that the content is based on the `spec.patch` in `base`, so that it does not
+    /// overwrite a concurrent change.
     #[must_use]
     pub fn made_from(self, base: &str) -> Self {
         Self {
@@ -132,10 +132,10 @@ impl Content {
         }
     }
 
-    /// Holds what else is given against `object`, as it is stored.
+    /// Compares the rest of the provided manifest with the stored `object`.
     ///
     /// # Errors
-    /// If it is another object's, or says more than a new content.
+    /// If the manifest is for another object, or changes more than the patch.
     pub fn fits(&self, object: &Value) -> Result<(), Wrong> {
         let Some(given) = &self.object else {
             return Ok(());
@@ -166,7 +166,7 @@ impl Content {
     }
 }
 
-/// The object as a person edits it: what they may change, and what that is about.
+/// Renders the object for editing, with only its identity and spec.
 pub fn editable(object: &Value) -> String {
     ichor_yaml_edit::manifest(&json!({
         "apiVersion": object["apiVersion"], "kind": object["kind"],
@@ -191,8 +191,8 @@ fn within_limit(text: &str) -> Result<(), Wrong> {
     Ok(())
 }
 
-/// Whether a document is an object of Kubernetes, and no piece of machine configuration.
-/// Talos' own documents have a kind and an apiVersion too, but no metadata and no items.
+/// Whether a document is a Kubernetes object and not Talos machine configuration. Talos documents
+/// also have a kind and an apiVersion, but no metadata and no items.
 fn is_of_kubernetes(document: &Value) -> bool {
     let version = document["apiVersion"].as_str().unwrap_or_default();
     let group = version.split('/').next().unwrap_or_default();
@@ -202,7 +202,7 @@ fn is_of_kubernetes(document: &Value) -> bool {
             || (document["items"].is_array() && version == "v1"))
 }
 
-/// What is given and is not as it is stored, `spec.patch` aside.
+/// Lists the fields, other than `spec.patch`, in which `given` differs from the stored object.
 fn other_fields(given: &Value, object: &Value) -> Vec<String> {
     let mut fields = Vec::new();
     let known = ["apiVersion", "kind", "metadata", "spec", "status"];
@@ -216,7 +216,7 @@ fn other_fields(given: &Value, object: &Value) -> Vec<String> {
             .into_iter()
             .filter(|k| !known.contains(&k.as_str())),
     );
-    // What is not given is not changed: a copy from Git says less than the object.
+    // Omitted keys are not changes, because a manifest from Git has fewer than the live object.
     for map in ["labels", "annotations"] {
         for key in keys(&given["metadata"][map]) {
             let of = |value: &Value| value["metadata"][map][&key].clone();
@@ -259,7 +259,7 @@ fn differences(a: &Value, b: &Value, at: &str, fields: &mut Vec<String>) {
 }
 
 impl Wrong {
-    /// The same for the person: nothing was sent.
+    /// Converts the error to a refusal for the user. Nothing has been sent to the cluster.
     pub fn refusal(&self, whence: &str) -> Error {
         Error::Refused(format!(
             "cannot update the {KIND} from {whence}: {}",

@@ -9,7 +9,7 @@ use crate::error::Error;
 use crate::session::Session;
 use crate::write::plan::Action;
 
-/// Tells `error`, the answer to writing (or deleting) `name` for `action`.
+/// Explains `error`, which writing or deleting `name` for `action` returned.
 pub async fn told(session: &Session, error: Error, action: Action, name: &str) -> Error {
     if error.is_unknown_outcome() && error.rule().is_none() {
         Error::Failed {
@@ -35,15 +35,15 @@ pub(super) fn retry_advice(session: &Session, action: Action, name: &str) -> Str
     )
 }
 
-/// What the API server says of a patch's content that it does not take. `None`: the failure
-/// has another cause.
+/// Returns the API server's message if it rejected a patch's content, or `None` if the failure has
+/// another cause.
 pub fn content_refused(error: &Error) -> Option<String> {
     let status = error.status()?;
     let judged = status.code == 422 || matches!(error.rule(), Some("patch" | "target"));
     judged.then(|| status.message.clone())
 }
 
-/// What the webhook says of an object that Git manages. `None`: the failure has another cause.
+/// Returns the webhook's message if the write was denied because Git manages the object.
 pub fn gate_said(error: &Error) -> Option<&str> {
     let status = error.status()?;
     (error.rule() == Some("tracked")).then_some(&status.message)

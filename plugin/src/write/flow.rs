@@ -22,65 +22,64 @@ use crate::propose::{Change, Checkout, Error as GitError, Outcome};
 use crate::session::Session;
 use crate::write::plan::{self, Action, Edit, WritePlan, plan_write};
 
-/// Ends when the person breaks off. It is looked at only from an override's write on:
-/// before, nothing is left behind, and Ctrl-C ends the program as it ends any.
+/// Completes when the user interrupts. It is polled only once an override starts writing. Before
+/// that there is no partial state to report, and Ctrl-C exits the program as usual.
 pub type Interrupt<'i> = Pin<&'i mut dyn Future<Output = ()>>;
 
-/// One gated write that is asked for.
+/// A request for one gated write.
 #[derive(Clone, Copy, Debug)]
 pub struct Call<'a> {
     /// The connection.
     pub session: &'a Session,
     /// The caller's environment.
     pub env: &'a Env,
-    /// What is done.
+    /// The action to perform.
     pub action: Action,
     /// Name of the object.
     pub name: &'a str,
     /// For [`Action::UpdatePatch`]: the new content.
     pub content: Option<&'a Content>,
-    /// For [`Action::Approve`]: the fingerprint of a machine in maintenance mode, which a person has
-    /// confirmed.
+    /// For [`Action::Approve`]: the user-confirmed fingerprint of a machine in maintenance mode.
     pub fingerprint: Option<&'a str>,
     /// For [`Action::Upgrade`]: the new target versions.
     pub versions: &'a [Change],
     /// `--override`.
     pub override_asked: bool,
-    /// The API server judges the write without keeping it, and nothing is proposed.
+    /// Whether the API server validates the write without persisting it. Nothing is proposed.
     pub dry_run: bool,
-    /// Whether Git's credential helper may ask the person.
+    /// Whether Git's credential helper may prompt the user.
     pub interactive: bool,
 }
 
 /// What was written to the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Written {
-    /// Nothing: it goes through Git.
+    /// Nothing, because the change goes through Git.
     No,
-    /// Nothing: the object was so already.
+    /// Nothing, because the object already had the change.
     Already,
-    /// The object; no gate was crossed.
+    /// The object was written, and no override was needed.
     Direct,
-    /// The object, under override.
+    /// The object was written with an override.
     Override,
 }
 
-/// A gated write that came to its end.
+/// A gated write that completed.
 #[derive(Debug)]
 pub struct Finished {
-    /// For programs.
+    /// The machine-readable result.
     pub record: AuditRecord,
     /// Printed as further fields of the record.
     pub report: GitOpsReport,
     /// What was written.
     pub written: Written,
-    /// What became of the pull request, where one was due and could be opened.
+    /// The outcome of the pull request, if one was needed and could be opened.
     pub proposal: Option<Outcome>,
     /// On a dry run: what the pull request would change.
     pub patch: Option<String>,
-    /// What was due in Git, where something was.
+    /// The edit that was needed in Git, if any.
     pub edit: Option<Edit>,
-    /// What an override would do instead; `None` where it would do nothing else.
+    /// The override to offer instead, or `None` if it would make no difference.
     pub offer: Option<Offer>,
 }
 
@@ -103,16 +102,16 @@ impl Finished {
     }
 }
 
-/// A gated write that did not.
+/// A gated write that failed.
 #[derive(Debug)]
 pub struct Failed {
-    /// Why.
+    /// The cause.
     pub error: Error,
-    /// The change for Git by hand, where that is what is left.
+    /// The change to apply to Git manually, if that is the remaining option.
     pub patch: Option<String>,
-    /// For one that was broken off: how things stand.
+    /// After an interruption, describes the current state.
     pub state: Option<String>,
-    /// What an override would do instead; `None` where it would change nothing.
+    /// The override to offer instead, or `None` if it would make no difference.
     pub offer: Option<Offer>,
 }
 
@@ -127,24 +126,24 @@ impl From<Error> for Failed {
     }
 }
 
-/// What `--override` would do, for the question.
+/// Describes what `--override` would do, for the prompt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Offer {
-    /// Whether a pull request follows the write, or a patch is left.
+    /// Whether a pull request follows the write. Otherwise a patch is saved.
     pub proposes: bool,
-    /// What becomes of the write.
+    /// A prediction of whether the write would be reverted.
     pub forecast: String,
 }
 
-/// How often a write is tried on what was read: the agent writes status often.
+/// The maximum number of write attempts. The agent's frequent status updates cause conflicts.
 const TRIES: usize = 5;
 
-/// Does it. Where somebody wrote to the object between the look and the write, all is read
-/// and decided anew, as long as what is asked for still means the same: only status and
-/// metadata have changed, not the spec.
+/// Performs a gated write. After a conflict, reads the object and plans the write again, provided
+/// that only its status and metadata changed. A changed spec could change the meaning of the
+/// request.
 ///
 /// # Errors
-/// [`Failed`]: nothing was written, unless `error` or `state` says so.
+/// [`Failed`]. Nothing was written, unless its `error` or `state` reports otherwise.
 pub async fn run(call: &Call<'_>, mut interrupt: Interrupt<'_>) -> Result<Finished, Box<Failed>> {
     let mut run = Run::begin(call).await?;
     run.identify().await;
@@ -166,25 +165,25 @@ pub async fn run(call: &Call<'_>, mut interrupt: Interrupt<'_>) -> Result<Finish
     run.carry_out(interrupt).await
 }
 
-/// A gated write of which all is known that it is decided by. [`run`] takes it to its end;
-/// what writes in a way of its own (`remove`) goes step by step.
+/// A gated write with all the inputs for its plan. [`run`] performs it in full. Commands that write
+/// in their own way, such as `remove`, call the steps individually.
 #[derive(Debug)]
 pub struct Run<'a> {
     call: &'a Call<'a>,
-    /// What was read.
+    /// The state read from the cluster.
     pub gathered: Gathered,
     wanted: Wanted,
     actor: String,
     consent_in_git: Option<bool>,
-    /// The repository, where it was looked into already.
+    /// The checkout of the repository, if it has already been opened.
     checkout: Option<Checkout>,
 }
 
 impl<'a> Run<'a> {
-    /// Reads the object and what is to be known of it.
+    /// Reads the object and its GitOps state.
     ///
     /// # Errors
-    /// If the object cannot be read, or is not in a state for this.
+    /// If the object cannot be read, or its state does not allow the action.
     pub async fn begin(call: &'a Call<'a>) -> Result<Self, Box<Failed>> {
         let boxed = |error: Error| Box::new(Failed::from(error));
         let gathered = Gathered::read(
@@ -220,7 +219,7 @@ impl<'a> Run<'a> {
         })
     }
 
-    /// Asks the API server who the caller is. Not to know it stops nobody in an incident.
+    /// Looks up the caller's username. A failure is ignored, so that it cannot block an emergency.
     pub async fn identify(&mut self) {
         if let Ok(actor) = access::actor(self.call.session).await {
             self.actor = actor;
@@ -238,14 +237,14 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Which object this is, and which spec it has.
+    /// The object's UID and generation.
     fn version(&self) -> [&Value; 2] {
         let metadata = &self.gathered.object["metadata"];
         [&metadata["uid"], &metadata["generation"]]
     }
 
-    /// How the write goes. Where a deletion takes two merges, Git is looked into for the
-    /// first: without it, the second is not due.
+    /// Plans the write. If a deletion takes two merges, checks that Git contains the first before
+    /// proposing the second.
     pub async fn plan(&mut self) -> WritePlan {
         let plan = self.decide();
         if let WritePlan::PullRequest(request) = &plan
@@ -279,7 +278,7 @@ impl<'a> Run<'a> {
         words(self.call.action)
     }
 
-    /// As in `TalosMachine m1`.
+    /// The object's kind and name, as in `TalosMachine m1`.
     fn object(&self) -> String {
         format!("{} {}", self.call.action.kind(), self.gathered.name)
     }
@@ -310,7 +309,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// A plan that says no.
+    /// Builds the failure for a refused plan.
     pub fn refused(&self, message: String) -> Box<Failed> {
         Box::new(Failed {
             patch: Some(self.by_hand(None)),
@@ -342,7 +341,7 @@ impl<'a> Run<'a> {
         Ok(self.written(Written::Direct))
     }
 
-    /// Proposes it, and writes nothing.
+    /// Proposes the change without writing to the cluster.
     ///
     /// # Errors
     /// If no pull request could be opened.

@@ -18,17 +18,17 @@ use crate::resources;
 use crate::session::Session;
 use crate::write::plan::{Action, AllowDelete, Policy, Snapshot, Source};
 
-/// Where Argo CD's own ConfigMaps are, unless [`ARGOCD_NAMESPACE`]; the webhook's variable.
+/// The variable that overrides [`ARGOCD_NAMESPACE`] for Argo CD's ConfigMaps, as in the webhook.
 pub const ARGOCD_VARIABLE: &str = "ICHOR_ARGOCD_NAMESPACE";
 
 /// The TalosCluster of an object.
 #[derive(Debug)]
 pub enum Cluster {
-    /// As it stands.
+    /// The TalosCluster as stored.
     Found(Box<TalosCluster>),
-    /// There is none of that name.
+    /// The TalosCluster does not exist.
     Absent,
-    /// It could not be read.
+    /// The TalosCluster could not be read.
     CannotTell(CannotTell),
 }
 
@@ -41,7 +41,7 @@ impl Cluster {
     }
 }
 
-/// All that was read about one object.
+/// The state read for one object.
 #[derive(Debug)]
 pub struct Gathered {
     /// Namespace.
@@ -50,25 +50,25 @@ pub struct Gathered {
     pub name: String,
     /// The object as it is stored.
     pub object: Value,
-    /// Identity and marks.
+    /// The object's identity, and its tracking labels and annotations.
     pub subject: Subject,
-    /// Who manages it.
+    /// Which GitOps manager, if any, manages the object.
     pub tracking: TrackingDecision,
-    /// The manager's own object.
+    /// The manager's own object, such as an Application or Kustomization.
     pub owner: Owner,
-    /// Where the manager takes it from, where that could be read.
+    /// The manager's sources, if they could be read.
     pub origin: Option<Origin>,
-    /// The same for the plan.
+    /// The source in the form that the write plan uses.
     pub source: Option<Source>,
     /// Its TalosCluster.
     pub cluster: Cluster,
 }
 
 impl Gathered {
-    /// Reads all of it about `action`'s object.
+    /// Reads the object that `action` targets, and its GitOps state.
     ///
     /// # Errors
-    /// If the object itself cannot be read. What else could not be read is in the result.
+    /// If the object itself cannot be read. Other read failures are recorded in the result.
     pub async fn read(
         session: &Session,
         env: &Env,
@@ -78,7 +78,7 @@ impl Gathered {
     ) -> Result<Self, Error> {
         let object = resources::object(session, action.resource(), action.kind(), name).await?;
         let mut gathered = Self::about(session, env, name, object).await?;
-        // An override need not be told: it leaves a patch and says so.
+        // An override does not need to know the manager: it saves a patch and reports that.
         if let TrackingDecision::CannotTell(why) = &gathered.tracking
             && !override_asked
         {
@@ -92,10 +92,10 @@ impl Gathered {
         Ok(gathered)
     }
 
-    /// Reads what is to be known of an object that was read already.
+    /// Reads the GitOps state of an object that has already been fetched.
     ///
     /// # Errors
-    /// If the answer is no object.
+    /// If `object` is not a valid Kubernetes object.
     pub async fn about(
         session: &Session,
         env: &Env,
@@ -135,13 +135,13 @@ impl Gathered {
         self.cluster.gitops()
     }
 
-    /// Whether annotation `allow-delete` is live.
+    /// Whether the live object has the annotation `allow-delete`.
     pub fn consents(&self) -> bool {
         self.object["metadata"]["annotations"][names::ALLOW_DELETE].as_str() == Some("true")
     }
 
-    /// What the plan of `action` is made from. `consent_in_git`: whether Git's document has
-    /// annotation `allow-delete`; `None` where that was not looked at.
+    /// Returns the inputs for planning `action`. `consent_in_git` is whether the manifest in Git
+    /// has the annotation `allow-delete`, or `None` if that was not checked.
     pub fn snapshot(
         &self,
         action: Action,
@@ -240,7 +240,7 @@ async fn origin(
     (Some(origin), Some(plan))
 }
 
-/// The GitRepository of a Kustomization. `None`: there is none, or it is no Git.
+/// Reads a Kustomization's GitRepository. Returns `None` if it is absent or the source is not Git.
 async fn git_repository(
     session: &Session,
     kustomization: &Value,

@@ -19,10 +19,10 @@ use crate::propose::{self, Access, Change, Checkout, Error, Object, Prepared, Wo
 use crate::session::Session;
 use crate::write::plan::{Edit, PullRequest};
 
-/// Keys of the Secret that `spec.gitops.credentialsSecretRef` names: the first that is there.
+/// The keys to try, in order, in the Secret that `spec.gitops.credentialsSecretRef` names.
 const SECRET_KEYS: [&str; 2] = ["token", "password"];
 
-/// Annotations that belong to the live object alone.
+/// Annotations that belong only on the live object, not in Git.
 const LIVE_ANNOTATIONS: [&str; 4] = [
     "kubectl.kubernetes.io/last-applied-configuration",
     "argocd.argoproj.io/tracking-id",
@@ -30,7 +30,7 @@ const LIVE_ANNOTATIONS: [&str; 4] = [
     "config.kubernetes.io/origin",
 ];
 
-/// The object, as Git's tools know it.
+/// Identifies the object for the Git operations.
 pub fn object(gathered: &Gathered) -> Object {
     Object {
         group: gathered.subject.group.clone(),
@@ -40,7 +40,7 @@ pub fn object(gathered: &Gathered) -> Object {
     }
 }
 
-/// How the caller gets to the repository of a cluster in `namespace`.
+/// Builds the caller's access to the repository of a cluster in `namespace`.
 pub async fn access(
     session: &Session,
     env: &Env,
@@ -49,7 +49,7 @@ pub async fn access(
     gitops: Option<&GitOpsSpec>,
     repository: &str,
 ) -> Access {
-    // The declared kind is that of the declared host.
+    // The declared provider applies only to the declared repository.
     let declared =
         gitops.filter(|g| ichor_gitops::repository::same_repository(repository, &g.repository));
     Access {
@@ -63,8 +63,8 @@ pub async fn access(
     }
 }
 
-/// The cluster's token, where the caller may read it and the Secret says that it is for Git,
-/// and for which host: whoever writes the TalosCluster names any Secret and any host in it.
+/// Reads the cluster's token. The Secret itself must state that it is for Git, and for which host,
+/// because anyone who can write the TalosCluster can name any Secret and any host.
 async fn secret(
     session: &Session,
     namespace: &str,
@@ -100,10 +100,10 @@ async fn secret(
     })
 }
 
-/// Checks out what `request` goes to.
+/// Checks out the target branch of `request`.
 ///
 /// # Errors
-/// What stands in the way.
+/// If the repository cannot be checked out.
 pub async fn open(
     session: &Session,
     env: &Env,
@@ -117,8 +117,8 @@ pub async fn open(
     Checkout::open(access, repository, request.branch.as_deref()).await
 }
 
-/// The folders that the object may come from: of one repository and branch, since a request
-/// goes to one.
+/// The directories that may define the object. They share one repository and branch, because a pull
+/// request has one target.
 pub fn sources(gathered: &Gathered, request: &PullRequest) -> Vec<Source> {
     if let Some(Ok(sources)) = gathered.origin.as_ref().filter(|_| !request.declared) {
         return source::select(sources, &request.repository, request.branch.as_deref());
@@ -172,7 +172,7 @@ pub fn check_assumed_source(
     )))
 }
 
-/// What `write` is in Git, where `edit` is due there.
+/// Translates `write` and `edit` into the change to make in Git.
 pub fn work(gathered: &Gathered, write: &Write, edit: Edit) -> Work {
     let changes = write.changes().to_vec();
     match edit {
@@ -191,7 +191,7 @@ pub fn work(gathered: &Gathered, write: &Write, edit: Edit) -> Work {
     }
 }
 
-/// The annotation that lets an object go.
+/// The change that sets the annotation that allows deletion.
 pub fn allow_delete() -> Change {
     Change {
         path: &["metadata", "annotations", names::ALLOW_DELETE],
@@ -199,7 +199,7 @@ pub fn allow_delete() -> Change {
     }
 }
 
-/// A live object as Git has it: what a person declares.
+/// Converts a live object to a manifest for Git, keeping only the fields that users declare.
 fn declared(live: &Value) -> Value {
     let mut manifest = Map::new();
     for key in ["apiVersion", "kind", "metadata", "spec"] {

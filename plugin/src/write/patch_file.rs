@@ -5,15 +5,14 @@ use std::path::{Path, PathBuf};
 
 use crate::io::Env;
 
-/// So many patches of one name are kept before a person must tidy up.
+/// The number of patches with one name that can be saved before manual cleanup is needed.
 const MOST: usize = 100;
 
-/// Writes `text` to a new file `<stem>.<ending>` in the folder that the command was called in,
-/// or where that takes none, in the one for temporary files.
-/// What is there already is never written over.
+/// Writes `text` to a new file `<stem>.<ending>` in the working directory or, if that fails, in the
+/// temporary directory. Never overwrites an existing file.
 ///
 /// # Errors
-/// If neither folder takes it.
+/// If neither directory is writable.
 pub fn leave(env: &Env, stem: &str, ending: &str, text: &str) -> std::io::Result<PathBuf> {
     let here = env.get("PWD").map(PathBuf::from);
     let here = here.filter(|folder| folder.is_absolute());
@@ -38,7 +37,7 @@ fn candidates(folder: &Path, stem: &str, ending: &str) -> impl Iterator<Item = P
     })
 }
 
-/// The folder for temporary files.
+/// The directory for temporary files.
 pub fn temporary(env: &Env) -> PathBuf {
     ["TMPDIR", "TEMP"]
         .into_iter()
@@ -46,11 +45,11 @@ pub fn temporary(env: &Env) -> PathBuf {
         .map_or_else(std::env::temp_dir, PathBuf::from)
 }
 
-/// Makes a new file `<stem>.<ending>` (or a numbered one) with `text`, that only its owner
-/// may read: a patch may hold a secret. What is there already is never written over.
+/// Creates `<stem>.<ending>`, or a numbered variant, containing `text`. Only the owner can read the
+/// file, because a patch may contain secrets. Never overwrites an existing file.
 ///
 /// # Errors
-/// If the folder takes none.
+/// If the file cannot be created.
 pub fn create(folder: &Path, stem: &str, ending: &str, text: &str) -> std::io::Result<PathBuf> {
     let mut last = std::io::Error::from(std::io::ErrorKind::AlreadyExists);
     for path in candidates(folder, stem, ending) {
@@ -76,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_patch_never_writes_over_another() {
+    fn saved_patches_are_never_overwritten() {
         let folder = tempfile::tempdir().unwrap();
         let env = Env {
             vars: [("PWD".to_owned(), folder.path().display().to_string())].into(),
@@ -90,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_that_takes_no_file_gives_way_to_the_temporary_one() {
+    fn unwritable_directory_falls_back_to_the_temporary_directory() {
         let temporary = tempfile::tempdir().unwrap();
         let vars = [
             ("PWD".to_owned(), "/nowhere/at/all".to_owned()),

@@ -12,7 +12,7 @@ use ichor_gitops::repository::{same_repository, shown};
 use ichor_gitops::tracking::{CannotTell, Tracking, TrackingDecision};
 use serde::Serialize;
 
-/// A gated write.
+/// A write that may have to go through Git.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Action {
@@ -31,7 +31,7 @@ pub enum Action {
 }
 
 impl Action {
-    /// All of them.
+    /// Every action.
     pub const ALL: [Self; 6] = [
         Self::Approve,
         Self::Reject,
@@ -51,7 +51,7 @@ impl Action {
         }
     }
 
-    /// The plural name of what it writes, as RBAC knows it.
+    /// The plural RBAC resource name of the target object.
     pub fn resource(self) -> &'static str {
         match self {
             Self::Approve | Self::Reject | Self::DeleteMachine => "talosmachines",
@@ -60,7 +60,7 @@ impl Action {
         }
     }
 
-    /// The kind of what it writes.
+    /// The kind of the target object.
     pub fn kind(self) -> &'static str {
         match self {
             Self::Approve | Self::Reject | Self::DeleteMachine => "TalosMachine",
@@ -69,51 +69,51 @@ impl Action {
         }
     }
 
-    /// `action` of the AuditRecord: the verb, and `-override` where the gate was crossed.
+    /// The AuditRecord's `action`: the verb, with the suffix `-override` for an override.
     pub fn audit(self, overridden: bool) -> String {
         let suffix = if overridden { "-override" } else { "" };
         format!("{}{suffix}", self.verb())
     }
 
-    /// Whether deleting it needs `ichor.maesh.dev/allow-delete`.
+    /// Whether the action requires the annotation `ichor.maesh.dev/allow-delete`.
     fn needs_consent(self) -> bool {
         self == Self::DeleteMachine
     }
 }
 
-/// What the TalosCluster says about writes.
+/// The TalosCluster's policy for writes.
 #[derive(Clone, Copy, Debug)]
 pub enum Policy<'a> {
-    /// As it stands in the object.
+    /// The policy in the TalosCluster's spec.
     Known {
         /// `spec.approval`.
         approval: Approval,
         /// `spec.gitops`.
         gitops: Option<&'a GitOpsSpec>,
     },
-    /// There is no such TalosCluster: nothing is declared.
+    /// The TalosCluster does not exist, so no policy is declared.
     NoCluster,
-    /// It could not be read, and why.
+    /// The TalosCluster could not be read, for this reason.
     CannotTell(&'a CannotTell),
 }
 
-/// Where the manager of an object takes it from.
+/// The source from which a GitOps manager deploys an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Source {
-    /// Documents in a folder of a branch: a pull request can change them.
+    /// Manifests in a directory on a branch, which a pull request can change.
     Documents {
         /// URL of the repository.
         repository: String,
-        /// The branch; `None`: the repository's default one.
+        /// The branch, or `None` for the default branch.
         branch: Option<String>,
-        /// The folder; empty for the root.
+        /// The directory. Empty for the root.
         path: String,
     },
-    /// Something that a pull request cannot be made for, and what: a chart, a plugin, a
-    /// tag, a bucket.
+    /// Describes a source that a pull request cannot change, such as a chart, plugin, tag or
+    /// bucket.
     Unsuitable(String),
-    /// The manager's object could not be read by the caller, and why. What
-    /// `spec.gitops` declares stands in for it.
+    /// The caller could not read the manager's object, for this reason. The source declared in
+    /// `spec.gitops` is used instead.
     Unreadable(String),
 }
 
@@ -122,66 +122,66 @@ pub enum Source {
 pub struct AllowDelete {
     /// On the live object.
     pub live: bool,
-    /// In Git's document; `None` where it was not looked at.
+    /// In the manifest in Git, or `None` if that was not checked.
     pub in_git: Option<bool>,
 }
 
-/// All that the plan stands on.
+/// The inputs to the write plan.
 #[derive(Clone, Copy, Debug)]
 pub struct Snapshot<'a> {
-    /// What is to be written.
+    /// The requested action.
     pub action: Action,
     /// Namespace of the object.
     pub namespace: &'a str,
     /// Name of the object.
     pub name: &'a str,
-    /// Who manages it.
+    /// Which GitOps manager, if any, manages the object.
     pub tracking: &'a TrackingDecision,
-    /// Where that manager takes it from. Not looked at for what nobody tracks.
+    /// The manager's source. Ignored for unmanaged objects.
     pub source: Option<&'a Source>,
-    /// What its TalosCluster says.
+    /// The policy of the object's TalosCluster.
     pub policy: Policy<'a>,
-    /// For deletions of machines and clusters.
+    /// The state of the allow-delete annotation, for machine deletions.
     pub allow_delete: AllowDelete,
     /// `--override`.
     pub override_asked: bool,
 }
 
-/// What a pull request does to the document.
+/// The edit that a pull request makes to the manifest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Edit {
     /// Sets the fields that the write sets.
     SetFields,
-    /// Sets the fields; where Git has no document of the object, adds one.
+    /// Sets the fields, or adds a manifest if Git has none for the object.
     SetFieldsOrAddDocument,
-    /// The first of two merges: adds annotation `ichor.maesh.dev/allow-delete`, so that
-    /// the manager's pruning will not meet the guard for ever.
+    /// The first of two merges: adds the annotation `ichor.maesh.dev/allow-delete`, without which
+    /// admission would keep rejecting the manager's prune.
     AddAllowDelete,
-    /// Removes the document: the only merge, or the second of two.
+    /// Removes the manifest. This is the only merge, or the second of two.
     RemoveDocument,
 }
 
-/// A pull request that is possible.
+/// A pull request that can be opened.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PullRequest {
     /// URL of the repository, without credentials.
     pub repository: String,
-    /// The branch that it goes to; `None`: the repository's default one.
+    /// The target branch, or `None` for the default branch.
     pub branch: Option<String>,
-    /// The folder of the document; empty for the root.
+    /// The manifest's directory. Empty for the root.
     pub path: String,
-    /// Whether repository, branch and path are those that `spec.gitops` declares, since
-    /// the manager's own could not be read or there is none.
+    /// Whether the repository, branch and path come from `spec.gitops`, because the manager's
+    /// source could not be read or there is no manager.
     pub declared: bool,
-    /// What it changes.
+    /// The edit to make.
     pub edit: Edit,
-    /// Why there is one, as a sentence for a person.
+    /// A sentence that tells the user why a pull request is needed.
     pub why: String,
 }
 
-/// What the caller must hold.
+/// The permission that the caller needs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct AccessReview {
@@ -189,7 +189,7 @@ pub struct AccessReview {
     pub verb: &'static str,
     /// `ichor.maesh.dev`.
     pub group: &'static str,
-    /// Plural name.
+    /// The plural resource name.
     pub resource: &'static str,
     /// Namespace.
     pub namespace: String,
@@ -197,13 +197,13 @@ pub struct AccessReview {
     pub name: String,
 }
 
-/// What follows once an override has been written.
+/// The step that follows an override.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum AfterWrite {
-    /// The pull request with the same change.
+    /// Open a pull request with the same change.
     Propose(PullRequest),
-    /// None can be told of: the patch is left on disk, and the notice says why.
+    /// No pull request can be planned. Save the patch to disk, and explain why in the notice.
     LeavePatch {
         /// The sentence for the notice.
         notice: String,
@@ -214,46 +214,46 @@ pub enum AfterWrite {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Reason {
-    /// Tracked, and `spec.gitops.repository` is not set.
+    /// The object is managed from Git, and `spec.gitops.repository` is not set.
     NoRepository,
-    /// Tracked, from something that is no folder of a branch.
+    /// The object's source is not a directory on a branch.
     Unsuitable,
-    /// Tracked, from another repository than `spec.gitops.repository`.
+    /// The object's source repository differs from `spec.gitops.repository`.
     OtherRepository,
     /// `approval: strict`, and `spec.gitops.repository` is not set.
     StrictWithoutRepository,
-    /// It cannot be told whether it is tracked, or what the cluster asks for.
+    /// The object's GitOps ownership or the cluster's policy could not be determined.
     CannotTell,
 }
 
-/// How a gated write goes.
+/// The plan for a gated write.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum WritePlan {
-    /// It is written. No gate is crossed: nothing is checked, recorded or labelled,
-    /// `--override` or not.
+    /// Write directly. No override is involved, so nothing is checked, recorded or labeled, even
+    /// with `--override`.
     Direct,
-    /// Nothing is written; the pull request is opened.
+    /// Open a pull request without writing to the cluster.
     PullRequest(PullRequest),
-    /// The caller must hold the verb; then it is written, and only then comes the rest.
+    /// Check that the caller has the verb `override`, write, and only then update Git.
     Override {
-        /// What is asked as the caller, before anything is written.
+        /// The access review to run as the caller before any write.
         review: AccessReview,
-        /// Whether the annotation that consents to a deletion is written first.
+        /// Whether to set the allow-delete annotation first.
         sets_allow_delete: bool,
-        /// What follows the write.
+        /// The step that follows the write.
         then: AfterWrite,
     },
-    /// Nothing is written and nothing proposed.
+    /// Neither write nor propose the change.
     Refused {
-        /// Why.
+        /// The reason for the refusal.
         reason: Reason,
-        /// The same for a person: what, why, what to do.
+        /// The message for the user: what was refused, why, and what to do.
         message: String,
     },
 }
 
-/// Decides how the write of `snapshot` goes.
+/// Plans the write that `snapshot` describes.
 pub fn plan_write(snapshot: &Snapshot<'_>) -> WritePlan {
     let possible = match gate(snapshot) {
         Gate::Open => return WritePlan::Direct,
@@ -273,7 +273,7 @@ pub fn plan_write(snapshot: &Snapshot<'_>) -> WritePlan {
             };
         }
         Gate::Review(pull_request) => AfterWrite::Propose(PullRequest {
-            // Both steps are done live: what is left for Git is that the object is gone.
+            // The override annotates and deletes the live object, so Git only needs the removal.
             edit: match pull_request.edit {
                 Edit::AddAllowDelete => Edit::RemoveDocument,
                 edit => edit,
@@ -298,12 +298,12 @@ pub fn plan_write(snapshot: &Snapshot<'_>) -> WritePlan {
     }
 }
 
-/// What stands between a person and the write, the flag aside.
+/// The restriction on a write, before `--override` is considered.
 enum Gate<'a> {
     Open,
     Review(PullRequest),
     CannotTell(&'a CannotTell),
-    /// No pull request is possible, why, and what to do.
+    /// No pull request is possible. `why` gives the cause and what to do.
     Closed {
         reason: Reason,
         why: String,
@@ -318,7 +318,7 @@ fn gate<'a>(snapshot: &Snapshot<'a>) -> Gate<'a> {
     }
 }
 
-/// What nobody tracks is written directly, but for an approval under `strict`.
+/// Unmanaged objects are written directly, except for approvals under `approval: strict`.
 fn untracked<'a>(snapshot: &Snapshot<'a>) -> Gate<'a> {
     if snapshot.action != Action::Approve {
         return Gate::Open;
@@ -351,7 +351,7 @@ fn tracked<'a>(snapshot: &Snapshot<'a>, tracking: &Tracking) -> Gate<'a> {
         Policy::Known { gitops, .. } => declared(gitops),
         Policy::NoCluster => None,
     };
-    // What no declaration could make possible is named before one that is missing.
+    // Report an unsuitable source first, because declaring a repository would not fix it.
     if let Some(Source::Unsuitable(what)) = snapshot.source {
         return closed(
             Reason::Unsuitable,
@@ -391,7 +391,7 @@ fn tracked<'a>(snapshot: &Snapshot<'a>, tracking: &Tracking) -> Gate<'a> {
     }
 }
 
-/// A repository that is declared; an empty one is none.
+/// Returns `gitops` if it declares a non-empty repository.
 fn declared(gitops: Option<&GitOpsSpec>) -> Option<&GitOpsSpec> {
     gitops.filter(|gitops| !gitops.repository.trim().is_empty())
 }
@@ -407,8 +407,8 @@ fn from_declared(gitops: &GitOpsSpec, edit: Edit, why: String) -> PullRequest {
     }
 }
 
-/// What is due in Git. A guarded object takes two merges: it goes only once the
-/// annotation is live, and a document that does not have it would take it away again.
+/// Selects the edit for Git. Deleting a protected object takes two merges: the annotation must be
+/// live first, and syncing a manifest without it would remove it again.
 fn edit(snapshot: &Snapshot<'_>) -> Edit {
     match snapshot.action {
         Action::Approve | Action::Reject | Action::UpdatePatch | Action::Upgrade => Edit::SetFields,

@@ -2,18 +2,18 @@
 
 use crate::write::plan::Action;
 
-/// The words for one action.
+/// The wording of messages for one action.
 #[derive(Clone, Copy, Debug)]
 pub struct Words {
-    /// The command, as it is typed.
+    /// The command's name.
     pub command: &'static str,
-    /// The resource's singular, as `-o name` prints it.
+    /// The singular resource name, as `-o name` prints it.
     pub singular: &'static str,
-    /// Its short name.
+    /// The resource's short name.
     pub short: &'static str,
     /// As in `talosmachine "m1" approved`.
     pub done: &'static str,
-    /// Where it is so already.
+    /// The wording for an object that already has the change.
     pub already: &'static str,
     /// As in "the object was changed".
     pub written: &'static str,

@@ -145,7 +145,7 @@ pub(super) async fn connect(git: &Git, root: &str) -> Result<reqwest::Client, Er
         next: "Fix your Git configuration, then run the command again:\n  git config --list --show-origin".to_owned(),
     }
     };
-    // reqwest takes the process's provider; the first one to be installed serves.
+    // reqwest uses the process-wide provider, which is the first one installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let mut builder = reqwest::Client::builder()
         .user_agent(concat!("kubectl-ichor/", env!("CARGO_PKG_VERSION")))

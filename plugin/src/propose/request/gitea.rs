@@ -14,7 +14,7 @@ impl Api for Gitea {
     }
 
     fn query(&self, _: &str, _: &str) -> String {
-        // It does not choose by the branch.
+        // Gitea cannot filter by branch.
         "state=all&limit=50".to_owned()
     }
 
@@ -53,7 +53,7 @@ impl Api for Gitea {
     }
 
     fn header(&self, user: &str, token: &str) -> String {
-        // It takes a password so as well as a token.
+        // Basic authentication accepts both passwords and tokens.
         let pair = base64::engine::general_purpose::STANDARD.encode(format!("{user}:{token}"));
         format!("Basic {pair}")
     }

@@ -45,7 +45,7 @@ impl Api for GitLab {
             state: match request["state"].as_str()? {
                 "merged" => "merged",
                 "closed" => "closed",
-                // `locked` is an open one that is being merged.
+                // A `locked` merge request is open and being merged.
                 _ => "open",
             },
             title: text(request, "/title"),

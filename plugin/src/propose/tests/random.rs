@@ -156,7 +156,7 @@ fn repository(random: &mut StdRng) -> Repository {
     }
 }
 
-/// All objects below a folder, by name: what kubectl makes of it, or the documents themselves.
+/// Returns a directory's objects by name, from `kubectl kustomize` or the plain manifests.
 fn deployed(root: &Path, source: &Source) -> BTreeMap<String, Value> {
     let folder = root.join("apps");
     let mut prefix = "";
@@ -187,7 +187,7 @@ fn deployed(root: &Path, source: &Source) -> BTreeMap<String, Value> {
         .filter(|value| !value.is_null())
         .map(|value| {
             let name = value["metadata"]["name"].as_str().unwrap();
-            // Flux puts its prefix in the place of the kustomization's own.
+            // Flux replaces the kustomization's prefix with its own.
             let name = if prefix.is_empty() {
                 name
             } else {
@@ -279,7 +279,7 @@ async fn one(bed: &Bed, seed: u64) -> bool {
         (Work::Remove, None) => {}
         (Work::Set(..), Some(mut new)) => {
             change.make(&mut wanted);
-            // A map without entries is none.
+            // Treat an empty map as absent.
             for object in [&mut wanted, &mut new] {
                 let metadata = object["metadata"].as_object_mut().unwrap();
                 metadata.retain(|_, v| !v.is_null() && *v != json!({}));
@@ -309,12 +309,12 @@ async fn many(seeds: std::ops::Range<u64>) {
 }
 
 #[tokio::test]
-async fn a_proposal_to_any_repository_changes_the_one_field_that_is_meant() {
+async fn proposals_to_random_repositories_change_only_the_target_field() {
     many(0..25).await;
 }
 
 #[tokio::test]
 #[ignore = "make proof: two thousand of them"]
-async fn a_proposal_to_two_thousand_repositories_changes_the_one_field_that_is_meant() {
+async fn proposals_to_two_thousand_repositories_change_only_the_target_field() {
     many(25..2100).await;
 }

@@ -50,7 +50,7 @@ impl Run<'_> {
     pub(super) fn forecast(&self, in_git: InGit) -> Forecast {
         let change = match &self.wanted.write {
             Write::Deletion => forecast::Change::Deletion,
-            // What a verb is about comes first.
+            // The first change is the action's main field.
             Write::Fields(changes) => forecast::Change::Fields {
                 paths: changes.first().map(pointer).into_iter().collect(),
                 in_git,
@@ -61,10 +61,10 @@ impl Run<'_> {
         forecast(&gathered.subject, &change, &gathered.owner, now)
     }
 
-    /// Opens the pull request, or on a dry run tries its change.
+    /// Opens the pull request. A dry run only prepares the change.
     ///
     /// # Errors
-    /// Why there is none, and the patch where one was made.
+    /// The cause of the failure, and the patch if one was produced.
     pub(super) async fn propose(
         &self,
         request: &plan::PullRequest,
@@ -110,8 +110,8 @@ impl Run<'_> {
         })
     }
 
-    /// Where Git had something else than the cluster before. No value of a build is quoted: a
-    /// repository can make it say what it has no business with.
+    /// Reports fields that already differed between Git and the cluster. Rendered values are never
+    /// quoted, because a repository can make a build output data that it should not have access to.
     fn drifted(&self, prepared: &Prepared, work: &Work) -> Option<String> {
         let (Some(git), Work::Set(changes, _)) = (&prepared.before, work) else {
             return None;
@@ -133,8 +133,8 @@ impl Run<'_> {
         })
     }
 
-    /// What is to be known of a merge that removes the document, where the manager does not
-    /// delete what Git no longer has.
+    /// Warns if merging the manifest's removal will not delete the object, because the GitOps
+    /// manager does not prune it.
     pub(super) fn unpruned(&self, edit: Edit) -> Option<String> {
         if edit != Edit::RemoveDocument {
             return None;
@@ -178,7 +178,7 @@ impl Run<'_> {
 
     /// Saves the change to a file.
     pub(super) fn save(&self, patch: Option<&str>, edit: Option<Edit>) -> Saved {
-        // Only what `git apply` takes is called a patch.
+        // Use the `.patch` extension only for a file that `git apply` accepts.
         let (text, ending) = match patch {
             Some(patch) => (patch.to_owned(), "patch"),
             None => (self.by_hand(edit), "txt"),
@@ -203,7 +203,7 @@ impl Run<'_> {
     }
 }
 
-/// Whether Git's object has what is written; for a deletion, whether Git has the object.
+/// Whether Git's manifest sets a written field or, for a deletion, whether Git has the object.
 fn in_git(prepared: &Prepared, work: &Work) -> InGit {
     let has = |object: &Value| match work {
         Work::Set(changes, _) => changes.iter().any(|change| !change.read(object).is_null()),
@@ -224,7 +224,7 @@ fn pointer(change: &Change) -> String {
     })
 }
 
-/// Whether a field that is not written may well mean this.
+/// Whether `value` is equivalent to an absent field.
 fn is_like_absent(value: &Value) -> bool {
     matches!(value, Value::Null | Value::Bool(false)) || value == ""
 }

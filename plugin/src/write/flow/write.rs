@@ -12,7 +12,7 @@ use crate::error::{Error, Request};
 use crate::resources;
 
 impl Run<'_> {
-    /// Writes, once: fields on the very version that was read, a deletion of the very object.
+    /// Writes once. An update is conditional on the version that was read, a deletion on the UID.
     pub(super) async fn write(&self) -> Result<(), Error> {
         let (call, action) = (self.call, self.call.action);
         let (namespace, name) = (&self.gathered.namespace, &self.gathered.name);
