@@ -16,13 +16,13 @@ use crate::format::Given;
 use crate::session::Session;
 use crate::write::plan::AccessReview;
 
-/// The actor where the API server does not say who the caller is.
+/// The actor name to use when the API server does not identify the caller.
 pub const UNKNOWN: &str = "unknown";
 
-/// Who the caller is: with `--as`, whom they act as.
+/// Returns the caller's username or, with `--as`, the impersonated username.
 ///
 /// # Errors
-/// If the API server does not answer that (it is asked of everybody by default).
+/// If the review fails. By default, every user may create one.
 pub async fn actor(session: &Session) -> Result<String, Error> {
     let api: Api<SelfSubjectReview> = Api::all(session.client());
     let request = Request::many("create", "selfsubjectreviews.authentication.k8s.io", None);
@@ -38,7 +38,7 @@ pub async fn actor(session: &Session) -> Result<String, Error> {
         .unwrap_or_else(|| UNKNOWN.to_owned()))
 }
 
-/// The question whether the caller may write an object whatever Git says.
+/// Builds the review for the `override` verb, which allows writes to a Git-managed object.
 pub fn override_of(session: &Session, resource: &'static str, name: &str) -> AccessReview {
     AccessReview {
         verb: names::OVERRIDE_VERB,
@@ -49,10 +49,10 @@ pub fn override_of(session: &Session, resource: &'static str, name: &str) -> Acc
     }
 }
 
-/// Whether the caller passes `review`. Only a plain yes is one.
+/// Whether the caller passes `review`. Only an explicit allow counts.
 ///
 /// # Errors
-/// If the API server does not say: then nobody knows, and nothing is written.
+/// If the review fails. The permission is then unknown, and nothing is written.
 pub async fn may(session: &Session, review: &AccessReview) -> Result<bool, Error> {
     let api: Api<SelfSubjectAccessReview> = Api::all(session.client());
     let question = SelfSubjectAccessReview {
@@ -98,11 +98,11 @@ pub async fn may(session: &Session, review: &AccessReview) -> Result<bool, Error
     Ok(status.allowed)
 }
 
-/// The rules by which the caller holds what `review` asks for, and whether the API server
-/// says that it could not tell all of them. Bindings are not told to callers.
+/// Returns the rules that grant the caller the access in `review`, and whether the API server
+/// reports that the list is incomplete. The API server does not reveal bindings to callers.
 ///
 /// # Errors
-/// If the API server does not answer.
+/// If the review fails.
 pub async fn rules_for(
     session: &Session,
     review: &AccessReview,
@@ -143,8 +143,8 @@ pub async fn rules_for(
     Ok((shown.collect(), status.incomplete))
 }
 
-/// Whether a rule of RBAC gives what `review` asks for: by its verbs, and its groups, resources
-/// and names.
+/// Whether an RBAC rule grants the access in `review`, judging by its verbs, API groups, resources
+/// and resource names.
 fn gives(verbs: &[String], of: [&Option<Vec<String>>; 3], review: &AccessReview) -> bool {
     let has = |list: &[String], word: &str| list.iter().any(|entry| entry == "*" || entry == word);
     let [groups, resources, names] = of.map(|list| list.as_deref().unwrap_or_default());
@@ -154,8 +154,8 @@ fn gives(verbs: &[String], of: [&Option<Vec<String>>; 3], review: &AccessReview)
         && (names.is_empty() || names.contains(&review.name))
 }
 
-/// `error`, and where it is for want of a right, the command that grants it. Admission refuses
-/// with the same code, so the API server is asked which it was.
+/// If `error` is caused by a missing permission, adds the command that grants it. Admission denials
+/// use the same status code, so an access review distinguishes the two.
 pub async fn explained(session: &Session, error: Error) -> Error {
     let Error::Api { request, .. } = &error else {
         return error;
@@ -180,7 +180,7 @@ pub async fn explained(session: &Session, error: Error) -> Error {
     Error::Refused(denied(&review, &actor, &session.given))
 }
 
-/// What a person is told who may not.
+/// The message for a user who lacks the permission in `review`.
 pub fn denied(review: &AccessReview, actor: &str, given: &Given) -> String {
     let joined = |before: &str, word: &str| match word {
         "" => String::new(),
@@ -198,7 +198,7 @@ pub fn denied(review: &AccessReview, actor: &str, given: &Given) -> String {
     )
 }
 
-/// How `actor` is given what `review` asks for, by the least of the shipped roles that has it.
+/// Explains how to grant `actor` the access in `review` with the least privileged shipped role.
 pub fn grant(review: &AccessReview, actor: &str, given: &Given) -> String {
     const SHIPPED: &str = include_str!("../../deploy/base/people-rbac.yaml");
     let shipped: Vec<ClusterRole> = serde_saphyr::from_multiple(SHIPPED).unwrap_or_default();
@@ -229,7 +229,7 @@ pub fn grant(review: &AccessReview, actor: &str, given: &Given) -> String {
         "" => "clusterrolebinding",
         _ => "rolebinding",
     };
-    // A name of its own: the role may be bound to others already.
+    // Use a per-user name, because the role may already be bound to other users.
     let name = format!("{role}-{actor}").replace(|c: char| !c.is_ascii_alphanumeric(), "-");
     let command = Command::new("kubectl create")
         .words(binding)
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn the_least_role_is_granted_in_the_place_that_was_asked_and_not_as_the_caller() {
+    fn grant_uses_the_least_role_in_the_requested_scope_without_impersonation() {
         assert_eq!(
             granted("override", "talosmachines", "shop", "alice@example.com"),
             "kubectl create rolebinding ichor-override-role-alice-example-com --clusterrole=ichor-override-role --user=alice@example.com -n shop --context prod"
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn a_grant_names_the_caller_as_a_shell_takes_it() {
+    fn grant_quotes_the_username_for_the_shell() {
         let odd = granted("get", "talosmachines", "a", "o'brien $(x)");
         let words = shlex::split(&odd).unwrap_or_default();
         assert!(words.contains(&"--user=o'brien $(x)".to_owned()), "{odd}");

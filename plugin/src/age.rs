@@ -8,10 +8,10 @@ const HOUR: i64 = 60 * MINUTE;
 const DAY: i64 = 24 * HOUR;
 const YEAR: i64 = 365 * DAY;
 
-/// How long a span of `seconds` is, by the rules of kubectl's `HumanDuration`: two
-/// units while they matter, one once they do not (`119s`, `2m`, `9m59s`, `3h`, `7d23h`).
+/// Formats `seconds` like kubectl's `HumanDuration`: two units while the smaller one is
+/// significant, otherwise one (`119s`, `2m`, `9m59s`, `3h`, `7d23h`).
 pub fn human(seconds: i64) -> String {
-    // A little in the future is two clocks disagreeing, more is nonsense.
+    // Tolerate one second of clock skew. Anything further in the future is invalid.
     if seconds < -1 {
         return "<invalid>".to_owned();
     }
@@ -37,18 +37,18 @@ fn two(big: i64, big_unit: &str, small: i64, small_unit: &str) -> String {
     }
 }
 
-/// Seconds from `then` to `now`; negative where `then` is still to come.
+/// Seconds from `then` to `now`. Negative if `then` is in the future.
 pub fn seconds_between(then: &Time, now: Timestamp) -> i64 {
     now.as_second() - then.0.as_second()
 }
 
-/// What time it is for whoever reads the output, and how spans are told.
+/// The current time, and how to format times relative to it.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
-    /// Now, by the API server's clock where it told it.
+    /// The current time, from the API server's clock if known.
     pub now: Timestamp,
-    /// Points in time instead of ages: a line on a pipe is read later, and must not
-    /// differ from the one before it only because time has passed.
+    /// Whether to print timestamps instead of ages. Piped output is read later, and a line must not
+    /// change only because time has passed.
     pub absolute: bool,
 }
 
@@ -61,7 +61,7 @@ impl Clock {
         }
     }
 
-    /// The same moment, told in points of time.
+    /// Returns the same clock, set to print timestamps.
     #[must_use]
     pub fn for_lines(self) -> Self {
         Self {
@@ -70,7 +70,7 @@ impl Clock {
         }
     }
 
-    /// The age of `then`, alone in a table's cell: `5m`, or the point in time.
+    /// The age of `then` for a table cell: `5m`, or a timestamp.
     pub fn age(&self, then: Option<&Time>) -> String {
         match then {
             None => "<unknown>".to_owned(),
@@ -79,7 +79,7 @@ impl Clock {
         }
     }
 
-    /// `for 5m`, or `since 2026-01-02T03:04:05Z`; empty where it is not known.
+    /// `for 5m`, or `since 2026-01-02T03:04:05Z`. Empty if the time is unknown.
     pub fn lasting(&self, since: Option<&Time>) -> String {
         match since {
             None => String::new(),
@@ -88,7 +88,7 @@ impl Clock {
         }
     }
 
-    /// `5m ago`, or the point in time.
+    /// `5m ago`, or a timestamp.
     pub fn ago(&self, then: &Time) -> String {
         if self.absolute {
             point(then)
@@ -97,7 +97,7 @@ impl Clock {
         }
     }
 
-    /// `in 5m`, or the point in time.
+    /// `in 5m`, or a timestamp.
     pub fn until(&self, then: &Time) -> String {
         if self.absolute {
             format!("at {}", point(then))
@@ -110,7 +110,7 @@ impl Clock {
     }
 }
 
-/// A point in time, to the second, in UTC.
+/// Formats a UTC timestamp, to the second.
 pub fn point(time: &Time) -> String {
     time.0.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
 }
@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spans_read_as_kubectl_prints_them() {
+    fn durations_are_formatted_like_kubectl() {
         for (seconds, text) in [
             (-2, "<invalid>"),
             (-1, "0s"),
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn on_a_pipe_a_span_does_not_change_with_the_time_of_day() {
+    fn piped_durations_do_not_change_as_time_passes() {
         let then = Time(Timestamp::from_second(1_000).unwrap());
         let at = |second| Clock::relative(Timestamp::from_second(second).unwrap());
         assert_eq!(at(1_005).lasting(Some(&then)), " for 5s");

@@ -7,35 +7,35 @@ use kube::core::Status;
 
 /// Exit codes.
 pub mod exit {
-    /// Done; for `plan`: would complete.
+    /// Success. For `plan`, the action would complete.
     pub const DONE: u8 = 0;
     /// Something failed.
     pub const ERROR: u8 = 1;
-    /// The command line cannot be understood, or a question cannot be asked.
+    /// The command line is invalid, or a required prompt cannot be shown.
     pub const USAGE: u8 = 2;
     /// Refused by a rule or by RBAC.
     pub const REFUSED: u8 = 3;
-    /// It would wait; for `doctor`: not all is well.
+    /// The action would be blocked. For `doctor`, a check did not pass.
     pub const WAIT: u8 = 4;
-    /// Broken off with Ctrl-C.
+    /// Interrupted with Ctrl-C.
     pub const INTERRUPTED: u8 = 130;
 }
 
-/// What was asked of the API server: the words that RBAC knows it by.
+/// Describes an API request in RBAC terms.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
     /// RBAC verb.
     pub verb: &'static str,
     /// RBAC resource with its group, as in `talosmachines.ichor.maesh.dev`.
     pub resource: &'static str,
-    /// Namespace; `None`: all, or none.
+    /// The namespace, or `None` for all namespaces or a cluster-scoped resource.
     pub namespace: Option<String>,
-    /// Name of the object; `None`: many.
+    /// The object's name, or `None` for a collection.
     pub name: Option<String>,
 }
 
 impl Request {
-    /// A request about many objects.
+    /// A request for a collection.
     pub fn many(verb: &'static str, resource: &'static str, namespace: Option<&str>) -> Self {
         Self {
             verb,
@@ -45,7 +45,7 @@ impl Request {
         }
     }
 
-    /// A request about one object.
+    /// A request for one object.
     pub fn one(verb: &'static str, resource: &'static str, namespace: &str, name: &str) -> Self {
         Self {
             name: Some(name.to_owned()),
@@ -67,30 +67,30 @@ impl std::fmt::Display for Request {
     }
 }
 
-/// Every failure of a command.
+/// The error type of all commands.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The command line makes no sense, or what it asks needs an answer that nobody can give.
+    /// The command line is invalid, or a required prompt cannot be answered.
     #[error("{0}")]
     Usage(String),
-    /// No client could be made from the kubeconfig.
+    /// A client could not be created from the kubeconfig.
     #[error(transparent)]
     Connect(#[from] ConnectError),
-    /// The API server answered with a failure, or not at all.
+    /// The API server returned an error or could not be reached.
     #[error("failed to {request}: {}", why(.source))]
     Api {
-        /// What was asked.
+        /// The request that failed.
         request: Request,
-        /// The answer.
+        /// The underlying error.
         #[source]
         source: Box<kube::Error>,
     },
-    /// The API server did not answer in time.
+    /// The API server did not respond in time.
     #[error("failed to {request}: the API server did not respond within {limit:?}")]
     Timeout {
-        /// What was asked.
+        /// The request that timed out.
         request: Request,
-        /// The limit.
+        /// The timeout.
         limit: std::time::Duration,
     },
     /// A direct read failed.
@@ -101,18 +101,18 @@ pub enum Error {
     NotFound {
         /// Kind and name.
         what: String,
-        /// Where it was looked for.
+        /// The namespace that was searched.
         namespace: String,
-        /// What else may help.
+        /// An optional suggestion.
         hint: Option<String>,
     },
-    /// A rule refuses.
+    /// A rule rejects the request.
     #[error("{0}")]
     Refused(String),
-    /// It would be admitted and then stand still.
+    /// The request would be admitted, but then blocked.
     #[error("{0}")]
     WouldWait(String),
-    /// It did not come to what was asked for.
+    /// The command did not achieve the requested result.
     #[error("{what}")]
     Failed {
         /// What failed.
@@ -125,7 +125,7 @@ pub enum Error {
     Interrupted,
 }
 
-/// The cause, down to the first one: "client error (Connect)" alone helps nobody.
+/// Formats an error down to its root cause, because "client error (Connect)" alone is not useful.
 fn why(error: &kube::Error) -> String {
     if let kube::Error::Api(status) = error {
         return if status.message.is_empty() {
@@ -144,7 +144,7 @@ fn read_failure(error: &ReadError) -> String {
     }
 }
 
-/// An error and its causes, each said once.
+/// Formats an error and its causes, without repeating any.
 pub fn chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
@@ -160,7 +160,7 @@ pub fn chain(error: &dyn std::error::Error) -> String {
 }
 
 impl Error {
-    /// An answer of the API server to `request`.
+    /// Wraps the error that `request` failed with.
     pub fn api(request: Request, source: kube::Error) -> Self {
         Self::Api {
             request,
@@ -183,7 +183,7 @@ impl Error {
         }
     }
 
-    /// What the API server answered.
+    /// The Status that the API server returned, if any.
     pub fn status(&self) -> Option<&Status> {
         match self.kube()? {
             kube::Error::Api(status) => Some(status),
@@ -191,8 +191,8 @@ impl Error {
         }
     }
 
-    /// The rule by which Ichor's webhook refused. An answer of it, with whatever code, is an
-    /// answer: nothing was written.
+    /// The rule under which Ichor's webhook denied the request. A denial means that nothing was
+    /// written, whatever its status code.
     pub fn rule(&self) -> Option<&str> {
         let cause = self.status()?.details.as_ref()?.causes.first()?;
         Some(cause.reason.as_str()).filter(|reason| !reason.is_empty())
@@ -202,18 +202,18 @@ impl Error {
         self.status().map(|status| status.code)
     }
 
-    /// Whether the API server said no to what was asked, for want of a right or at admission:
-    /// webhooks that give no code of their own answer 400, and the schema's rules 422.
+    /// Whether RBAC or admission rejected the request. Webhooks that set no status code return 400,
+    /// and schema validation returns 422.
     fn is_refusal(&self) -> bool {
         matches!(self.code(), Some(400 | 403 | 422))
     }
 
-    /// Whether the caller lacks a right, or admission refused with the same code.
+    /// Whether the status is 403: the caller lacks a permission, or admission denied the request.
     pub fn is_forbidden(&self) -> bool {
         self.code() == Some(403)
     }
 
-    /// Whether the object (or the whole resource) is not there.
+    /// Whether the object, or its resource type, does not exist.
     pub fn is_not_found(&self) -> bool {
         matches!(self, Self::NotFound { .. }) || self.code() == Some(404)
     }
@@ -234,7 +234,7 @@ impl Error {
         self.code() == Some(409)
     }
 
-    /// Whether a write may have happened although no answer came.
+    /// Whether a write may have succeeded although no response arrived.
     pub fn is_unknown_outcome(&self) -> bool {
         match self {
             Self::Timeout { .. } => true,
@@ -246,7 +246,7 @@ impl Error {
         }
     }
 
-    /// The exit code of a command that ends so.
+    /// The exit code for this error.
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::Usage(_) => exit::USAGE,
@@ -278,7 +278,7 @@ impl Error {
         }
     }
 
-    /// What to do next, where something can be said.
+    /// The suggested next step, if there is one.
     fn next(&self) -> Option<String> {
         match self {
             Self::Failed { next, .. } => Some(next.clone()).filter(|next| !next.is_empty()),
@@ -307,10 +307,10 @@ impl Error {
         }
     }
 
-    /// The whole of it for a person, on one or two lines.
+    /// Formats the error and the suggested next step for the user.
     pub fn render(&self) -> String {
         let head = match self {
-            // As the API server said it: the rule's own text is the message.
+            // Print the API server's message unchanged, because it is the rule's own text.
             Self::Api { source, .. } if self.is_refusal() => why(source),
             other => other.to_string(),
         };
@@ -325,7 +325,7 @@ fn next_for(source: &kube::Error) -> Option<&'static str> {
     let next = match source {
         kube::Error::Api(status) => match status.code {
             401 => "Log in again, or select another context with --context.",
-            // Of an object that is missing it names the object.
+            // A 404 for a missing object includes its name. Without one, the CRD is missing.
             404 if status.details.as_ref().is_none_or(|d| d.name.is_empty()) => {
                 "Ichor is not installed in this cluster. Install it, or select another cluster with --context."
             }
@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_is_passed_on_as_it_was_said_and_exits_3() {
+    fn denial_is_printed_verbatim_and_exits_3() {
         let said = "admission webhook \"talosmachine.ichor.maesh.dev\" denied the request: cp-1 is the last control plane [rule: quorum]";
         for code in [400, 403, 422] {
             let error = answered(code, said);
@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn a_webhook_that_cannot_be_asked_is_a_failure_not_a_refusal() {
+    fn unreachable_webhook_is_a_failure_not_a_denial() {
         let error = answered(
             500,
             "Internal error occurred: failed calling webhook \"x\": connection refused",
@@ -387,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_answer_tells_that_a_write_did_not_happen() {
+    fn timeouts_leave_the_outcome_of_a_write_unknown() {
         assert!(!answered(409, "conflict").is_unknown_outcome());
         assert!(!answered(403, "no").is_unknown_outcome());
         assert!(answered(504, "timeout").is_unknown_outcome());

@@ -28,7 +28,7 @@ use crate::io::{Io, Size, harmless};
 use crate::output::{self, Unserializable};
 use crate::session::Session;
 
-/// A watch that is taken up again is silent for a moment, in seconds.
+/// Seconds without a response before a warning is shown. A watch pauses briefly when it reconnects.
 const SILENCE: i64 = 3;
 
 /// A restarted API server answers 403 or 404 until it has loaded roles and CRDs. Those answers
@@ -57,21 +57,21 @@ impl Backoff for Reconnect {
     }
 }
 
-/// What a watch tells.
+/// An event from a watch.
 #[derive(Debug)]
 pub enum Change<K> {
-    /// These are all there are, now.
+    /// The complete current list of objects.
     All(Vec<K>),
-    /// This one is new or changed.
+    /// An object was created or updated.
     Applied(K),
-    /// This one is gone.
+    /// An object was deleted.
     Gone(K),
-    /// The watch broke off and is taken up again; why.
+    /// The watch was interrupted for this reason, and is reconnecting.
     Trouble(String),
 }
 
 impl<K> Change<K> {
-    /// Why the watch broke off, where that is what it tells.
+    /// Returns the reason if this event is an interruption.
     pub fn trouble(&self) -> Option<&str> {
         match self {
             Self::Trouble(why) => Some(why),
@@ -80,8 +80,8 @@ impl<K> Change<K> {
     }
 }
 
-/// Lists and watches; lists anew where the watch cannot be taken up, without a gap.
-/// It ends only where the caller may not watch.
+/// Lists and then watches. If the watch cannot resume, lists again so that no change is missed.
+/// Ends only if the request is forbidden or the resource does not exist.
 pub fn changes<K>(
     api: Api<K>,
     config: watcher::Config,
@@ -127,7 +127,7 @@ where
         })
 }
 
-/// A right that is missing ends it; everything else is tried again.
+/// Forbidden and not-found errors end the watch. All other errors are retried.
 fn trouble<K>(error: watcher::Error, list: &Request, watch: &Request) -> Result<Change<K>, Error> {
     let told = chain(&error);
     let (request, source) = match error {
@@ -148,11 +148,11 @@ fn trouble<K>(error: watcher::Error, list: &Request, watch: &Request) -> Result<
 /// What to show after a change.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Frame {
-    /// Not everything has been listed yet.
+    /// The initial lists are not complete yet.
     NotYet,
-    /// These lines.
+    /// Lines to show.
     Show(Vec<String>),
-    /// These lines, and that is the end of it.
+    /// The final lines, after which the watch ends.
     End(Vec<String>),
     /// A report for `-o json` or `-o yaml`.
     Document {
@@ -195,7 +195,7 @@ fn redraws(io: &Io<'_>) -> bool {
     io.out_is_terminal && !io.lines_to_stderr
 }
 
-/// Where frames are shown.
+/// The state of the displayed output.
 #[derive(Debug, Default)]
 struct Screen {
     drawn: usize,
@@ -219,7 +219,7 @@ impl Screen {
         let lines = fit(&lines, (io.size)());
         let mut text = String::new();
         if self.drawn > 0 {
-            // Up to where the last frame began, and clear from there.
+            // Move the cursor to the start of the previous frame, and clear from there.
             let _ = write!(text, "\x1b[{}F\x1b[J", self.drawn);
         }
         for line in &lines {
@@ -231,8 +231,8 @@ impl Screen {
     }
 }
 
-/// Lines as they lie on the terminal: broken at its width, and no more than it is high,
-/// so that going back up by their number goes back to the first.
+/// Wraps lines to the terminal's width and truncates them to its height, so that moving the cursor
+/// up by the line count returns to the first line.
 fn fit(lines: &[String], size: Option<Size>) -> Vec<String> {
     let Some(size) = size else {
         return lines.to_vec();
@@ -240,7 +240,7 @@ fn fit(lines: &[String], size: Option<Size>) -> Vec<String> {
     let width = size.width.max(1);
     let mut broken = Vec::new();
     for line in lines {
-        // Colours take no room; a line that is broken goes without.
+        // Color codes have no width. A wrapped line loses its colors.
         let plain = strip_str(line).to_string();
         let characters: Vec<char> = plain.chars().collect();
         if characters.len() <= width {
@@ -267,10 +267,10 @@ fn fit(lines: &[String], size: Option<Size>) -> Vec<String> {
     broken
 }
 
-/// Follows `changes` until a frame ends it, nobody reads any more, or Ctrl-C.
+/// Follows `changes` until a final frame, a closed stdout, or Ctrl-C.
 ///
-/// `frame` is told each change, and with `None` that only time has passed. What it shows is
-/// marked as old while the API server does not answer.
+/// `frame` is called with each change, or with `None` when only time has passed. Its output is
+/// marked as stale while the API server is unreachable.
 pub async fn run<C>(
     session: &Session,
     io: &mut Io<'_>,
@@ -301,7 +301,7 @@ pub async fn run<C>(
             },
             _ = tick.tick(), if redraws(io) => frame(None, &format),
         };
-        // Whatever else is there already belongs into the same frame.
+        // Fold changes that have already arrived into the same frame.
         while !matches!(next, Frame::End(_) | Frame::Document { last: true, .. }) {
             match changes.next().now_or_never() {
                 Some(Some(change)) => next = take(io, &mut screen, change?, &mut frame, &format),
@@ -353,7 +353,7 @@ fn take<C>(
     format: &Format,
 ) -> Frame {
     if let Change::Trouble(why) = &change {
-        // Said once, not at each try: the last frame stays what is known.
+        // Warn once, not on every retry, and keep showing the last known state.
         if screen.troubles.insert(why.clone()) {
             io.note(&format!(
                 "Warning: watch interrupted, reconnecting: {}",
@@ -413,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn on_a_terminal_each_frame_takes_the_place_of_the_last() {
+    fn terminal_frames_replace_the_previous_frame() {
         let mut out = Vec::new();
         let mut io = Io::new(&mut out, std::io::sink(), std::io::empty());
         io.out_is_terminal = true;

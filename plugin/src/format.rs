@@ -11,25 +11,25 @@ use ichor_rules::text::printable;
 use crate::age::Clock;
 use crate::cli::ConnectionFlags;
 
-/// How this run was told to reach its cluster: the commands that it prints say the same, so
-/// that a pasted one cannot hit another cluster.
+/// The connection flags of this run. Suggested commands repeat them, so that a pasted command
+/// cannot reach a different cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Given {
-    /// Which cluster, and by which credentials.
+    /// The flags that select the cluster and the credentials.
     place: String,
-    /// As whom.
+    /// The impersonation flags.
     impersonation: String,
     namespace: String,
     has_namespace: bool,
 }
 
 impl Given {
-    /// `namespace`: the one that is asked where a command names none.
+    /// `namespace` is the default for commands that do not specify one.
     pub fn new(flags: &ConnectionFlags, namespace: &str) -> Self {
         let path = |path: &Option<std::path::PathBuf>| {
             path.as_deref().map(Path::to_string_lossy).map(String::from)
         };
-        // Without the token: it does not belong on a screen.
+        // Omit the token, which must not be printed.
         let single = [
             ("--kubeconfig", path(&flags.kubeconfig)),
             ("--context", flags.context.clone()),
@@ -66,7 +66,7 @@ impl Given {
         }
     }
 
-    /// What a command about something in `namespace` ends with.
+    /// The flags to append to a command for an object in `namespace`.
     pub fn at(&self, namespace: &str) -> String {
         if self.has_namespace || namespace != self.namespace {
             self.named(namespace)
@@ -75,12 +75,12 @@ impl Given {
         }
     }
 
-    /// The same where the command has to name its namespace.
+    /// Like [`at`](Self::at), but always includes the namespace.
     pub fn named(&self, namespace: &str) -> String {
         Command::new("").namespace(namespace).to_string() + &self.flags()
     }
 
-    /// The same for what somebody else runs, as themselves; an empty `namespace` is none.
+    /// The flags for a command that another user runs as themselves. Omits an empty `namespace`.
     pub fn by_others(&self, namespace: &str) -> String {
         // The caller's flags select the credentials that were denied, unless `--as` replaced them.
         // A placeholder keeps the command from reaching whichever cluster is the default.
@@ -95,7 +95,7 @@ impl Given {
         }
     }
 
-    /// What is said of a forecast; the command that it may end with reaches this cluster.
+    /// Formats a forecast's notice. If it ends with a command, appends the connection flags.
     pub fn notice(&self, forecast: Forecast) -> String {
         if forecast.ends_with_command {
             forecast.notice + &self.flags()
@@ -109,12 +109,12 @@ impl Given {
         !self.impersonation.is_empty()
     }
 
-    /// Whether `namespace` is the one that is asked where none is named.
+    /// Whether `namespace` is the default for commands that do not specify one.
     pub fn is_default(&self, namespace: &str) -> bool {
         self.namespace == namespace
     }
 
-    /// What a command ends with that names its namespace itself, or needs none.
+    /// The flags to append to a command that has its own namespace flag or needs none.
     pub fn flags(&self) -> String {
         format!("{}{}", self.place, self.impersonation)
     }
@@ -136,21 +136,21 @@ pub fn escaped(lines: impl IntoIterator<Item = String>) -> Vec<String> {
         .collect()
 }
 
-/// How to write for whoever reads it.
+/// Options for formatting output.
 #[derive(Clone, Debug)]
 pub struct Format {
-    /// What time it is.
+    /// The current time.
     pub clock: Clock,
-    /// Columns of the terminal; `None`: it goes elsewhere.
+    /// The terminal's width in columns, or `None` if the output is not a terminal.
     pub width: Option<usize>,
     /// Whether colours are shown.
     pub colour: bool,
-    /// For the commands that are printed.
+    /// The connection flags for suggested commands.
     pub given: Given,
 }
 
 impl Format {
-    /// For whoever reads it elsewhere than on this terminal.
+    /// The format for output that is not a terminal.
     pub fn plain(clock: Clock, given: Given) -> Self {
         Self {
             clock,
@@ -160,7 +160,7 @@ impl Format {
         }
     }
 
-    /// `text` in bold and `colour`, where that is shown.
+    /// Formats `text` in bold and `colour`, if colors are enabled.
     pub fn paint(&self, colour: AnsiColor, text: &str) -> String {
         let text = printable(text);
         if !self.colour {
@@ -175,7 +175,7 @@ impl Format {
         self.paint(colour, head) + &printable(rest)
     }
 
-    /// As much of a plain `line` as one line of the terminal shows.
+    /// Truncates an unstyled `line` to the terminal's width.
     pub fn cut(&self, line: String) -> String {
         match self.width {
             Some(width) if line.chars().count() > width => {
@@ -193,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_printed_command_reaches_the_cluster_that_this_one_reached() {
+    fn suggested_commands_repeat_the_connection_flags() {
         let plain = Given::new(&ConnectionFlags::default(), "default");
         assert_eq!(plain.at("default"), "");
         assert_eq!(plain.at("other"), " -n other");

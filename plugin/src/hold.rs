@@ -11,7 +11,7 @@ use crate::percent::encode;
 use crate::session::Session;
 use crate::view::advice::Hold;
 
-/// What holds `pod`, as far as that can be seen.
+/// Determines why `pod` cannot be evicted, as far as the caller can read the objects involved.
 pub async fn hold(session: &Session, pod: &DrainPodStatus) -> Hold {
     seen_hold(session, pod).await.unwrap_or(Hold::Other)
 }
@@ -54,7 +54,7 @@ async fn seen_hold(session: &Session, pod: &DrainPodStatus) -> Option<Hold> {
     {
         return Some(Hold::Always);
     }
-    // A share of all, or all but some, grows with them.
+    // Suggest scaling only for an integer minAvailable. Other limits grow with the replica count.
     budget["spec"]["minAvailable"].as_i64()?;
     let (kind, resource, name) = if let Some(name) = owner(&pod, "StatefulSet") {
         ("statefulset", "statefulsets.apps", name)

@@ -7,7 +7,7 @@ use crate::error::exit;
 
 static LISTENERS: AtomicUsize = AtomicUsize::new(0);
 
-/// While it lives, Ctrl-C is left to whoever waits for [`pressed`].
+/// While this guard exists, Ctrl-C goes to the task that awaits [`pressed`] instead of exiting.
 #[derive(Debug)]
 pub(crate) struct Listening;
 
@@ -15,7 +15,7 @@ impl Listening {
     pub fn begin() -> Self {
         static OTHERWISE: Once = Once::new();
         LISTENERS.fetch_add(1, Ordering::SeqCst);
-        // Whoever has asked tokio for the signal once no longer gets its default, which is to end.
+        // Once tokio handles the signal, the default action of exiting is never restored.
         OTHERWISE.call_once(|| drop(std::thread::spawn(end_if_nobody_listens)));
         Self
     }
@@ -27,7 +27,7 @@ impl Drop for Listening {
     }
 }
 
-/// On a thread of its own: a question to the person blocks the others.
+/// Runs on its own thread, because a prompt blocks the main thread.
 fn end_if_nobody_listens() {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -42,9 +42,9 @@ fn end_if_nobody_listens() {
     });
 }
 
-/// Ends with Ctrl-C.
+/// Completes when the user presses Ctrl-C.
 pub(crate) async fn pressed() {
-    // Where no handler can be had, nothing is ever broken off.
+    // If no signal handler can be installed, never complete.
     if tokio::signal::ctrl_c().await.is_err() {
         std::future::pending::<()>().await;
     }

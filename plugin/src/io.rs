@@ -10,7 +10,7 @@ use std::path::PathBuf;
 
 use ichor_rules::text::{is_unprintable, printable};
 
-/// The environment as the program sees it.
+/// The program's environment.
 #[derive(Clone, Debug, Default)]
 pub struct Env {
     /// Environment variables.
@@ -18,7 +18,7 @@ pub struct Env {
 }
 
 impl Env {
-    /// The process's own. Variables that are no Unicode are not ours to read.
+    /// Reads the process's environment. Variables that are not valid Unicode are skipped.
     pub fn from_process() -> Self {
         Self {
             vars: std::env::vars_os()
@@ -35,7 +35,7 @@ impl Env {
             .filter(|value| !value.is_empty())
     }
 
-    /// The home folder.
+    /// The home directory.
     pub fn home(&self) -> Option<PathBuf> {
         let name = if cfg!(windows) { "USERPROFILE" } else { "HOME" };
         self.get(name).map(PathBuf::from)
@@ -51,23 +51,23 @@ pub struct Size {
     pub width: usize,
 }
 
-/// The three streams, and which of them are terminals.
+/// The standard streams, and which of them are terminals.
 pub struct Io<'a> {
-    /// Results.
+    /// Stdout, for results.
     out: Box<dyn Write + 'a>,
-    /// Progress and notes.
+    /// Stderr, for progress and notes.
     err: Box<dyn Write + 'a>,
-    /// Answers to questions.
+    /// Stdin, for answers to prompts.
     input: Box<dyn BufRead + 'a>,
-    /// Whether results go to a terminal.
+    /// Whether stdout is a terminal.
     pub out_is_terminal: bool,
-    /// Whether notes go to a terminal.
+    /// Whether stderr is a terminal.
     pub err_is_terminal: bool,
-    /// Whether a person can answer.
+    /// Whether stdin is a terminal.
     pub in_is_terminal: bool,
-    /// Whether a terminal is shown colours.
+    /// Whether to use colors on a terminal.
     pub colour: bool,
-    /// The size of the terminal that results go to.
+    /// Returns the size of the terminal on stdout.
     pub size: fn() -> Option<Size>,
     /// Sends `out_lines` to stderr, because stdout is reserved for documents or names.
     pub lines_to_stderr: bool,
@@ -88,7 +88,7 @@ impl std::fmt::Debug for Io<'_> {
 }
 
 impl<'a> Io<'a> {
-    /// Streams of one's own, none of which is a terminal.
+    /// Wraps custom streams, none of which is a terminal.
     pub fn new(out: impl Write + 'a, err: impl Write + 'a, input: impl BufRead + 'a) -> Self {
         Self {
             out: Box::new(out),
@@ -106,7 +106,7 @@ impl<'a> Io<'a> {
         }
     }
 
-    /// The process's own streams.
+    /// Uses the process's standard streams.
     pub fn from_process() -> Io<'static> {
         use std::io::IsTerminal as _;
         let mut io = Io::new(
@@ -121,13 +121,13 @@ impl<'a> Io<'a> {
         io
     }
 
-    /// Whether nobody reads our results any more (`… | head`): a follower then ends.
+    /// Whether stdout has been closed, as with `… | head`. A watch then ends.
     pub fn closed(&self) -> bool {
         self.closed
     }
 
-    /// Writes results. Once nobody reads them this does nothing, quietly: the
-    /// command's own work and exit code do not depend on its reader.
+    /// Writes to stdout. Does nothing once stdout is closed, because the command's work and exit
+    /// code must not depend on the reader.
     pub fn out(&mut self, text: &str) {
         if self.closed {
             return;
@@ -144,8 +144,8 @@ impl<'a> Io<'a> {
         }
     }
 
-    /// Why results could not be written, though somebody may want them: a disk that is full,
-    /// say. A reader that went away is no such thing.
+    /// The error that prevented writing to stdout, such as a full disk. A broken pipe does not
+    /// count.
     pub fn lost(&self) -> Option<&std::io::Error> {
         self.lost.as_ref()
     }
@@ -164,7 +164,7 @@ impl<'a> Io<'a> {
         }
     }
 
-    /// Writes a note for the person, one line or several.
+    /// Writes a note of one or more lines to stderr.
     pub fn note(&mut self, text: &str) {
         self.write_err(&format!("{text}\n"));
     }
@@ -175,7 +175,7 @@ impl<'a> Io<'a> {
         let _ = self.err.flush();
     }
 
-    /// Reads the input to its end, or so many bytes of it and one more.
+    /// Reads stdin to its end, but no more than `at_most` + 1 bytes.
     pub fn read_all(&mut self, at_most: u64) -> std::io::Result<Vec<u8>> {
         use std::io::Read as _;
         let mut bytes = Vec::new();
@@ -196,7 +196,7 @@ impl<'a> Io<'a> {
         answer.is_some_and(|a| matches!(a.to_ascii_lowercase().as_str(), "y" | "yes"))
     }
 
-    /// Asks on the error stream and reads a line. `None`: no answer is to be had.
+    /// Prompts on stderr and reads a line. Returns `None` at end of input or on an error.
     pub fn ask(&mut self, question: &str) -> Option<String> {
         self.write_err(question);
         let mut line = String::new();
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn what_others_wrote_does_not_move_hide_or_retitle_anything() {
+    fn control_sequences_in_untrusted_text_are_escaped() {
         let hostile = "m1 \x1b]0;t\x07\x1b[2J\x1b[8m\u{9b}2J\rx";
         assert_eq!(
             harmless(hostile),
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_that_went_away_is_no_error() {
+    fn broken_pipe_is_not_an_error() {
         let mut err = Vec::new();
         let mut io = Io::new(Closed, &mut err, std::io::empty());
         io.out("one\n");
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn results_that_cannot_be_written_are_lost() {
+    fn write_errors_other_than_broken_pipe_are_recorded() {
         struct Full;
         impl Write for Full {
             fn write(&mut self, _: &[u8]) -> std::io::Result<usize> {
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn no_answer_is_told_from_an_empty_one() {
+    fn end_of_input_differs_from_an_empty_answer() {
         let mut io = Io::new(std::io::sink(), std::io::sink(), &b"\n"[..]);
         assert_eq!(io.ask("? "), Some(String::new()));
         assert_eq!(io.ask("? "), None);

@@ -15,14 +15,14 @@ use crate::error::Error;
 use crate::io::Env;
 use crate::proxy;
 
-/// What a command connects with.
+/// The resolved connection settings.
 #[derive(Debug)]
 pub struct Resolved {
     /// The configuration for the client.
     pub config: Config,
-    /// The namespace of `-n`, else of the context, else `default`.
+    /// The namespace from `-n`, otherwise from the context, otherwise `default`.
     pub namespace: String,
-    /// The context, or the address where none was chosen.
+    /// The context, or the server address if no context was selected.
     pub place: String,
 }
 
@@ -56,8 +56,8 @@ fn load(flags: &ConnectionFlags, env: &Env) -> Result<Kubeconfig, Error> {
     let mut merged = Kubeconfig::default();
     let mut found = false;
     for file in &files {
-        // A file of the list that is not there is passed over, as kubectl does; one that
-        // was named on the command line must be there.
+        // Skip missing files in the list, as kubectl does. A file given on the command line must
+        // exist.
         if !named && !file.exists() {
             continue;
         }
@@ -96,7 +96,7 @@ fn context(kubeconfig: &Kubeconfig, flags: &ConnectionFlags) -> Result<Context, 
         .or(kubeconfig.current_context.as_ref())
         .filter(|name| !name.is_empty());
     let Some(name) = name else {
-        // With enough said on the command line no context is needed.
+        // No context is needed if the flags select a server or a cluster.
         if flags.server.is_some() || flags.cluster.is_some() {
             return Ok(Context {
                 cluster: String::new(),
@@ -190,7 +190,7 @@ fn user(
         (None, None) => AuthInfo::default(),
     };
     if let Some(token) = &flags.token {
-        // Tokens are a type of their own there; serde is the way in.
+        // The token field has a secret type, so construct it through serde.
         let given: AuthInfo = serde_json::from_value(serde_json::json!({ "token": token }))
             .map_err(|error| bad(format!("invalid --token: {error}"), ""))?;
         user.token = given.token;
@@ -206,7 +206,7 @@ fn user(
         user.client_key_data = None;
     }
     impersonate(&mut user, flags)?;
-    // kubectl does not run the plugin where the user says who they are otherwise (P8).
+    // Like kubectl, skip the credential plugin if the user has other credentials.
     let certificate = (user.client_certificate.is_some() || user.client_certificate_data.is_some())
         && (user.client_key.is_some() || user.client_key_data.is_some());
     if user.token.is_some() || user.token_file.is_some() || user.username.is_some() || certificate {
@@ -248,9 +248,9 @@ fn impersonate(user: &mut AuthInfo, flags: &ConnectionFlags) -> Result<(), Error
     Ok(())
 }
 
-/// Resolves flags, environment and files.
+/// Resolves the connection from flags, the environment and kubeconfig files.
 ///
-/// `interactive`: whether a credential plugin may talk to a person.
+/// `interactive` is whether a credential plugin may prompt the user.
 pub async fn resolve(
     flags: &ConnectionFlags,
     env: &Env,
@@ -343,7 +343,7 @@ async fn build(cluster: Cluster, user: AuthInfo) -> Result<Config, Error> {
         })
 }
 
-/// Names of the contexts, for completion; none where there is no kubeconfig.
+/// Names of the contexts, for completion. Empty if there is no kubeconfig.
 pub fn context_names(flags: &ConnectionFlags, env: &Env) -> Vec<String> {
     load(flags, env)
         .map(|kubeconfig| kubeconfig.contexts.into_iter().map(|c| c.name).collect())
@@ -370,7 +370,7 @@ mod tests {
     #[test]
     fn whoever_says_who_they_are_otherwise_spares_the_credential_plugin() {
         assert!(!exec_spared(""));
-        // A certificate without its key says nothing.
+        // A certificate without its key is not a credential.
         assert!(!exec_spared("    client-certificate-data: eA==\n"));
         assert!(exec_spared(
             "    client-certificate-data: eA==\n    client-key-data: eA==\n"

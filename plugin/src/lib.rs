@@ -47,7 +47,7 @@ use crate::io::{Env, Io};
 use crate::session::Session;
 use crate::write::plan::Action;
 
-/// Runs the program. `args`: the words of the command line, the program's own name first.
+/// Runs the program. `args` is the command line, starting with the program's name.
 pub fn run(args: Vec<OsString>, env: &Env, io: &mut Io<'_>) -> u8 {
     io.colour = env.get("NO_COLOR").is_none() && env.get("TERM") != Some("dumb");
     let program = args.first().cloned().unwrap_or_default();
@@ -55,7 +55,7 @@ pub fn run(args: Vec<OsString>, env: &Env, io: &mut Io<'_>) -> u8 {
         .file_stem()
         .map(|stem| stem.to_string_lossy().into_owned())
         .unwrap_or_default();
-    // One program under two names: kubectl asks for completions by the other one.
+    // kubectl runs this program under a second name to get completions.
     if stem == completion::COMPLETER {
         return completion::answer_kubectl(args.get(1..).unwrap_or_default(), env, io);
     }
@@ -87,7 +87,7 @@ pub fn run(args: Vec<OsString>, env: &Env, io: &mut Io<'_>) -> u8 {
     exit::ERROR
 }
 
-/// clap's own answers: help and version are results, the rest are mistakes.
+/// Prints clap's output: help and version go to stdout, and everything else is a usage error.
 fn usage(error: &clap::Error, io: &mut Io<'_>) -> u8 {
     let text = error.render();
     let coloured = io.colour
@@ -129,7 +129,7 @@ fn execute(cli: &Cli, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
         Command::Version(args) if args.client => return version::client_only(output, io),
         _ => {}
     }
-    // One thread: a command waits for answers and little else.
+    // One thread is enough, because commands mostly wait for responses.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -138,7 +138,7 @@ fn execute(cli: &Cli, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
             next: String::new(),
         })?;
     let code = runtime.block_on(connected(cli, env, io));
-    // A credential plugin or a name that is being looked up is not waited for.
+    // Do not wait for a running credential plugin or DNS lookup.
     runtime.shutdown_background();
     code
 }

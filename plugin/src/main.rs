@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use kubectl_ichor::io::{Env, Io};
 
 fn main() -> ExitCode {
-    // Fails only where one is installed already; then that one serves.
+    // This fails only if a provider is already installed, in which case that one is used.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let args = std::env::args_os().collect();
     ExitCode::from(kubectl_ichor::run(

@@ -2,7 +2,7 @@
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-/// All but what RFC 3986 (section 2.3) calls unreserved; the slash too.
+/// Every character that is not unreserved in RFC 3986 (section 2.3), including the slash.
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'_')
@@ -19,7 +19,7 @@ mod tests {
     use super::encode;
 
     #[test]
-    fn all_that_an_address_gives_a_meaning_is_escaped() {
+    fn reserved_url_characters_are_escaped() {
         assert_eq!(
             encode("a/b?c=d&e#f+g%h i"),
             "a%2Fb%3Fc%3Dd%26e%23f%2Bg%25h%20i"

@@ -7,8 +7,8 @@ use std::net::IpAddr;
 
 use crate::io::Env;
 
-/// The proxy for `server`, or `None`. `configured` is the kubeconfig's `proxy-url`; it
-/// wins, and `NO_PROXY` says nothing about it (as in client-go).
+/// The proxy for `server`, or `None`. `configured` is the kubeconfig's `proxy-url`. As in
+/// client-go, it takes precedence and ignores `NO_PROXY`.
 pub fn choose(configured: Option<&str>, server: &http::Uri, env: &Env) -> Option<String> {
     if let Some(configured) = configured.filter(|c| !c.is_empty()) {
         return Some(configured.to_owned());
@@ -36,7 +36,7 @@ pub fn choose(configured: Option<&str>, server: &http::Uri, env: &Env) -> Option
     })
 }
 
-/// Go never sends requests to one's own machine through a proxy of the environment.
+/// Go never uses a proxy from the environment for loopback addresses.
 fn is_local(host: &str) -> bool {
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
@@ -55,7 +55,7 @@ fn excepted(no_proxy: &str, host: &str, port: u16) -> bool {
             if let Ok(network) = entry.parse::<ipnet::IpNet>() {
                 return ip.is_some_and(|ip| network.contains(&ip));
             }
-            // `host:port` holds for that port alone. A bare IPv6 address has colons too.
+            // `host:port` matches only that port. A bare IPv6 address also contains colons.
             let (name, only) = match entry.rsplit_once(':') {
                 Some((name, digits)) if entry.parse::<IpAddr>().is_err() => {
                     (name.to_owned(), digits.parse::<u16>().ok())
@@ -69,8 +69,8 @@ fn excepted(no_proxy: &str, host: &str, port: u16) -> bool {
             if ip.is_some() {
                 return name.parse::<IpAddr>().ok() == ip;
             }
-            // `.example.com` and `*.example.com` mean what is below it alone,
-            // `example.com` that and itself.
+            // `.example.com` and `*.example.com` match only subdomains. `example.com` also matches
+            // the domain itself.
             let domain = name.trim_start_matches('*');
             match domain.strip_prefix('.') {
                 Some(_) => host.ends_with(domain),
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn no_proxy_is_asked_about_the_server() {
+    fn no_proxy_is_matched_against_the_server() {
         let via = |server, no_proxy| {
             chosen(
                 None,
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn the_environment_never_takes_ones_own_machine_through_a_proxy() {
+    fn environment_proxy_is_not_used_for_loopback() {
         let vars = [("HTTPS_PROXY", "http://10.0.0.8:3128")];
         assert_eq!(chosen(None, "https://127.0.0.1:6443", &vars), None);
         assert_eq!(chosen(None, "https://localhost:6443", &vars), None);

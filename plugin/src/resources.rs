@@ -21,16 +21,16 @@ use crate::error::{Error, Request};
 use crate::percent::encode;
 use crate::session::Session;
 
-/// RBAC's name of the machines.
+/// The RBAC resource name for TalosMachines.
 pub const MACHINES: &str = "talosmachines.ichor.maesh.dev";
-/// RBAC's name of the clusters.
+/// The RBAC resource name for TalosClusters.
 pub const CLUSTERS: &str = "talosclusters.ichor.maesh.dev";
-/// RBAC's name of the operations.
+/// The RBAC resource name for TalosOperations.
 pub const OPERATIONS: &str = "talosoperations.ichor.maesh.dev";
-/// RBAC's name of the configuration patches.
+/// The RBAC resource name for TalosConfigPatches.
 pub const PATCHES: &str = "talosconfigpatches.ichor.maesh.dev";
 
-/// RBAC's name of the resource with this plural.
+/// The RBAC resource name for `plural`.
 pub fn rbac_name(plural: &str) -> &'static str {
     match plural {
         "talosmachines" => MACHINES,
@@ -40,8 +40,8 @@ pub fn rbac_name(plural: &str) -> &'static str {
     }
 }
 
-/// Of the metadata, what a person is shown or a rule asks. `managedFields` above all,
-/// often half of an object, is passed over while decoding.
+/// The metadata fields that the output and the rules need. Decoding skips the rest, notably
+/// `managedFields`, which is often half of an object.
 #[derive(Deserialize, Default)]
 #[serde(rename_all = "camelCase", default)]
 struct LightMeta {
@@ -108,7 +108,7 @@ impl From<Light<TalosClusterSpec, TalosClusterStatus>> for TalosCluster {
     }
 }
 
-/// Path of a resource of Ichor's, in one namespace or in all.
+/// The API path of an Ichor resource, in one or all namespaces.
 pub fn path(plural: &str, namespace: Option<&str>) -> String {
     let (group, version) = (names::GROUP, names::VERSION);
     match namespace {
@@ -123,7 +123,7 @@ fn selecting(field: &str, value: Option<&str>) -> String {
     })
 }
 
-/// Clusters of a namespace or of all, or the one of that name.
+/// Lists the clusters in one or all namespaces, optionally filtered by name.
 pub async fn clusters(
     session: &Session,
     namespace: Option<&str>,
@@ -138,8 +138,8 @@ pub async fn clusters(
         .await
 }
 
-/// Where there are clusters, for who looked in a namespace that has none: a sentence, with
-/// `command` for one of them. `None`: nowhere, or it may not be seen.
+/// If the current namespace has no clusters, lists the namespaces that do and suggests `command`
+/// for one of them. Returns `None` if there are none or they cannot be listed.
 pub async fn elsewhere(session: &Session, command: &'static str) -> Option<String> {
     let all = clusters(session, None, None).await.ok()?;
     let mut namespaces: Vec<&str> = all.iter().map(|c| namespace_of(&c.metadata)).collect();
@@ -157,7 +157,7 @@ pub async fn elsewhere(session: &Session, command: &'static str) -> Option<Strin
     ))
 }
 
-/// `nothing`, and where there are clusters if this namespace has none.
+/// Returns `nothing`, plus the namespaces that have clusters if the current one has none.
 pub async fn or_elsewhere(
     session: &Session,
     all: bool,
@@ -170,7 +170,7 @@ pub async fn or_elsewhere(
     }
 }
 
-/// Machines of a namespace or of all, or those of one cluster.
+/// Lists the machines in one or all namespaces, optionally filtered by cluster.
 pub async fn machines(
     session: &Session,
     namespace: Option<&str>,
@@ -185,7 +185,7 @@ pub async fn machines(
         .await
 }
 
-/// Machines of a namespace with these labels, as kubectl's `-l` takes them.
+/// Lists the machines in a namespace that match a label selector, in kubectl's `-l` syntax.
 pub async fn labelled(
     session: &Session,
     namespace: &str,
@@ -200,7 +200,7 @@ pub async fn labelled(
         .await
 }
 
-/// Operations of a namespace or of all.
+/// Lists the operations in one or all namespaces.
 pub async fn operations(
     session: &Session,
     namespace: Option<&str>,
@@ -237,7 +237,7 @@ pub async fn config_patches(
     Ok(found.into_iter().filter_map(of).collect())
 }
 
-/// The machine of that name.
+/// The TalosMachine called `name`.
 pub async fn machine(session: &Session, name: &str) -> Result<TalosMachine, Error> {
     let found: Light<TalosMachineSpec, TalosMachineStatus> =
         object(session, "talosmachines", "TalosMachine", name).await?;
@@ -306,7 +306,7 @@ where
         .await
 }
 
-/// The machine that a person means: by its name, or by its Node's.
+/// Finds a machine by its own name or its Node's name.
 pub async fn find_machine(session: &Session, name: &str) -> Result<TalosMachine, Error> {
     let (what, namespace, hint) = match machine(session, name).await {
         Err(Error::NotFound {
@@ -316,7 +316,7 @@ pub async fn find_machine(session: &Session, name: &str) -> Result<TalosMachine,
         }) => (what, namespace, hint),
         other => return other,
     };
-    // Who may read one machine may not read all of them: then nothing is guessed.
+    // The caller may be allowed to get a machine but not to list them. Then nothing is suggested.
     let all = machines(session, Some(&namespace), None).await;
     let all = all.unwrap_or_default();
     if let Some(found) = all.iter().find(|m| node_of(m).as_deref() == Some(name)) {
@@ -333,7 +333,7 @@ pub async fn find_machine(session: &Session, name: &str) -> Result<TalosMachine,
     })
 }
 
-/// An object of Ichor's as it is stored, labels and all.
+/// Gets an Ichor object as stored, with its full metadata.
 pub async fn object<T: DeserializeOwned>(
     session: &Session,
     plural: &str,
@@ -353,7 +353,7 @@ pub async fn object<T: DeserializeOwned>(
     }
 }
 
-/// A 404 that names the object, as against one that says the resource is not served.
+/// Whether a 404 refers to the object, as opposed to a resource type that is not served.
 fn is_object_missing(error: &Error, name: &str) -> bool {
     let status = error.status().filter(|status| status.code == 404);
     let details = status.and_then(|status| status.details.as_ref());
@@ -374,7 +374,7 @@ pub fn agent_container(agent: &Deployment) -> Option<&Container> {
     pod.containers.first()
 }
 
-/// The Node of a machine: as the agent recorded it, else as the spec names it.
+/// The machine's Node name, from the status or else from the spec.
 pub fn node_of(machine: &TalosMachine) -> Option<String> {
     machine
         .status
@@ -384,12 +384,12 @@ pub fn node_of(machine: &TalosMachine) -> Option<String> {
         .or_else(|| machine.spec.node_name.clone())
 }
 
-/// Its name, or an empty one.
+/// The object's name, or an empty string.
 pub fn name_of(meta: &ObjectMeta) -> &str {
     meta.name.as_deref().unwrap_or_default()
 }
 
-/// Its namespace, or an empty one.
+/// The object's namespace, or an empty string.
 pub fn namespace_of(meta: &ObjectMeta) -> &str {
     meta.namespace.as_deref().unwrap_or_default()
 }
@@ -399,7 +399,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn decoding_lightly_keeps_what_rules_ask() {
+    fn light_decoding_keeps_the_fields_that_rules_need() {
         let object = serde_json::json!({
             "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosMachine",
             "metadata": {

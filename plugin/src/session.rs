@@ -27,30 +27,29 @@ use crate::io::Io;
 use crate::kubeconfig::Resolved;
 use crate::percent::encode;
 
-/// The verbosity from which each request is shown, as kubectl does.
+/// The verbosity at which every request is logged, as in kubectl.
 const SHOW_REQUESTS: u8 = 6;
 
-/// What the connection itself has learnt: things to tell a person, and the API
-/// server's clock.
+/// State collected from responses: notes for the user, and the offset of the API server's clock.
 #[derive(Debug, Default)]
 struct Journal {
     notes: VecDeque<String>,
     warned: BTreeSet<String>,
     override_receipts: usize,
     ahead: Option<SignedDuration>,
-    /// Since when no answer has come.
+    /// When the API server stopped responding.
     silent_since: Option<Timestamp>,
 }
 
-/// A connection.
+/// A connection to the API server.
 #[derive(Clone)]
 pub struct Session {
     client: Client,
-    /// The namespace that is asked where a command names none.
+    /// The default namespace for requests.
     pub namespace: String,
-    /// How this run was told to reach the cluster.
+    /// The connection flags of this run.
     pub given: Given,
-    /// Which cluster that is: the context, or the address.
+    /// Identifies the cluster by its context or server address.
     pub place: String,
     limit: Option<Duration>,
     journal: Arc<Mutex<Journal>>,
@@ -65,7 +64,7 @@ impl std::fmt::Debug for Session {
     }
 }
 
-/// A page of a list. Items are decoded once, straight from the answer.
+/// A page of a list. Items are decoded once, directly from the response.
 #[derive(Deserialize)]
 #[serde(bound = "T: DeserializeOwned")]
 struct Page<T> {
@@ -75,7 +74,7 @@ struct Page<T> {
 }
 
 impl Session {
-    /// Connects by a resolved kubeconfig. Nothing is sent yet (a credential plugin is run).
+    /// Creates a client from a resolved kubeconfig. Runs any credential plugin; sends no request.
     pub fn connect(resolved: Resolved, timeout: Timeout, verbosity: u8) -> Result<Self, Error> {
         let (namespace, place) = (resolved.namespace, resolved.place);
         let inner = ichor_rules::connect::client(resolved.config)?;
@@ -100,7 +99,7 @@ impl Session {
         self.client.clone()
     }
 
-    /// The direct reader that the rules' counts come from.
+    /// The uncached reader that provides the counts for the rules.
     pub fn reader(&self) -> DirectReader {
         match self.limit {
             Some(limit) => DirectReader::with_deadline(self.client(), limit),
@@ -108,7 +107,7 @@ impl Session {
         }
     }
 
-    /// Ends `call` at the deadline, and says what it was about where it fails.
+    /// Runs `call` with the request timeout, and adds `request` to any error.
     pub async fn bounded<T>(
         &self,
         request: Request,
@@ -132,8 +131,8 @@ impl Session {
         self.client.request(request).await
     }
 
-    /// Every object under `path`, page by page, each made of what was decoded before the
-    /// next page is fetched. `query`: further parameters, each beginning with `&`.
+    /// Lists every object under `path`, converting each page before fetching the next. `query` has
+    /// additional parameters, each starting with `&`.
     pub async fn list<D: DeserializeOwned, T: From<D>>(
         &self,
         request: Request,
@@ -166,8 +165,8 @@ impl Session {
         self.journal.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Tells what the connection has to tell: the API server's warnings, and the
-    /// requests where they were asked for. Whether there was anything.
+    /// Prints pending notes: the API server's warnings and, if enabled, the request log. Returns
+    /// whether anything was printed.
     pub fn tell(&self, io: &mut Io<'_>) -> bool {
         let notes = std::mem::take(&mut self.journal().notes);
         for note in &notes {
@@ -187,7 +186,7 @@ impl Session {
         format!("{command}{}", self.given.at(&self.namespace))
     }
 
-    /// How to write for whoever reads `io`.
+    /// The output format for `io`.
     pub fn format(&self, io: &Io<'_>) -> Format {
         let terminal = (io.size)().filter(|_| io.out_is_terminal);
         Format {
@@ -197,13 +196,13 @@ impl Session {
         }
     }
 
-    /// Since when the API server has not answered; `None`: it did the last time.
+    /// When the API server stopped responding, or `None` if the last request got a response.
     pub fn silent_since(&self) -> Option<Time> {
         self.journal().silent_since.map(Time)
     }
 
-    /// Now, by the API server's clock: ages and "older than two minutes" then do not
-    /// depend on whether this computer's clock is right.
+    /// The current time on the API server's clock, so that ages and staleness checks do not depend
+    /// on the local clock being correct.
     pub fn clock(&self) -> Clock {
         let ahead = self.journal().ahead.unwrap_or_default();
         Clock::relative(
@@ -214,7 +213,7 @@ impl Session {
     }
 }
 
-/// Sees every request and answer of a client.
+/// Observes every request and response of a client.
 struct Observer {
     inner: Client,
     journal: Arc<Mutex<Journal>>,
@@ -287,7 +286,7 @@ fn note_headers(journal: &mut Journal, headers: &http::HeaderMap) {
         .and_then(|date| k8s_openapi::jiff::fmt::rfc2822::parse(date).ok());
     if let Some(date) = date {
         let ahead = date.timestamp().duration_since(Timestamp::now());
-        // The header has whole seconds: less than two says nothing.
+        // The header has one-second resolution, so ignore offsets of up to two seconds.
         journal.ahead = Some(if ahead.abs() > SignedDuration::from_secs(2) {
             ahead
         } else {
@@ -316,7 +315,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_warning_is_read_out_of_its_header() {
+    fn warning_header_is_parsed() {
         assert_eq!(
             warning_text(r#"299 - "it is \"held\"""#).as_deref(),
             Some("it is \"held\"")
@@ -326,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn the_servers_clock_counts_only_where_it_differs() {
+    fn server_clock_is_used_only_when_it_differs() {
         let mut journal = Journal::default();
         let mut headers = http::HeaderMap::new();
         let at = |t: Timestamp| {

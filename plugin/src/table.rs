@@ -4,7 +4,7 @@ use ichor_rules::text::printable;
 
 const GAP: &str = "   ";
 
-/// Rows under headers, as wide as their widest cell.
+/// A table in which each column is as wide as its widest cell.
 #[derive(Clone, Debug, Default)]
 pub struct Table {
     headers: Vec<&'static str>,
@@ -46,7 +46,7 @@ impl Table {
         self.first_columns(self.headers.len())
     }
 
-    /// As many of its first columns as `width` has room for.
+    /// Renders as many leading columns as fit in `width`.
     pub fn fitting(&self, width: Option<usize>) -> Vec<String> {
         let fits = |lines: &Vec<String>| {
             let mut lines = lines.iter().map(|line| line.trim_end().chars().count());
@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn columns_are_three_blanks_apart_and_the_last_is_not_padded() {
+    fn columns_are_three_spaces_apart_and_the_last_is_not_padded() {
         let mut table = Table::new(["NAME", "READY", "AGE"]);
         table.row(["cp-1".into(), "True".into(), "5m".into()]);
         table.row(["worker-10".into(), String::new(), "12d".into()]);

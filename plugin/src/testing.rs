@@ -17,7 +17,7 @@ pub(crate) fn now() -> Timestamp {
     "2026-06-01T12:00:00Z".parse().unwrap()
 }
 
-/// So many seconds before [`now`].
+/// The time `seconds` before [`now`].
 pub(crate) fn ago(seconds: i64) -> Time {
     Time(now() - SignedDuration::from_secs(seconds))
 }
@@ -26,7 +26,7 @@ pub(crate) fn clock() -> Clock {
     Clock::relative(now())
 }
 
-/// As a pipe is written to, by somebody who gave no flags.
+/// The format for piped output, without connection flags.
 pub(crate) fn format() -> Format {
     Format::plain(clock(), Given::new(&ConnectionFlags::default(), "default"))
 }
@@ -62,13 +62,13 @@ fn machine(name: &str, role: MachineRole, node: &str) -> TalosMachine {
     machine
 }
 
-/// ID of the member of `cp-N`.
+/// The etcd member ID of `cp-N`.
 pub(crate) fn member_id(name: &str) -> String {
     let n: u64 = name.rsplit('-').next().unwrap().parse().unwrap();
     names::format_etcd_id(0xa000 + n)
 }
 
-/// A healthy control plane with its member.
+/// A healthy control plane with an etcd member ID.
 pub(crate) fn control_plane(name: &str) -> TalosMachine {
     let mut machine = machine(name, MachineRole::ControlPlane, name);
     let identity = machine
@@ -95,7 +95,7 @@ pub(crate) fn worker(name: &str) -> TalosMachine {
     worker
 }
 
-/// The same, with its deletion begun.
+/// Sets the deletion timestamp on `machine`.
 pub(crate) fn deleted(mut machine: TalosMachine) -> TalosMachine {
     machine.metadata.deletion_timestamp = Some(ago(300));
     machine
@@ -119,8 +119,8 @@ pub(crate) fn removal_condition(
     );
 }
 
-/// A cluster that declares three control planes, and etcd with these healthy voters, the
-/// first leading, seen 12 s ago.
+/// A cluster that declares three control planes. Its etcd status is 12 seconds old and has these
+/// healthy voters, with the first as the leader.
 pub(crate) fn cluster(voters: &[&str]) -> TalosCluster {
     let mut cluster = TalosCluster::new(
         "demo",
@@ -163,7 +163,7 @@ pub(crate) fn member(name: &str) -> EtcdMemberStatus {
     }
 }
 
-/// The machines as a direct read gives them, and the count for the removal of `target`.
+/// Counts the control planes for the removal of `target`, using a mocked direct read of `machines`.
 pub(crate) fn counted(
     machines: &[TalosMachine],
     target: &str,
