@@ -8,17 +8,17 @@ use crate::{
     AcquireError, Holder, LeaseError, LeaseRecord, LeaseStore, LockManager, Operation, View,
 };
 
-/// Takes the holder off a Lease that names `gone`, an operation whose object does not exist any
-/// more (read directly, by UID: one re-created under the same name is another). For any leader.
+/// Clears a Lease held by `gone`, an operation whose object no longer exists. Any leader may call
+/// this after a direct read by UID (an object recreated with the same name is a different one).
 ///
-/// `seen` is the Lease as the caller read it, and from which it has taken note of the step that
-/// was left ([`LeaseRecord::step_of`]); only that very record is cleared. Where it does not name
-/// `gone`, nothing is to be done and nothing is.
+/// `seen` is the Lease as the caller read it, and the caller must already have noted its step
+/// ([`LeaseRecord::step_of`]). Only that exact record is cleared. Does nothing if the record does
+/// not name `gone`.
 ///
 /// # Errors
-/// - [`AcquireError::Unsettled`] while an intent of it is unsettled.
-/// - [`AcquireError::Held`] while a task of this process holds it (which then finds its object
-///   gone itself), or another agent that may have a call in flight still renews it.
+/// - [`AcquireError::Unsettled`] while the operation has an unsettled intent.
+/// - [`AcquireError::Held`] while a task of this process holds the lock (that task will detect the
+///   deletion itself), or another agent that may have a call in flight still renews it.
 /// - [`AcquireError::View`], [`AcquireError::Store`].
 pub async fn clear_abandoned(
     manager: &LockManager,

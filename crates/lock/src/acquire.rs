@@ -12,34 +12,34 @@ use crate::{
     View, ViewError,
 };
 
-/// How often a write that another one overtook is decided anew before giving up for now.
+/// How many times a conflicting write is reevaluated before the attempt fails.
 const TRIES: usize = 4;
 
-/// Why the lock was not taken. Nothing is held then.
+/// Why the lock was not acquired. The caller holds nothing after an error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AcquireError {
-    /// Another operation, or this one in another agent, holds it (`ClusterLockHeld`).
+    /// Another operation, or this operation in another agent, holds the lock (`ClusterLockHeld`).
     #[error("waiting for the cluster lock, held by {}{}", who(.operation.as_ref(), .lease, .holder), since_text(.since.as_deref()))]
     Held {
         /// The lock's Lease.
         lease: LeaseKey,
-        /// Who, as the Lease says.
+        /// The Lease's `holderIdentity`.
         holder: String,
-        /// The operation that this names; `None` when it is nobody of ours.
+        /// The operation that `holder` names; `None` if it is not an Ichor operation.
         operation: Option<Operation>,
-        /// `acquireTime`, as the Lease says.
+        /// The Lease's `acquireTime`.
         since: Option<String>,
-        /// When this process will count it as expired, if it stays unchanged; `None` where it
-        /// is held in this very process.
+        /// Time until this process considers the Lease expired, if it stays unchanged; `None` if
+        /// this process holds the lock.
         until_hint: Option<Duration>,
     },
-    /// The cluster is transitioning, and this operation is not one that may end that.
+    /// The cluster is transitioning, and this operation cannot complete a transition.
     #[error("waiting for a control plane membership change to finish: {0}")]
     Transitioning(String),
     /// Another operation's irreversible call has an unknown outcome that cannot be settled yet.
     #[error("waiting for the result of another operation's Talos request: {}", unsettled_text(.0))]
     Unsettled(Vec<UnsettledIntent>),
-    /// The cluster could not be looked at.
+    /// The cluster's state could not be read.
     #[error("cannot acquire the cluster lock while the cluster's state is unknown: {0}")]
     View(#[from] ViewError),
     /// The Lease could not be read or written.
@@ -59,7 +59,7 @@ fn who(operation: Option<&Operation>, lease: &LeaseKey, holder: &str) -> String 
     }
 }
 
-/// In whole seconds.
+/// Formats the acquisition time, truncated to whole seconds.
 fn since_text(since: Option<&str>) -> String {
     let seconds = since.and_then(|since| since.split(['.', 'Z']).next());
     seconds.map_or_else(String::new, |seconds| format!(" since {seconds}Z"))
@@ -81,16 +81,16 @@ fn unsettled_text(intents: &[UnsettledIntent]) -> String {
         .join("; ")
 }
 
-/// Takes the cluster's lock for `operation`: the only maker of a [`DisruptiveLock`].
+/// Acquires the cluster lock for `operation`. This is the only source of a [`DisruptiveLock`].
 ///
-/// Asks the `view` before the Lease is touched whether the cluster is transitioning (unless the
-/// operation `completes_transition`: removal, joining and bootstrap of a control plane, restore,
-/// teardown), and again under the lock, after the unsettled intents of others were settled as
-/// far as they can be. What stands against it gives the lock back.
+/// Checks with `view` that the cluster is not transitioning, unless the operation
+/// `completes_transition` (control plane removal, join or bootstrap, restore, teardown). The check
+/// runs before the Lease is accessed, and again under the lock after settling other operations'
+/// intents where possible. If a check fails under the lock, the lock is released.
 ///
 /// # Errors
-/// [`AcquireError`]; nothing is held then. (Where giving back failed too, the Lease still names
-/// the operation; it resumes it next time, and to others it expires.)
+/// [`AcquireError`]; the lock is not held. If the release also failed, the Lease still names the
+/// operation, which can resume it. Other operations wait for it to expire.
 pub async fn acquire_disruptive(
     manager: &LockManager,
     store: Arc<dyn LeaseStore>,
@@ -101,7 +101,7 @@ pub async fn acquire_disruptive(
     stable(view, completes_transition).await?;
     let lock = take(manager, store, operation).await?;
     let verdict = match under_lock(view, operation, completes_transition).await {
-        // The questions may have taken long.
+        // The lock may have been lost during slow checks.
         Ok(()) if lock.is_lost() => Err(LeaseError::Conflict.into()),
         verdict => verdict,
     };
@@ -130,7 +130,7 @@ async fn under_lock(
     operation: &Operation,
     completes_transition: bool,
 ) -> Result<(), AcquireError> {
-    // Settling comes before any rule is asked: it can change what the rules see.
+    // Settle intents first, because that can change the state that the rules evaluate.
     let mut unsettled = view.unsettled_intents(operation, true).await?;
     let own = operation.to_string();
     unsettled.retain(|intent| intent.operation != own);
@@ -140,7 +140,7 @@ async fn under_lock(
     stable(view, completes_transition).await
 }
 
-/// Takes the Lease itself.
+/// Acquires the Lease, without checking the cluster.
 async fn take(
     manager: &LockManager,
     store: Arc<dyn LeaseStore>,
@@ -190,7 +190,7 @@ async fn take(
         match store_call::write(&*store, seen.as_ref(), &write, durations.answer).await? {
             Written::Stored(stored) => {
                 slot.observe(Some(&stored), process.clock.now());
-                // A store that keeps something else than was written holds nothing for us.
+                // The stored Lease may differ from the write. If it has another holder, fail.
                 let Some(tenure) = Tenure::begun(&stored, &me) else {
                     return Err(LeaseError::Conflict.into());
                 };
@@ -221,7 +221,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_names_the_holder_and_what_happens_next() {
+    fn held_error_names_the_holder_and_acquire_time() {
         let operation = Operation::parse("removal/TalosMachine/cp-1/uid-1", "prod");
         let text = AcquireError::Held {
             lease: LeaseKey::new("prod", "ichor-demo"),

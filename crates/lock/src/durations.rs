@@ -2,25 +2,25 @@
 
 use std::time::Duration;
 
-/// The lock's times. The defaults are the specification's; tests divide them.
+/// The lock's timing parameters. Tests scale the defaults down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Durations {
-    /// How long a Lease that is not renewed keeps others out. Written to the Lease in whole
+    /// How long a Lease blocks other operations without a renewal. Written to the Lease in whole
     /// seconds, rounded up. 300 s.
     pub lease: Duration,
     /// How often the holder renews. 60 s.
     pub renew: Duration,
-    /// How long after the intent was written the renewal of a [`Permit`](crate::Permit) must be
-    /// done. 60 s.
+    /// The time limit from writing an intent to completing the renewal for its
+    /// [`Permit`](crate::Permit). 60 s.
     pub intent_to_renew: Duration,
     /// How long after that renewal the call must be sent. 10 s.
     pub send_within: Duration,
-    /// The holder stops believing in its Lease this long before others may take it. 30 s.
+    /// The holder considers the lock lost this long before others may acquire it. 30 s.
     pub margin: Duration,
-    /// What is waited for at most before another holder's unchanged Lease counts as expired,
-    /// and always where the Lease says no duration, an unreadable or a longer one. 300 s.
+    /// The maximum wait before another holder's unchanged Lease counts as expired. Also used if the
+    /// Lease's duration is missing, invalid or longer. 300 s.
     pub longest: Duration,
-    /// A call to the store that has not answered by then has an unknown outcome. 10 s.
+    /// The timeout of a store request, after which its outcome is unknown. 10 s.
     pub answer: Duration,
 }
 
@@ -38,13 +38,13 @@ impl Default for Durations {
     }
 }
 
-/// Durations that cannot keep a lock safe or alive.
+/// Durations that would break the lock's safety or liveness.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct DurationsError(String);
 
 impl Durations {
-    /// All of them divided by `by` (0 counts as 1), for tests that do not wait minutes.
+    /// Divides every duration by `by` (0 counts as 1), to speed up tests.
     #[must_use]
     pub fn divided(self, by: u32) -> Self {
         let by = by.max(1);
@@ -59,11 +59,11 @@ impl Durations {
         }
     }
 
-    /// Refuses values under which the lock would be lost in normal running, or a permit would
-    /// outlive its Lease. To be asked of flags before a process starts.
+    /// Rejects values with which the lock would be lost in normal operation, or a permit would
+    /// outlive its Lease. Call this at startup for values that come from flags.
     ///
     /// # Errors
-    /// [`DurationsError`] with both numbers.
+    /// [`DurationsError`] with the two conflicting values.
     pub fn validate(&self) -> Result<(), DurationsError> {
         let believed = self.believed();
         let checks = [
@@ -91,13 +91,13 @@ impl Durations {
         Ok(())
     }
 
-    /// How long after its last renewal was sent a holder believes that it holds the lock.
+    /// How long a holder considers the lock held after sending its last renewal.
     pub(crate) fn believed(&self) -> Duration {
-        // Others wait for `longest` at most, so a longer duration of ours would be believed in vain.
+        // Other processes wait at most `longest`, so a longer Lease duration gives no protection.
         self.lease.min(self.longest).saturating_sub(self.margin)
     }
 
-    /// The pause before a failed renewal is tried again: twelve tries fit between two renewals.
+    /// The delay before retrying a failed renewal: a twelfth of the renewal interval.
     pub(crate) fn retry(&self) -> Duration {
         self.renew / 12
     }
@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_defaults_are_the_specifications_and_valid() {
+    fn defaults_are_valid_and_can_be_scaled() {
         let durations = Durations::default();
         assert_eq!(durations.validate(), Ok(()));
         assert_eq!(durations.lease, Duration::from_mins(5));
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_renewal_interval_beyond_the_lease_is_refused_with_both_numbers() {
+    fn too_long_renewal_interval_is_rejected_with_both_values() {
         let durations = Durations {
             renew: Duration::from_secs(270),
             ..Durations::default()
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_longer_than_others_wait_is_believed_only_as_long_as_they_wait() {
+    fn lease_validity_is_capped_at_the_longest_wait() {
         let durations = Durations {
             lease: Duration::from_hours(1),
             ..Durations::default()

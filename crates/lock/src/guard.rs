@@ -15,23 +15,23 @@ use crate::{
     Durations, LeaseError, LeaseKey, LeaseRecord, LeaseStore, LeaseWrite, LockManager, Operation,
 };
 
-/// How often one renewal or release is tried on what another read shows, where somebody changes
-/// the Lease (a label, say) without taking it.
+/// How many times a renewal or release is attempted if another client modifies the Lease (a label,
+/// for example) without acquiring it.
 const TRIES: usize = 4;
 
-/// The cluster's lock, held: what everything disruptive demands.
+/// A guard for the cluster lock, required by every disruptive action.
 ///
-/// Only [`acquire_disruptive`](crate::acquire_disruptive) makes one. A task renews the Lease for
-/// as long as this lives; when that fails for good the lock is *lost*, and never comes back.
+/// Only [`acquire_disruptive`](crate::acquire_disruptive) creates one. A task renews the Lease
+/// while the guard exists. If renewal fails permanently, the lock is *lost* and cannot recover.
 ///
-/// Dropping it stops the renewals and gives nothing back: the Lease stands until it expires, or
-/// until the same operation resumes it in the same pod. Use [`release`](Self::release).
+/// Dropping the guard stops renewal but does not release the Lease, which stays held until it
+/// expires or the same operation resumes it in the same pod. Use [`release`](Self::release).
 #[must_use = "dropped, the lock is neither renewed nor given back"]
 pub struct DisruptiveLock {
     hold: Arc<Hold>,
     renewer: JoinHandle<()>,
     predecessor: Option<LeaseRecord>,
-    /// Last: other tasks of this process may not take the lock before the renewals have ended.
+    /// Dropped last: other tasks of this process must not acquire the lock until renewal stops.
     _claim: Claim,
 }
 
@@ -71,13 +71,13 @@ impl HeldLock for LockWatch {
     }
 }
 
-/// A renewal that did not succeed.
+/// Why a renewal failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RenewError {
-    /// The lock is lost: begin nothing, count what is under way as unknown, acquire again.
+    /// The lock is lost. Start nothing, treat in-flight calls as unknown, and acquire it again.
     #[error("the cluster lock was lost: {0}")]
     Lost(#[from] Lost),
-    /// This renewal failed; the lock is still held until its margin is used up.
+    /// This renewal failed. The lock stays held until the margin before its expiry is reached.
     #[error("failed to renew the cluster lock: {0}")]
     Store(#[from] LeaseError),
 }
@@ -89,8 +89,8 @@ type Ending = fn(&LeaseRecord, &Tenure, &str, &Durations) -> LeaseWrite;
 pub struct Handover(Arc<Hold>);
 
 impl Handover {
-    /// Leaves the lock to whichever agent leads next, which resumes the operation at once.
-    /// Safe to repeat: a Lease that anybody has acquired meanwhile is left unchanged.
+    /// Hands the lock over to the next leader, which resumes the operation immediately. Safe to
+    /// repeat: a Lease that has been acquired since is left unchanged.
     ///
     /// # Errors
     /// [`LeaseError`]: the Lease may still name this instance.
@@ -100,14 +100,14 @@ impl Handover {
     }
 }
 
-/// The hold itself, shared by the guard and its renewing task.
+/// The state of one hold of the lock, shared by the guard and its renewal task.
 pub(crate) struct Hold {
     process: Arc<Process>,
     store: Arc<dyn LeaseStore>,
     tenure: Tenure,
-    /// The record last seen; held across a write, so that a process never has two under way.
+    /// The last observed record. Locked during a write, so that writes never overlap.
     record: tokio::sync::Mutex<LeaseRecord>,
-    /// When the last renewal that succeeded was sent, by our clock.
+    /// When the last successful renewal was sent, on the local clock.
     renewed_at: Mutex<Duration>,
     lost: watch::Sender<Option<Lost>>,
     /// The guard was released, handed over or dropped.
@@ -134,8 +134,8 @@ impl Hold {
         *at = sent.max(*at);
     }
 
-    /// The verdict that is final once it is given; asked of the clock each time, so that a
-    /// process that was frozen knows at once, before its renewing task has run.
+    /// Why the lock is lost, if it is. A loss is final. Reads the clock on every call, so that a
+    /// process that was frozen detects the loss before its renewal task runs.
     fn lost(&self) -> Option<Lost> {
         if let Some(lost) = self.lost.borrow().clone() {
             return Some(lost);
@@ -163,13 +163,13 @@ impl Hold {
         self.process.nonce()
     }
 
-    /// Renews once, and notes `step`; answers when the renewal that succeeded was sent.
+    /// Renews once and records `step` on the Lease. Returns when the successful renewal was sent.
     async fn renew(&self, step: Option<&StepNote>) -> Result<Duration, RenewError> {
         let durations = &self.process.durations;
         let mut record = self.record.lock().await;
         let mut last = LeaseError::Conflict;
         for _ in 0..TRIES {
-            // Asked each time round: the tries may have taken long.
+            // Check on every attempt, because earlier attempts may have been slow.
             if let Some(lost) = self.lost() {
                 return Err(lost.into());
             }
@@ -180,7 +180,7 @@ impl Hold {
             let sent = self.now();
             match store_call::write(&*self.store, Some(&record), &write, durations.answer).await? {
                 Written::Stored(stored) => {
-                    // What is stored is judged, not what was sent: it may have been mutated.
+                    // Check the stored Lease, because the write may have been mutated.
                     if let Err(lost) = protocol::still_held(Some(&stored), &self.tenure) {
                         return Err(self.lose(lost).into());
                     }
@@ -236,7 +236,7 @@ impl Hold {
             let pause = if failing {
                 durations.retry()
             } else {
-                // From the last renewal, whoever asked for it.
+                // Measure from the last renewal, including one made for a permit.
                 durations
                     .renew
                     .saturating_sub(self.now().saturating_sub(self.renewed_at()))
@@ -259,7 +259,7 @@ impl Hold {
 }
 
 impl DisruptiveLock {
-    /// Of an acquisition that was sent at `sent` and stored as `record`.
+    /// Creates the guard for an acquisition that was sent at `sent` and stored as `record`.
     pub(crate) fn begin(
         manager: &LockManager,
         store: Arc<dyn LeaseStore>,
@@ -287,7 +287,7 @@ impl DisruptiveLock {
         }
     }
 
-    /// The operation that holds it.
+    /// The operation that holds the lock.
     #[must_use]
     pub fn operation(&self) -> &Operation {
         &self.hold.tenure.holder.operation
@@ -299,41 +299,41 @@ impl DisruptiveLock {
         LockWatch(Arc::clone(&self.hold))
     }
 
-    /// The agent instance that holds it.
+    /// The agent instance that holds the lock.
     #[must_use]
     pub fn instance(&self) -> &str {
         &self.hold.tenure.holder.instance
     }
 
-    /// Which Lease.
+    /// The Lease's namespace and name.
     #[must_use]
     pub fn key(&self) -> LeaseKey {
         self.hold.store.key()
     }
 
-    /// The fencing token: the Lease's UID and `leaseTransitions`. Both go into an intent, and no
-    /// two acquisitions have the same.
+    /// The fencing token: the Lease's UID and `leaseTransitions`. It is recorded in intents and is
+    /// unique to this acquisition.
     #[must_use]
     pub fn fencing(&self) -> (&str, i64) {
         (&self.hold.tenure.uid, self.hold.tenure.transitions)
     }
 
-    /// The Lease as another operation left it, if this acquisition took an expired one.
+    /// The Lease as the previous holder left it, if this acquisition took over an expired Lease.
     ///
-    /// Its step ([`LeaseRecord::step_of`]) stays on the Lease until the first permit under this
-    /// lock: whoever holds it looks here first, whether that operation's object still exists.
+    /// That holder's step ([`LeaseRecord::step_of`]) stays on the Lease only until the first permit
+    /// under this lock, so check first whether that operation's object still exists.
     #[must_use]
     pub fn predecessor(&self) -> Option<&LeaseRecord> {
         self.predecessor.as_ref()
     }
 
-    /// Whether the lock is lost. Asks the clock, so a thawed process knows at once.
+    /// Whether the lock is lost. Reads the clock, so a process that was frozen knows immediately.
     #[must_use]
     pub fn is_lost(&self) -> bool {
         self.hold.lost().is_some()
     }
 
-    /// Waits until the lock is lost and says why. Cancel-safe.
+    /// Waits until the lock is lost and returns the reason. Cancel-safe.
     pub async fn lost(&self) -> Lost {
         if let Some(lost) = self.hold.lost() {
             return lost;
@@ -344,34 +344,34 @@ impl DisruptiveLock {
             .await
             .ok()
             .and_then(|lost| lost.clone());
-        // The sender lives in `self.hold`, so the wait cannot end without a verdict.
+        // `self.hold` owns the sender, so the wait cannot end without a value.
         verdict.unwrap_or(Lost::Cleared)
     }
 
-    /// Renews now, beside the task that does so by itself.
+    /// Renews the Lease now, in addition to the background renewals.
     ///
     /// # Errors
-    /// [`RenewError`]: lost, or not renewed this time.
+    /// [`RenewError`]: the lock is lost, or this renewal failed.
     pub async fn renew(&mut self) -> Result<(), RenewError> {
         self.hold.renew(None).await.map(|_| ())
     }
 
-    /// Gives the lock back: the holder goes from the Lease, and this operation's step with it.
+    /// Releases the lock by removing the holder and this operation's step from the Lease.
     ///
-    /// A lock that is lost to another is not touched.
+    /// A Lease that another holder has acquired is left unchanged.
     ///
     /// # Errors
-    /// [`LeaseError`]: the Lease may still name this operation; it resumes it or it expires.
+    /// [`LeaseError`]: the Lease may still name this operation until it is resumed or expires.
     pub async fn release(self) -> Result<(), LeaseError> {
         self.end(protocol::release).await
     }
 
-    /// Leaves the lock to whichever agent leads next, which resumes this operation at once.
+    /// Hands the lock over to the next leader, which resumes this operation immediately.
     ///
     /// For a graceful shutdown with no call in flight (a call borrows the lock).
     ///
     /// # Errors
-    /// [`LeaseError`]: the Lease may still name this instance; another waits for its expiry.
+    /// [`LeaseError`]: the Lease may still name this instance, so others wait for it to expire.
     pub async fn hand_over(self) -> Result<(), LeaseError> {
         self.into_handover().attempt().await
     }
@@ -382,12 +382,12 @@ impl DisruptiveLock {
         Handover(Arc::clone(&self.hold))
     }
 
-    /// Writes the last word on this hold, lost or not: a frozen holder that was not overtaken need
-    /// not let others wait, and one that was is refused by the resourceVersion.
+    /// Sends the hold's final write, even if the lock is lost: if the Lease was not taken over,
+    /// others need not wait for it to expire, and if it was, the resourceVersion conflicts.
     async fn end(self, ending: Ending) -> Result<(), LeaseError> {
         let hold = &*self.hold;
         hold.ended.store(true, Ordering::SeqCst);
-        // A renewal under way ends first; none begins after.
+        // Wait for an in-flight renewal, and prevent further ones.
         let mut record = hold.record.lock().await;
         self.renewer.abort();
         hold.end(&mut record, ending).await

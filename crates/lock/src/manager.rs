@@ -9,16 +9,16 @@ use std::time::Duration;
 use crate::protocol::{self, Observation};
 use crate::{Clock, Durations, Holder, LeaseKey, LeaseRecord, Operation};
 
-/// One per process, shared by everything in it that takes locks.
+/// The lock state of a process, shared by all tasks that acquire locks.
 ///
-/// A fresh one knows nothing: every wait for an expiry starts anew.
+/// A new manager has no observations, so every wait for an expiry starts from zero.
 pub struct LockManager {
     instance: String,
     process: Arc<Process>,
     slots: Mutex<HashMap<LeaseKey, Arc<Slot>>>,
 }
 
-/// What a hold needs of its manager for as long as it lives.
+/// The part of the manager that a hold needs throughout its lifetime.
 pub(crate) struct Process {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) durations: Durations,
@@ -28,18 +28,18 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// A text that no other write, of this process or another, carries.
+    /// A string that is unique to one write, across all processes.
     pub(crate) fn nonce(&self) -> String {
         let write = self.writes.fetch_add(1, Ordering::Relaxed);
         format!("{:016x}-{write}", self.id)
     }
 }
 
-/// What is known of one Lease.
+/// This process's state for one Lease.
 #[derive(Default)]
 pub(crate) struct Slot {
-    /// Held from the read to the write's answer, so that two tasks of one process do not both
-    /// resume what looks like their own Lease.
+    /// Locked from the read until the write's response, so that two tasks of one process cannot
+    /// both resume the same Lease.
     pub(crate) acquiring: tokio::sync::Mutex<()>,
     known: Mutex<Known>,
 }
@@ -50,15 +50,15 @@ struct Known {
     live: Option<Live>,
 }
 
-/// A hold of a task of this process.
+/// A hold by a task of this process.
 #[derive(Clone)]
 pub(crate) struct Live {
     pub(crate) operation: Operation,
-    /// `acquireTime`, as the Lease says.
+    /// The Lease's `acquireTime`.
     pub(crate) since: Option<String>,
 }
 
-/// The mark that a task of this process holds the lock; gone with the guard that owns it.
+/// Marks the lock as held by a task of this process, until the owning guard is dropped.
 pub(crate) struct Claim(Arc<Slot>);
 
 impl Drop for Claim {
@@ -69,7 +69,7 @@ impl Drop for Claim {
 
 impl Slot {
     fn known(&self) -> MutexGuard<'_, Known> {
-        // Nothing panics while it is held; what is inside is whole in any case.
+        // No code panics while holding this mutex, and its data is always consistent.
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -77,7 +77,7 @@ impl Slot {
         self.known().live.clone()
     }
 
-    /// Only under `acquiring`, when there is no live one.
+    /// Call only with `acquiring` locked and no live hold.
     pub(crate) fn claim(self: &Arc<Self>, operation: &Operation, since: Option<String>) -> Claim {
         self.known().live = Some(Live {
             operation: operation.clone(),
@@ -94,7 +94,7 @@ impl Slot {
 }
 
 impl LockManager {
-    /// For the agent `instance`: its pod's UID, the same after a restart of its container.
+    /// `instance` is the UID of the agent's pod, which survives container restarts.
     pub fn new(instance: impl Into<String>, clock: Arc<dyn Clock>, durations: Durations) -> Self {
         Self {
             instance: instance.into(),
@@ -114,29 +114,29 @@ impl LockManager {
         &self.instance
     }
 
-    /// The clock that everything here is judged by.
+    /// The clock used for all timing decisions.
     #[must_use]
     pub fn clock(&self) -> &Arc<dyn Clock> {
         &self.process.clock
     }
 
-    /// The lock's times.
+    /// The lock's timing parameters.
     #[must_use]
     pub fn durations(&self) -> &Durations {
         &self.process.durations
     }
 
-    /// Takes note of a sight of the Lease, from a watch or a read; `None` when it is gone.
+    /// Records an observation of the Lease from a watch or a read; `None` if it does not exist.
     ///
-    /// Feeding a watch in lets the wait for an expiry run on without reads. A sight that is late
-    /// or out of order is harmless: it can only start the wait anew, and a take-over compares
-    /// with a direct read besides.
+    /// With a watch, the wait for an expiry advances without reads. A late or out-of-order
+    /// observation is harmless: it can only restart the wait, and a takeover also compares the
+    /// observation with a direct read.
     pub fn observe(&self, key: &LeaseKey, seen: Option<&LeaseRecord>) {
         self.slot(key).observe(seen, self.process.clock.now());
     }
 
-    /// When the holder last seen counts as expired, if it does not stir: when a waiter should
-    /// try again at the latest. `None` while no holder has been seen.
+    /// Time until the last observed hold expires if the Lease stays unchanged, which is the longest
+    /// a waiter should delay its retry. `None` if no holder has been observed.
     #[must_use]
     pub fn expires_in(&self, key: &LeaseKey) -> Option<Duration> {
         let slot = self.slot(key);
@@ -154,7 +154,7 @@ impl LockManager {
         self.slot(key).live().map(|live| live.operation)
     }
 
-    /// `operation` as this agent would hold it.
+    /// The holder identity of `operation` in this agent.
     #[must_use]
     pub fn holder(&self, operation: &Operation) -> Holder {
         Holder {

@@ -2,38 +2,38 @@
 
 use std::fmt;
 
-/// Stands for the instance in a holder identity that its agent left to whichever agent leads
-/// next (graceful shutdown with no call in flight).
+/// The instance in a holder identity after a handover to the next leader (a graceful shutdown with
+/// no call in flight).
 pub const HANDED_OVER: &str = "handed-over";
 
-/// One thing that is being done to a cluster, for example the removal of a machine.
+/// An operation on a cluster, such as the removal of a machine.
 ///
-/// Parts are Kubernetes names, kinds and UIDs and so hold neither `/` nor `@`.
+/// The fields are Kubernetes names, kinds and UIDs, so they contain neither `/` nor `@`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Operation {
-    /// Kind of the object that asks for it: `TalosMachine`, `TalosOperation`, `TalosCluster`.
+    /// Kind of the requesting object: `TalosMachine`, `TalosOperation` or `TalosCluster`.
     pub kind: String,
     /// Name of that object.
     pub name: String,
-    /// Namespace of that object, which is its cluster's and the Lease's.
+    /// Namespace of that object, and also of its cluster and the Lease.
     pub namespace: String,
-    /// UID of that object: one re-created under the same name is another operation.
+    /// UID of that object. An object recreated with the same name is a different operation.
     pub uid: String,
-    /// What is done: `removal`, `reboot`, `restore`, …
+    /// The action: `removal`, `reboot`, `restore`, …
     pub purpose: String,
 }
 
 impl Operation {
     /// Whether both are the same operation in the same lock.
     ///
-    /// The namespace is not compared: a Lease does not say it, its holder's is its own.
+    /// Ignores the namespace: a holder identity omits it, because it is always the Lease's.
     #[must_use]
     pub fn same(&self, other: &Self) -> bool {
         (&self.kind, &self.name, &self.uid, &self.purpose)
             == (&other.kind, &other.name, &other.uid, &other.purpose)
     }
 
-    /// Reads what [`Display`](fmt::Display) writes, for an object in `namespace`.
+    /// Parses the [`Display`](fmt::Display) format, for an object in `namespace`.
     #[must_use]
     pub fn parse(text: &str, namespace: &str) -> Option<Self> {
         let mut parts = text.split('/');
@@ -69,17 +69,17 @@ impl fmt::Display for Operation {
 /// An operation and the agent instance that carries it out.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Holder {
-    /// What is being done.
+    /// The operation that holds the lock.
     pub operation: Operation,
     /// UID of the agent's pod, or [`HANDED_OVER`].
     pub instance: String,
 }
 
 impl Holder {
-    /// Reads a Lease's `holderIdentity`; `namespace` is the Lease's.
+    /// Parses a Lease's `holderIdentity`. `namespace` is the Lease's namespace.
     ///
-    /// `None` for anything that this crate would not have written: somebody unknown holds the
-    /// lock then, and it can only expire.
+    /// Returns `None` for an identity that this crate would not write. The holder is then unknown,
+    /// and the lock can be acquired only after it expires.
     #[must_use]
     pub fn parse(identity: &str, namespace: &str) -> Option<Self> {
         let (operation, instance) = identity.rsplit_once('@')?;
@@ -92,7 +92,7 @@ impl Holder {
         })
     }
 
-    /// The identity under which this operation waits for whichever agent leads next.
+    /// The identity that holds this operation's lock after a handover to the next leader.
     #[must_use]
     pub fn handed_over(&self) -> Self {
         Self {
@@ -117,7 +117,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read_back(
+        fn holder_identity_round_trips(
             purpose in "[a-z-]{1,12}", kind in "[A-Za-z]{1,20}", name in "[a-z0-9.-]{1,253}",
             uid in "[0-9a-f-]{1,36}", instance in "[0-9a-f-]{1,36}",
         ) {
@@ -129,7 +129,7 @@ mod tests {
         }
 
         #[test]
-        fn no_text_breaks_the_reader(text in "\\PC{0,80}") {
+        fn arbitrary_text_is_rejected_or_round_trips(text in "\\PC{0,80}") {
             if let Some(holder) = Holder::parse(&text, "prod") {
                 prop_assert_eq!(holder.to_string(), text);
             }
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn foreign_identities_are_nobodys_operation() {
+    fn foreign_identities_are_not_parsed() {
         for text in [
             "",
             "@",

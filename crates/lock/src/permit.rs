@@ -10,10 +10,10 @@ use std::time::Duration;
 use crate::protocol::{self, StepNote};
 use crate::{BootClock, Clock as _, DisruptiveLock, Durations, LeaseError, Lost, RenewError};
 
-/// When an intent was written, at the earliest, and under which hold of the lock.
+/// The earliest time at which an intent can have been written, and the hold it was written under.
 ///
-/// Taken with [`DisruptiveLock::mark_intent`] before the intent's write is sent, and used up by
-/// one permit: a second call needs an intent of its own.
+/// Create it with [`DisruptiveLock::mark_intent`] before sending the intent's write. One permit
+/// consumes it, so a second call needs its own intent.
 #[derive(Debug)]
 pub struct IntentWritten {
     at: Duration,
@@ -21,15 +21,15 @@ pub struct IntentWritten {
     transitions: i64,
 }
 
-/// Why no permit was given. The intent that was written for it must be withdrawn.
+/// Why no permit was issued. The caller must withdraw the intent that it wrote for the permit.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PermitError {
     /// The lock is lost.
     #[error("the {step} request was not sent because the cluster lock was lost: {lost}")]
     Lost {
-        /// The step asked for.
+        /// The requested step.
         step: String,
-        /// Why.
+        /// Why the lock was lost.
         lost: Lost,
     },
     /// The renewal came too late after the intent.
@@ -37,35 +37,35 @@ pub enum PermitError {
         "the {step} request was not sent and will be retried: renewing the cluster lock took until {age:?} after the request was recorded (limit {limit:?})"
     )]
     IntentTooOld {
-        /// The step asked for.
+        /// The requested step.
         step: String,
-        /// Of the intent when the renewal was done.
+        /// The intent's age at the renewal.
         age: Duration,
         /// [`Durations::intent_to_renew`](crate::Durations::intent_to_renew).
         limit: Duration,
     },
-    /// The intent was written under another hold of the lock, so that whoever held it in between
-    /// may have settled it.
+    /// The intent was written under a different hold of the lock, so an intervening holder may have
+    /// settled it.
     #[error(
         "the {step} request was not sent because the cluster lock was reacquired after the request was recorded"
     )]
     IntentOfAnotherHold {
-        /// The step asked for.
+        /// The requested step.
         step: String,
     },
-    /// The renewal failed, or nobody knows whether it did.
+    /// The renewal failed, or its outcome is unknown.
     #[error(
         "the {step} request was not sent because the cluster lock could not be renewed: {source}"
     )]
     Store {
-        /// The step asked for.
+        /// The requested step.
         step: String,
-        /// What the API server said.
+        /// The error from the API server.
         source: LeaseError,
     },
 }
 
-/// A permit that may not be used any more. The intent must be withdrawn: nothing was sent.
+/// Why a permit is no longer valid. Nothing was sent, and the caller must withdraw the intent.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PermitStale {
     /// The call was not sent in time.
@@ -75,7 +75,7 @@ pub enum PermitStale {
     TooLate {
         /// The step.
         step: String,
-        /// Since the renewal was sent, by our clock.
+        /// Time since the renewal was sent, on the local clock.
         age: Duration,
         /// [`Durations::send_within`](crate::Durations::send_within).
         limit: Duration,
@@ -85,15 +85,15 @@ pub enum PermitStale {
     Lost {
         /// The step.
         step: String,
-        /// Why.
+        /// Why the lock was lost.
         lost: Lost,
     },
 }
 
-/// The right to send one irreversible call, within seconds ([`DisruptiveLock::permit`] or
-/// [`Journal::permit`](crate::Journal::permit) makes it).
+/// Permission to send one irreversible call within seconds, issued by [`DisruptiveLock::permit`] or
+/// [`Journal::permit`](crate::Journal::permit).
 ///
-/// Whoever sends the call takes it by value; it can be used once and not outlive its lock.
+/// The sender takes it by value, so it can be used only once. It cannot outlive its lock.
 #[derive(Debug)]
 #[must_use = "a permit stands for a call that is about to be sent"]
 pub struct Permit<'l> {
@@ -103,7 +103,7 @@ pub struct Permit<'l> {
     step: String,
 }
 
-/// An irreversible call under way. The lock is renewed in the background meanwhile.
+/// An irreversible call in flight. Background renewal of the lock continues during the call.
 #[derive(Debug)]
 #[must_use = "say when the call has ended, and hear whether the lock was held until then"]
 pub struct Sending<'l> {
@@ -111,21 +111,21 @@ pub struct Sending<'l> {
     step: String,
 }
 
-/// How the lock fared during a call.
+/// The state of the lock at the end of a call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use = "without the lock the call's outcome is unknown, whatever it answered"]
 pub struct CallGuard {
-    /// Whether the lock was held from the renewal to the call's end. If not, the outcome counts
-    /// as unknown, whatever the call answered, and nothing else is begun.
+    /// Whether the lock was held from the renewal until the call ended. If not, the outcome is
+    /// unknown regardless of the response, and no further step may start.
     pub lock_held: bool,
-    /// Why not.
+    /// Why the lock was lost, if it was.
     pub lost: Option<Lost>,
 }
 
 impl DisruptiveLock {
-    /// A mark to take right before an intent's write is sent.
+    /// Marks the time of an intent. Call this immediately before sending the intent's write.
     ///
-    /// Before, not after: the write may lie applied for a while before its answer comes.
+    /// Marking afterwards would be unsafe: the write may be applied long before its response.
     #[must_use]
     pub fn mark_intent(&self) -> IntentWritten {
         let (uid, transitions) = self.fencing();
@@ -136,14 +136,13 @@ impl DisruptiveLock {
         }
     }
 
-    /// Renews the Lease for one irreversible call, and notes on it the step and what `note` says
-    /// of it (key `machine` becomes annotation `ichor.maesh.dev/step-machine`).
+    /// Renews the Lease for one irreversible call, and records the step and the details in `note`
+    /// on it (key `machine` becomes annotation `ichor.maesh.dev/step-machine`).
     ///
-    /// After this, and before [`Permit::begin`], everything that the step relies on is read once
-    /// more.
+    /// Between this call and [`Permit::begin`], read everything that the step relies on again.
     ///
     /// # Errors
-    /// [`PermitError`]; the intent that `intent` stands for must then be withdrawn.
+    /// [`PermitError`]; the caller must then withdraw the intent that `intent` marks.
     pub async fn permit(
         &mut self,
         step: &str,
@@ -181,7 +180,7 @@ impl DisruptiveLock {
                 source,
             },
         })?;
-        // The renewal itself may have taken long.
+        // The renewal may have been slow.
         in_time(self.now(), self)?;
         Ok(Permit {
             renewed_at,
@@ -200,7 +199,7 @@ impl<'l> Permit<'l> {
         }
     }
 
-    /// The step that it is for.
+    /// The permitted step.
     #[must_use]
     pub fn step(&self) -> &str {
         &self.step
@@ -231,10 +230,10 @@ impl<'l> Permit<'l> {
         Ok(())
     }
 
-    /// Checks a last time, right before the send, and uses the permit up.
+    /// Checks the permit a final time, immediately before the send, and consumes it.
     ///
     /// # Errors
-    /// [`PermitStale`]: nothing may be sent.
+    /// [`PermitStale`]: the call must not be sent.
     pub fn begin(self) -> Result<Sending<'l>, PermitStale> {
         self.check()?;
         Ok(Sending {
@@ -245,14 +244,14 @@ impl<'l> Permit<'l> {
 }
 
 impl Sending<'_> {
-    /// The step that is under way.
+    /// The step in flight.
     #[must_use]
     pub fn step(&self) -> &str {
         &self.step
     }
 
-    /// Waits until the lock is lost, to log it while the call is still awaited: a call that was
-    /// sent is never abandoned. Cancel-safe.
+    /// Waits until the lock is lost, so that the loss can be logged while the call is in flight. A
+    /// call that was sent is never abandoned. Cancel-safe.
     pub async fn lost(&self) -> Lost {
         match &self.lock {
             Some(lock) => lock.lost().await,
@@ -260,7 +259,7 @@ impl Sending<'_> {
         }
     }
 
-    /// The call has ended, in whatever way: was the lock held all the time?
+    /// Ends the call, whatever its result, and reports whether the lock was held throughout.
     pub fn finish(self) -> CallGuard {
         let lost = self.lock.as_deref().and_then(DisruptiveLock::verdict);
         CallGuard {

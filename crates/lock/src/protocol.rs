@@ -17,16 +17,16 @@ use std::time::Duration;
 use crate::lease::annotations::{RENEWAL, STEP, STEP_DETAIL, STEP_OPERATION};
 use crate::{Durations, HANDED_OVER, Holder, LeaseRecord, LeaseWrite, Operation};
 
-/// A record, and since when this process has seen it so.
+/// A Lease record, and since when this process has observed it unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Observation {
     /// The record last seen.
     pub record: LeaseRecord,
-    /// By this process' clock, when it was first seen so.
+    /// When this record was first observed, on the local clock.
     pub since: Duration,
 }
 
-/// Folds a sight of the Lease into what was seen before: any change starts the wait anew.
+/// Updates the observation with the latest record. Any change restarts the wait for expiry.
 #[must_use]
 pub fn observe(
     before: Option<Observation>,
@@ -43,8 +43,8 @@ pub fn observe(
     }
 }
 
-/// For how long another holder's `record` must stand unchanged: its own duration, and
-/// [`Durations::longest`] where that is missing, unreadable (zero included) or larger.
+/// How long another holder's `record` must stay unchanged to expire: its own duration, or
+/// [`Durations::longest`] if that duration is missing, invalid, zero or longer.
 #[must_use]
 pub fn waits_for(record: &LeaseRecord, durations: &Durations) -> Duration {
     record
@@ -55,8 +55,7 @@ pub fn waits_for(record: &LeaseRecord, durations: &Durations) -> Duration {
         })
 }
 
-/// Time until the observed record counts as expired; zero when it does. `None` when nobody
-/// holds it.
+/// Time until the observed record expires; zero if it has expired, `None` if it has no holder.
 #[must_use]
 pub fn expires_in(
     observation: &Observation,
@@ -71,37 +70,37 @@ pub fn expires_in(
 /// What an operation that wants the lock may do.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Decision {
-    /// There is no Lease: make it.
+    /// The Lease does not exist: create it.
     Create,
-    /// Write over this record.
+    /// Overwrite this record.
     Take(Basis),
-    /// Another holds it: nothing is written.
+    /// The lock has another holder: write nothing.
     Held {
-        /// Who, as the Lease says.
+        /// The Lease's `holderIdentity`.
         holder: String,
-        /// The operation that this names; `None` when it is nobody of ours.
+        /// The operation that `holder` names; `None` if it is not an Ichor operation.
         operation: Option<Operation>,
-        /// When it counts as expired if it stays unchanged.
+        /// Time until the Lease expires if it stays unchanged.
         expires_in: Duration,
     },
 }
 
-/// Why a record may be written over.
+/// Why a record may be overwritten.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Basis {
-    /// Nobody holds it.
+    /// The Lease has no holder.
     Free,
-    /// This operation held it in this very pod: its container was restarted, or its guard dropped.
+    /// This operation held the Lease in this pod, before a container restart or a dropped guard.
     Resumed,
-    /// This operation held it, and its agent left it to whoever leads next.
+    /// This operation held the Lease, and its agent handed it over to the next leader.
     HandedOver,
-    /// It stood unchanged for its full duration while this process watched.
+    /// This process observed the Lease unchanged for its full duration.
     Expired,
 }
 
-/// Decides what `me` may do about `record`, read just now, given what was observed before.
+/// Decides whether `me` may acquire the freshly read `record`, given the earlier observation.
 ///
-/// The write must then be sent on that record's resourceVersion ([`acquisition`]).
+/// The write ([`acquisition`]) must carry that record's resourceVersion.
 #[must_use]
 pub fn decide(
     record: Option<&LeaseRecord>,
@@ -122,7 +121,7 @@ pub fn decide(
     if holder == me.handed_over().to_string() {
         return Decision::Take(Basis::HandedOver);
     }
-    // An observation of another record says nothing about this one.
+    // An observation of a different record does not count toward this record's expiry.
     let expires_in = observation
         .filter(|observation| observation.record == *record)
         .and_then(|observation| expires_in(observation, now, durations))
@@ -137,10 +136,10 @@ pub fn decide(
     }
 }
 
-/// The write that makes `me` the holder, of nothing or on top of the judged `record`.
+/// The write that makes `me` the holder of a new Lease or of the evaluated `record`.
 ///
-/// A step that another operation left on the Lease stays there: it is all that is left of a
-/// removal that was given up half-way, until somebody has taken note of it.
+/// Preserves a step that another operation left on the Lease: until it is reported, it is the only
+/// record of an abandoned removal.
 #[must_use]
 pub fn acquisition(
     record: Option<&LeaseRecord>,
@@ -157,21 +156,21 @@ pub fn acquisition(
     }
 }
 
-/// One hold of the lock, from its acquisition on. Two holds never have the same UID and
-/// transitions, so that nobody takes another's hold, or an earlier one of his own, for his.
+/// One hold of the lock, starting at its acquisition. The UID and transitions are unique to the
+/// hold, so a holder cannot mistake another hold, even its own earlier one, for the current one.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Tenure {
     /// The Lease's UID.
     pub uid: String,
-    /// Its `leaseTransitions` since the acquisition.
+    /// The Lease's `leaseTransitions` after the acquisition.
     pub transitions: i64,
-    /// Who holds it.
+    /// The holder.
     pub holder: Holder,
 }
 
 impl Tenure {
-    /// The hold that `stored`, the answer to an [`acquisition`], shows; `None` if it does not
-    /// say that `me` holds it.
+    /// The hold recorded in `stored`, the response to an [`acquisition`]; `None` if `me` is not the
+    /// stored holder.
     #[must_use]
     pub fn begun(stored: &LeaseRecord, me: &Holder) -> Option<Self> {
         (stored.held_by() == Some(me.to_string().as_str())).then(|| Self {
@@ -182,50 +181,50 @@ impl Tenure {
     }
 }
 
-/// Why a lock is no longer held; it never comes back, it can only be acquired again.
+/// Why a lock is no longer held. A loss is final: the lock must be acquired again.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum Lost {
-    /// The Lease is gone.
+    /// The Lease was deleted.
     #[error("the lock's Lease was deleted")]
     Deleted,
-    /// The Lease has another UID.
+    /// The Lease has a different UID.
     #[error("the lock's Lease was deleted and recreated")]
     Replaced,
-    /// The Lease names nobody.
+    /// The Lease has no holder.
     #[error("another client cleared the Lease's holderIdentity")]
     Cleared,
-    /// The Lease names another.
+    /// The Lease has a different holder.
     #[error("the lock's Lease is now held by {holder:?}")]
     Taken {
-        /// Who, as the Lease says.
+        /// The Lease's `holderIdentity`.
         holder: String,
     },
-    /// The Lease names us, but not from the acquisition that this hold began with.
+    /// The Lease names this holder, but from a different acquisition.
     #[error("the lock's Lease was acquired again (leaseTransitions is {found}, was {ours})")]
     AcquiredAgain {
-        /// Ours.
+        /// The `leaseTransitions` of this hold.
         ours: i64,
-        /// What the Lease says.
+        /// The `leaseTransitions` in the Lease.
         found: i64,
     },
-    /// No renewal succeeded in time (an API server that did not answer, or this process was
-    /// frozen): others may have taken the Lease without our seeing it.
+    /// No renewal succeeded in time, because the API server did not respond or this process was
+    /// frozen. Another holder may have acquired the Lease unnoticed.
     #[error("the lock's Lease could not be renewed for {silent:?} (limit {limit:?})")]
     NotRenewed {
-        /// Since the last renewal was sent, by our clock.
+        /// Time since the last renewal was sent, on the local clock.
         silent: Duration,
-        /// How long a hold is believed in without one.
+        /// How long a hold stays valid without a renewal.
         limit: Duration,
     },
 }
 
-/// Whether `record`, the very one whose resourceVersion the next write carries, is this hold's.
+/// Checks that `record`, whose resourceVersion the next write carries, belongs to this hold.
 ///
-/// Compare-and-swap alone is not enough: a holder that was overtaken reads the fresh version and
-/// would renew over the new one.
+/// Compare-and-swap alone is not enough: after a takeover, the old holder would read the new
+/// version and overwrite the new holder with its renewal.
 ///
 /// # Errors
-/// [`Lost`] with what is there instead.
+/// [`Lost`], describing how the record differs.
 pub fn still_held(record: Option<&LeaseRecord>, tenure: &Tenure) -> Result<(), Lost> {
     let record = record.ok_or(Lost::Deleted)?;
     if record.uid != tenure.uid {
@@ -244,10 +243,10 @@ pub fn still_held(record: Option<&LeaseRecord>, tenure: &Tenure) -> Result<(), L
     }
 }
 
-/// Whether a hold whose last successful renewal was *sent* at `renewed_at` may be believed in.
+/// Checks that a hold whose last successful renewal was *sent* at `renewed_at` is still valid.
 ///
-/// Others start to wait when they see that renewal, so no earlier than it was sent, and wait its
-/// full duration; the margin is for clocks that run at different speeds.
+/// Other processes start waiting when they observe that renewal, which cannot be before it was
+/// sent, and wait its full duration. The margin covers clocks that run at different rates.
 ///
 /// # Errors
 /// [`Lost::NotRenewed`].
@@ -269,8 +268,8 @@ pub struct StepNote {
     pub details: BTreeMap<String, String>,
 }
 
-/// The write that renews a hold on `record`, for which [`still_held`] must have said yes, and
-/// notes the `step` that it is for.
+/// The write that renews a hold on `record` and records `step`. [`still_held`] must have succeeded
+/// for `record`.
 #[must_use]
 pub fn renewal(
     record: &LeaseRecord,
@@ -303,9 +302,9 @@ pub fn renewal(
     }
 }
 
-/// The write that gives a hold back, for which [`still_held`] must have said yes.
+/// The write that releases a hold. [`still_held`] must have succeeded for `record`.
 ///
-/// The operation's own step goes from the Lease; another's stays (see [`acquisition`]).
+/// Removes the operation's own step, but preserves another operation's (see [`acquisition`]).
 #[must_use]
 pub fn release(
     record: &LeaseRecord,
@@ -316,8 +315,8 @@ pub fn release(
     clearing(record, &tenure.holder.operation, nonce, durations)
 }
 
-/// The write that leaves a hold to whichever agent leads next, for which [`still_held`] must
-/// have said yes. Its step stays on the Lease.
+/// The write that hands a hold over to the next leader, preserving its step. [`still_held`] must
+/// have succeeded for `record`.
 #[must_use]
 pub fn hand_over(
     record: &LeaseRecord,
@@ -331,7 +330,7 @@ pub fn hand_over(
     }
 }
 
-/// The write that takes the holder, `operation`, off `record`, and its step with it.
+/// The write that removes the holder `operation` and its step from `record`.
 #[must_use]
 pub fn clearing(
     record: &LeaseRecord,
@@ -354,8 +353,8 @@ pub fn clearing(
     }
 }
 
-/// Whether the Lease, read again after an answer was lost, shows that `write` was applied:
-/// the holder is the one written, under the nonce that only this write has.
+/// Whether the Lease, read back after a lost response, shows that `write` was applied: it has the
+/// written holder and the write's unique nonce.
 #[must_use]
 pub fn applied(record: Option<&LeaseRecord>, write: &LeaseWrite) -> bool {
     record.is_some_and(|record| {
@@ -367,7 +366,7 @@ pub fn applied(record: Option<&LeaseRecord>, write: &LeaseWrite) -> bool {
     })
 }
 
-/// Whether a renewal done at `now` still belongs to an intent written at `intent`.
+/// Whether a renewal at `now` is within the time limit of an intent written at `intent`.
 #[must_use]
 pub fn intent_in_time(intent: Duration, now: Duration, durations: &Durations) -> bool {
     now.saturating_sub(intent) <= durations.intent_to_renew
@@ -379,10 +378,10 @@ pub fn may_send(renewed_at: Duration, now: Duration, durations: &Durations) -> b
     now.saturating_sub(renewed_at) <= durations.send_within
 }
 
-/// Whether a Lease whose holder's object is gone may be cleared without waiting for its expiry.
+/// Whether a Lease whose holder's object was deleted may be cleared before it expires.
 ///
-/// Not while another live instance holds it with a step noted: the intent of a call in flight
-/// went with the object, so only the renewals' end tells that the call has ended.
+/// Not while another live instance holds it with a recorded step: the intent of an in-flight call
+/// was deleted with the object, so only the end of the renewals shows that the call has ended.
 #[must_use]
 pub fn may_clear(
     record: &LeaseRecord,
@@ -412,13 +411,13 @@ fn step_annotations(record: &LeaseRecord) -> impl Iterator<Item = &String> {
         .filter(|key| *key == STEP || key.starts_with(STEP_DETAIL))
 }
 
-/// Kubernetes wants whole seconds, more than none. Rounded up: too long only makes others wait.
+/// Kubernetes requires a positive number of seconds. Rounding up only makes others wait longer.
 fn whole_seconds(duration: Duration) -> i32 {
     let up = duration.as_secs() + u64::from(duration.subsec_nanos() > 0);
     i32::try_from(up).unwrap_or(i32::MAX).max(1)
 }
 
-/// The next value of a field that holds 0 to `i32::MAX`; anything else was written by hand.
+/// Increments `leaseTransitions`, wrapping to 0. Only a manual edit produces an invalid value.
 fn next_transition(transitions: i64) -> i32 {
     i32::try_from(transitions)
         .ok()

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use crate::{LeaseError, LeaseRecord, LeaseStore, LeaseWrite};
 
-/// What a write did as far as can be told.
+/// The known outcome of a write.
 pub(crate) enum Written {
-    /// It is stored; the record as stored.
+    /// The write was applied. Contains the stored record.
     Stored(LeaseRecord),
-    /// It was not (yet) applied; the Lease as it is now.
+    /// The write has not been applied so far. Contains the current Lease.
     Not(Option<LeaseRecord>, LeaseError),
 }
 
@@ -44,12 +44,12 @@ async fn put(
     })
 }
 
-/// Writes on top of `on` (makes the Lease where that is `None`), and reads again where the answer
-/// does not say what is there now (rule 5).
+/// Updates the record `on`, or creates the Lease if `on` is `None`. Reads the Lease back if the
+/// response does not show its current state (rule 5 in [`crate::protocol`]).
 ///
 /// # Errors
-/// [`LeaseError`] where nothing more can be told: not applied ([`LeaseError::Other`]), or
-/// unknown because the second read failed too.
+/// [`LeaseError`] if there is no record to return: the write was not applied
+/// ([`LeaseError::Other`]), or its outcome is unknown because the read also failed.
 pub(crate) async fn write(
     store: &dyn LeaseStore,
     on: Option<&LeaseRecord>,

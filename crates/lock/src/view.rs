@@ -4,51 +4,51 @@ use async_trait::async_trait;
 
 use crate::Operation;
 
-/// An irreversible call of some operation whose outcome is not known yet.
+/// An operation's irreversible call whose outcome is not known yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnsettledIntent {
-    /// The machine in whose status it stands.
+    /// The machine whose status records the intent.
     pub machine: String,
     /// The call: `LeaveEtcd`, `Reset`, …
     pub step: String,
-    /// The operation that sent it, as [`Operation`] displays itself.
+    /// The operation that sent the call, in the display format of [`Operation`].
     pub operation: String,
-    /// What is known of it, and what it waits for, for people.
+    /// A human-readable description of the call's state and what it is waiting for.
     pub message: String,
 }
 
-/// The view could not answer; nothing disruptive may begin.
+/// The cluster's state could not be read, so nothing disruptive may start.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct ViewError(pub String);
 
-/// The cluster as [`acquire_disruptive`](crate::acquire_disruptive) asks about it, before and
-/// after it writes the Lease, so that no caller can leave that out.
+/// The cluster state that [`acquire_disruptive`](crate::acquire_disruptive) checks before and after
+/// it writes the Lease, so that no caller can skip those checks.
 #[async_trait]
 pub trait View: Send + Sync {
-    /// Why the cluster is transitioning, or `None` when it is not.
+    /// Why the cluster is transitioning, or `None` if it is not.
     ///
     /// # Errors
-    /// [`ViewError`] where that cannot be told.
+    /// [`ViewError`] if that cannot be determined.
     async fn transitioning(&self) -> Result<Option<String>, ViewError>;
 
-    /// The unsettled intents of *other* operations that `operation` must not overtake.
+    /// The unsettled intents of *other* operations that block `operation`.
     ///
-    /// With `settle`, what can be settled is settled first and its result recorded; only ever
-    /// asked so under the lock. Intents that block nobody (a worker's, or of a machine
-    /// verifiably out of etcd) are left out, for restore also others' leaves and resets.
+    /// With `settle`, which is set only under the lock, first settles the intents that it can and
+    /// records their results. Omits intents that block nothing: those of workers and of machines
+    /// verifiably out of etcd and, for a restore, other operations' etcd leaves and resets.
     ///
     /// # Errors
-    /// [`ViewError`] where the machines cannot be listed.
+    /// [`ViewError`] if the machines cannot be listed.
     async fn unsettled_intents(
         &self,
         operation: &Operation,
         settle: bool,
     ) -> Result<Vec<UnsettledIntent>, ViewError>;
 
-    /// Every unsettled intent of `operation` itself, blocking or not; settles nothing.
+    /// Every unsettled intent of `operation` itself, blocking or not. Settles nothing.
     ///
     /// # Errors
-    /// [`ViewError`] where the machines cannot be listed.
+    /// [`ViewError`] if the machines cannot be listed.
     async fn intents_of(&self, operation: &Operation) -> Result<Vec<UnsettledIntent>, ViewError>;
 }

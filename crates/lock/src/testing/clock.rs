@@ -6,9 +6,9 @@ use std::time::Duration;
 use super::lock;
 use crate::Clock;
 
-/// A clock that a test moves; one per simulated process. Clones share the time.
+/// A clock that a test advances; one per simulated process. Clones share the time.
 ///
-/// A frozen process is one whose clock was advanced while none of its timers ran.
+/// To simulate a frozen process, advance its clock without running its timers.
 #[derive(Clone, Debug)]
 pub struct ManualClock {
     ahead: Arc<Mutex<Duration>>,
@@ -16,7 +16,7 @@ pub struct ManualClock {
 }
 
 impl ManualClock {
-    /// Stands still until it is advanced.
+    /// A clock that moves only when it is advanced.
     #[must_use]
     pub fn new() -> Self {
         Self {
@@ -25,7 +25,7 @@ impl ManualClock {
         }
     }
 
-    /// Goes with tokio's clock, which a test may have paused, and can be advanced beyond it.
+    /// A clock that follows tokio's (possibly paused) clock, and can also be advanced.
     #[must_use]
     pub fn following_tokio() -> Self {
         Self {
@@ -34,7 +34,7 @@ impl ManualClock {
         }
     }
 
-    /// Moves it forwards, and nothing else: no timer fires by it.
+    /// Advances the clock without firing any timers.
     pub fn advance(&self, by: Duration) {
         *lock(&self.ahead) += by;
     }
@@ -49,7 +49,7 @@ impl Default for ManualClock {
 impl Clock for ManualClock {
     fn now(&self) -> Duration {
         let followed = self.follows.map_or(Duration::ZERO, |start| start.elapsed());
-        // Never near zero, where a subtraction could hide a mistake.
+        // Start far from zero, where a saturating subtraction could hide a bug.
         Duration::from_secs(1_000_000) + followed + *lock(&self.ahead)
     }
 }

@@ -9,23 +9,23 @@ use async_trait::async_trait;
 use super::lock;
 use crate::{LeaseError, LeaseKey, LeaseRecord, LeaseStore, LeaseWrite};
 
-/// What goes wrong with one call to a [`MemoryStore`].
+/// A fault injected into one [`MemoryStore`] request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// 409, whatever the resourceVersion.
+    /// Returns 409, regardless of the resourceVersion.
     Conflict,
-    /// Applied, but the answer is lost.
+    /// The write is applied, but the response is lost.
     LostAfter,
-    /// Not applied, and the answer is lost.
+    /// The write is not applied, and the response is lost.
     LostBefore,
-    /// The answer is lost at once; the write arrives after this long, and is applied if its
-    /// resourceVersion still fits then.
+    /// The response is lost immediately. The write arrives after this delay, and is applied if its
+    /// resourceVersion still matches.
     Late(Duration),
-    /// Refused with this text; a read fails with it.
+    /// The write or read fails with this message.
     Refused(String),
-    /// Answered after this long, applied only then.
+    /// The request takes effect and returns after this delay.
     Slow(Duration),
-    /// Never answered nor applied.
+    /// The request never returns and is never applied.
     Hangs,
 }
 
@@ -41,8 +41,8 @@ struct Inner {
     down: Option<String>,
 }
 
-/// A Lease in memory with an API server's rules. Clones share the Lease; each has its own wall
-/// clock, which is whatever text it was given.
+/// An in-memory Lease with API server semantics. Clones share the Lease, but each has its own wall
+/// clock, which is an arbitrary string.
 #[derive(Clone, Debug)]
 pub struct MemoryStore {
     key: LeaseKey,
@@ -51,7 +51,7 @@ pub struct MemoryStore {
 }
 
 impl MemoryStore {
-    /// No Lease yet.
+    /// A store in which the Lease does not exist yet.
     #[must_use]
     pub fn new() -> Self {
         Self {
@@ -61,7 +61,7 @@ impl MemoryStore {
         }
     }
 
-    /// The same Lease, through a client whose wall clock says `now`, garbage included.
+    /// A client of the same Lease whose wall clock reads `now`, which need not be a valid time.
     #[must_use]
     pub fn with_wall_clock(&self, now: &str) -> Self {
         Self {
@@ -76,7 +76,7 @@ impl MemoryStore {
         lock(&self.inner).record.clone()
     }
 
-    /// Who holds it, as stored.
+    /// The stored holder identity.
     #[must_use]
     pub fn holder(&self) -> Option<String> {
         self.record()
@@ -89,18 +89,18 @@ impl MemoryStore {
         lock(&self.inner).writes.clone()
     }
 
-    /// How many reads were answered.
+    /// The number of successful reads.
     #[must_use]
     pub fn reads(&self) -> usize {
         lock(&self.inner).reads
     }
 
-    /// Somebody deletes the Lease.
+    /// Deletes the Lease, as another client would.
     pub fn delete(&self) {
         lock(&self.inner).record = None;
     }
 
-    /// Somebody writes to the Lease (made if there is none) with `kubectl edit`.
+    /// Modifies the Lease as `kubectl edit` would, creating it if it does not exist.
     pub fn edit(&self, change: impl FnOnce(&mut LeaseRecord)) {
         let mut inner = lock(&self.inner);
         let mut record = inner.record.take().unwrap_or_else(|| inner.fresh());
@@ -108,12 +108,12 @@ impl MemoryStore {
         inner.store(record);
     }
 
-    /// The next read that has no fault queued before it goes wrong so.
+    /// Queues a fault for reads. Each read consumes one fault.
     pub fn fail_read(&self, fault: Fault) {
         lock(&self.inner).read_faults.push_back(fault);
     }
 
-    /// The next write that has no fault queued before it goes wrong so.
+    /// Queues a fault for writes. Each write consumes one fault.
     pub fn fail_write(&self, fault: Fault) {
         lock(&self.inner).write_faults.push_back(fault);
     }
@@ -158,7 +158,7 @@ impl MemoryStore {
                 let wall_clock = self.wall_clock.clone();
                 tokio::spawn(async move {
                     tokio::time::sleep(delay).await;
-                    // Too late to tell anybody how it went.
+                    // The caller has already returned, so the result is discarded.
                     let _ = lock(&inner).apply(on.as_deref(), &write, &wall_clock);
                 });
                 Err(lost())

@@ -8,12 +8,12 @@ use async_trait::async_trait;
 use super::{MemoryStore, lock};
 use crate::{Operation, UnsettledIntent, View, ViewError};
 
-/// A question that was asked, and who held the Lease at that moment.
+/// A call to the view, and the Lease's holder at that time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Asked {
     /// `transitioning`, `unsettled_intents`, `unsettled_intents (settling)` or `intents_of`.
     pub question: &'static str,
-    /// The Lease's holder then.
+    /// The Lease's holder at the time of the call.
     pub holder: Option<String>,
 }
 
@@ -28,7 +28,7 @@ pub struct ScriptedView {
 }
 
 impl ScriptedView {
-    /// Notes with each question who holds the Lease in `store`.
+    /// A view that records the holder of the Lease in `store` at each call.
     #[must_use]
     pub fn watching(store: &MemoryStore) -> Self {
         Self {
@@ -37,7 +37,7 @@ impl ScriptedView {
         }
     }
 
-    /// The next answers to `transitioning`; after them, stable.
+    /// Queues results for `transitioning`. Once they are used up, the cluster is stable.
     #[must_use]
     pub fn transitioning(
         self,
@@ -47,7 +47,7 @@ impl ScriptedView {
         self
     }
 
-    /// What is unsettled; with `settles`, until it is first asked to settle.
+    /// Adds unsettled intents. With `settles`, the first request to settle clears them.
     #[must_use]
     pub fn unsettled(
         mut self,
@@ -59,7 +59,7 @@ impl ScriptedView {
         self
     }
 
-    /// What was asked so far, in order.
+    /// The calls so far, in order.
     #[must_use]
     pub fn asked(&self) -> Vec<Asked> {
         lock(&self.asked).clone()

@@ -23,7 +23,7 @@ async fn any_leader_clears_the_lock_of_an_operation_that_is_gone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_is_cleared_that_names_another_operation_or_nobody_known() {
+async fn other_and_unknown_holders_are_not_cleared() {
     let store = MemoryStore::new();
     let a = Agent::new("pod-a", &store);
     drop(a.acquire(&removal("cp-1")).await.unwrap());
@@ -62,7 +62,7 @@ async fn an_unsettled_intent_of_it_keeps_its_lock() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_task_of_this_process_that_still_holds_it_gives_it_back_itself() {
+async fn lock_held_in_this_process_is_not_cleared() {
     let store = MemoryStore::new();
     let a = Agent::new("pod-a", &store);
     let lock = a.acquire(&removal("cp-1")).await.unwrap();
@@ -73,10 +73,10 @@ async fn a_task_of_this_process_that_still_holds_it_gives_it_back_itself() {
     assert!(!lock.is_lost() && store.holder().is_some());
 }
 
-/// The intent of a call went with its object, so another agent's renewals are all that is left
-/// to tell that the call may still be under way.
+/// The call's intent was deleted with its object, so the other agent's renewals are the only sign
+/// that the call may still be in flight.
 #[tokio::test(start_paused = true)]
-async fn another_agent_with_a_call_that_may_be_under_way_is_waited_for() {
+async fn clearing_waits_for_an_agent_with_a_possible_call_in_flight() {
     let store = MemoryStore::new();
     let (a, b) = (Agent::new("pod-a", &store), Agent::new("pod-b", &store));
     let mut lock = a.acquire(&removal("cp-1")).await.unwrap();
@@ -102,7 +102,7 @@ async fn another_agent_with_a_call_that_may_be_under_way_is_waited_for() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_same_pod_and_a_lock_handed_over_are_cleared_at_once() {
+async fn same_pod_and_handed_over_locks_are_cleared_immediately() {
     for hand_over in [false, true] {
         let store = MemoryStore::new();
         let a = Agent::new("pod-a", &store);
@@ -123,7 +123,7 @@ async fn the_same_pod_and_a_lock_handed_over_are_cleared_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_the_record_that_was_looked_at_is_cleared() {
+async fn lease_changed_since_the_read_is_not_cleared() {
     let store = MemoryStore::new();
     let (a, b) = (Agent::new("pod-a", &store), Agent::new("pod-b", &store));
     drop(a.acquire(&removal("cp-1")).await.unwrap());

@@ -21,7 +21,7 @@ fn unsettled(operation: &str) -> UnsettledIntent {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_first_one_makes_the_lease_and_the_next_hears_who_holds_it() {
+async fn first_acquisition_creates_the_lease_and_blocks_the_next() {
     let store = MemoryStore::new();
     let (a, b) = (Agent::new("pod-a", &store), Agent::new("pod-b", &store));
     let lock = a.acquire(&removal("cp-1")).await.unwrap();
@@ -66,11 +66,11 @@ async fn two_operations_in_one_process_exclude_each_other() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_many_tasks_that_race_for_one_operation_in_one_process_one_gets_it() {
+async fn one_of_many_racing_tasks_acquires_the_lock() {
     let store = MemoryStore::new();
     let agent = Arc::new(Agent::new("pod-a", &store));
     for _ in 0..3 {
-        // Each write slow, so that all have read before the first is stored.
+        // Slow writes let every task read before the first write is stored.
         store.fail_write(Fault::Slow(secs(1)));
     }
     let tasks: Vec<_> = (0..5)
@@ -87,13 +87,14 @@ async fn of_many_tasks_that_race_for_one_operation_in_one_process_one_gets_it() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_two_agents_that_race_one_gets_it() {
+async fn one_of_two_racing_agents_acquires_the_lock() {
     for first in [removal("cp-1"), removal("cp-2")] {
         let store = MemoryStore::new();
         let (a, b) = (Agent::new("pod-a", &store), Agent::new("pod-b", &store));
         store.fail_write(Fault::Slow(secs(2)));
         store.fail_write(Fault::Slow(secs(1)));
-        // For the same operation too: two agents may both believe that they lead.
+        // Includes the same operation, because two agents may both believe that they are the
+        // leader.
         let other = removal("cp-1");
         let (one, two) = tokio::join!(a.acquire(&first), b.acquire(&other));
         assert!(one.is_ok() != two.is_ok(), "{one:?} {two:?}");
@@ -106,7 +107,7 @@ async fn a_restarted_container_of_the_same_pod_resumes_its_operation_at_once() {
     let a = Agent::new("pod-a", &store);
     let lock = a.acquire(&removal("cp-1")).await.unwrap();
     let before = lock.fencing().1;
-    // Killed: nothing is released and nothing renewed.
+    // Simulate a kill: no release and no further renewals.
     drop(lock);
     drop(a);
     let restarted = Agent::new("pod-a", &store);
@@ -122,7 +123,7 @@ async fn a_restarted_container_of_the_same_pod_resumes_its_operation_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn another_agent_does_not_resume_an_operation_that_may_only_be_slow() {
+async fn another_agent_cannot_resume_a_held_operation() {
     let store = MemoryStore::new();
     let (a, b) = (Agent::new("pod-a", &store), Agent::new("pod-b", &store));
     let _kept = a.acquire(&removal("cp-1")).await.unwrap();
@@ -187,7 +188,7 @@ async fn a_dead_holder_is_overtaken_after_its_full_duration_and_not_before() {
     let lock = b.acquire(&removal("cp-2")).await.unwrap();
     let left = lock.predecessor().expect("what the dead one left");
     assert_eq!(left.step_of(&removal("cp-1")).unwrap().0, "Reset");
-    // Not lost with a release either: only the dead operation's own clearing takes it off.
+    // The step also survives a release. Only clearing the dead operation removes it.
     lock.release().await.unwrap();
     assert!(store.record().unwrap().step_of(&removal("cp-1")).is_some());
 }
@@ -210,7 +211,7 @@ async fn a_fresh_process_watches_the_full_duration_itself() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_holder_that_renews_is_never_overtaken() {
+async fn renewing_holder_keeps_the_lock() {
     let store = MemoryStore::new();
     let (a, b) = (Agent::new("pod-a", &store), Agent::new("pod-b", &store));
     let lock = a.acquire(&removal("cp-1")).await.unwrap();
@@ -222,7 +223,7 @@ async fn a_holder_that_renews_is_never_overtaken() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_waits_of_a_watch_count() {
+async fn watch_observations_count_toward_expiry() {
     let store = MemoryStore::new();
     let a = Agent::new("pod-a", &store);
     drop(a.acquire(&removal("cp-1")).await.unwrap());
@@ -230,7 +231,7 @@ async fn the_waits_of_a_watch_count() {
     b.manager.observe(&store.key(), store.record().as_ref());
     pass(300).await;
     assert_eq!(b.manager.expires_in(&store.key()), Some(Duration::ZERO));
-    // What a watch showed decides nothing alone: the Lease has changed meanwhile.
+    // A watch observation alone is not enough if the Lease has changed since.
     store.edit(|record| record.renew_time = Some("later".into()));
     assert!(held_by(&b.acquire(&removal("cp-2")).await).is_some());
     b.manager.observe(&store.key(), store.record().as_ref());
@@ -287,7 +288,7 @@ async fn the_wait_is_the_leases_own_duration_and_300_s_where_that_says_nothing()
             record.duration = written;
             record.transitions = i64::MAX;
         });
-        // Its own lease is short: that must not shorten the wait for another's.
+        // A short local Lease duration must not shorten the wait for another holder's Lease.
         let durations = Durations {
             lease: secs(15),
             margin: secs(2),
@@ -318,7 +319,7 @@ async fn the_wait_is_the_leases_own_duration_and_300_s_where_that_says_nothing()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lease_without_a_holder_is_free_whatever_else_it_says() {
+async fn lease_without_a_holder_is_always_free() {
     for holder in [None, Some(String::new())] {
         let store = MemoryStore::new();
         store.edit(|record| {
@@ -385,7 +386,7 @@ async fn a_transition_refuses_before_the_lease_is_touched_and_again_under_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_operation_that_may_end_a_transition_is_not_asked_about_it() {
+async fn operation_that_completes_a_transition_skips_the_check() {
     let store = MemoryStore::new();
     let view = ScriptedView::watching(&store).transitioning([Ok(Some("4 control planes".into()))]);
     let agent = Agent::new("pod-a", &store);
@@ -419,7 +420,7 @@ async fn anothers_unsettled_intent_gives_the_lock_back_unless_it_can_be_settled(
         .unwrap();
     lock.release().await.unwrap();
 
-    // Its own it settles itself, under the lock that it gets.
+    // An operation's own intent does not block it: it settles that intent under the lock.
     let view =
         ScriptedView::watching(&store).unsettled([unsettled(&removal("cp-1").to_string())], false);
     let _taken = agent
@@ -429,7 +430,7 @@ async fn anothers_unsettled_intent_gives_the_lock_back_unless_it_can_be_settled(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_view_that_cannot_answer_lets_nothing_begin() {
+async fn view_error_prevents_acquisition() {
     let store = MemoryStore::new();
     let agent = Agent::new("pod-a", &store);
     for answers in [
@@ -447,8 +448,8 @@ async fn a_view_that_cannot_answer_lets_nothing_begin() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lost_answer_is_looked_up_and_not_guessed() {
-    // Applied: mine. Not applied: tried again. Arrives later: mine all the same.
+async fn lost_response_is_resolved_by_reading_the_lease() {
+    // The lock is acquired whether the write was applied, must be retried, or arrives late.
     for (fault, writes) in [
         (Fault::LostAfter, 1),
         (Fault::LostBefore, 1),
@@ -466,10 +467,10 @@ async fn a_lost_answer_is_looked_up_and_not_guessed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn anothers_write_is_not_taken_for_ones_own_after_a_lost_answer() {
+async fn lost_response_does_not_claim_another_agents_write() {
     let store = MemoryStore::new();
     let (a, b) = (Agent::new("pod-a", &store), Agent::new("pod-b", &store));
-    // A's write is lost on the way; before it reads again, B has taken the Lease.
+    // A's write is lost, and B acquires the Lease before A reads it back.
     store.fail_write(Fault::LostBefore);
     store.fail_read(Fault::Slow(Duration::ZERO));
     store.fail_read(Fault::Slow(secs(5)));
@@ -486,7 +487,7 @@ async fn anothers_write_is_not_taken_for_ones_own_after_a_lost_answer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_store_that_refuses_or_cannot_be_read_says_so_and_leaves_nothing_held() {
+async fn store_errors_are_reported_and_leave_nothing_held() {
     let store = MemoryStore::new();
     let agent = Agent::new("pod-a", &store);
     store.fail_write(Fault::Refused("forbidden".into()));
@@ -504,7 +505,7 @@ async fn a_store_that_refuses_or_cannot_be_read_says_so_and_leaves_nothing_held(
         silent,
         Err(AcquireError::Store(LeaseError::Other(_)))
     ));
-    // Written, the answer lost, and the read after it failed too.
+    // The write is applied, its response is lost, and the following read fails.
     store.fail_write(Fault::LostAfter);
     store.fail_read(Fault::Slow(Duration::ZERO));
     store.fail_read(Fault::Refused("down".into()));
@@ -514,12 +515,12 @@ async fn a_store_that_refuses_or_cannot_be_read_says_so_and_leaves_nothing_held(
         "{unknown:?}"
     );
     assert_eq!(agent.manager.live(&store.key()), None);
-    // The Lease names it; it resumes what may be its own.
+    // The Lease names this operation, so the operation resumes it.
     let _taken = agent.acquire(&removal("cp-1")).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_acquisition_that_is_dropped_half_way_blocks_nobody_in_this_process() {
+async fn canceled_acquisition_does_not_block_this_process() {
     let store = MemoryStore::new();
     let agent = Agent::new("pod-a", &store);
     store.fail_write(Fault::Slow(secs(5)));
@@ -537,7 +538,7 @@ async fn an_acquisition_that_is_dropped_half_way_blocks_nobody_in_this_process()
     let _taken = again.await.unwrap();
 }
 
-/// While it is asked, somebody takes the Lease.
+/// A view during whose checks another client takes the Lease.
 struct Robbed(MemoryStore);
 
 #[async_trait::async_trait]
@@ -560,7 +561,7 @@ impl View for Robbed {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_lost_while_the_cluster_was_looked_at_is_not_handed_out() {
+async fn lock_lost_during_the_checks_is_not_returned() {
     let store = MemoryStore::new();
     let agent = Agent::new("pod-a", &store);
     let view = Robbed(store.clone());

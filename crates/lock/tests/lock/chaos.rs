@@ -14,7 +14,7 @@ use proptest::prelude::*;
 
 use crate::common::{pass, permit, removal, secs};
 
-/// The way of one agent to the API server, which can be cut.
+/// One agent's connection to the API server, which a test can cut.
 #[derive(Clone)]
 struct Line {
     store: MemoryStore,
@@ -58,7 +58,7 @@ struct Process {
 impl Process {
     fn start(pod: &str, store: &MemoryStore, uptime: Duration) -> Self {
         let clock = ManualClock::following_tokio();
-        // No two machines count from the same zero.
+        // Each machine's clock has a different origin.
         clock.advance(uptime);
         Self {
             pod: pod.to_owned(),
@@ -114,7 +114,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What happened, so that the run can be shown not to be empty.
+/// Counts events, to show that the run was not vacuous.
 #[derive(Default)]
 struct Tally {
     taken: usize,
@@ -199,12 +199,12 @@ async fn run(steps: Vec<Step>) -> Result<Tally, TestCaseError> {
         tally.lost += all - believers.len();
     }
 
-    // Whatever was left behind, a fresh process gets the lock when all else is dead.
+    // Whatever state remains, a new process acquires the lock once all others have stopped.
     drop(processes);
     let late = Process::start("pod-c", &store, secs(0));
     let operation = removal("cp-3");
     for _ in 0..40 {
-        // Faults left over, and late writes, may spoil a few tries.
+        // Leftover faults and late writes may fail a few attempts.
         let line = Arc::new(late.line.clone());
         if let Ok(lock) = acquire_disruptive(
             &late.manager,
@@ -224,7 +224,7 @@ async fn run(steps: Vec<Step>) -> Result<Tally, TestCaseError> {
 }
 
 #[test]
-fn whoever_believes_to_hold_the_lock_holds_it_and_alone_and_it_is_always_to_be_had_again() {
+fn lock_stays_exclusive_and_recoverable_under_random_faults() {
     let config = ProptestConfig {
         cases: 400,
         failure_persistence: None,

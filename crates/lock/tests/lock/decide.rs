@@ -39,7 +39,7 @@ fn watched(record: &LeaseRecord, seconds: u64) -> Observation {
 }
 
 #[test]
-fn who_may_write_over_what() {
+fn takeover_depends_on_holder_and_expiry() {
     let me = holder("cp-1", "pod-a");
     let durations = Durations::default();
     for (theirs, expected) in [
@@ -79,7 +79,7 @@ fn who_may_write_over_what() {
 }
 
 #[test]
-fn an_observation_of_another_record_says_nothing_about_this_one() {
+fn observation_of_a_different_record_is_ignored() {
     let me = holder("cp-1", "pod-a");
     let there = record(&holder("cp-2", "pod-b").to_string());
     let durations = Durations::default();
@@ -135,10 +135,10 @@ fn any_record() -> impl Strategy<Value = LeaseRecord> {
 }
 
 proptest! {
-    /// Whatever stands in the Lease, it is to be had after a wait that is never longer than 300 s,
-    /// and before that wait only by whom it names; and taking it never breaks the API's rules.
+    /// Any Lease can be acquired after at most 300 s, and earlier only if it is free or names the
+    /// caller. The acquiring write is always valid for the API server.
     #[test]
-    fn any_lease_is_held_and_then_to_be_had(record in any_record(), waited in 0u64..400) {
+    fn any_lease_can_be_acquired_after_a_bounded_wait(record in any_record(), waited in 0u64..400) {
         let (me, durations) = (holder("cp-1", "pod-a"), Durations::default());
         let wait = waits_for(&record, &durations);
         prop_assert!(!wait.is_zero() && wait <= durations.longest);

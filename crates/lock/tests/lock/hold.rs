@@ -32,7 +32,7 @@ async fn the_lease_is_renewed_every_minute_on_the_version_last_seen() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_release_frees_the_lease_and_takes_the_operations_step_off_it() {
+async fn release_removes_the_holder_and_its_step() {
     let store = MemoryStore::new();
     store.edit(|record| {
         record.annotations.insert("team".into(), "storage".into());
@@ -70,7 +70,7 @@ async fn a_release_frees_the_lease_and_takes_the_operations_step_off_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_step_replaces_the_one_before_with_all_its_details() {
+async fn new_step_replaces_the_previous_step_and_details() {
     let store = MemoryStore::new();
     let mut lock = Agent::new("pod-a", &store)
         .acquire(&removal("cp-1"))
@@ -92,7 +92,7 @@ async fn a_step_replaces_the_one_before_with_all_its_details() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_guard_that_is_dropped_stops_renewing_and_gives_nothing_back() {
+async fn dropped_guard_stops_renewing_without_releasing() {
     let store = MemoryStore::new();
     let lock = Agent::new("pod-a", &store)
         .acquire(&removal("cp-1"))
@@ -104,11 +104,11 @@ async fn a_guard_that_is_dropped_stops_renewing_and_gives_nothing_back() {
     assert_eq!(store.holder(), Some(me("cp-1", "pod-a")));
 }
 
-/// What somebody does to the Lease, and what the holder then says.
+/// A change that another client makes to the Lease, and the loss that the holder then reports.
 type Tampering = (&'static str, fn(&MemoryStore), Lost);
 
 #[tokio::test(start_paused = true)]
-async fn a_lease_that_is_no_longer_ours_is_lost_at_the_next_renewal() {
+async fn renewal_detects_a_lost_lease() {
     let cases: [Tampering; 5] = [
         ("deleted", MemoryStore::delete, Lost::Deleted),
         (
@@ -154,7 +154,7 @@ async fn a_lease_that_is_no_longer_ours_is_lost_at_the_next_renewal() {
             .expect(name);
         assert_eq!(lost, expected, "{name}");
         assert!(lock.is_lost());
-        // For good, and without touching what is there.
+        // The loss is final, and the Lease is left unchanged.
         assert_eq!(
             lock.renew().await,
             Err(RenewError::Lost(expected.clone())),
@@ -192,7 +192,7 @@ async fn a_permit_finds_out_by_itself_that_the_lease_was_stolen() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_label_put_on_the_lease_by_somebody_costs_nobody_the_lock() {
+async fn unrelated_lease_edits_do_not_lose_the_lock() {
     let store = MemoryStore::new();
     let mut lock = Agent::new("pod-a", &store)
         .acquire(&removal("cp-1"))
@@ -213,7 +213,7 @@ async fn a_label_put_on_the_lease_by_somebody_costs_nobody_the_lock() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_api_server_that_is_away_costs_the_lock_only_when_the_margin_is_reached() {
+async fn api_server_outage_loses_the_lock_only_at_the_margin() {
     for (away, lost) in [(265, false), (275, true)] {
         let store = MemoryStore::new();
         let lock = Agent::new("pod-a", &store)
@@ -235,7 +235,7 @@ async fn an_api_server_that_is_away_costs_the_lock_only_when_the_margin_is_reach
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_silent_call_after_another_is_given_up_before_others_may_take_the_lease() {
+async fn hanging_renewals_lose_the_lock_before_it_expires() {
     let store = MemoryStore::new();
     let (a, b) = (Agent::new("pod-a", &store), Agent::new("pod-b", &store));
     let lock = a.acquire(&removal("cp-1")).await.unwrap();
@@ -248,7 +248,7 @@ async fn one_silent_call_after_another_is_given_up_before_others_may_take_the_le
 }
 
 #[tokio::test(start_paused = true)]
-async fn lost_answers_to_renewals_are_looked_up() {
+async fn lock_survives_lost_renewal_responses() {
     let store = MemoryStore::new();
     let lock = Agent::new("pod-a", &store)
         .acquire(&removal("cp-1"))
@@ -279,7 +279,7 @@ async fn a_holder_frozen_for_longer_than_its_lease_is_refused_when_it_thaws() {
     let mut lock = a.acquire(&removal("cp-1")).await.unwrap();
     let permit = permit(&mut lock, "Reset").await.unwrap();
     permit.check().unwrap();
-    // Frozen between the permit and the send. Not one of its timers has run when it thaws.
+    // The holder freezes between the permit and the send, and resumes before any of its timers run.
     let operation = removal("cp-2");
     assert!(held_by(&b.acquire(&operation).await).is_some());
     b.freeze(secs(301));
@@ -306,7 +306,7 @@ async fn a_holder_frozen_for_longer_than_its_lease_is_refused_when_it_thaws() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_holder_frozen_and_not_overtaken_gives_up_too_but_gives_the_lease_back() {
+async fn frozen_holder_loses_the_lock_but_can_release_it() {
     let store = MemoryStore::new();
     let a = Agent::new("pod-a", &store);
     let mut lock = a.acquire(&removal("cp-1")).await.unwrap();
@@ -320,7 +320,7 @@ async fn a_holder_frozen_and_not_overtaken_gives_up_too_but_gives_the_lease_back
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_permit_is_good_for_ten_seconds_from_its_renewal() {
+async fn permit_expires_ten_seconds_after_its_renewal() {
     for (waited, good) in [(10_000, true), (10_001, false)] {
         let store = MemoryStore::new();
         let agent = Agent::new("pod-a", &store);
@@ -343,7 +343,7 @@ async fn a_permit_is_good_for_ten_seconds_from_its_renewal() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_time_of_a_slow_renewal_counts_from_when_it_was_sent() {
+async fn slow_renewal_counts_from_its_send_time() {
     let store = MemoryStore::new();
     let agent = Agent::new("pod-a", &store);
     let mut lock = agent.acquire(&removal("cp-1")).await.unwrap();
@@ -356,7 +356,7 @@ async fn the_time_of_a_slow_renewal_counts_from_when_it_was_sent() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_renewal_found_out_after_a_lost_answer_counts_from_when_it_was_sent() {
+async fn renewal_with_a_lost_response_counts_from_its_send_time() {
     let store = MemoryStore::new();
     let mut lock = Agent::new("pod-a", &store)
         .acquire(&removal("cp-1"))
@@ -371,7 +371,7 @@ async fn a_renewal_found_out_after_a_lost_answer_counts_from_when_it_was_sent() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_intent_older_than_a_minute_gives_no_permit() {
+async fn intent_older_than_a_minute_gets_no_permit() {
     let store = MemoryStore::new();
     let agent = Agent::new("pod-a", &store);
     let mut lock = agent.acquire(&removal("cp-1")).await.unwrap();
@@ -391,7 +391,7 @@ async fn an_intent_older_than_a_minute_gives_no_permit() {
         }
     );
     assert_eq!(store.writes().len(), writes);
-    // Also where the renewal itself took it past the minute.
+    // The same applies if the minute runs out during the renewal.
     let intent = lock.mark_intent();
     agent.freeze(secs(55));
     store.fail_write(Fault::Slow(secs(6)));
@@ -440,7 +440,7 @@ async fn a_permit_needs_its_own_renewal_to_succeed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_lease_is_renewed_through_a_call_of_ten_minutes() {
+async fn lease_is_renewed_during_a_ten_minute_call() {
     let store = MemoryStore::new();
     let (a, b) = (Agent::new("pod-a", &store), Agent::new("pod-b", &store));
     let mut lock = a.acquire(&removal("cp-1")).await.unwrap();
@@ -455,7 +455,7 @@ async fn the_lease_is_renewed_through_a_call_of_ten_minutes() {
     }
     let outcome = sending.finish();
     assert!(outcome.lock_held);
-    // The renewals in between keep the step on the Lease.
+    // Background renewals preserve the step on the Lease.
     assert_eq!(
         store.record().unwrap().step_of(&removal("cp-1")).unwrap().0,
         "LeaveEtcd"
@@ -492,7 +492,7 @@ async fn a_lock_lost_during_a_call_makes_its_outcome_unknown() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_release_that_fails_says_so_and_one_whose_answer_is_lost_is_looked_up() {
+async fn release_reports_failures_and_resolves_lost_responses() {
     let store = MemoryStore::new();
     let agent = Agent::new("pod-a", &store);
     let operation = removal("cp-1");
@@ -530,7 +530,7 @@ async fn a_release_during_a_slow_renewal_wins() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_the_lease_was_deleted_another_makes_it_anew_and_the_old_holder_stays_out() {
+async fn old_holder_cannot_use_a_recreated_lease() {
     let store = MemoryStore::new();
     let (a, b) = (Agent::new("pod-a", &store), Agent::new("pod-b", &store));
     let mut old = a.acquire(&removal("cp-1")).await.unwrap();
@@ -550,8 +550,8 @@ async fn after_the_lease_was_deleted_another_makes_it_anew_and_the_old_holder_st
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hold_is_believed_in_from_when_its_last_write_was_sent() {
-    // The acquisition is answered late, and nothing after it.
+async fn hold_validity_counts_from_the_last_send() {
+    // The response to the acquisition is slow, and every later request fails.
     let store = MemoryStore::new();
     let agent = Agent::new("pod-a", &store);
     store.fail_write(Fault::Slow(secs(9)));
@@ -562,7 +562,7 @@ async fn a_hold_is_believed_in_from_when_its_last_write_was_sent() {
     pass(2).await;
     assert!(lock.is_lost(), "271 s after the acquisition was sent");
 
-    // The first renewal is answered late, and nothing after it.
+    // The response to the first renewal is slow, and every later request fails.
     let store = MemoryStore::new();
     let lock = Agent::new("pod-a", &store)
         .acquire(&removal("cp-1"))

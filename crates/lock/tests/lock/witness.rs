@@ -19,7 +19,7 @@ fn cases() -> Vec<PathBuf> {
     cases
 }
 
-/// A source as words and single signs.
+/// Splits source code into words and single punctuation characters.
 fn words(source: &str) -> Vec<&str> {
     source
         .split_inclusive(|sign: char| !sign.is_alphanumeric() && sign != '_')

@@ -53,7 +53,7 @@ impl Agent {
         .await
     }
 
-    /// The process stands still for `by`: its clock goes on, its timers do not.
+    /// Freezes the process for `by`: its clock advances, but its timers do not run.
     pub fn freeze(&self, by: Duration) {
         self.clock.advance(by);
     }
@@ -82,12 +82,12 @@ pub fn secs(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
-/// Lets time pass; what is due in it runs.
+/// Advances time and runs the timers that become due.
 pub async fn pass(seconds: u64) {
     tokio::time::sleep(secs(seconds)).await;
 }
 
-/// Who holds a lock that could not be taken.
+/// The holder that blocked an acquisition.
 pub fn held_by(result: &Result<DisruptiveLock, AcquireError>) -> Option<&str> {
     match result {
         Err(AcquireError::Held { holder, .. }) => Some(holder),

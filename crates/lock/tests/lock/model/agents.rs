@@ -11,7 +11,7 @@ use super::world::{
 };
 
 impl World {
-    /// Looked for only after a lost answer, so that only such a write needs one of its own.
+    /// The nonce is checked only after a lost response, so only those writes need a unique one.
     pub fn nonce(&self, answer: Answer) -> String {
         match answer {
             Answer::Heard => HEARD.to_owned(),
@@ -19,7 +19,7 @@ impl World {
         }
     }
 
-    /// The first thing an agent does next, it does in the next tick.
+    /// Delays the agent's next action until the next tick.
     pub fn wait(&mut self, agent: usize) {
         self.agents[agent].doing = Doing::Waiting(self.now + 1);
     }
@@ -37,7 +37,7 @@ impl World {
                 &durations(),
             )
         } else {
-            // A wall clock that is far ahead of the renew time in the object.
+            // Simulates a wall clock that is far ahead of the Lease's renew time.
             protocol::decide(
                 self.lease.as_ref(),
                 &me,
@@ -57,7 +57,7 @@ impl World {
         }
     }
 
-    /// Sends a write; `None` when it was refused or nothing was heard.
+    /// Sends a write. Returns `None` if it was rejected or the response was lost.
     pub fn write(
         &mut self,
         setup: &Setup,
@@ -119,7 +119,7 @@ impl World {
             return;
         };
         if !setup.rules.lost_answers_looked_up {
-            // It was surely applied.
+            // Assume that the write was applied.
             let mut record = self.lease.clone().unwrap_or_default();
             record.holder = write.holder;
             record.transitions = write.transitions.into();
@@ -190,7 +190,7 @@ impl World {
             return;
         };
         if !setup.rules.intent_first {
-            // Renews now, and writes the intent together with the call.
+            // Renew now, and write the intent together with the call.
             let stage = Stage::Intended {
                 at: self.now,
                 intent: version,
@@ -280,7 +280,7 @@ impl World {
         self.agents[agent].doing = Doing::Holding(hold, next);
     }
 
-    /// The write was refused, or not applied so far: on what is there now it is tried again.
+    /// Handles a write that was rejected or not yet applied, by retrying on the current record.
     pub fn not_renewed(
         &mut self,
         setup: &Setup,
@@ -300,7 +300,7 @@ impl World {
         self.agents[agent].doing = Doing::Holding(hold, stage);
     }
 
-    /// Nothing more is begun; an intent whose call was sent stays.
+    /// Handles a lost lock: starts nothing more, and keeps the intent if its call was sent.
     pub fn lost(&mut self, setup: &Setup, agent: usize, stage: Stage) {
         setup.note(Sight::Lost, true);
         match stage {
@@ -311,7 +311,7 @@ impl World {
         }
     }
 
-    /// Takes back the very intent just written, and the lock with it.
+    /// Withdraws the intent that was just written, and releases the lock.
     pub fn withdraw(&mut self, setup: &Setup, agent: usize, intent: u8) {
         let machine = &mut self.machines[setup.operations[agent]];
         if machine.intent == Some(intent) {
@@ -373,7 +373,7 @@ impl World {
         }
     }
 
-    /// The last write of a hold, if the Lease read for it still is its own.
+    /// Sends the final write of a hold, if the Lease still belongs to that hold.
     pub fn end(
         &mut self,
         agent: usize,

@@ -8,9 +8,9 @@ use ichor_lock::annotations::RENEWAL;
 
 use super::world::{Doing, HEARD, Setup, Stage, World, secs};
 
-/// The time it always is.
+/// The current time in every canonical state.
 pub const NOW: u8 = 10;
-/// `leaseTransitions` always.
+/// `leaseTransitions` in every canonical state.
 const TRANSITIONS: i64 = 3;
 
 const CURRENT: u8 = 1;
@@ -21,8 +21,8 @@ impl World {
         let lease = self.lease.clone();
         let current = |record: &LeaseRecord| Some(record) == lease.as_ref();
 
-        // A write on a version that is gone never lands; nor does one that makes the Lease, unless
-        // it can be deleted once more.
+        // A write based on an old version can never be applied. Neither can a create, unless the
+        // Lease can still be deleted.
         let deletable = setup.meddling && self.faults > 0;
         let lands = |on: &Option<String>| match (on, &lease) {
             (Some(on), Some(lease)) => *on == lease.resource_version,
@@ -36,7 +36,7 @@ impl World {
             self.late_write = None;
         }
 
-        // Annotations are looked at after a lost answer only.
+        // Annotations matter only after a lost response.
         let unsure = self
             .agents
             .iter()
@@ -57,13 +57,13 @@ impl World {
         let age =
             move |at: &mut u8, over: u8| *at = (*at + NOW).saturating_sub(now).max(NOW - over);
         for call in &mut self.calls {
-            // One that has landed has all the time it wants.
+            // A call that has arrived has no time limit.
             age(&mut call.sent, u8::from(!call.landed));
         }
         self.calls.sort();
 
         for (agent, operation) in self.agents.iter_mut().zip(setup.operations) {
-            // What was seen of a Lease or an intent that is there no more never matches again.
+            // An observation of a Lease or intent that no longer exists can never match again.
             agent.observation.take_if(|seen| !current(&seen.record));
             if let Some(seen) = &mut agent.observation {
                 let mut since = u8::try_from(seen.since.as_secs()).unwrap();

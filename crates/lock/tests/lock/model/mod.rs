@@ -39,7 +39,8 @@ impl Model for Setup {
                 world.takeable_by_a_fresh_process()
             }),
         ];
-        // After a deletion nobody waits; until the old holder renews, the intents alone protect.
+        // A deleted Lease is acquired without a wait. Until the old holder's next renewal, only the
+        // intents prevent overlapping calls.
         if !self.meddling {
             properties.push(Property::always(HOLDER, |_, world: &World| {
                 !world.sent_without_holding
@@ -58,9 +59,8 @@ const TAKEABLE: &str = "a process that watches the lock long enough gets it";
 const HOLDER: &str = "whoever sends under a fresh permit holds the lock";
 const BELIEF: &str = "no two believe at once that they hold the lock";
 
-/// Every world that can come about is sound, and the `sights` are among what happens on the way,
-/// so that the run is no empty one.
-/// Explores every state; how many there are.
+/// Checks the properties in every reachable state, and that each of `sights` occurs, so that the
+/// run is not vacuous. Returns the number of states.
 fn check(setup: Setup, sights: &[Sight]) -> usize {
     let start = Instant::now();
     let checker = setup.clone().checker().threads(2).spawn_bfs().join();
@@ -76,7 +76,7 @@ fn check(setup: Setup, sights: &[Sight]) -> usize {
     checker.unique_state_count()
 }
 
-/// What time and a dead or frozen agent bring about, with no other fault.
+/// The events that time and a dead or frozen agent cause without any other fault.
 const ALWAYS: [Sight; 6] = [
     Sight::Expiry,
     Sight::GaveBack,
@@ -86,7 +86,7 @@ const ALWAYS: [Sight; 6] = [
     Sight::OrphanCall,
 ];
 
-/// Without one rule the world goes wrong in the way `expected`.
+/// Asserts that the model, with one rule disabled, violates the property `expected`.
 fn breaks(setup: Setup, expected: &'static str) {
     let start = Instant::now();
     let checker = setup
@@ -118,7 +118,7 @@ fn two_operations_in_two_agents_never_overlap() {
 }
 
 #[test]
-fn one_operation_in_two_agents_that_both_believe_they_lead_is_carried_out_once() {
+fn operation_runs_once_with_two_leaders() {
     let setup = Setup {
         operations: [0, 0],
         ..Setup::default()
@@ -132,7 +132,7 @@ fn one_operation_in_two_agents_that_both_believe_they_lead_is_carried_out_once()
 }
 
 #[test]
-fn a_lease_deleted_while_held_lets_no_two_calls_overlap() {
+fn calls_never_overlap_after_the_lease_is_deleted() {
     let setup = Setup {
         mishaps: false,
         meddling: true,
@@ -146,7 +146,7 @@ fn a_lease_deleted_while_held_lets_no_two_calls_overlap() {
 
 #[test]
 #[ignore = "make proof: every pair of faults takes minutes"]
-fn two_faults_of_any_kind_let_no_two_calls_overlap() {
+fn calls_never_overlap_with_any_two_faults() {
     let mut states = 0;
     for operations in [[0, 1], [0, 0]] {
         for meddling in [false, true] {
@@ -173,7 +173,7 @@ fn without_compare_and_swap_calls_overlap() {
 }
 
 #[test]
-fn without_the_holder_check_in_the_object_read_calls_overlap() {
+fn without_the_holder_check_calls_overlap() {
     let mut setup = Setup {
         mishaps: false,
         meddling: true,
@@ -184,14 +184,14 @@ fn without_the_holder_check_in_the_object_read_calls_overlap() {
 }
 
 #[test]
-fn where_another_clock_tells_expiry_a_holder_is_overtaken() {
+fn without_local_clock_expiry_a_live_holder_is_replaced() {
     let mut setup = Setup::default();
     setup.rules.own_clock = false;
     breaks(setup, HOLDER);
 }
 
 #[test]
-fn without_the_look_at_intents_after_the_acquisition_calls_overlap() {
+fn without_the_intent_check_under_the_lock_calls_overlap() {
     let mut setup = Setup::default();
     setup.rules.intents_after_acquisition = false;
     breaks(setup, ONE_CALL);
@@ -205,7 +205,7 @@ fn without_the_time_limit_from_renewal_to_send_calls_overlap() {
 }
 
 #[test]
-fn without_the_second_read_after_a_lost_answer_two_believe_to_hold_the_lock() {
+fn without_reading_back_lost_writes_two_agents_claim_the_lock() {
     let mut setup = Setup::default();
     setup.rules.lost_answers_looked_up = false;
     breaks(setup, BELIEF);

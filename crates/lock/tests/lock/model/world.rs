@@ -9,12 +9,12 @@ use ichor_lock::{Durations, Holder, LeaseRecord, LeaseWrite, Operation};
 
 use super::canon::NOW;
 
-/// The nonce of every write whose answer came.
+/// The nonce of every write whose response arrived.
 pub const HEARD: &str = "heard";
-/// How long a message may be under way before it is certainly gone, in ticks.
+/// The maximum time that a message can be in flight, in ticks.
 const LATE: u8 = 1;
 
-/// Which of the rules hold; a test takes one away.
+/// Which protocol rules are enabled. Tests disable one at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rules {
     pub compare_and_swap: bool,
@@ -26,7 +26,7 @@ pub struct Rules {
     pub intent_first: bool,
 }
 
-/// All of them.
+/// All rules enabled.
 pub fn rules() -> Rules {
     Rules {
         compare_and_swap: true,
@@ -44,11 +44,11 @@ pub struct Setup {
     pub rules: Rules,
     /// Which machine's removal each agent carries out.
     pub operations: [usize; 2],
-    /// How often something goes wrong, in all.
+    /// The total number of faults.
     pub faults: u8,
-    /// Whether that is an agent that crashes, an answer that is lost, a lock handed over.
+    /// Whether faults include agent crashes, lost responses and handovers.
     pub mishaps: bool,
-    /// Whether it is somebody who deletes the Lease.
+    /// Whether faults include deletion of the Lease.
     pub meddling: bool,
     /// One bit for each [`Sight`].
     pub seen: Arc<AtomicU16>,
@@ -95,7 +95,7 @@ pub fn durations() -> Durations {
     }
 }
 
-/// From the first sight of an intent until what it stands for can no longer happen.
+/// The time from first observing an intent until its call can no longer arrive.
 pub fn settled_after() -> Duration {
     let durations = durations();
     durations.intent_to_renew + durations.send_within + secs(LATE)
@@ -120,12 +120,12 @@ pub struct World {
     pub lease: Option<LeaseRecord>,
     pub versions: u8,
     pub machines: [Machine; 2],
-    /// Irreversible calls under way: sent, and neither ended nor certainly lost.
+    /// Irreversible calls in flight: sent, and neither finished nor definitely lost.
     pub calls: Vec<Call>,
     pub agents: [Agent; 2],
-    /// A write whose sender heard nothing; it may land at any time.
+    /// A write whose response was lost. It may be applied at any time.
     pub late_write: Option<(Option<String>, LeaseWrite)>,
-    /// How much may still go wrong.
+    /// The number of faults remaining.
     pub faults: u8,
     pub sent_without_holding: bool,
 }
@@ -134,7 +134,7 @@ pub struct World {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Machine {
     pub version: u8,
-    /// The status version that wrote it is its identity.
+    /// The intent, identified by the status version that wrote it.
     pub intent: Option<u8>,
     /// How often the step was carried out.
     pub done: u8,
@@ -148,8 +148,8 @@ pub struct Call {
     pub landed: bool,
 }
 
-/// What was seen to happen, so that a run without counterexample is not an empty one. Kept beside
-/// the states: in them it would multiply their number.
+/// Events observed during a run, to show that a run without a counterexample is not vacuous. Stored
+/// outside the states, because including them would multiply the number of states.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sight {
     Expiry,
@@ -169,18 +169,18 @@ pub enum Sight {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Agent {
     pub observation: Option<Observation>,
-    /// For each machine the intent last seen, and since when.
+    /// For each machine, the last observed intent and when it was first observed.
     pub sights: [Option<(u8, u8)>; 2],
     pub doing: Doing,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Doing {
-    /// Wants the lock, not before this tick.
+    /// Waits until this tick to acquire the lock.
     Waiting(u8),
-    /// Has read the Lease and may take it.
+    /// Has read the Lease and may acquire it.
     Decided(Option<LeaseRecord>),
-    /// Has heard nothing of its write.
+    /// Has received no response to its write.
     Unsure {
         write: LeaseWrite,
         sent: u8,
@@ -205,15 +205,15 @@ pub struct Hold {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Stage {
-    /// The Lease is written; the intents are not looked at yet.
+    /// The Lease is written, but the intents have not been checked yet.
     Taken,
-    /// Nothing stands against it; the machine's status version.
+    /// No intent blocks the operation. Contains the machine's status version.
     Clear(u8),
-    /// The intent is written, when, and its identity.
+    /// The intent is written. Contains its time and identity.
     Intended { at: u8, intent: u8 },
-    /// Renewed for the call, and all that it relies on read once more.
+    /// The Lease is renewed for the call, and the call's preconditions were read again.
     Permitted { intent: u8 },
-    /// Sent; the answer is awaited, the Lease renewed.
+    /// The call is sent. The agent renews the Lease while it waits for the response.
     Calling { intent: u8 },
 }
 
@@ -222,19 +222,19 @@ pub enum Action {
     Tick,
     /// The agent reads the Lease and decides.
     Read(usize),
-    /// It writes what it decided; what is lost is the answer.
+    /// The agent sends the write that it decided on. The response may be lost.
     Take(usize, Answer),
-    /// It reads again after a lost answer.
+    /// The agent reads the Lease back after a lost response.
     ReadAgain(usize),
-    /// It looks at all intents, settles what it can, gives the lock back where it cannot.
+    /// The agent settles the intents that it can, and releases the lock if any remain.
     Look(usize),
     Intend(usize),
     Renew(usize, Answer),
     Send(usize),
-    /// It records how its call went.
+    /// The agent records the outcome of its call.
     Conclude(usize),
     HandOver(usize),
-    /// Killed; its container starts again in the same pod.
+    /// The agent is killed, and its container restarts in the same pod.
     Crash(usize),
     CallLands(usize),
     CallEnds(usize),
@@ -370,7 +370,7 @@ impl World {
         (world != *self).then_some(world)
     }
 
-    /// One that starts now, knows nothing, and sees nothing stir any more.
+    /// Whether a new process could acquire the lock if the Lease stopped changing.
     pub fn takeable_by_a_fresh_process(&self) -> bool {
         let (me, now) = (holder(1, 9), secs(self.now));
         let seen = protocol::observe(None, self.lease.as_ref(), now);
@@ -380,7 +380,7 @@ impl World {
         !matches!(decision, Decision::Held { .. })
     }
 
-    /// How many agents would do disruptive things now.
+    /// The number of agents that believe they hold the lock.
     pub fn believers(&self) -> usize {
         let believes = |agent: &&Agent| match &agent.doing {
             Doing::Holding(hold, _) => {
@@ -398,7 +398,7 @@ impl World {
             .retain(|call| call.landed || now <= call.sent + LATE);
     }
 
-    /// The API server: compare-and-swap, unless that rule is taken away.
+    /// Applies a write as the API server does, with compare-and-swap unless that rule is disabled.
     pub fn store(
         &mut self,
         on: Option<&str>,
