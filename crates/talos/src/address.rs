@@ -4,7 +4,7 @@ use std::fmt;
 
 use rustls_pki_types::ServerName;
 
-/// The port of Talos' API where an address names none.
+/// The Talos API port, used if an address has no port.
 pub const DEFAULT_PORT: u16 = 50000;
 
 /// A node's API endpoint: a host name or IP address, and a port.
@@ -22,14 +22,14 @@ pub struct NodeAddress {
     "invalid machine address {address:?}: {why}. Use HOST or HOST:PORT (the default port is {DEFAULT_PORT})"
 )]
 pub struct BadAddress {
-    /// What was given.
+    /// The address as given.
     pub address: String,
-    /// What is wrong with it.
+    /// Why it is invalid.
     pub why: &'static str,
 }
 
 impl NodeAddress {
-    /// Reads `host`, `host:port`, an IPv6 address, or `[IPv6]:port`.
+    /// Parses `host`, `host:port`, an IPv6 address, or `[IPv6]:port`.
     pub fn parse(address: &str) -> Result<Self, BadAddress> {
         let bad = |why| BadAddress {
             address: address.to_owned(),
@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_read_with_and_without_a_port() {
+    fn addresses_parse_with_and_without_a_port() {
         for (text, expected) in [
             ("10.0.0.1", "10.0.0.1:50000"),
             ("10.0.0.1:51000", "10.0.0.1:51000"),
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_address_is_refused() {
+    fn invalid_addresses_are_rejected() {
         for text in [
             "",
             ":50000",

@@ -30,12 +30,13 @@ use crate::transport::{self, MAX_MESSAGE};
 
 const MACHINE_CONFIGS: &str = "MachineConfigs.config.talos.dev";
 
-/// How long things may take. The irreversible calls have deadlines of their own.
+/// Client timeouts. Irreversible calls have their own deadlines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClientOptions {
-    /// To connect, TLS included. Shorter than `read_deadline`, so that an error can say which of the two it was.
+    /// The timeout for connecting, including TLS. Shorter than `read_deadline`, so that an error
+    /// can distinguish the two.
     pub connect_timeout: Duration,
-    /// For each read, connecting included: a node that does not answer within it is not healthy.
+    /// The deadline for each read, including connecting. A node that misses it is unhealthy.
     pub read_deadline: Duration,
 }
 
@@ -48,8 +49,8 @@ impl Default for ClientOptions {
     }
 }
 
-/// The API of one node: one connection, made at the first call. So what a read tells of the machine
-/// is true of the one that a later call reaches, wherever its address leads by then. Cheap to clone.
+/// A client for one node. It uses a single connection, opened by the first call, so later calls
+/// reach the same machine as earlier reads even if the address is reassigned. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct TalosClient {
     address: NodeAddress,
@@ -57,7 +58,7 @@ pub struct TalosClient {
     options: ClientOptions,
 }
 
-/// A resource's coordinates in Talos' state.
+/// The namespace, type and ID of a Talos resource.
 pub(crate) struct Coordinates {
     namespace: &'static str,
     kind: &'static str,
@@ -77,13 +78,13 @@ pub(crate) const fn at(
 }
 
 impl TalosClient {
-    /// A client of the node at `address` (`host[:port]`, port 50000 if none is given). Nothing is
-    /// sent yet. Its certificate must carry the very host that is given here.
+    /// Creates a client for the node at `address` (`host[:port]`, default port 50000) without
+    /// connecting. The node's certificate must be valid for that host.
     pub fn connect(config: &TalosConfig, address: &str) -> Result<Self, CallError> {
         Self::connect_with(config, address, ClientOptions::default())
     }
 
-    /// The same with other times.
+    /// Like [`Self::connect`], with custom timeouts.
     pub fn connect_with(
         config: &TalosConfig,
         address: &str,
@@ -107,7 +108,7 @@ impl TalosClient {
         })
     }
 
-    /// Where this client's node is.
+    /// The node's address.
     pub fn address(&self) -> &NodeAddress {
         &self.address
     }
@@ -120,12 +121,12 @@ impl TalosClient {
         StateClient::new(self.channel.clone()).max_decoding_message_size(MAX_MESSAGE)
     }
 
-    /// A call's name and node, for error texts.
+    /// The method name and node address, for error messages.
     pub(crate) fn label(&self, method: &str) -> String {
         format!("{method} on {}", self.address)
     }
 
-    /// A read under its deadline, its gRPC status kept.
+    /// Runs a read with the read deadline, and preserves its gRPC status.
     async fn raw<T>(
         &self,
         method: &str,
@@ -141,7 +142,7 @@ impl TalosClient {
         }
     }
 
-    /// A read under its deadline.
+    /// Runs a read with the read deadline.
     pub(crate) async fn read<T>(
         &self,
         method: &str,
@@ -152,7 +153,7 @@ impl TalosClient {
             .map_err(|status| classify(Kind::Read, &self.label(method), &status))
     }
 
-    /// A resource's spec, with the status of a failure kept.
+    /// Reads a resource's spec, and preserves the gRPC status of a failure.
     async fn get_raw<M: Message + Default>(
         &self,
         coordinates: &Coordinates,
@@ -171,7 +172,7 @@ impl TalosClient {
         }
     }
 
-    /// A resource's spec; none where there is no such resource now.
+    /// Reads a resource's spec; `None` if the resource does not exist.
     pub(crate) async fn get<M: Message + Default>(
         &self,
         coordinates: &Coordinates,
@@ -195,7 +196,7 @@ impl TalosClient {
             .map_err(|error| self.odd(kind, &format!("failed to decode the resource: {error}")))
     }
 
-    /// An answer that makes no sense: it answered, and we may not act on it.
+    /// The error for a response that is invalid and must not be acted on.
     pub(crate) fn odd(&self, method: &str, why: &str) -> CallError {
         CallError::Refused {
             code: Code::DataLoss,
@@ -203,7 +204,7 @@ impl TalosClient {
         }
     }
 
-    /// The one element of an answer that Talos shapes as a list.
+    /// Extracts the single element of a response that Talos returns as a list.
     fn one<T>(&self, method: &str, mut messages: Vec<T>) -> Result<T, CallError> {
         match (messages.pop(), messages.is_empty()) {
             (Some(message), true) => Ok(message),
@@ -215,7 +216,7 @@ impl TalosClient {
         }
     }
 
-    /// Release and platform.
+    /// The Talos version and platform.
     pub async fn version(&self) -> Result<Version, CallError> {
         let mut machine = self.machine();
         let answer = self.read("Version", machine.version(())).await?;
@@ -228,7 +229,7 @@ impl TalosClient {
         })
     }
 
-    /// The release, also of a machine in maintenance; empty where it does not say.
+    /// The Talos version, also available in maintenance mode; empty if not reported.
     pub(crate) async fn release(&self) -> Result<String, CallError> {
         let coordinates = at("runtime", "Versions.runtime.talos.dev", "version");
         let version: specs::Version = self.get(&coordinates).await?.unwrap_or_default();
@@ -250,15 +251,15 @@ impl TalosClient {
             .collect())
     }
 
-    /// The configuration that the machine runs with, whole. It holds the cluster's keys.
+    /// The machine's full active configuration, which contains the cluster's keys.
     pub async fn configuration(&self) -> Result<String, CallError> {
         let coordinates = at("config", MACHINE_CONFIGS, "v1alpha1");
         let missing = || self.odd(MACHINE_CONFIGS, "the machine reports no configuration");
         self.text(self.get(&coordinates).await?.ok_or_else(missing)?)
     }
 
-    /// The configuration that the machine runs with, and the one that it boots with; none: it was given none since
-    /// its last boot.
+    /// The active configuration and the persistent one, which is used at the next boot. The latter
+    /// is `None` if no configuration has been written since the last boot.
     pub async fn configurations(&self) -> Result<(String, Option<String>), CallError> {
         let coordinates = at("config", MACHINE_CONFIGS, "persistent");
         let (active, persistent) = tokio::try_join!(
@@ -269,8 +270,8 @@ impl TalosClient {
         Ok((active, persistent))
     }
 
-    /// Whether the machine runs with another configuration than at its boot, since less than ten minutes. Where it does not
-    /// tell what it boots with, somebody tries that.
+    /// Whether the active configuration has changed since boot, within the last ten minutes. If the
+    /// machine reports no persistent configuration, this indicates a configuration trial.
     pub async fn has_changed(&self) -> Result<bool, CallError> {
         let request = GetRequest {
             namespace: "config".to_owned(),
@@ -286,8 +287,7 @@ impl TalosClient {
         Ok(about.version != "1" && is_new)
     }
 
-    /// Every version of the configuration that the machine boots with, from now on: the one that it has, then each
-    /// that is written.
+    /// Watches the persistent configuration: yields the current version, then each new one.
     pub(crate) async fn watch_configuration(
         &self,
     ) -> Result<Streaming<cosi::WatchResponse>, CallError> {
@@ -302,7 +302,7 @@ impl TalosClient {
         self.read("Watch", state.watch(request)).await
     }
 
-    /// The next of them.
+    /// The next version from [`Self::watch_configuration`].
     pub(crate) async fn next_configuration(
         &self,
         versions: &mut Streaming<cosi::WatchResponse>,
@@ -330,7 +330,7 @@ impl TalosClient {
         })
     }
 
-    /// Talos' own ID of this installation. It lies on STATE: wiped and configured again, a machine has another.
+    /// The Talos node ID. It is stored on STATE, so it changes after a wipe and reconfiguration.
     pub async fn identity(&self) -> Result<String, CallError> {
         let coordinates = at("cluster", "Identities.cluster.talos.dev", "local");
         let identity: specs::Identity = self.get(&coordinates).await?.unwrap_or_default();
@@ -341,12 +341,12 @@ impl TalosClient {
         }
     }
 
-    /// The kernel's ID of this boot. From 1.14 a resource; before, a file that needs `os:admin`.
+    /// The kernel's boot ID, from a resource or, before Talos 1.14, a file that needs `os:admin`.
     pub async fn boot_id(&self) -> Result<String, CallError> {
         let coordinates = at("runtime", "BootIDs.runtime.talos.dev", "boot-id");
         let id = match self.get_raw::<specs::BootId>(&coordinates).await? {
             Ok(boot) => boot.boot_id,
-            // Releases without the type answer so, whatever the caller's roles.
+            // Versions without this resource type return these codes, whatever the caller's roles.
             Err(status)
                 if status.source_is_none()
                     && matches!(status.code(), Code::NotFound | Code::PermissionDenied) =>
@@ -376,7 +376,7 @@ impl TalosClient {
         uptime.ok_or_else(|| self.odd("Read", "/proc/uptime does not start with a number"))
     }
 
-    /// A small file of the node, whole. Needs `os:admin`.
+    /// Reads a small file from the node. Needs `os:admin`.
     pub(crate) async fn read_file(&self, path: &str) -> Result<Vec<u8>, CallError> {
         let request = machine::ReadRequest {
             path: path.to_owned(),
@@ -397,7 +397,7 @@ impl TalosClient {
         }
     }
 
-    /// The board's own number, lower case; none where its firmware gives none, or only zeros.
+    /// The hardware UUID in lower case; `None` if the firmware reports none or a placeholder.
     pub async fn hardware_uuid(&self) -> Result<Option<String>, CallError> {
         let coordinates = at(
             "hardware",
@@ -424,14 +424,14 @@ impl TalosClient {
         })
     }
 
-    /// What the machine is configured as.
+    /// The configured machine type.
     pub async fn machine_type(&self) -> Result<MachineType, CallError> {
         let coordinates = at("config", "MachineTypes.config.talos.dev", "machine-type");
         let kind: specs::MachineType = self.get(&coordinates).await?.unwrap_or_default();
         Ok(MachineType::from(kind.machine_type))
     }
 
-    /// The Kubernetes node's name; none while Talos does not know it (or registers none).
+    /// The Kubernetes Node name; `None` if Talos does not know it yet or registers no Node.
     pub async fn node_name(&self) -> Result<Option<String>, CallError> {
         let coordinates = at("k8s", "Nodenames.kubernetes.talos.dev", "nodename");
         let name: Option<specs::Nodename> = self.get(&coordinates).await?;
@@ -447,7 +447,7 @@ impl TalosClient {
         Ok(self.one("Hostname", answer.messages)?.hostname)
     }
 
-    /// The ID of the node's own etcd member, as Talos has it: only while that etcd is healthy.
+    /// The ID of the node's etcd member. Talos reports it only while that member is healthy.
     pub async fn etcd_member_id_local(&self) -> Result<Option<MemberId>, CallError> {
         let coordinates = at("etcd", "EtcdMembers.etcd.talos.dev", "local");
         let Some(member) = self.get::<specs::EtcdMember>(&coordinates).await? else {
@@ -460,8 +460,8 @@ impl TalosClient {
         Ok(Some(id))
     }
 
-    /// The members of etcd: by this node's own member (`query_local`; stale on one that was
-    /// removed), or by any member that has a leader.
+    /// Lists etcd's members, as reported by this node's member (`query_local`; stale if that member
+    /// was removed) or by any member that has a leader.
     pub async fn etcd_members(&self, query_local: bool) -> Result<Vec<EtcdMember>, CallError> {
         let mut machine = self.machine();
         let request = machine::EtcdMemberListRequest { query_local };
@@ -472,7 +472,7 @@ impl TalosClient {
         Ok(list.members.into_iter().map(EtcdMember::from).collect())
     }
 
-    /// What this node's own etcd says of itself.
+    /// The status of this node's etcd member.
     pub async fn etcd_status(&self) -> Result<EtcdStatus, CallError> {
         let mut machine = self.machine();
         let answer = self.read("EtcdStatus", machine.etcd_status(())).await?;
@@ -483,7 +483,7 @@ impl TalosClient {
             .ok_or_else(|| self.odd("EtcdStatus", "the response is empty"))
     }
 
-    /// The alarms that this node's own etcd knows of.
+    /// The alarms that this node's etcd member reports.
     pub async fn etcd_alarms(&self) -> Result<Vec<EtcdAlarm>, CallError> {
         use machine::etcd_member_alarm::AlarmType;
         let mut machine = self.machine();
@@ -518,7 +518,7 @@ impl TalosClient {
         Ok(list.services.into_iter().map(Service::from).collect())
     }
 
-    /// One service of the node (`etcd`, `kubelet`, …); none where it has no such service.
+    /// One service of the node (`etcd`, `kubelet`, …); `None` if it does not exist.
     pub async fn service(&self, id: &str) -> Result<Option<Service>, CallError> {
         Ok(self
             .services()
@@ -527,7 +527,7 @@ impl TalosClient {
             .find(|service| service.id == id))
     }
 
-    /// Whether each of the node's name servers answers it; none where it asks them without keeping count.
+    /// The health of each of the node's name servers; empty if the node does not track it.
     pub async fn name_servers(&self) -> Result<Vec<bool>, CallError> {
         #[derive(serde::Deserialize)]
         struct Upstream {
@@ -544,7 +544,7 @@ impl TalosClient {
         .collect()
     }
 
-    /// Asks `server` for the time, from the node.
+    /// Checks that the node can query the time server `server`.
     pub async fn tells_time(&self, server: &str) -> Result<(), CallError> {
         let server = server.to_owned();
         let mut time = TimeServiceClient::new(self.channel.clone());
@@ -606,7 +606,7 @@ impl TalosClient {
             .collect()
     }
 
-    /// The platform, and whether a configuration comes from it when the machine's own is wiped.
+    /// The platform, and whether it supplies a configuration after the machine is wiped.
     pub async fn platform(&self) -> Result<Platform, CallError> {
         let coordinates = at("runtime", "KernelCmdlines.runtime.talos.dev", "cmdline");
         let (version, cmdline) = tokio::join!(
@@ -614,7 +614,7 @@ impl TalosClient {
             self.get_raw::<specs::KernelCmdline>(&coordinates)
         );
         let version = version?;
-        // Releases without the resource refuse it; then only the platform's name can tell.
+        // Versions without this resource return an error, which leaves only the platform to go by.
         let cmdline = match cmdline? {
             Ok(cmdline) => Some(cmdline.cmdline),
             Err(status) if status.source_is_none() => None,
@@ -627,7 +627,8 @@ impl TalosClient {
         })
     }
 
-    /// The node's events from now on. Returns once the node has confirmed the stream: what happens after that is seen.
+    /// Streams the node's events. Returns once the node confirms the stream, so that no later event
+    /// is missed.
     pub async fn events(&self) -> Result<EventStream, CallError> {
         let label = self.label("Events");
         let mut machine = self.machine();
@@ -651,8 +652,8 @@ impl TalosClient {
         }
     }
 
-    /// A copy of etcd's database. It is whole only if its trailing SHA-256 is right: a stream that
-    /// broke off cannot be told otherwise.
+    /// Streams a snapshot of etcd's database. Verify its trailing SHA-256, which is the only way to
+    /// detect a truncated stream.
     pub async fn etcd_snapshot(
         &self,
     ) -> Result<BoxStream<'static, Result<bytes::Bytes, CallError>>, CallError> {
@@ -672,11 +673,11 @@ impl TalosClient {
             .boxed())
     }
 
-    /// Who answers and how far it is, all at once and within one read's deadline. Fails as a whole,
-    /// since half an identity is none.
+    /// Reads the machine's identity and state within one read deadline. Fails if any read fails,
+    /// because a partial identity is unusable.
     pub async fn snapshot(&self) -> Result<Snapshot, CallError> {
         let all = async {
-            // By itself: what is wrong with a silent node is always said of the same call.
+            // Run this call first, so that an unreachable node always produces the same error.
             let version = self.version().await?;
             let rest = tokio::try_join!(
                 self.hardware_uuid(),
@@ -717,7 +718,7 @@ impl TalosClient {
     }
 }
 
-/// Statuses of the node itself carry no source; those of the connection do.
+/// A status from the node has no source error; a status from a connection failure has one.
 trait StatusOrigin {
     fn source_is_none(&self) -> bool;
 }
@@ -728,7 +729,7 @@ impl StatusOrigin for Status {
     }
 }
 
-/// Where a machine's configuration may come from besides its own disk.
+/// Determines whether the machine can get a configuration from outside its own disk.
 fn platform_config(version: &Version, cmdline: Option<&str>) -> PlatformConfig {
     let source = cmdline.and_then(|cmdline| {
         cmdline.split_whitespace().find(|argument| {
@@ -750,7 +751,7 @@ fn platform_config(version: &Version, cmdline: Option<&str>) -> PlatformConfig {
         ),
         (None, "cloud") => PlatformConfig::Possible(version.platform.clone()),
         (None, "") => PlatformConfig::Untold,
-        // Bare metal takes a configuration only from the command line, which an older release does not show.
+        // On bare metal, only the kernel command line names a source, and older versions hide it.
         (None, _) if cmdline.is_none() => PlatformConfig::Untold,
         (None, _) => PlatformConfig::Absent,
     }
@@ -761,7 +762,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_configuration_from_outside_is_told_by_kernel_argument_and_platform() {
+    fn external_configuration_is_detected_from_cmdline_and_platform() {
         let version = |platform: &str, mode: &str| Version {
             tag: "v1.14.1".to_owned(),
             platform: platform.to_owned(),

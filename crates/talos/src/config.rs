@@ -11,33 +11,33 @@ use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use serde::Deserialize;
 
-/// The label that Talos gives its keys. Their body is PKCS#8, which TLS libraries only accept under
-/// the standard label.
+/// The PEM label of Talos keys. The keys are PKCS#8, which TLS libraries accept only under the
+/// standard label.
 const TALOS_KEY_LABEL: &str = "ED25519 PRIVATE KEY";
 const STANDARD_KEY_LABEL: &str = "PRIVATE KEY";
 
 /// Why a talosconfig cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
-    /// There is none, or it names no context.
+    /// The talosconfig is empty or has no context.
     #[error(
         "the talosconfig is missing or empty. Store it in the Secret under the key `talosconfig`"
     )]
     Missing,
-    /// It cannot be read.
+    /// The talosconfig cannot be parsed.
     #[error("the talosconfig is malformed: {0}")]
     Malformed(String),
-    /// The client certificate is past its end.
+    /// The client certificate has expired.
     #[error(
         "the talosconfig's client certificate expired at {0}. Create a new talosconfig with `talosctl config new` and update the Secret"
     )]
     Expired(Timestamp),
 }
 
-/// One context of a talosconfig, checked: the certificates and the key parse and belong together.
+/// A validated talosconfig context: its certificates and key parse, and the key matches.
 #[derive(Clone)]
 pub struct TalosConfig {
-    /// Addresses that the context names; may be empty. Ichor dials machines by their own addresses.
+    /// The context's endpoints; may be empty. Ichor dials machines by their own addresses.
     pub endpoints: Vec<String>,
     /// The authority that signed the nodes' certificates, PEM.
     pub ca_pem: String,
@@ -45,7 +45,7 @@ pub struct TalosConfig {
     pub cert_pem: String,
     /// The client key, PEM, under the standard label. Secret.
     pub key_pem: String,
-    /// When the client certificate stops being valid.
+    /// When the client certificate expires.
     pub expires_at: Timestamp,
     tls: Arc<ClientConfig>,
 }
@@ -80,14 +80,14 @@ struct Context {
 }
 
 impl TalosConfig {
-    /// Reads the current context of a talosconfig (YAML). Where none is named as current, a single
-    /// one is taken. `now` is what the client certificate's end is compared with.
+    /// Parses the current context of a talosconfig (YAML), or the only context if none is current.
+    /// The client certificate must not have expired at `now`.
     pub fn parse(text: &str, now: Timestamp) -> Result<Self, ConfigError> {
         let malformed = |why: String| ConfigError::Malformed(why);
         if text.trim().is_empty() {
             return Err(ConfigError::Missing);
         }
-        // The library's own message would quote the file, and the file holds a key.
+        // Discard the parser's error, because it could quote the private key.
         let file: File = serde_saphyr::from_str(text)
             .map_err(|_| malformed("expected YAML of the form `context: NAME, contexts: {NAME: {endpoints, ca, crt, key}}`".to_owned()))?;
         let mut contexts = file.contexts.unwrap_or_default();
@@ -133,7 +133,7 @@ impl TalosConfig {
         Ok(config)
     }
 
-    /// Is the client certificate still valid at `now`? Talos' own ServiceAccounts get one for six hours.
+    /// Checks the client certificate's expiry. Those of Talos ServiceAccounts last six hours.
     pub fn check(&self, now: Timestamp) -> Result<(), ConfigError> {
         if now >= self.expires_at {
             Err(ConfigError::Expired(self.expires_at))
@@ -195,12 +195,12 @@ fn client_tls(ca_pem: &str, cert_pem: &str, key_pem: &str) -> Result<ClientConfi
     Ok(tls)
 }
 
-/// TLS with the ring provider, whatever the process has installed.
+/// A TLS builder that uses the ring provider, regardless of the process's default provider.
 pub(crate) fn tls_builder() -> rustls::ConfigBuilder<ClientConfig, rustls::WantsVerifier> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     match ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions() {
         Ok(builder) => builder,
-        // ring supports TLS 1.2 and 1.3; only a provider with neither could refuse.
+        // Fails only for a provider without TLS 1.2 and 1.3, and ring supports both.
         Err(_) => ClientConfig::builder(),
     }
 }

@@ -8,64 +8,64 @@ use tonic::{Code, Status};
 
 use crate::transport::DialError;
 
-/// Why a call to a node gave no result. Each text says what happened and where.
+/// Why a call to a node failed. Each message states what happened and where.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    /// No answer, and the call changed nothing: it was a read, or it never left this process.
+    /// No response, and no effect: the call was a read, or was never sent.
     #[error("the Talos API is unreachable: {0}")]
     Unreachable(String),
-    /// The node answered, and refused. Of an irreversible call it is certain that nothing was done.
+    /// The node returned an error. For an irreversible call, this proves that it had no effect.
     #[error("Talos returned an error ({code:?}): {message}")]
     Refused {
         /// The gRPC code; Talos uses `Unknown` for most of its own errors and all of etcd's.
         code: Code,
-        /// Talos' words.
+        /// The error message from Talos.
         message: String,
     },
-    /// The node does not accept our credentials, or its certificate is not of the authority that
-    /// the talosconfig names. Nothing was done.
+    /// The node rejected the credentials, or its certificate is not signed by the talosconfig's CA.
+    /// The call had no effect.
     #[error("the talosconfig is not valid for this machine: {0}")]
     Credentials(String),
-    /// An irreversible call was sent, and no answer came back, or one that does not say whether it
-    /// was carried out. It may have been, or may still be: look at the node before anything else is
-    /// done. It is never sent again here.
+    /// An irreversible call was sent, and the response is missing or inconclusive. The call may
+    /// have taken effect or may still do so: check the node before doing anything else. This crate
+    /// never resends it.
     #[error("the request was sent, but its result is unknown: {0}")]
     UnknownOutcome(String),
-    /// This release of Talos, or this kind of machine, does not have the call. Nothing was done.
+    /// This Talos version or machine type does not support the call. The call had no effect.
     #[error("this machine's Talos API does not support the request: {0}")]
     NotSupported(String),
-    /// The permit for this call was no longer fresh when it was to be sent. Nothing was sent.
+    /// The permit was no longer valid when the call was due to be sent. Nothing was sent.
     #[error("canceled before sending: {0}")]
     PermitStale(String),
 }
 
 impl CallError {
-    /// Is it certain that the node did nothing, because the call was not sent, or was refused by a
-    /// check that comes before any deed?
+    /// Whether the call definitely had no effect, because it was not sent or was rejected before
+    /// any work started.
     pub fn nothing_done(&self) -> bool {
         !matches!(self, Self::UnknownOutcome(_))
     }
 
-    /// Does etcd know no such member?
+    /// Whether etcd reported that the member does not exist.
     pub fn is_member_not_found(&self) -> bool {
         matches!(self, Self::Refused { code, .. } if *code == Code::NotFound)
     }
 }
 
-/// An error's text with everything under it: tonic's own text is often only "transport error".
+/// Formats an error with all its causes, because tonic's message is often just "transport error".
 pub(crate) fn chain(error: &(dyn Error + 'static)) -> String {
     let mut text = error.to_string();
     let mut next = error.source();
     while let Some(cause) = next {
         let io = cause.downcast_ref::<std::io::Error>();
         let cause_text = match io.map(std::io::Error::kind) {
-            // rustls adds a page on what that means to a developer.
+            // Replace rustls's message, which links to developer documentation.
             Some(std::io::ErrorKind::UnexpectedEof) => {
                 "the connection closed unexpectedly".to_owned()
             }
             _ => cause.to_string(),
         };
-        // Its number says nothing more.
+        // The OS error number adds no information.
         let cause_text = cause_text.split(" (os error ").next().unwrap_or_default();
         if !text.ends_with(cause_text) {
             let _ = write!(text, ": {cause_text}");
@@ -75,21 +75,21 @@ pub(crate) fn chain(error: &(dyn Error + 'static)) -> String {
     text
 }
 
-/// What kind of call failed: it decides what a failure proves.
+/// The kind of call, which determines what its failure proves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// It changes nothing.
+    /// The call changes nothing.
     Read,
-    /// It is answered before its work begins: whatever was refused was not begun.
+    /// The call returns before its work starts, so an error response means that nothing started.
     Begins,
-    /// It takes a member out of etcd, and is answered afterwards.
+    /// The call removes an etcd member and returns afterwards.
     Removes,
-    /// It does other work, and is answered afterwards.
+    /// The call does other work and returns afterwards.
     Works,
 }
 
 impl Kind {
-    /// A failure that says nothing of what the node did.
+    /// The error for a failure that does not reveal what the node did.
     fn unanswered(self, text: String) -> CallError {
         match self {
             Self::Read => CallError::Unreachable(text),
@@ -97,7 +97,7 @@ impl Kind {
         }
     }
 
-    /// Whether the node's refusal proves that it did nothing.
+    /// Whether the node's error proves that the call had no effect.
     fn is_refusal(self, code: Code, message: &str) -> bool {
         let by_a_check = matches!(
             code,
@@ -118,12 +118,12 @@ impl Kind {
     }
 }
 
-/// Whether the words of a failed leave or removal prove that etcd removed nobody.
+/// Whether the message of a failed leave or removal proves that etcd removed no member.
 ///
-/// Talos passes on only the text of etcd's errors, so this is the one place that has to read it.
-/// These are said before the removal is proposed to the members. After any other ("server
-/// stopped", "request timed out") it may have been, and may still come about. A leave tries several
-/// times and lists what it met, one a line.
+/// Talos forwards only the text of etcd's errors, so this function has to match on it. The listed
+/// errors occur before the removal is proposed. After any other ("server stopped", "request timed
+/// out"), the removal may have been proposed and may still take effect. A leave makes several
+/// attempts and lists their errors, one per line.
 fn no_member_was_removed(message: &str) -> bool {
     const BEFORE: [&str; 6] = [
         "failed to get local etcd member ID",
@@ -140,16 +140,16 @@ fn no_member_was_removed(message: &str) -> bool {
         .all(|line| BEFORE.iter().any(|before| line.contains(before)))
 }
 
-/// No answer within the deadline.
+/// The error for a call that exceeded its deadline.
 pub(crate) fn late(kind: Kind, what: &str, deadline: Duration) -> CallError {
     kind.unanswered(format!("{what}: timed out after {deadline:?}"))
 }
 
-/// Reads a failed call's status: did the node answer, and if not, did the call leave us?
+/// Classifies a failed call by whether the node responded and, if not, whether the call was sent.
 pub(crate) fn classify(kind: Kind, what: &str, status: &Status) -> CallError {
     if let Some(source) = status.source() {
         let text = format!("{what}: {}", chain(source));
-        // An alert about certificates ends the handshake on the node's side: it has read no call.
+        // A certificate alert means that the node aborted the handshake before reading the call.
         if is_certificate_problem(&text) {
             return CallError::Credentials(text);
         }
@@ -166,7 +166,7 @@ pub(crate) fn classify(kind: Kind, what: &str, status: &Status) -> CallError {
         return kind.unanswered(text);
     }
     let message = status.message().to_owned();
-    // Words of tonic's own for an answer that broke off: the node did not say them.
+    // tonic generates these messages for a truncated response. They do not come from the node.
     let broken_off = message.contains("grpc-status header missing")
         || message.contains("Missing response message");
     match status.code() {
@@ -182,8 +182,8 @@ pub(crate) fn classify(kind: Kind, what: &str, status: &Status) -> CallError {
     }
 }
 
-/// Does the text of a broken connection name a certificate as the reason? The HTTP/2 layer keeps
-/// only the words of what TLS said.
+/// Whether a connection error's message names a certificate alert. The HTTP/2 layer preserves only
+/// the text of TLS errors.
 pub(crate) fn is_certificate_problem(text: &str) -> bool {
     const ALERTS: [&str; 9] = [
         "CertificateRequired",
@@ -204,7 +204,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_that_broke_off_is_an_unknown_outcome_and_not_a_refusal() {
+    fn truncated_response_is_an_unknown_outcome() {
         let status =
             Status::unknown("grpc-status header missing, mapped from HTTP status code 200");
         assert!(!classify(Kind::Begins, "Reset", &status).nothing_done());
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reset_that_is_refused_was_not_begun_unless_the_connection_failed() {
+    fn rejected_reset_had_no_effect_unless_the_connection_failed() {
         let of = |status| classify(Kind::Begins, "Reset", &status).nothing_done();
         assert!(of(Status::unknown(
             "failed to reset: volume \"STATE\" is not located"
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_removal_from_etcd_is_refused_only_by_what_etcd_says_before_it_proposes_it() {
+    fn only_errors_before_the_proposal_prove_no_removal() {
         let of = |text: &str| {
             let text = format!("failed to remove member: failed to remove member 7: {text}");
             classify(Kind::Removes, "Remove", &Status::unknown(text)).nothing_done()
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leave_was_refused_only_if_every_attempt_was() {
+    fn leave_had_no_effect_only_if_every_attempt_was_rejected() {
         let of = |status| classify(Kind::Removes, "Leave", &status).nothing_done();
         let met = |errors: &[&str]| {
             Status::unknown(format!(

@@ -21,52 +21,53 @@ use crate::proto::machine::{self, sequence_event, task_event};
 pub struct TalosEvent {
     /// Orders events in time.
     pub id: String,
-    /// Which call caused it; empty for what no call caused, and for the notice that one was locked out.
+    /// The actor ID of the call that caused the event; empty if no call did, and for `Locked`.
     pub actor: String,
     /// What happened.
     pub what: What,
 }
 
-/// What an event tells.
+/// The payload of an event.
 #[derive(Debug, Clone, PartialEq)]
 pub enum What {
     /// A sequence (`reset`, `reboot`, …) began, ended, or was not run.
     Sequence {
-        /// Its name.
+        /// The sequence's name.
         name: String,
-        /// What of it.
+        /// What happened to the sequence.
         action: SequenceAction,
     },
-    /// A part of a sequence began (`true`) or ended.
+    /// A phase of a sequence began (`true`) or ended.
     Phase(String, bool),
-    /// A step of a phase began (`true`) or ended.
+    /// A task of a phase began (`true`) or ended.
     Task(String, bool),
     /// A service changed.
     Service(Service),
     /// The machine's stage or readiness changed.
     Machine(MachineStatus),
-    /// One that Ichor does not read, by its type.
+    /// An event that Ichor does not decode, identified by its type URL.
     Other(String),
 }
 
 /// What happened to a sequence.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SequenceAction {
-    /// It began.
+    /// The sequence started.
     Start,
-    /// It is at its end; whether well or not, only a `Failed` that follows can tell.
+    /// The sequence ended. If it failed, a `Failed` event follows.
     Stop,
-    /// It was not run: another one holds the node.
+    /// The sequence was not run, because another sequence is running.
     Locked(String),
-    /// Another one took over.
+    /// Another sequence took over.
     Canceled(String),
-    /// It failed; the node will reboot. A sequence that *ended well* in a reboot says so too: see [`is_reboot`].
+    /// The sequence failed, and the node will reboot. A sequence that *succeeded* and ends in a
+    /// reboot also reports this: see [`is_reboot`].
     Failed(String),
-    /// Nothing of note.
+    /// No change.
     Noop,
 }
 
-/// Talos ends a reset, a reboot and a shutdown that went well by this same "failure".
+/// Whether `message` is the "failure" that ends a successful reset, reboot or shutdown.
 pub fn is_reboot(message: &str) -> bool {
     message.contains("unix.Reboot(")
 }
@@ -84,7 +85,7 @@ impl From<machine::Event> for TalosEvent {
     }
 }
 
-/// Reads an event's payload. Talos' type URLs begin with `talos/runtime/`, not with a host.
+/// Decodes an event's payload. Talos type URLs begin with `talos/runtime/`, not with a host.
 fn decode(type_url: &str, value: &[u8]) -> Option<What> {
     match type_url.rsplit('/').next()? {
         "machine.SequenceEvent" => {
@@ -171,7 +172,7 @@ impl EventStream {
         Self { label, stream }
     }
 
-    /// The next event; none when the node has ended the stream (it also does so when it was read too slowly).
+    /// The next event; `None` if the node closed the stream, as it also does for a slow reader.
     pub async fn next(&mut self) -> Result<Option<TalosEvent>, CallError> {
         match self.stream.message().await {
             Ok(event) => Ok(event.map(TalosEvent::from)),
@@ -180,42 +181,42 @@ impl EventStream {
     }
 }
 
-/// What became of a reset that Talos accepted.
+/// Whether a reset that Talos accepted has started.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ResetStart {
-    /// It runs.
+    /// The reset is running.
     Started,
-    /// Another sequence holds the node (the notice, in Talos' words): nothing was done, and nothing will be.
+    /// Another sequence is running, so the reset did not and will not run. Contains Talos' message.
     Locked(String),
-    /// It ran and failed; the node reboots by itself with the configuration it had.
+    /// The reset failed. The node reboots automatically with its existing configuration.
     Failed(String),
-    /// Nothing was seen in time, or the stream ended: look at the node itself.
+    /// No event arrived in time, or the stream ended. Check the node directly.
     NotSeen,
 }
 
-/// How far a started reset was seen to go.
+/// The observed progress of a started reset.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ResetProgress {
-    /// The node began to stop its services, its API among them: the last thing that can be seen before the wipe.
+    /// The node began to stop its services, including its API: the last event before the wipe.
     ServicesStopping,
-    /// It failed; the node reboots by itself with the configuration it had.
+    /// The reset failed. The node reboots automatically with its existing configuration.
     Failed(String),
-    /// The stream ended or the time was up before either.
+    /// The stream ended or the timeout expired first.
     NotSeen,
 }
 
-/// Watches one node for what becomes of one reset. Made before the reset is sent.
+/// Watches a node's events for the outcome of one reset. Open it before sending the reset.
 #[derive(Debug)]
 pub struct ResetWatch {
     events: EventStream,
     /// The phase that stops the node's services has begun.
     stops_services: bool,
-    /// Its last services, its API among them, were told to stop.
+    /// The node has begun to stop its remaining services, including its API.
     stops_all: bool,
 }
 
 impl ResetWatch {
-    /// Opens the node's events; returns once the node has confirmed.
+    /// Opens the node's event stream and waits for the node to confirm it.
     pub async fn open(client: &TalosClient) -> Result<Self, CallError> {
         Ok(Self {
             events: client.events().await?,
@@ -224,9 +225,9 @@ impl ResetWatch {
         })
     }
 
-    /// Waits, `within` at most, until the reset that `actor` names was seen to start or not to.
-    /// `actor` is what the reset's answer gave; without it (no answer came) only a notice of being
-    /// locked out can be seen, and that only says that *a* reset was.
+    /// Waits at most `within` for an event that shows whether the reset started. `actor` is the
+    /// actor ID from the reset's response. If that response was lost, only a `Locked` event can be
+    /// recognized, and it shows only that *some* reset was blocked.
     pub async fn started(&mut self, actor: Option<&str>, within: Duration) -> ResetStart {
         let end = Instant::now() + within;
         loop {
@@ -237,7 +238,7 @@ impl ResetWatch {
             match event.what {
                 What::Sequence { name, action } if name == "reset" => match action {
                     SequenceAction::Start if ours => return ResetStart::Started,
-                    // The notice carries no actor: Talos publishes it outside the call.
+                    // This event has no actor, because Talos publishes it outside the call.
                     SequenceAction::Locked(message) if event.actor.is_empty() || ours => {
                         return ResetStart::Locked(message);
                     }
@@ -257,8 +258,8 @@ impl ResetWatch {
         }
     }
 
-    /// Follows a started reset until the node stops its services, `within` at most. Often its API
-    /// goes before it has told of the last step; then the stream ends in good order.
+    /// Waits at most `within` for a started reset to stop the node's services. The API often stops
+    /// before it reports the last task, in which case the stream ends cleanly.
     pub async fn services_stopping(&mut self, actor: &str, within: Duration) -> ResetProgress {
         let end = Instant::now() + within;
         while !self.stops_all {

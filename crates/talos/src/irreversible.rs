@@ -16,33 +16,33 @@ use crate::error::{CallError, Kind, classify, late};
 use crate::model::{MemberId, Volume};
 use crate::proto::machine;
 
-/// Which partitions a reset wipes. Never empty, since Talos reads an empty list as "every disk that
-/// holds a system volume", and every one of them with `wipe` set, since a list without wipes
-/// nothing at all.
+/// The partitions that a reset wipes. Never empty, because Talos interprets an empty list as "every
+/// disk that holds a system volume". Each is sent with `wipe` set, because Talos wipes nothing
+/// otherwise.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Partitions(Vec<String>);
 
-/// When a machine runs with a configuration that it is given.
+/// When an applied configuration takes effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ApplyMode {
-    /// At once.
+    /// Immediately.
     Now,
-    /// At once, and it goes back after this time. Another configuration before that ends the trial.
+    /// Immediately, and reverted after this time. Applying another configuration ends the trial.
     Try(Duration),
-    /// From its next boot on.
+    /// At the next boot.
     Staged,
 }
 
 /// Why a list of partitions cannot be wiped.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PartitionsError {
-    /// None was named, and Talos would wipe the whole disk.
+    /// The list is empty, so Talos would wipe the whole disk.
     #[error("a reset must name at least one partition, or Talos would wipe the whole disk")]
     Empty,
-    /// A name that is none.
+    /// A partition name is invalid.
     #[error("invalid partition name {0:?}")]
     BadName(String),
-    /// The machine's volumes do not show what has to be wiped.
+    /// The machine does not report a partition that must be wiped.
     #[error(
         "the machine reports no {0} partition. Check its volumes: talosctl -n NODE get volumestatus"
     )]
@@ -50,7 +50,7 @@ pub enum PartitionsError {
 }
 
 impl Partitions {
-    /// These, by their volumes' names; each once.
+    /// Creates the list from volume names, removing duplicates.
     pub fn new<I, S>(names: I) -> Result<Self, PartitionsError>
     where
         I: IntoIterator<Item = S>,
@@ -77,9 +77,9 @@ impl Partitions {
         }
     }
 
-    /// What has to be wiped so that this machine comes back in maintenance with its OS kept: STATE
-    /// and EPHEMERAL, and from 1.14 those of ETCD, CRI, KUBELET and LOG that lie on partitions of
-    /// their own (etcd's data survives the wipe of EPHEMERAL there).
+    /// The partitions to wipe so that the machine returns to maintenance mode and keeps its OS:
+    /// STATE, EPHEMERAL and, from Talos 1.14, any of ETCD, CRI, KUBELET and LOG that has its own
+    /// partition (etcd's data then survives a wipe of EPHEMERAL).
     pub fn for_maintenance(volumes: &[Volume]) -> Result<Self, PartitionsError> {
         let has = |name: &str| {
             volumes
@@ -100,19 +100,19 @@ impl Partitions {
         )
     }
 
-    /// Their names.
+    /// The partition names.
     pub fn names(&self) -> &[String] {
         &self.0
     }
 }
 
-/// A reset of named partitions. Never graceful: etcd was left and the node drained before, and a
-/// graceful reset of a node whose member is gone reboots it un-wiped.
+/// A reset of named partitions. Never graceful: the node is already drained and out of etcd, and a
+/// graceful reset of a node without an etcd member reboots it without wiping it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ResetRequest {
     /// What to wipe.
     pub partitions: Partitions,
-    /// Whether it starts again afterwards, or stays off.
+    /// Whether the machine reboots afterwards, instead of powering off.
     pub reboot: bool,
 }
 
@@ -137,12 +137,12 @@ impl From<&ResetRequest> for machine::ResetRequest {
 }
 
 impl TalosClient {
-    /// Sends one call under a permit: once, and with the deadline told to the node too, so that
-    /// Talos stops trying at that time even where this process is no more.
+    /// Sends one call under a permit, exactly once. The node also receives the deadline, so that
+    /// Talos stops trying at that time even if this process has exited.
     ///
-    /// A read goes before it. So the connection stands when the permit's time is checked for the
-    /// last time, the call itself leaves at once, and a node that cannot be reached is found out
-    /// before anything was sent.
+    /// A read precedes the call. As a result, the connection is already open at the permit's final
+    /// check, the call is sent without delay, and an unreachable node is detected before the call
+    /// is sent.
     pub(crate) async fn once<T, Q, F>(
         &self,
         permit: Permit<'_>,
@@ -164,7 +164,7 @@ impl TalosClient {
         let answer = timeout(deadline, call(request)).await;
         let guard = sending.finish();
         if !guard.lock_held {
-            // Another operation may have begun meanwhile: no answer settles anything now.
+            // Another operation may have started since, so no response is conclusive.
             let lost = guard
                 .lost
                 .map_or_else(String::new, |lost| format!(": {lost}"));
@@ -179,8 +179,9 @@ impl TalosClient {
         }
     }
 
-    /// Hands this node's etcd leadership to another member: its name, or none where the node did not
-    /// lead. It can be taken back (another election may follow at any time), so the lock is enough.
+    /// Transfers this node's etcd leadership. Returns the new leader's name, or `None` if the node
+    /// was not the leader. This is reversible (elections can occur at any time), so needs no
+    /// permit.
     pub async fn forfeit_leadership(
         &self,
         _lock: &DisruptiveLock,
@@ -206,8 +207,8 @@ impl TalosClient {
             .filter(|member| !member.is_empty()))
     }
 
-    /// This node takes its own member out of etcd, stops etcd and empties its data. Talos tries for
-    /// five minutes by itself; give it at least nine.
+    /// Makes this node remove its own etcd member, stop etcd and delete etcd's data. Talos retries
+    /// for five minutes, so allow at least nine.
     pub async fn leave_etcd(
         &self,
         permit: Permit<'_>,
@@ -225,8 +226,8 @@ impl TalosClient {
         .await
     }
 
-    /// Has this node's control plane take *another* node's member out of etcd. Never the node's own:
-    /// the executor and the victim are two machines.
+    /// Makes this control plane node remove *another* node's etcd member. `id` must never be this
+    /// node's own member.
     pub async fn remove_member(
         &self,
         permit: Permit<'_>,
@@ -245,8 +246,8 @@ impl TalosClient {
         .await
     }
 
-    /// Asks this node to wipe itself. The answer, an actor ID by which its events can be told, only
-    /// means that the request was accepted: see [`crate::ResetWatch`].
+    /// Requests a reset. Returns an actor ID that identifies the reset's events. Success means only
+    /// that the request was accepted: see [`crate::ResetWatch`].
     pub async fn reset(
         &self,
         permit: Permit<'_>,
@@ -270,7 +271,7 @@ impl TalosClient {
         .await
     }
 
-    /// Asks this node to restart. Talos drains nothing. The answer (an actor ID) only means "accepted".
+    /// Requests a reboot; Talos does not drain. The returned actor ID means only "accepted".
     pub async fn reboot(
         &self,
         permit: Permit<'_>,
@@ -313,8 +314,8 @@ impl TalosClient {
         .await
     }
 
-    /// Asks this node to power off, without Talos' own drain (ours came before). The answer (an
-    /// actor ID) only means "accepted".
+    /// Requests a shutdown without Talos' own drain, because Ichor drains first. The returned actor
+    /// ID means only "accepted".
     pub async fn shutdown(
         &self,
         permit: Permit<'_>,
@@ -337,9 +338,9 @@ impl TalosClient {
         .await
     }
 
-    /// Gives a machine in maintenance its configuration, over the connection that
-    /// [`meet`](crate::maintenance::meet) made. It goes on booting by it, and installs itself where
-    /// that says so.
+    /// Applies a configuration to a machine in maintenance mode, over the connection that
+    /// [`meet`](crate::maintenance::meet) opened. The machine continues to boot, and installs Talos
+    /// if the configuration specifies that.
     pub async fn configure(
         &self,
         permit: Permit<'_>,
@@ -362,9 +363,9 @@ impl TalosClient {
         .await
     }
 
-    /// Gives a machine that boots with `base` another configuration, whole: Talos keeps nothing of the one before,
-    /// and knows no precondition. Answers what somebody else wrote in the last moment before, which is gone by that.
-    /// It never restarts by this.
+    /// Replaces the whole configuration of a machine whose persistent configuration is `base`.
+    /// Talos supports no precondition, so this returns any configuration that another client wrote
+    /// just before and that this call overwrote. Never reboots the machine.
     pub async fn reconfigure(
         &self,
         permit: Permit<'_>,
@@ -376,7 +377,7 @@ impl TalosClient {
         use machine::apply_configuration_request::Mode;
         let mut versions = self.watch_configuration().await?;
         let first = self.next_configuration(&mut versions).await?;
-        // There is none before the first call since a boot.
+        // No persistent configuration is reported until the first write after a boot.
         let now = if first.is_empty() {
             self.configuration().await?
         } else {
@@ -410,7 +411,7 @@ impl TalosClient {
             return Ok(None);
         }
         let mut theirs = None;
-        // The lock is held, and a machine may go on telling for ever.
+        // Bound the wait: the lock is held, and the machine could send versions indefinitely.
         let _ = timeout(deadline, async {
             while let Ok(version) = self.next_configuration(&mut versions).await
                 && version != configuration
@@ -422,7 +423,7 @@ impl TalosClient {
         Ok(theirs)
     }
 
-    /// Starts etcd on this node, for the whole cluster. On two nodes it makes two clusters.
+    /// Bootstraps the cluster's etcd on this node. Calling it on two nodes creates two clusters.
     pub async fn bootstrap(&self, permit: Permit<'_>, deadline: Duration) -> Result<(), CallError> {
         let mut machine = self.machine();
         let message = machine::BootstrapRequest::default();
@@ -437,7 +438,7 @@ impl TalosClient {
     }
 }
 
-/// The value of an answer that Talos shapes as a list of one; empty where it gave none.
+/// Extracts a value from a response that Talos returns as a list of one; empty if it has none.
 fn first<T>(messages: Vec<T>, value: impl FnOnce(T) -> String) -> String {
     messages.into_iter().next().map(value).unwrap_or_default()
 }
@@ -459,7 +460,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reset_never_goes_out_without_named_partitions_all_to_be_wiped() {
+    fn reset_always_names_partitions_and_wipes_them() {
         assert_eq!(
             Partitions::new(Vec::<String>::new()),
             Err(PartitionsError::Empty)
@@ -483,9 +484,9 @@ mod tests {
         );
     }
 
-    /// The agent runs these on several threads.
+    /// The agent runs these calls on a multithreaded runtime.
     #[test]
-    fn every_call_can_be_awaited_from_any_thread() {
+    fn call_futures_are_send() {
         fn is_send<T: Send>(_: impl FnOnce() -> T) {}
         fn client() -> TalosClient {
             unreachable!("only typed, never called")
@@ -504,7 +505,7 @@ mod tests {
     }
 
     #[test]
-    fn dedicated_partitions_are_wiped_and_folders_are_not_named() {
+    fn dedicated_partitions_are_wiped_but_directories_are_not() {
         use VolumePhase::{Missing, Ready};
         let volumes = [
             volume("META", VolumeType::Partition, Ready),

@@ -20,47 +20,47 @@ use crate::config::tls_builder;
 use crate::error::CallError;
 use crate::model::Stage;
 
-/// How long a probe may take by default, connecting included.
+/// The default deadline of a probe, including connecting.
 pub const DEADLINE: Duration = Duration::from_secs(5);
 
-/// A machine that says it waits for its configuration.
+/// A machine that reports that it is in maintenance mode.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Maintenance {
-    /// The board's own number, lower case; none where its firmware gives none.
+    /// The hardware UUID in lower case; `None` if the firmware reports none.
     pub hardware_uuid: Option<String>,
-    /// Such as `v1.14.1`; empty where not said.
+    /// Such as `v1.14.1`; empty if not reported.
     pub talos_version: String,
     /// [`Stage::Maintenance`].
     pub stage: Stage,
-    /// Of the certificate that it showed, as Talos prints it on the machine's console and talosctl
-    /// takes it. It makes a new one at each boot, and when its address, host name or clock change.
+    /// The server certificate's fingerprint, in the format of the Talos console and talosctl. The
+    /// certificate changes at each boot, and when the machine's address, host name or clock change.
     pub fingerprint: String,
 }
 
-/// Why a probe found no machine in maintenance.
+/// Why a probe found no machine in maintenance mode.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProbeError {
-    /// Something answers there, and it is no machine in maintenance: a configured one wants a certificate.
+    /// The server is not in maintenance mode. A configured machine requires a client certificate.
     #[error("the machine is not in maintenance mode: {0}")]
     NotMaintenance(String),
-    /// Nothing answers there.
+    /// Nothing responds at the address.
     #[error("the machine is unreachable: {0}")]
     Unreachable(String),
 }
 
-/// Asks whoever is at `address` (`host[:port]`), within [`DEADLINE`].
+/// Probes `address` (`host[:port]`) for a machine in maintenance mode, within [`DEADLINE`].
 pub async fn probe(address: &str) -> Result<Maintenance, ProbeError> {
     probe_within(address, DEADLINE).await
 }
 
-/// The same with another deadline.
+/// Like [`probe`], with a custom deadline.
 pub async fn probe_within(address: &str, deadline: Duration) -> Result<Maintenance, ProbeError> {
     let (found, _) = meet(address, deadline).await?;
     Ok(found)
 }
 
-/// The same, with the connection over which it answered: what is sent there reaches the machine
-/// that showed this fingerprint, and no other one.
+/// Like [`probe_within`], but also returns the connection. Requests on it reach only the machine
+/// that presented this fingerprint.
 pub async fn meet(
     address: &str,
     deadline: Duration,
@@ -110,8 +110,7 @@ impl From<CallError> for ProbeError {
     }
 }
 
-/// Takes whatever certificate is shown, if only its owner signed the handshake, and notes its
-/// fingerprint.
+/// Accepts any server certificate whose key signed the handshake, and records its fingerprint.
 #[derive(Debug)]
 struct Anyone(Arc<OnceLock<String>>);
 

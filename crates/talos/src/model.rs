@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use crate::proto::{machine, specs};
 
-/// An etcd member's ID. Written as etcd and Talos write it: 16 lower-case hex digits.
+/// An etcd member ID, formatted as in etcd and Talos: 16 lower-case hex digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MemberId(pub u64);
 
@@ -15,7 +15,7 @@ impl fmt::Display for MemberId {
     }
 }
 
-/// A text that is no member ID.
+/// A string that is not a valid member ID.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("invalid etcd member ID {0:?}: expected up to 16 hexadecimal digits")]
 pub struct BadMemberId(pub String);
@@ -23,7 +23,7 @@ pub struct BadMemberId(pub String);
 impl FromStr for MemberId {
     type Err = BadMemberId;
 
-    /// Reads hex digits; leading zeros may be missing, as etcd's own tools leave them out.
+    /// Parses hex digits. Leading zeros are optional, because etcd's own tools omit them.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let hex = !text.is_empty()
             && text.len() <= 16
@@ -35,16 +35,16 @@ impl FromStr for MemberId {
     }
 }
 
-/// What a machine is doing.
+/// A machine's lifecycle stage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Stage {
-    /// Not said.
+    /// Not reported.
     Unknown,
     /// Starting.
     Booting,
     /// Being installed.
     Installing,
-    /// Without configuration, waiting for one.
+    /// Waiting for a configuration.
     Maintenance,
     /// Up.
     Running,
@@ -91,18 +91,18 @@ impl fmt::Display for Stage {
     }
 }
 
-/// A machine's stage and whether all that the stage needs is there.
+/// A machine's stage and readiness.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MachineStatus {
-    /// What it is doing.
+    /// The current stage.
     pub stage: Stage,
-    /// Nothing is missing.
+    /// Whether all conditions of the stage are met.
     pub ready: bool,
-    /// What is missing: name and reason.
+    /// The name and reason of each unmet condition.
     pub unmet: Vec<(String, String)>,
 }
 
-/// What a machine is configured as.
+/// A machine's configured type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum MachineType {
     /// Not configured.
@@ -131,7 +131,7 @@ pub struct Disk {
     pub path: String,
     /// In bytes.
     pub size: u64,
-    /// As its maker names it.
+    /// The manufacturer's model name.
     pub model: String,
     /// Whether Talos is installed on this disk.
     pub system: bool,
@@ -142,62 +142,62 @@ pub struct Disk {
 pub struct Version {
     /// Such as `v1.14.1`.
     pub tag: String,
-    /// Such as `metal`, `nocloud`, `aws`; empty where not said.
+    /// Such as `metal`, `nocloud`, `aws`; empty if not reported.
     pub platform: String,
-    /// `metal`, `cloud`, `container`, `metal-agent`; empty where not said.
+    /// `metal`, `cloud`, `container`, `metal-agent`; empty if not reported.
     pub mode: String,
 }
 
 impl Version {
-    /// Major and minor number, where the tag has that form.
+    /// The major and minor version, if the tag contains them.
     pub fn minor(&self) -> Option<(u32, u32)> {
         let mut parts = self.tag.strip_prefix('v').unwrap_or(&self.tag).split('.');
         Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
     }
 }
 
-/// Does the machine get a configuration from outside by itself when its own is wiped? Then it does
-/// not stop in maintenance but joins its cluster again.
+/// Whether a wiped machine fetches a configuration from an external source. If it does, it rejoins
+/// its cluster instead of staying in maintenance mode.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PlatformConfig {
     /// Yes: this kernel argument names its source.
     Present(String),
-    /// The platform (named) may hand one out; that cannot be seen from the machine.
+    /// The named platform may supply one, but the machine does not report whether it does.
     Possible(String),
     /// No: bare metal, and the kernel command line names none.
     Absent,
-    /// The machine does not say.
+    /// The machine does not report enough to determine this.
     Untold,
 }
 
-/// What a machine tells of its platform.
+/// The platform that a machine reports.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Platform {
     /// Such as `metal`, `nocloud`, `aws`.
     pub name: String,
     /// `metal`, `cloud`, `container` or `metal-agent`.
     pub mode: String,
-    /// Whether a configuration comes from it.
+    /// Whether the platform supplies a configuration.
     pub config: PlatformConfig,
 }
 
-/// One line of an etcd member list.
+/// One entry of an etcd member list.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EtcdMember {
-    /// Its ID.
+    /// The member ID.
     pub id: MemberId,
-    /// Its name, which is the host name; empty until it has started once.
+    /// The member's name, which is the host name; empty until the member first starts.
     pub name: String,
-    /// Where other members reach it.
+    /// The URLs for other members.
     pub peer_urls: Vec<String>,
-    /// Where clients reach it; empty until it has started once.
+    /// The URLs for clients; empty until the member first starts.
     pub client_urls: Vec<String>,
-    /// It does not vote yet.
+    /// Whether the member is a learner, which does not vote.
     pub learner: bool,
 }
 
 impl EtcdMember {
-    /// Has it ever started?
+    /// Whether the member has ever started.
     pub fn started(&self) -> bool {
         !self.name.is_empty()
     }
@@ -215,22 +215,22 @@ impl From<machine::EtcdMember> for EtcdMember {
     }
 }
 
-/// What a node's own etcd says of itself.
+/// The status that a node's etcd member reports.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EtcdStatus {
-    /// Its own ID.
+    /// The member's ID.
     pub member_id: MemberId,
-    /// Which member it takes for the leader; none: it knows of no leader.
+    /// The leader according to this member; `None` if it has no leader.
     pub leader: Option<MemberId>,
     /// Raft's term.
     pub term: u64,
-    /// The last entry that it has committed.
+    /// The index of the last committed entry.
     pub raft_index: u64,
-    /// The last entry that it has applied.
+    /// The index of the last applied entry.
     pub applied_index: u64,
-    /// It does not vote yet.
+    /// Whether the member is a learner, which does not vote.
     pub learner: bool,
-    /// What it complains of (alarms, corruption, no leader).
+    /// The errors that the member reports (alarms, corruption, no leader).
     pub errors: Vec<String>,
     /// Bytes on disk.
     pub db_size: i64,
@@ -262,20 +262,20 @@ impl From<machine::EtcdMemberStatus> for EtcdStatus {
 /// An alarm that etcd has raised; the whole cluster stops writing until it is cleared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EtcdAlarm {
-    /// Whose alarm.
+    /// The member that raised the alarm.
     pub member_id: MemberId,
-    /// What is wrong.
+    /// The alarm's type.
     pub kind: AlarmKind,
 }
 
-/// What an alarm is about.
+/// The type of an etcd alarm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AlarmKind {
     /// The database has reached its quota.
     NoSpace,
     /// The data of this member differs from the others'.
     Corrupt,
-    /// One that this release does not know, by its number.
+    /// An alarm type that Ichor does not know, identified by its number.
     Other(i32),
 }
 
@@ -286,18 +286,18 @@ pub struct Service {
     pub id: String,
     /// `Initialized`, `Starting`, `Preparing`, `Waiting`, `Running`, `Stopping`, `Finished`, `Failed` or `Skipped`.
     pub state: String,
-    /// Whether its health check passes; none where it has none or it has not run yet.
+    /// Whether the health check passes; `None` if there is no check or it has not run yet.
     pub healthy: Option<bool>,
-    /// The last message: of the health check if there is one, else of its last event.
+    /// The health check's last message if there is one, otherwise the last event's message.
     pub message: String,
-    /// Its process has ended since the service was last prepared, Talos starts it again and
-    /// again, and it has not become healthy since. All that Talos does to prepare a service
-    /// (for etcd: joining the cluster) it does before the first start, and not again.
+    /// Whether the process has exited since the service was last prepared, and Talos keeps
+    /// restarting it without it becoming healthy. Talos prepares a service (for etcd, joins the
+    /// cluster) only before the first start, not on restarts.
     pub crash_loops: bool,
 }
 
 impl Service {
-    /// Is it a service that does not run and is not on its way to?
+    /// Whether the service is neither running nor starting.
     pub fn is_down(&self) -> bool {
         matches!(
             self.state.as_str(),
@@ -332,7 +332,7 @@ impl From<machine::ServiceInfo> for Service {
     }
 }
 
-/// Whether the process ended since the service was last prepared.
+/// Whether the process has exited since the service was last prepared.
 fn ended_since_prepared(events: &[machine::ServiceEvent]) -> bool {
     events
         .iter()
@@ -341,33 +341,33 @@ fn ended_since_prepared(events: &[machine::ServiceEvent]) -> bool {
         .any(|event| ended_and_starts_again(&event.state, &event.msg))
 }
 
-/// Whether an event says that the process ended and is started again (`Error running …, going
-/// to restart forever: …`, `Runner … exited without error, going to restart it`). Talos shows
-/// such a service as `Waiting`, never as `Failed`, and as `Running` for the moment that each
-/// start lasts; one that waits for other services is `Waiting` too, so the message decides.
+/// Whether an event reports that the process exited and will be restarted (`Error running …, going
+/// to restart forever: …`, `Runner … exited without error, going to restart it`). Talos reports
+/// such a service as `Waiting` (briefly `Running` at each start), never as `Failed`. A service that
+/// waits for its dependencies is also `Waiting`, so only the message distinguishes them.
 pub(crate) fn ended_and_starts_again(state: &str, message: &str) -> bool {
     state == "Waiting" && message.contains("going to restart")
 }
 
-/// One volume of a node, by the name that a reset takes (`STATE`, `EPHEMERAL`, `ETCD`, …).
+/// A volume of a node, named as in a reset request (`STATE`, `EPHEMERAL`, `ETCD`, …).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Volume {
-    /// Its name.
+    /// The volume's name.
     pub id: String,
-    /// How far it has come.
+    /// The provisioning phase.
     pub phase: specs::VolumePhase,
-    /// What it lies on.
+    /// The type of backing storage.
     pub kind: specs::VolumeType,
-    /// Why it is not there; empty where it is.
+    /// Why the volume is unavailable; empty if it is available.
     pub error: String,
-    /// The device; empty where there is none.
+    /// The device; empty if there is none.
     pub location: String,
-    /// The volume that it is a folder of; empty for partitions and disks.
+    /// The volume that contains this directory volume; empty for partitions and disks.
     pub parent: String,
 }
 
 impl Volume {
-    /// Is there a partition of its own behind it?
+    /// Whether the volume has its own partition.
     pub fn is_partition(&self) -> bool {
         self.kind == specs::VolumeType::Partition
             && !matches!(
@@ -379,8 +379,8 @@ impl Volume {
     }
 }
 
-/// A hardware UUID in lower case; none where the firmware fills it with zeros or ones, which
-/// many machines have alike, nor where it is no UUID: it ends up in commands that people run.
+/// Lower-cases a hardware UUID. Returns `None` for all zeros or all ones, which many machines
+/// share, and for unsafe text, because the value appears in commands that users run.
 pub(crate) fn hardware_uuid(told: &str) -> Option<String> {
     let uuid = told.to_lowercase();
     if uuid.len() > 64 || !uuid.chars().all(|c| c.is_ascii_alphanumeric() || c == '-') {
@@ -390,33 +390,33 @@ pub(crate) fn hardware_uuid(told: &str) -> Option<String> {
     (!says_nothing('0') && !says_nothing('f')).then_some(uuid)
 }
 
-/// A version as a machine tells it, as far as it can be one: a machine in maintenance mode
-/// proves nothing about itself.
+/// Truncates a reported version to the characters that a version can contain, because a machine in
+/// maintenance mode is unauthenticated.
 pub(crate) fn version(told: &str) -> String {
     let is_plain = |c: &char| c.is_ascii_alphanumeric() || ".-+_".contains(*c);
     told.chars().take_while(is_plain).take(64).collect()
 }
 
-/// Everything that tells which machine answers and how far it is, read in one go.
+/// A machine's identity and state, read together.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Snapshot {
-    /// The board's own number, lower case; none where the firmware gives none, or only zeros.
+    /// The hardware UUID in lower case; `None` if the firmware reports none or a placeholder.
     pub hardware_uuid: Option<String>,
-    /// Talos' own ID of this installation: new after STATE was wiped.
+    /// The Talos node ID, which changes when STATE is wiped.
     pub node_id: String,
-    /// The kernel's ID of this boot.
+    /// The kernel's boot ID.
     pub boot_id: String,
     /// Stage and readiness.
     pub status: MachineStatus,
-    /// What it is configured as.
+    /// The configured machine type.
     pub machine_type: MachineType,
     /// The Kubernetes node's name, once it is known.
     pub node_name: Option<String>,
-    /// Its host name, which is also its etcd member's name.
+    /// The host name, which is also the etcd member's name.
     pub hostname: String,
-    /// The ID of its own etcd member, while that is healthy.
+    /// The ID of the machine's etcd member, while that member is healthy.
     pub member_id: Option<MemberId>,
-    /// Release and platform.
+    /// The Talos version and platform.
     pub version: Version,
 }
 
@@ -425,7 +425,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_uuid_of_zeros_or_ones_is_none() {
+    fn placeholder_and_unsafe_uuids_are_ignored() {
         for filler in [
             "",
             "00000000-0000-0000-0000-000000000000",
@@ -439,7 +439,7 @@ mod tests {
         assert_eq!(hardware_uuid(uuid), Some(uuid.to_lowercase()));
     }
 
-    /// A service whose events are these, the last one its state.
+    /// A service with these events. The last event determines its state.
     fn service(healthy: bool, events: &[(&str, &str)]) -> Service {
         Service::from(machine::ServiceInfo {
             id: "etcd".into(),
@@ -464,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_ends_and_is_started_again_is_told_from_a_service_that_waits_or_is_prepared() {
+    fn crash_loops_are_distinguished_from_waiting_and_preparing() {
         const ENDED: (&str, &str) = (
             "Waiting",
             "Error running Containerd(etcd), going to restart forever: task \"etcd\" failed: exit code 1",
@@ -474,12 +474,12 @@ mod tests {
         const PREPARED: (&str, &str) = ("Preparing", "Creating service runner");
         assert!(service(false, &[PREPARED, STARTED, ENDED]).crash_loops);
         assert!(service(false, &[PREPARED, STARTED, ENDED, STARTED]).crash_loops);
-        // It came back.
+        // The service recovered.
         assert!(!service(true, &[PREPARED, STARTED, ENDED, STARTED]).crash_loops);
         assert!(!service(false, &[PREPARED, STARTED]).crash_loops);
         let waits = ("Waiting", "Waiting for service \"cri\" to be \"up\"");
         assert!(!service(false, &[("Starting", "Starting service"), waits]).crash_loops);
-        // What ended before it was prepared anew says nothing.
+        // Exits before the last preparation do not count.
         assert!(!service(false, &[STARTED, ENDED, PREPARED]).crash_loops);
         assert!(!service(false, &[STARTED, ENDED, PREPARED, STARTED]).crash_loops);
         assert!(
@@ -492,7 +492,7 @@ mod tests {
     }
 
     #[test]
-    fn member_ids_are_sixteen_hex_digits_both_ways() {
+    fn member_ids_round_trip_as_sixteen_hex_digits() {
         let id: MemberId = "8e9e05c52164694d".parse().expect("an ID");
         assert_eq!(id, MemberId(10_276_657_743_932_975_437));
         assert_eq!(MemberId(0xab).to_string(), "00000000000000ab");
@@ -506,7 +506,7 @@ mod tests {
     }
 
     #[test]
-    fn a_release_is_told_by_its_tag() {
+    fn minor_version_is_parsed_from_the_tag() {
         let version = |tag: &str| Version {
             tag: tag.to_owned(),
             platform: String::new(),

@@ -1,7 +1,7 @@
 //! Talos' messages, clients and (for the tests) server stubs, generated from `proto/`.
 //!
-//! The protocol files are our own text: only what Ichor needs, with Talos' own field numbers
-//! and package names.
+//! The protocol files were written for Ichor. They contain only what it needs, with Talos' field
+//! numbers and package names.
 
 #[allow(
     missing_docs,
@@ -19,6 +19,6 @@ pub use generated::cosi::resource as cosi;
 pub use generated::google::rpc;
 pub use generated::{common, machine, specs, storage, time};
 
-/// The messages and services above as a serialized `FileDescriptorSet`: what the tests hold
-/// against Talos' own.
+/// The messages and services above as a serialized `FileDescriptorSet`, which tests compare with
+/// Talos' own.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/talos.fds"));

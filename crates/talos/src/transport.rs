@@ -18,23 +18,23 @@ use tonic::transport::{Channel, Endpoint, Uri};
 use crate::address::NodeAddress;
 use crate::error::CallError;
 
-/// Talos' limit for a message, both ways.
+/// Talos' maximum message size, in both directions.
 pub(crate) const MAX_MESSAGE: usize = 32 * 1024 * 1024;
 
-/// How long a connection may be silent before its other end is asked for a sign of life, and how
-/// often: a node that reboots leaves half-open connections behind. The kernels do it. Talos' API
-/// closes a connection over which HTTP/2 pings come, with the calls that run on it.
+/// The idle time before TCP keepalive probes start, and their interval. They detect the half-open
+/// connections that a rebooting node leaves. HTTP/2 pings cannot be used, because the Talos API
+/// responds to them by closing the connection and its calls.
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(10);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How long the other end may leave unanswered what it was sent.
+/// How long sent data may remain unacknowledged.
 #[cfg(target_os = "linux")]
 const USER_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// How long a node may take to speak after the handshake.
+/// How long to wait for the node's first byte after the handshake.
 const FIRST_WORD: Duration = Duration::from_secs(1);
 
-/// Why no connection came about. Nothing was sent over it.
+/// Why connecting failed. No call was sent.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DialError {
     #[error("cannot connect")]
@@ -59,7 +59,7 @@ impl DialError {
         }
     }
 
-    /// Was it a certificate that one side did not like (rather than a broken connection)?
+    /// Whether either side rejected a certificate, as opposed to a connection failure.
     pub(crate) fn is_credentials(&self) -> bool {
         let Self::Tls(error) = self else { return false };
         matches!(
@@ -75,8 +75,8 @@ impl DialError {
     }
 }
 
-/// A channel that connects at its first call, and has one connection: behind the same address may be
-/// another machine next time.
+/// A channel that connects at its first call and never reconnects, because the address may belong
+/// to a different machine by then.
 pub(crate) fn channel(
     address: &NodeAddress,
     tls: ClientConfig,
@@ -86,8 +86,8 @@ pub(crate) fn channel(
     let name = address
         .server_name()
         .ok_or_else(|| bad("the host is neither a DNS name nor an IP address".to_owned()))?;
-    // The connector below does TLS itself, so that a failed handshake stays a typed error and so
-    // that the same code serves the unverified maintenance probe: tonic is told "http" and sends "https".
+    // The connector handles TLS itself, so that handshake errors stay typed and the unverified
+    // maintenance probe can share the code. tonic therefore dials "http" but sends "https".
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
         .map_err(|error| bad(error.to_string()))?
         .origin(
@@ -121,17 +121,18 @@ async fn dial(
 ) -> Result<TokioIo<tokio_rustls::client::TlsStream<TcpStream>>, DialError> {
     let tcp = TcpStream::connect(target).await.map_err(DialError::Tcp)?;
     tcp.set_nodelay(true).map_err(DialError::Tcp)?;
-    // A connection that is given up takes its unsent bytes with it: else the kernel would go on
-    // delivering a call whose outcome was already written down as unknown.
+    // Discard unsent bytes on close. Otherwise the kernel could still deliver a call whose outcome
+    // was already recorded as unknown.
     tcp.set_zero_linger().map_err(DialError::Tcp)?;
     notice_a_lost_peer(&tcp).map_err(DialError::Tcp)?;
     let mut stream = TlsConnector::from(tls)
         .connect(name, tcp)
         .await
         .map_err(DialError::of_handshake)?;
-    // In TLS 1.3 the client is done before the server has judged its certificate. A server speaks
-    // first in HTTP/2, so its first byte says that we are let in; a refusal is read here, before
-    // any call has left, and is not lost in a write that fails. One that says nothing is tried anyway.
+    // In TLS 1.3, the client finishes before the server has verified its certificate. An HTTP/2
+    // server sends first, so its first byte confirms acceptance, and a rejection is read here
+    // before any call instead of being lost in a failed write. If it sends nothing, continue
+    // anyway.
     match timeout(FIRST_WORD, stream.fill_buf()).await {
         Ok(Ok([])) => Err(DialError::Tls(io::ErrorKind::UnexpectedEof.into())),
         Ok(Err(error)) => Err(DialError::Tls(error)),
@@ -139,7 +140,7 @@ async fn dial(
     }
 }
 
-/// Has the kernel end the connection when the other end is gone without a word.
+/// Makes the kernel close the connection if the peer disappears.
 fn notice_a_lost_peer(tcp: &TcpStream) -> io::Result<()> {
     let socket = SockRef::from(tcp);
     let keepalive = TcpKeepalive::new()
