@@ -13,9 +13,9 @@ use crate::record::OverrideUse;
 use crate::review::Request;
 
 impl Judge {
-    /// Whether the caller may `override` the request's object.
+    /// Whether the caller has the verb `override` on the request's object.
     ///
-    /// Errors: the review could not be had; then nothing is known and nothing passes.
+    /// Errors: the SubjectAccessReview failed, so the request must be denied.
     pub async fn may_override(&self, request: &Request) -> Result<bool, Refusal> {
         if let Some(holds) = request.holds {
             return Ok(holds);
@@ -24,10 +24,10 @@ impl Judge {
             .await
     }
 
-    /// Whether the caller may `override` the object of `resource` called `name` in the
-    /// request's namespace.
+    /// Whether the caller has the verb `override` on the `resource` named `name` in the request's
+    /// namespace.
     ///
-    /// Errors: the review could not be had; then nothing is known and nothing passes.
+    /// Errors: the SubjectAccessReview failed, so the request must be denied.
     pub async fn may_override_object(
         &self,
         request: &Request,
@@ -38,9 +38,9 @@ impl Judge {
             .await
     }
 
-    /// Whether the caller may do `verb` to the object of `resource` called `name` in the request's namespace.
+    /// Whether the caller may `verb` the `resource` named `name` in the request's namespace.
     ///
-    /// Errors: the review could not be had; then nothing is known and nothing passes.
+    /// Errors: the SubjectAccessReview failed, so the request must be denied.
     pub async fn may(
         &self,
         request: &Request,
@@ -69,7 +69,7 @@ impl Judge {
         let user = &request.user_info;
         let [verb, resource, name] = [&attributes.verb, &attributes.resource, &attributes.name]
             .map(|field| field.clone().unwrap_or_default());
-        // Groups and extra too: many people are known to RBAC by nothing else.
+        // Include groups and extra, because many users are authorized only through them.
         let review = SubjectAccessReview {
             spec: SubjectAccessReviewSpec {
                 user: filled(&user.username),
@@ -98,8 +98,8 @@ impl Judge {
             Ok(Err(error)) => Err(cannot_tell(said(&error))),
             Ok(Ok(review)) => {
                 let status = review.status.unwrap_or_default();
-                // A dangling role binding anywhere yields an evaluation error beside a
-                // valid answer, so the error alone decides nothing.
+                // Any dangling role binding adds an evaluation error to an otherwise valid result,
+                // so the error does not affect the decision.
                 if let Some(error) = status.evaluation_error.filter(|e| !e.is_empty()) {
                     tracing::debug!(user = %user.username, %error, "SubjectAccessReview reported an evaluation error");
                 }

@@ -7,28 +7,28 @@ use crate::policy;
 use crate::record::{self, OverrideUse};
 use crate::review::Request;
 
-/// The rule that what Git manages is written through Git.
+/// The rule that GitOps-managed objects are changed through Git.
 pub const TRACKED: &str = "tracked";
 /// The rule that refuses a request whose checks could not be completed.
 pub const CANNOT_TELL: &str = "cannot-tell";
 
-/// A request that may go ahead.
+/// An admitted request.
 #[derive(Debug, Default)]
 pub struct Admitted {
-    /// Lines that kubectl shows the caller.
+    /// Warnings that kubectl shows the caller.
     pub warnings: Vec<String>,
-    /// The gate that the verb `override` opened, where one was crossed.
+    /// The rule that the verb `override` waived, if any.
     pub crossing: Option<OverrideUse>,
-    /// The exemption that let it pass, where one did; for the audit log.
+    /// The exemption that admitted the request, if any; for the audit log.
     pub exemption: Option<&'static str>,
-    /// Who manages the object, where that was told; for the audit log.
+    /// The object's GitOps owner, if it was determined; for the audit log.
     pub manager: Option<String>,
-    /// What is said of the object in an Event.
+    /// A message to publish in an Event on the object.
     pub notice: Option<String>,
 }
 
 impl Admitted {
-    /// Admitted because of who asks or what is asked, with no rule judged.
+    /// Admits a request because of its user or type, without evaluating any rule.
     pub fn exempt(exemption: &'static str) -> Self {
         Self {
             exemption: Some(exemption),
@@ -36,7 +36,7 @@ impl Admitted {
         }
     }
 
-    /// Admitted by both.
+    /// Combines the results of two checks that both admitted the request.
     #[must_use]
     pub fn and(mut self, other: Self) -> Self {
         self.warnings.extend(other.warnings);
@@ -69,56 +69,56 @@ impl Admitted {
         self
     }
 
-    /// The word for the audit log, where there is something to say.
+    /// The value of the audit annotation `rule`, if any.
     pub fn rule(&self) -> Option<String> {
         match (&self.crossing, self.exemption) {
             (Some(crossing), _) if crossing.is_certain() => {
                 Some(format!("override of {}", crossing.gate))
             }
-            // It is told after the answer, or not at all.
+            // GitOps ownership is determined only after the response, if at all.
             (Some(crossing), _) => Some(format!("override, perhaps of {}", crossing.gate)),
             (None, exemption) => exemption.map(str::to_owned),
         }
     }
 }
 
-/// A request that may not.
+/// Why a request is denied.
 #[derive(Debug, thiserror::Error)]
 pub enum Refusal {
-    /// A rule says no: 403.
+    /// A rule denies the request: 403.
     #[error("{message} [rule: {rule}]")]
     Rule {
         /// The rule's name.
         rule: &'static str,
-        /// The numbers, and what to do next.
+        /// The reason with its figures, and what to do next.
         message: String,
     },
     /// The object is managed from Git: 403.
     #[error("{message} [rule: {TRACKED}]")]
     Tracked {
-        /// Who manages it, as in `Argo CD (Application argocd/infra)`.
+        /// The GitOps owner, such as `Argo CD (Application argocd/infra)`.
         manager: String,
-        /// Who that is, which verb is missing, and what to do next.
+        /// Names the owner, the missing verb and what to do next.
         message: String,
     },
-    /// What was sent is not what this path judges, or cannot be read: 400.
+    /// The request is malformed, or this path does not handle its resource: 400.
     #[error("{message}")]
     Unreadable {
-        /// What is wrong with it.
+        /// What is wrong with the request.
         message: String,
     },
-    /// What the answer stands on could not be had: 503. Never read as a yes.
+    /// Data needed for the decision could not be read: 503. Never treated as an approval.
     #[error(
         "the admission checks could not be completed: {cause}. Nothing was changed. Try again, and if the error persists, run: kubectl ichor doctor"
     )]
     CannotTell {
-        /// Why.
+        /// Why the checks could not be completed.
         cause: String,
     },
 }
 
 impl Refusal {
-    /// A rule's refusal.
+    /// A denial by `rule`.
     pub fn rule(rule: &'static str, message: impl Into<String>) -> Self {
         Self::Rule {
             rule,
@@ -135,7 +135,7 @@ impl Refusal {
         }
     }
 
-    /// The reason, in the API's words.
+    /// The `reason` of the Kubernetes Status.
     pub fn reason(&self) -> &'static str {
         match self {
             Self::Rule { .. } | Self::Tracked { .. } => "Forbidden",
@@ -144,7 +144,7 @@ impl Refusal {
         }
     }
 
-    /// Who manages the object, where that is why.
+    /// The GitOps owner, if GitOps ownership caused the denial.
     pub fn manager(&self) -> Option<&str> {
         match self {
             Self::Tracked { manager, .. } => Some(manager),
@@ -152,7 +152,7 @@ impl Refusal {
         }
     }
 
-    /// The word for the audit log and the metrics.
+    /// The rule name for the audit log and metrics.
     pub fn rule_name(&self) -> &'static str {
         match self {
             Self::Rule { rule, .. } => rule,
@@ -163,7 +163,7 @@ impl Refusal {
     }
 }
 
-/// What the API server said, without the debug form that kube prints it in.
+/// Formats an API error without kube's debug representation.
 pub(crate) fn said(error: &kube::Error) -> String {
     match error {
         kube::Error::Api(status) if status.reason.is_empty() => {
@@ -195,7 +195,7 @@ impl From<ReadError> for Refusal {
     }
 }
 
-/// Ends the judgement where `check` refuses; what merely waits is admitted.
+/// Denies the request if `check` refuses it. A check that only has to wait is admitted.
 pub fn require(check: &Check) -> Result<(), Refusal> {
     if check.verdict == Verdict::Refuse {
         return Err(Refusal::rule(check.rule.as_str(), check.message.clone()));

@@ -13,24 +13,24 @@ pub const CONFIGURATION: &str = "ichor";
 /// Name of the Secret with the webhook's own certificate authority.
 pub const SECRET: &str = "ichor-webhook-tls";
 
-/// Bounds on one request. They all lie inside the webhook's `timeoutSeconds` of 3, so
-/// that what hangs is answered with its cause instead of a timeout.
+/// Limits for one request. They fit within the webhook's `timeoutSeconds` of 3, so that a hanging
+/// lookup produces an error with its cause instead of a webhook timeout.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     /// Timeout of one API request, SubjectAccessReviews included. Most of a review's requests run
     /// concurrently, so each may use most of `review`.
     pub lookup: Duration,
-    /// How long one review may take altogether.
+    /// Timeout of a whole review.
     pub review: Duration,
-    /// How many reviews are judged at once; more wait, within `review`.
+    /// Maximum number of concurrent reviews. Further reviews wait, within the `review` timeout.
     pub in_flight: usize,
-    /// The largest body that is read, in bytes. A review holds the object twice, and
-    /// the API server takes objects of 3 MiB.
+    /// Maximum body size in bytes. A review contains the object twice, and the API server accepts
+    /// objects of 3 MiB.
     pub body: usize,
-    /// How long a holder's answer waits to be told who manages the object: for the
-    /// warning alone, never for the verdict.
+    /// How long the response to a user with the verb `override` waits for the GitOps owner. This
+    /// affects only the warning, never the decision.
     pub told_within: Duration,
-    /// How long a write that crossed a gate is watched until it has persisted.
+    /// How long to wait for a write that used an override to be persisted.
     pub persisted_within: Duration,
 }
 
@@ -47,27 +47,27 @@ impl Default for Limits {
     }
 }
 
-/// How the webhook is set up. [`WebhookConfig::new`] has what the shipped manifests use.
+/// The webhook's configuration. [`WebhookConfig::new`] matches the shipped manifests.
 #[derive(Clone, Debug)]
 pub struct WebhookConfig {
-    /// Where it listens; port 0 takes a free one.
+    /// The listen address. Port 0 selects a free port.
     pub listen: SocketAddr,
-    /// The agent's namespace: its Service and its Secret are there.
+    /// The agent's namespace, which contains the webhook's Service and Secret.
     pub namespace: String,
-    /// The pod that this is, for the Events it writes.
+    /// This pod's name, for the Events it writes.
     pub pod_name: String,
-    /// Name of the Service, part of the certificate's names.
+    /// Name of the Service, used in the certificate's DNS names.
     pub service: String,
     /// Where the serving certificate comes from.
     pub tls: TlsSource,
-    /// Who is known by name.
+    /// Users that the rules treat specially.
     pub users: Users,
-    /// Bounds on one request.
+    /// Limits for one request.
     pub limits: Limits,
 }
 
 impl WebhookConfig {
-    /// The shipped names, port 9443, and a certificate authority of its own.
+    /// The default configuration: the shipped names, port 9443 and a self-managed CA.
     pub fn new(namespace: &str, pod_name: &str, users: Users) -> Self {
         Self {
             listen: SocketAddr::from((std::net::Ipv6Addr::UNSPECIFIED, 9443)),
@@ -80,7 +80,7 @@ impl WebhookConfig {
         }
     }
 
-    /// The name that the API server asks the certificate for.
+    /// The DNS name that the API server expects in the certificate.
     pub fn server_name(&self) -> String {
         format!("{}.{}.svc", self.service, self.namespace)
     }

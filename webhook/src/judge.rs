@@ -11,7 +11,7 @@ use crate::config::{Limits, WebhookConfig};
 use crate::metrics::Metrics;
 use crate::users::Users;
 
-/// Shared by all requests. It holds no state of the cluster: every answer is read anew.
+/// State shared by all requests. It caches no cluster state: every review reads it directly.
 pub struct Judge {
     pub(crate) client: Client,
     pub(crate) reader: DirectReader,
@@ -19,13 +19,13 @@ pub struct Judge {
     pub(crate) limits: Limits,
     pub(crate) metrics: Metrics,
     pub(crate) pod_name: String,
-    /// What goes on after an answer: recording that a gate was crossed.
+    /// Background tasks that record overrides after the response.
     pub(crate) tasks: TaskTracker,
     pub(crate) permits: Semaphore,
 }
 
 impl Judge {
-    /// Judges by what `client` reads.
+    /// Creates a judge that reads cluster state with `client`.
     pub fn new(config: &WebhookConfig, client: Client, metrics: Metrics) -> Arc<Self> {
         Arc::new(Self {
             reader: DirectReader::with_deadline(client.clone(), config.limits.lookup),
@@ -39,7 +39,7 @@ impl Judge {
         })
     }
 
-    /// Waits until everything that answers have left to do is done.
+    /// Waits until the background tasks of all answered requests have finished.
     pub async fn settled(&self) {
         self.tasks.close();
         self.tasks.wait().await;

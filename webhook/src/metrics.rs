@@ -9,26 +9,26 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Registry, Unit};
 
-/// One kind of answer.
+/// Labels of the review counter.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct ReviewLabels {
-    /// Which entry of the webhook configuration: `gate`, `holders`, `namespace`.
+    /// The entry of the webhook configuration: `gate`, `holders` or `namespace`.
     pub path: &'static str,
     /// `allowed`, or the name of the rule that refused.
     pub answer: &'static str,
 }
 
-/// One path.
+/// Labels of the review duration histogram.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct PathLabels {
-    /// Which path.
+    /// The entry of the webhook configuration.
     pub path: &'static str,
 }
 
-/// How a look at the certificate ended.
+/// The result label of the certificate load and override counters.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct CertificateLabels {
-    /// `swapped`, or `failed`.
+    /// For certificate loads, `swapped` or `failed`.
     pub result: &'static str,
 }
 
@@ -37,13 +37,13 @@ pub struct CertificateLabels {
 pub struct Metrics {
     /// Reviews answered.
     pub reviews: Family<ReviewLabels, Counter>,
-    /// How long they took, in seconds.
+    /// Review durations, in seconds.
     pub durations: Family<PathLabels, Histogram, fn() -> Histogram>,
     /// When the served certificate expires, in seconds since 1970; 0 while there is none.
     pub certificate_expiry: Gauge<f64, AtomicU64>,
-    /// Certificates swapped, and looks at them that failed.
+    /// Certificate swaps and failed refreshes.
     pub certificate_loads: Family<CertificateLabels, Counter>,
-    /// Gates crossed by the verb `override`, and what was left unrecorded of them.
+    /// Writes that may have used the verb `override`, by the result of recording them.
     pub overrides: Family<CertificateLabels, Counter>,
 }
 
@@ -64,7 +64,7 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    /// Adds them to `registry`.
+    /// Adds the metrics to `registry`.
     pub fn register(&self, registry: &mut Registry) {
         registry.register(
             "ichor_webhook_reviews",

@@ -6,7 +6,7 @@ use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, TalosOperation, na
 use kube::core::ApiResource;
 use serde_json::Value;
 
-/// The kinds that are judged.
+/// The kinds that the webhook validates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Machine,
@@ -16,7 +16,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// By its plural name.
+    /// Looks up a kind by its plural resource name.
     pub(crate) fn of_resource(resource: &str) -> Option<Self> {
         match resource {
             "talosmachines" => Some(Self::Machine),
@@ -45,14 +45,14 @@ impl Kind {
         }
     }
 
-    /// Whether writes to it are asked about in Git. An operation is done once: nobody
-    /// keeps it in Git.
+    /// Whether writes to this kind are checked for GitOps ownership. Operations run once, so they
+    /// are not kept in Git.
     pub(crate) fn is_tracked(self) -> bool {
         self != Self::Operation
     }
 }
 
-/// A string at `pointer`, empty where there is none.
+/// The string at `pointer`; empty if there is none.
 pub(crate) fn text<'v>(object: &'v Value, pointer: &str) -> &'v str {
     object
         .pointer(pointer)
@@ -88,14 +88,14 @@ fn owners(object: &Value) -> BTreeSet<&str> {
         .collect()
 }
 
-/// Whether `new` has an owner that `old` has not.
+/// Whether `new` has an owner that `old` does not have.
 pub(crate) fn gains_an_owner(old: Option<&Value>, new: &Value) -> bool {
     let before = old.map(owners).unwrap_or_default();
     owners(new).difference(&before).next().is_some()
 }
 
-/// JSON pointers to what a person changed between `old` and `new`: maps are followed, a
-/// list is one field. Neither the API server's bookkeeping nor the status counts.
+/// JSON pointers to the fields that differ between `old` and `new`. Maps are compared by key, and
+/// lists as a whole. Ignores the status and the metadata that the API server maintains.
 pub(crate) fn changes(old: &Value, new: &Value) -> Vec<String> {
     fn compare(old: Option<&Value>, new: Option<&Value>, at: &str, found: &mut Vec<String>) {
         if old == new {
@@ -105,7 +105,7 @@ pub(crate) fn changes(old: &Value, new: &Value) -> Vec<String> {
             old.and_then(Value::as_object),
             new.and_then(Value::as_object),
         );
-        // A map that comes or goes is its fields: an empty one is the same as none.
+        // Compare an added or removed map by its fields, so that an empty map equals a missing one.
         let map = |value: Option<&Value>| value.is_none_or(|v| v.is_object() || v.is_null());
         if !map(old) || !map(new) {
             found.push(at.to_owned());
@@ -138,8 +138,8 @@ pub(crate) fn changes(old: &Value, new: &Value) -> Vec<String> {
     found
 }
 
-/// The object without what the API server keeps books in, so that two of them can be
-/// compared for what a person changed.
+/// The object without the metadata that the API server maintains, so that a comparison shows only a
+/// user's changes.
 fn as_written(object: &Value) -> Value {
     let mut object = object.clone();
     if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {
@@ -150,9 +150,9 @@ fn as_written(object: &Value) -> Value {
     object
 }
 
-/// Whether `new` differs from `old` in Ichor's consent annotations and nothing else, but for
-/// the address of a machine on its way out: a wipe can give it another one, and Git has no
-/// document of it any more. The agent knows it by its hardware.
+/// Whether `new` differs from `old` only in Ichor's consent annotations or in the address of a
+/// machine that is being deleted. A wipe can change that address when the machine's manifest is no
+/// longer in Git. The agent identifies the machine by its hardware.
 pub(crate) fn changes_only_consent(old: &Value, new: &Value) -> bool {
     let without_consent = |object: &Value| {
         let leaves = !object["metadata"]["deletionTimestamp"].is_null();
@@ -167,7 +167,7 @@ pub(crate) fn changes_only_consent(old: &Value, new: &Value) -> bool {
             {
                 annotations.retain(|key, _| !names::CONSENT_ANNOTATIONS.contains(&key.as_str()));
             }
-            // No annotations and an empty map are the same to the API.
+            // The API treats missing annotations and an empty map alike.
             metadata.retain(|key, value| {
                 key != "annotations" || value.as_object().is_some_and(|a| !a.is_empty())
             });
@@ -177,8 +177,8 @@ pub(crate) fn changes_only_consent(old: &Value, new: &Value) -> bool {
     as_written(old) != as_written(new) && without_consent(old) == without_consent(new)
 }
 
-/// What an update does, in the words of the Event: `approve` or `reject` where just that
-/// field was set, else `update`.
+/// The Event action for an update: `approve` or `reject` if the update only approves or rejects the
+/// machine, otherwise `update`.
 pub(crate) fn verb_of(old: &Value, new: &Value) -> &'static str {
     let without = |fields: &[&str], object: &Value| {
         let mut object = as_written(object);
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn bookkeeping_of_the_api_server_is_no_change() {
+    fn server_maintained_metadata_is_not_a_change() {
         let stored = object();
         let new = with(|o| {
             o["metadata"]["resourceVersion"] = json!("2");
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn consent_beside_another_change_is_not_only_consent() {
+    fn consent_with_another_change_is_not_only_consent() {
         let stored = object();
         for change in [
             ("/metadata/annotations/team", json!("other")),
@@ -257,7 +257,7 @@ mod tests {
             });
             assert!(!changes_only_consent(&stored, &new), "{}", change.0);
         }
-        // These need the verb, so they are no mere consent.
+        // These annotations require the verb `override`, so they do not count as consent.
         for annotation in names::OVERRIDE_ANNOTATIONS {
             let new = with(|o| o["metadata"]["annotations"][annotation] = json!("true"));
             assert!(!changes_only_consent(&stored, &new), "{annotation}");
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn the_address_of_a_machine_on_its_way_out_is_as_good_as_consent() {
+    fn address_change_during_deletion_counts_as_consent() {
         let moved = |mut object: Value| {
             object["spec"]["address"] = json!("192.0.2.9");
             object
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_consent_on_an_object_without_annotations_is_only_consent() {
+    fn first_consent_annotation_counts_as_only_consent() {
         let stored = with(|o| {
             o["metadata"]
                 .as_object_mut()
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn approving_is_called_so_where_nothing_else_changed() {
+    fn verb_is_approve_or_reject_only_without_other_changes() {
         let approved = with(|o| o["spec"]["approved"] = json!(true));
         assert_eq!(verb_of(&object(), &approved), "approve");
         assert_eq!(verb_of(&approved, &object()), "update");
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_are_told_by_their_fields() {
+    fn changes_are_listed_as_json_pointers() {
         let stored = object();
         assert_eq!(changes(&stored, &stored), Vec::<String>::new());
         let new = with(|o| {
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn an_owner_is_gained_by_uid() {
+    fn new_owners_are_detected_by_uid() {
         let owned = with(|o| o["metadata"]["ownerReferences"] = json!([{"uid": "a"}]));
         let twice =
             with(|o| o["metadata"]["ownerReferences"] = json!([{"uid": "a"}, {"uid": "b"}]));

@@ -31,15 +31,15 @@ use crate::paths::operation::RESET_GATE;
 use crate::review::{Operation, Request};
 use crate::{policy, tracked};
 
-/// Whether a gate was crossed at all, where that hangs on who manages the object.
+/// Whether an override was used, which can depend on the object's GitOps owner.
 #[derive(Debug, Default)]
 pub enum Told {
-    /// It was, whoever manages the object.
+    /// The override was used, regardless of any pending lookup.
     #[default]
     Crossed,
-    /// It is still being asked: the answer did not wait for it.
+    /// The owner lookup is still running, because the response did not wait for it.
     Later(JoinHandle<TrackingDecision>),
-    /// It cannot be told.
+    /// The owner could not be determined.
     CannotTell(CannotTell),
 }
 
@@ -73,8 +73,8 @@ impl OverrideUse {
     }
 }
 
-/// What deploys from Git, where this write is its own: by the name that its fields get, under
-/// a ServiceAccount, since anybody can give that name.
+/// The GitOps tool that made this write, identified by its field manager. The caller must be a
+/// ServiceAccount, because any client can set a field manager name.
 pub(crate) fn manager(request: &Request) -> Option<&'static str> {
     let by = match request.field_manager() {
         "argocd-controller" => "Argo CD",
@@ -144,7 +144,7 @@ fn log_failure(request: &Request, record: &str, error: &kube::Error) {
     );
 }
 
-/// Whether somebody asks for the machine's removal. The agent does so only in a teardown.
+/// Whether a user requests the machine's removal. The agent deletes machines only in a teardown.
 fn begins_removal(judge: &Judge, request: &Request) -> bool {
     let old = request.old_object.as_ref();
     request.operation == Operation::Delete
@@ -260,7 +260,7 @@ async fn missing_exemption(
     Ok(())
 }
 
-/// The UID of what is written.
+/// The UID of the request's object.
 fn uid_of(request: &Request) -> String {
     let object = request.old_object.as_ref().or(request.object.as_ref());
     object
@@ -268,8 +268,8 @@ fn uid_of(request: &Request) -> String {
         .unwrap_or_default()
 }
 
-/// Waits until it is told whether a gate was crossed: `None` where none was, else the
-/// doubt that is left, if any.
+/// Waits for the owner lookup. Returns `None` if no override was used; otherwise the inner value is
+/// the reason why the owner is unknown, if it is.
 async fn settle(told: Told) -> Option<Option<CannotTell>> {
     match told {
         Told::Crossed => Some(None),

@@ -19,23 +19,23 @@ where
     Ok(Option::<T>::deserialize(deserializer)?.unwrap_or_default())
 }
 
-/// What is being done to the object.
+/// The operation of an admission request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum Operation {
-    /// It is created.
+    /// The object is created.
     Create,
-    /// It is changed.
+    /// The object is updated.
     Update,
-    /// It is deleted.
+    /// The object is deleted.
     Delete,
-    /// Something that no rule of ours speaks of.
+    /// An operation to which no rule applies.
     #[default]
     #[serde(other)]
     Other,
 }
 
-/// Who asks, as the API server authenticated them.
+/// The caller, as authenticated by the API server.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct User {
@@ -48,12 +48,12 @@ pub struct User {
     /// Groups.
     #[serde(deserialize_with = "null_is_default")]
     pub groups: Vec<String>,
-    /// Whatever else the authenticator said.
+    /// Additional information from the authenticator.
     #[serde(deserialize_with = "null_is_default")]
     pub extra: BTreeMap<String, Vec<String>>,
 }
 
-/// The resource that is asked about.
+/// The resource of a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct ResourceName {
@@ -65,42 +65,42 @@ pub struct ResourceName {
     pub resource: String,
 }
 
-/// One request for admission.
+/// An admission request.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Request {
-    /// Identifies the request; the answer repeats it.
+    /// Identifies the request. The response must repeat it.
     #[serde(deserialize_with = "null_is_default")]
     pub uid: String,
-    /// What is being done.
+    /// The requested operation.
     #[serde(deserialize_with = "null_is_default")]
     pub operation: Operation,
-    /// To which resource.
+    /// The requested resource.
     #[serde(deserialize_with = "null_is_default")]
     pub resource: ResourceName,
     /// `status`, `scale`; empty for the object itself.
     #[serde(deserialize_with = "null_is_default")]
     pub sub_resource: String,
-    /// Name as the request says it: empty for a collection and a generated name.
+    /// The name in the request; empty for a collection or a generated name.
     #[serde(deserialize_with = "null_is_default")]
     name: String,
     /// Namespace, empty for cluster-scoped objects.
     #[serde(deserialize_with = "null_is_default")]
     pub namespace: String,
-    /// Who asks.
+    /// The caller.
     #[serde(deserialize_with = "null_is_default")]
     pub user_info: User,
-    /// The object as it would be; none on DELETE.
+    /// The new object; `None` on DELETE.
     pub object: Option<Value>,
-    /// The object as it is stored; none on CREATE.
+    /// The stored object; `None` on CREATE.
     pub old_object: Option<Value>,
-    /// Nothing will be stored, whatever is answered.
+    /// Whether this is a dry run, which stores nothing.
     #[serde(deserialize_with = "null_is_default")]
     pub dry_run: bool,
     /// The options of the write.
     #[serde(deserialize_with = "null_is_default")]
     options: WriteOptions,
-    /// Whether the caller holds `override` on the object, where the API server was asked.
+    /// Whether the caller has the verb `override` on the object, if that is already known.
     #[serde(skip)]
     pub holds: Option<bool>,
     /// Whether the user may change GitOps-managed objects without the verb `override`.
@@ -108,7 +108,7 @@ pub struct Request {
     pub exempt: bool,
 }
 
-/// What is read of a write's options.
+/// The write options that the webhook uses.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct WriteOptions {
@@ -116,19 +116,19 @@ struct WriteOptions {
     field_manager: String,
 }
 
-/// A body that is no review.
+/// A request body that is not a valid AdmissionReview.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Malformed {
-    /// UID of the request, where it could still be read.
+    /// UID of the request, if it could be read.
     pub uid: Option<String>,
     /// What is wrong.
     pub message: String,
 }
 
 impl Request {
-    /// Reads the body of a review.
+    /// Parses the body of an AdmissionReview.
     ///
-    /// Errors: no JSON, no `request`, or fields of another type than the API has.
+    /// Errors: the body is not JSON, has no `request`, or has fields of the wrong type.
     pub fn parse(body: &[u8]) -> Result<Self, Malformed> {
         let broken = |uid, cause: &dyn std::fmt::Display| Malformed {
             uid,
@@ -150,8 +150,8 @@ impl Request {
         Self::deserialize(request).map_err(|e| broken(uid, &e))
     }
 
-    /// Name of the object: from the object itself where there is one, since a request
-    /// that deletes a collection names none.
+    /// The object's name. Prefers the name in the object, because a request that deletes a
+    /// collection has no name.
     pub fn name(&self) -> &str {
         [&self.old_object, &self.object]
             .into_iter()
@@ -168,21 +168,21 @@ impl Request {
         }
     }
 
-    /// Who the fields that are written belong to.
+    /// The field manager of the write.
     pub fn field_manager(&self) -> &str {
         &self.options.field_manager
     }
 
     /// The stored object as `T`.
     ///
-    /// Errors: there is none, or it is not what the types say it is.
+    /// Errors: the object is missing or cannot be decoded.
     pub fn stored<T: DeserializeOwned>(&self) -> Result<T, Refusal> {
         self.typed(self.old_object.as_ref(), "oldObject")
     }
 
-    /// The object as it would be, as `T`.
+    /// The new object as `T`.
     ///
-    /// Errors: there is none, or it is not what the types say it is.
+    /// Errors: the object is missing or cannot be decoded.
     pub fn wanted<T: DeserializeOwned>(&self) -> Result<T, Refusal> {
         self.typed(self.object.as_ref(), "object")
     }
@@ -239,7 +239,7 @@ pub fn response(uid: &str, user: &str, judged: &Result<Admitted, Refusal>) -> Va
                     "code": refusal.code(),
                     "reason": refusal.reason(),
                     "message": printable(&refusal.to_string()),
-                    // For programs: the message is for people.
+                    // The rule name in machine-readable form.
                     "details": {"causes": [{"reason": refusal.rule_name()}]},
                 },
             })

@@ -34,22 +34,22 @@ use crate::tls::{Certificates, Keeper, Readiness};
 /// How long open connections have to finish at shutdown.
 const GRACE: Duration = Duration::from_secs(10);
 
-/// A server that could not run.
+/// Why the server failed.
 #[derive(Debug, thiserror::Error)]
 pub enum WebhookError {
-    /// The address cannot be listened on.
+    /// The address cannot be bound.
     #[error("failed to listen for admission reviews on {address}: {source}")]
     Listen {
         /// The address.
         address: SocketAddr,
-        /// Why.
+        /// The cause.
         #[source]
         source: io::Error,
     },
-    /// TLS cannot be set up at all.
+    /// TLS cannot be configured.
     #[error("failed to set up TLS for the webhook: {0}")]
     Tls(#[from] rustls::Error),
-    /// The server ended by itself.
+    /// The server stopped unexpectedly.
     #[error("the webhook server stopped unexpectedly: {0}")]
     Serve(#[source] io::Error),
 }
@@ -64,10 +64,10 @@ pub struct Webhook {
 }
 
 impl Webhook {
-    /// Binds the address and prepares everything; [`Webhook::serve`] does the rest.
+    /// Binds the address. Call [`Webhook::serve`] to start serving.
     ///
-    /// `client` does the direct reads, the access reviews, and keeps certificate and CA
-    /// bundle. Errors: the address is taken.
+    /// `client` is used for direct reads, access reviews and certificate management. Errors: the
+    /// address is in use.
     pub fn bind(config: &WebhookConfig, client: Client) -> Result<Self, WebhookError> {
         let listen = |source| WebhookError::Listen {
             address: config.listen,
@@ -86,17 +86,17 @@ impl Webhook {
         })
     }
 
-    /// Where it listens.
+    /// The bound address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Adds its metrics to the agent's registry.
+    /// Adds the webhook's metrics to the agent's registry.
     pub fn register(&self, registry: &mut Registry) {
         self.judge.metrics.register(registry);
     }
 
-    /// Tells at any time whether it can be reached over TLS; for `/readyz`.
+    /// A handle that reports whether the server can serve TLS; for `/readyz`.
     pub fn readiness(&self) -> Readiness {
         Readiness::new(self.certificates.clone())
     }
@@ -106,11 +106,11 @@ impl Webhook {
         self.judge.clone()
     }
 
-    /// Serves until `shutdown`, then finishes what it has begun.
+    /// Serves until `shutdown`, then finishes pending work.
     ///
-    /// Errors: TLS cannot be set up, or the socket fails. A certificate that cannot be
-    /// had yet is none: it is tried again, handshakes fail meanwhile, and
-    /// [`Webhook::readiness`] says why.
+    /// Errors: TLS cannot be configured, or the socket fails. A missing certificate is not an
+    /// error: loading is retried, handshakes fail in the meantime, and [`Webhook::readiness`]
+    /// reports why.
     pub async fn serve(self, shutdown: CancellationToken) -> Result<(), WebhookError> {
         let routes = router(self.judge.clone());
         let stop = shutdown.child_token();
@@ -119,21 +119,21 @@ impl Webhook {
         tracing::info!(address = %self.address, "serving admission reviews");
         let serving = async {
             let served = serving.await;
-            // A server that ended by itself ends the keeping too.
+            // If the server stops unexpectedly, stop refreshing certificates too.
             stop.cancel();
             served
         };
         let (served, ()) = tokio::join!(serving, keeping);
-        // What was admitted last is still being recorded.
+        // Finish recording the most recently admitted writes.
         let _ = tokio::time::timeout(GRACE, self.judge.settled()).await;
         served
     }
 }
 
-/// Serves `routes` over TLS on `listener` until `shutdown`, then gives open connections
-/// some seconds to finish. Handshakes take what `certificates` hold at that moment.
+/// Serves `routes` over TLS on `listener` until `shutdown`, then gives open connections a few
+/// seconds to finish. Each handshake uses the current certificate in `certificates`.
 ///
-/// Errors: TLS cannot be set up, or the socket fails.
+/// Errors: TLS cannot be configured, or the socket fails.
 pub async fn serve_tls(
     listener: std::net::TcpListener,
     certificates: Arc<Certificates>,
@@ -146,7 +146,7 @@ pub async fn serve_tls(
         .with_no_client_auth()
         .with_cert_resolver(certificates);
     tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-    // Handshakes run in tasks of their own, so that a silent connection blocks nobody.
+    // Each handshake runs in its own task, so that a stalled connection does not block others.
     let acceptor = RustlsAcceptor::new(RustlsConfig::from_config(Arc::new(tls)))
         .acceptor(NoDelayAcceptor::new());
     let handle = Handle::new();
@@ -166,7 +166,7 @@ pub async fn serve_tls(
     }
 }
 
-/// The routes, without TLS: what tests call and [`Webhook::serve`] serves.
+/// The routes without TLS, which tests call directly and [`Webhook::serve`] serves.
 pub fn router(judge: Arc<Judge>) -> Router {
     let mut router = Router::new();
     for route in Route::all() {
@@ -242,8 +242,7 @@ fn expects_receipt(request: &Request) -> bool {
         && request.field_manager() == names::FIELD_MANAGER
 }
 
-/// Judges within the bounds: not too many at once, not too long, and a panic is an
-/// answer too.
+/// Validates a request within the concurrency and time limits, and turns a panic into a response.
 async fn judged(
     route: Route,
     judge: &Arc<Judge>,

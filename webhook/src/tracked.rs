@@ -12,16 +12,16 @@ use crate::judge::Judge;
 use crate::objects;
 use crate::review::{Operation, Request};
 
-/// What a holder of the verb is told, and what that stands on.
+/// The warnings for a user with the verb `override`, and the ownership decision behind them.
 #[derive(Default)]
 pub(crate) struct Told {
-    /// Who manages the object, where that was told in time.
+    /// The object's GitOps owner, if it was determined in time.
     pub decision: Option<TrackingDecision>,
-    /// Lines for kubectl.
+    /// Warnings for kubectl to show.
     pub warnings: Vec<String>,
 }
 
-/// The answer of a task that asked; one that broke knows nothing.
+/// The result of an owner lookup task. If the task failed, the owner is unknown.
 pub(crate) fn joined(answer: Result<TrackingDecision, JoinError>) -> TrackingDecision {
     answer.unwrap_or_else(|error| {
         TrackingDecision::CannotTell(CannotTell {
@@ -67,8 +67,8 @@ impl Judge {
         })
     }
 
-    /// Waits until `deadline` to be told who manages the object, and what becomes of the
-    /// write; past it, the write goes ahead without being told.
+    /// Waits until `deadline` for the object's GitOps owner and the forecast for the write. After
+    /// the deadline, the write is admitted without that information.
     pub(crate) async fn told(
         &self,
         request: &Request,
@@ -86,7 +86,7 @@ impl Judge {
             TrackingDecision::Known(nobody) if !nobody.is_managed() => {
                 warnings.extend(nobody.dropped());
             }
-            // The plugin says it itself.
+            // The plugin prints its own warning.
             TrackingDecision::Known(_) if request.field_manager() == names::FIELD_MANAGER => {}
             TrackingDecision::Known(manager) => {
                 warnings.push(format!(
@@ -107,7 +107,7 @@ impl Judge {
         }
     }
 
-    /// What becomes of the write, in words.
+    /// Describes how the GitOps tool will react to the write.
     async fn forecast(
         &self,
         request: &Request,
@@ -131,7 +131,7 @@ impl Judge {
     }
 }
 
-/// The object for a person, as in `TalosMachine m1`.
+/// The object's kind and name for messages, such as `TalosMachine m1`.
 pub(crate) fn object_of(request: &Request, stored: &Value) -> String {
     format!("{} {}", objects::text(stored, "/kind"), request.name())
 }

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeSet;
 
-/// The accounts that write for Git in ordinary installations, separated by commas: the first
-/// quoted text in the webhook's conditions is the same.
+/// The default GitOps service accounts, separated by commas. The first quoted string in the
+/// webhook's match conditions must be identical.
 pub const GITOPS: &str = "system:serviceaccount:argocd:argocd-application-controller,system:serviceaccount:flux-system:kustomize-controller,system:serviceaccount:flux-system:helm-controller,system:serviceaccount:flux-system:flux-operator";
 
-/// The controllers of Kubernetes that delete what a deleted owner or namespace leaves.
+/// The Kubernetes controllers that delete the dependents of a deleted owner or namespace.
 const CASCADE: [&str; 3] = [
     "system:serviceaccount:kube-system:namespace-controller",
     "system:serviceaccount:kube-system:generic-garbage-collector",
-    // Where the controller manager runs without an account per controller.
+    // Used if the controller manager runs without a service account per controller.
     "system:kube-controller-manager",
 ];
 
@@ -28,8 +28,8 @@ pub struct Users {
 }
 
 impl Users {
-    /// `namespace` and `account`: the agent's own. `argocd_namespace`: where `argocd-cm` is.
-    /// `gitops`: the accounts that write for Git, as in [`GITOPS`].
+    /// `namespace` and `account` identify the agent's service account. `argocd_namespace` contains
+    /// `argocd-cm`. `gitops` lists the GitOps service accounts, in the format of [`GITOPS`].
     pub fn new(namespace: &str, account: &str, argocd_namespace: &str, gitops: &str) -> Self {
         let agent = format!("system:serviceaccount:{namespace}:{account}");
         let gitops = gitops.split(',').map(str::trim).filter(|u| !u.is_empty());
@@ -44,13 +44,13 @@ impl Users {
         }
     }
 
-    /// Where `argocd-cm` is.
+    /// The namespace of `argocd-cm`.
     pub fn argocd_namespace(&self) -> &str {
         &self.argocd_namespace
     }
 
-    /// Whether it is the agent itself: its writes pass on identity, never on state that
-    /// it just wrote.
+    /// Whether the user is the agent. Its writes are admitted by identity, never based on state
+    /// that it has just written.
     pub fn is_agent(&self, user: &str) -> bool {
         user == self.agent
     }

@@ -16,7 +16,7 @@ use crate::objects;
 use crate::record::{OverrideUse, Told};
 use crate::review::{Operation, Request};
 
-/// Judges a write to a TalosCluster.
+/// Validates a write to a TalosCluster.
 pub async fn judge(judge: &Judge, request: &Request) -> Result<Admitted, Refusal> {
     super::backup::validate(request)?;
     let admitted = judge_settings(judge, request).await?;
@@ -55,8 +55,8 @@ async fn delete(judge: &Judge, request: &Request) -> Result<Admitted, Refusal> {
     Ok(admitted)
 }
 
-/// A cluster's TalosMachines are deleted with it, so deleting it asks of those that Git
-/// manages what deleting them would.
+/// Deleting a cluster deletes its TalosMachines, so it requires the same permission as deleting the
+/// GitOps-managed machines directly.
 async fn tracked_machines(judge: &Judge, request: &Request) -> Result<Admitted, Refusal> {
     if request.exempt {
         return Ok(Admitted::default());
@@ -122,14 +122,14 @@ async fn update(judge: &Judge, request: &Request) -> Result<Admitted, Refusal> {
         return Ok(Admitted::default());
     }
     let mut admitted = Admitted::default();
-    // An owner that is gone, or goes, takes the object along.
+    // The garbage collector deletes an object whose owner is missing or is deleted.
     let wanted = request.object.as_ref();
     if wanted.is_some_and(|o| objects::gains_an_owner(request.old_object.as_ref(), o)) {
         let asked = tracked_machines(judge, request).await;
         admitted = asked.map_err(Refusal::of_an_owner)?;
     }
     let (from, to) = (old.spec.schedulable, new.spec.schedulable);
-    // Asked with no worker at all first: where even that passes, nothing need be read.
+    // If the rule passes even with no workers, the machines need not be read.
     if workers::turning_unschedulable(&[], from, to).passes() {
         return Ok(admitted);
     }
@@ -144,7 +144,7 @@ async fn update(judge: &Judge, request: &Request) -> Result<Admitted, Refusal> {
 }
 
 impl Refusal {
-    /// The refusal of a deletion, told of an ownerReference.
+    /// Rewords the denial of a deletion for a request that adds an ownerReference.
     pub(crate) fn of_an_owner(self) -> Self {
         let told = |message| {
             format!(

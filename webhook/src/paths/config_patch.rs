@@ -10,12 +10,12 @@ use crate::answer::{Admitted, Refusal};
 use crate::judge::Judge;
 use crate::review::{Operation, Request};
 
-/// Name of the rule that a patch can be read.
+/// Name of the rule that a patch must be valid.
 pub const PATCH: &str = "patch";
-/// Name of the rule on what a patch is meant for.
+/// Name of the rule that validates a patch's target.
 pub const TARGET: &str = "target";
 
-/// Judges a write to a TalosConfigPatch.
+/// Validates a write to a TalosConfigPatch.
 pub async fn judge(judge: &Judge, request: &Request) -> Result<Admitted, Refusal> {
     let old: Option<TalosConfigPatch> = match request.operation {
         Operation::Create => None,
@@ -25,7 +25,7 @@ pub async fn judge(judge: &Judge, request: &Request) -> Result<Admitted, Refusal
         Operation::Other => return Ok(Admitted::default()),
     };
     let new: TalosConfigPatch = request.wanted()?;
-    // What stands there already is not judged again: labels and finalizers stay writable.
+    // Unchanged fields are not validated again, so that labels and finalizers stay writable.
     let changes = |differs: fn(&TalosConfigPatch, &TalosConfigPatch) -> bool| {
         old.as_ref().is_none_or(|old| differs(old, &new))
     };
@@ -97,8 +97,8 @@ fn warn_of_adopted(released: Option<&TalosConfigPatch>) -> Admitted {
     admitted
 }
 
-/// Machines that are named must not be another cluster's; that they are not there yet is
-/// said and no more, since Git may bring them in any order.
+/// Named machines must not belong to another cluster. Missing machines cause only a warning,
+/// because a GitOps sync may create objects in any order.
 async fn target(
     judge: &Judge,
     request: &Request,

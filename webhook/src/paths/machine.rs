@@ -24,12 +24,12 @@ use crate::review::{Operation, Request};
 pub const UNIQUE: &str = "unique";
 /// Name of the rule on labels that patches select by.
 pub const SELECTED: &str = "selected";
-/// Name of the rule on the second control plane of a cluster of one.
+/// Name of the rule that prevents a second control plane if `spec.controlPlane.count` is 1.
 pub const SINGLE_CONTROL_PLANE: &str = "single-control-plane";
 /// The rule that `spec.approval: strict` sends approvals through Git. The plugin enforces it.
 pub const STRICT_APPROVAL: &str = "strict-approval";
 
-/// Judges a write to a TalosMachine.
+/// Validates a write to a TalosMachine.
 pub async fn judge(judge: &Judge, request: &Request) -> Result<Admitted, Refusal> {
     match request.operation {
         Operation::Create => write(judge, request, None, &request.wanted()?).await,
@@ -47,7 +47,7 @@ pub async fn judge(judge: &Judge, request: &Request) -> Result<Admitted, Refusal
     }
 }
 
-/// What a deletion asks, and what gaining an owner asks too.
+/// The checks for a deletion, which also apply when an owner is added.
 async fn deletion(
     judge: &Judge,
     request: &Request,
@@ -70,7 +70,7 @@ async fn deletion(
     let cluster = match (belonging(machine, cluster.as_ref()), cluster) {
         (Belonging::TearingDown, _) => return Ok(Admitted::exempt("teardown")),
         (Belonging::Governed, Some(cluster)) => cluster,
-        // Nothing will be done to the node.
+        // The agent will not act on the node.
         (Belonging::Missing | Belonging::Replaced { .. } | Belonging::Governed, _) => {
             return Ok(Admitted::default());
         }
@@ -135,7 +135,7 @@ async fn deletion(
 }
 
 impl Judge {
-    /// Whether `namespace` is being deleted: then nothing in it is held back.
+    /// Whether `namespace` is being deleted, in which case no deletion in it is blocked.
     ///
     /// Errors: the Namespace could not be read.
     async fn is_terminating(&self, namespace: &str) -> Result<bool, Refusal> {
@@ -148,7 +148,7 @@ fn will_wait(name: &str, why: &str) -> String {
     format!("the removal of {name} is queued and cannot start yet: {why}")
 }
 
-/// How the target stands by the agent's last report: good enough for a warning.
+/// The target's health according to the agent's last report, which is enough for a warning.
 fn health(cluster: &TalosCluster, name: &str) -> TargetHealth {
     let reported_unhealthy = cluster
         .status
@@ -166,7 +166,7 @@ fn health(cluster: &TalosCluster, name: &str) -> TargetHealth {
     }
 }
 
-/// A worker waits while the cluster is transitioning; a control plane may end that.
+/// A worker's removal waits for a transition to end. A control plane's removal may complete it.
 fn transition_warning(
     cluster: &TalosCluster,
     machine: &TalosMachine,
@@ -188,7 +188,7 @@ fn transition_warning(
     })
 }
 
-/// Best effort: where the lock cannot be read, there is nothing to warn of.
+/// Best effort: returns no warning if the lock cannot be read.
 async fn lock_warning(
     judge: &Judge,
     namespace: &str,
@@ -217,8 +217,8 @@ async fn lock_warning(
     ))
 }
 
-/// A holder identity, `<purpose>/<kind>/<name>/<uid>@<instance>`, for a person, and the
-/// UID of the object that it names; another's identity as it stands.
+/// Describes a holder identity, `<purpose>/<kind>/<name>/<uid>@<instance>`, for users, and returns
+/// the UID of its object. An identity in any other format is returned unchanged.
 fn operation_of(holder: &str) -> (String, Option<&str>) {
     let operation = holder
         .rsplit_once('@')
@@ -229,7 +229,7 @@ fn operation_of(holder: &str) -> (String, Option<&str>) {
     }
 }
 
-/// Judges a CREATE (`old` is none) or an UPDATE.
+/// Validates a CREATE (`old` is `None`) or an UPDATE.
 async fn write(
     judge: &Judge,
     request: &Request,
@@ -270,13 +270,14 @@ async fn write(
     let (namespace, cluster_name) = (&request.namespace, &new.spec.cluster_ref.name);
     let (machines, same_name) =
         tokio::join!(judge.reader.machines_of(namespace, cluster_name), async {
-            // One that is to be named by the API server takes nobody's name.
+            // A name that the API server will generate cannot conflict.
             let asked = old.is_none() && !name.is_empty();
             let there = judge.reader.get::<TalosMachine>(namespace, name);
             if asked { there.await } else { Ok(None) }
         });
     let (machines, same_name) = (machines?, same_name?);
-    // After them: a machine whose removal is taken back stands there before its object goes.
+    // Read clusters after machines: a machine whose removal is canceled is recorded in the
+    // cluster's status before its object is deleted.
     let clusters = judge.reader.list::<TalosCluster>(namespace, None).await?;
     let is_its = |c: &&TalosCluster| c.metadata.name.as_ref() == Some(cluster_name);
     let cluster = clusters.iter().find(is_its);
@@ -304,7 +305,7 @@ async fn write(
     if let Some(old) = old.filter(|_| gives_up)
         && belonging(old, Some(cluster)) == Belonging::Governed
     {
-        // Neither annotation nor record of a waiver counts: they speak of a removal.
+        // Ignore the waiver annotation and any recorded waiver: they apply only to a removal.
         let last = workers::last_worker(&machines, old, cluster.spec.schedulable, false);
         let crossing = judge.require_or_override(request, &last).await?;
         admitted.crossing = crossing.or(admitted.crossing);
@@ -331,7 +332,8 @@ async fn overrides_strict_approval(
     Ok(cluster.is_some_and(|cluster| cluster.spec.approval == Approval::Strict))
 }
 
-/// A patch is root on the machines that it selects: whoever may not write it does not choose them by their labels.
+/// A patch has root access to the machines that it selects, so changing labels to alter that
+/// selection requires permission to update the patch.
 async fn selected(
     judge: &Judge,
     request: &Request,
@@ -362,7 +364,7 @@ async fn selected(
     Ok(())
 }
 
-/// A second control plane is not approved where one is declared.
+/// Denies the approval of a second control plane if the cluster declares only one.
 fn second_control_plane(
     cluster: &TalosCluster,
     machines: &[TalosMachine],

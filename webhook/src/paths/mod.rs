@@ -15,13 +15,13 @@ use crate::judge::Judge;
 use crate::objects::Kind;
 use crate::review::{Operation, Request};
 
-/// An entry of the webhook configuration. The API server has asked already whether the caller
-/// holds the verb `override`, and chosen the entry by it.
+/// An entry of the webhook configuration. The API server selects the entry by checking whether the
+/// caller has the verb `override`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Entry {
-    /// Whoever does not hold it, every deletion, and operations. It fails closed.
+    /// Writes by users without the verb, all deletions, and new operations. Fails closed.
     Gate,
-    /// Creates and updates of holders and of the accounts that write for Git. It fails open.
+    /// Creates and updates by users with the verb and by GitOps service accounts. Fails open.
     Holders,
     /// Deletions of guarded Namespaces.
     Namespace,
@@ -132,7 +132,7 @@ impl Entry {
         }
     }
 
-    /// The word in metrics and logs, and the beginning of its name.
+    /// The label in metrics and logs, and the first part of the webhook's name.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Gate => "gate",
@@ -150,7 +150,7 @@ impl Entry {
         }
     }
 
-    /// Judges `request`.
+    /// Validates `request`.
     pub async fn judge(self, judge: &Judge, request: &Request) -> Result<Admitted, Refusal> {
         let resource = &request.resource;
         if !self.judges(&resource.group, &resource.resource) {
@@ -163,7 +163,7 @@ impl Entry {
                 ),
             });
         }
-        // Rules speak of objects; what may be written to a status is RBAC's business.
+        // The rules apply to objects. Only RBAC controls writes to the status.
         if !request.sub_resource.is_empty() {
             return Ok(Admitted::exempt("subresource"));
         }
@@ -175,7 +175,7 @@ impl Entry {
         }
         let (gate, rules) =
             tokio::join!(override_gate::judge(judge, request), rules(judge, request));
-        // Who has to write it elsewhere is not told first what to mend here.
+        // Report GitOps ownership first: other errors are moot if the change must go through Git.
         let admitted = gate?;
         match rules {
             Err(Refusal::CannotTell { cause }) if self == Self::Holders => {
@@ -186,7 +186,7 @@ impl Entry {
     }
 }
 
-/// What may be done to an object of this kind, whoever asks.
+/// The rules for the object's kind, which apply to every user.
 async fn rules(judge: &Judge, request: &Request) -> Result<Admitted, Refusal> {
     match Kind::of_resource(&request.resource.resource) {
         Some(Kind::Machine) => machine::judge(judge, request).await,

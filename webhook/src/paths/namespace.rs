@@ -14,7 +14,7 @@ use crate::review::{Operation, Request};
 /// The rule's name.
 pub const NAMESPACE_GUARD: &str = "namespace-guard";
 
-/// Judges the deletion of a Namespace.
+/// Validates the deletion of a Namespace.
 pub async fn judge(judge: &Judge, request: &Request) -> Result<Admitted, Refusal> {
     if request.operation != Operation::Delete {
         return Ok(Admitted::default());
@@ -29,7 +29,7 @@ pub async fn judge(judge: &Judge, request: &Request) -> Result<Admitted, Refusal
     }
     let name = request.name();
     let machines = match judge.reader.list::<TalosMachine>(name, None).await {
-        // Without the definitions there are no machines: Ichor was uninstalled.
+        // The CRDs are missing because Ichor was uninstalled, so there are no machines.
         Err(error) if error.is_undefined() => Vec::new(),
         other => other?,
     };

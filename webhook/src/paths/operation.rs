@@ -15,20 +15,20 @@ use crate::judge::Judge;
 use crate::record::OverrideUse;
 use crate::review::{Operation, Request};
 
-/// Name of the rule that an operation is one thing.
+/// Name of the rule that a TalosOperation specifies exactly one operation.
 pub const ONE_OPERATION: &str = "one-operation";
-/// Name of the rule that an operation's machine is of its cluster.
+/// Name of the rule that an operation's machine must belong to its cluster.
 pub const CLUSTER_MISMATCH: &str = "cluster-mismatch";
-/// The gate before `override` on a node operation.
+/// The rule that requires the verb `override` to set `override` on a node operation.
 pub const OVERRIDE_GATE: &str = "override-gate";
-/// The gate before a reset.
+/// The rule that requires the verb `override` for a reset.
 pub const RESET_GATE: &str = "reset-gate";
-/// The gate before a restore.
+/// The rule that requires the verb `override` for a restore.
 pub const RESTORE_GATE: &str = "restore-gate";
 /// The gate before an upgrade or a rollback.
 pub const UPGRADE_GATE: &str = "upgrade-gate";
 
-/// Judges a write to a TalosOperation.
+/// Validates a write to a TalosOperation.
 pub async fn judge(judge: &Judge, request: &Request) -> Result<Admitted, Refusal> {
     match request.operation {
         Operation::Create => create(judge, request).await,
@@ -125,7 +125,7 @@ async fn create(judge: &Judge, request: &Request) -> Result<Admitted, Refusal> {
     })
 }
 
-/// Resetting a control plane takes its vote away like a removal, and nothing waives that.
+/// Like a removal, resetting a control plane removes an etcd voter. This rule cannot be waived.
 async fn quorum(judge: &Judge, request: &Request, machine: &TalosMachine) -> Result<(), Refusal> {
     if !machine.is_control_plane() {
         return Ok(());
@@ -139,7 +139,7 @@ async fn quorum(judge: &Judge, request: &Request, machine: &TalosMachine) -> Res
             .machines_with_role(namespace, cluster, machine.spec.role)
     );
     let (found, machines) = (found?, machines?);
-    // Under any other cluster the agent does nothing to the node.
+    // The agent acts on a node only if this cluster governs its machine.
     if belonging(machine, found.as_ref()) != Belonging::Governed {
         return Ok(());
     }

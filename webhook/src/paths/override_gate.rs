@@ -18,7 +18,7 @@ use crate::record::{self, OverrideUse, Told};
 use crate::review::{Operation, Request};
 use crate::tracked::{joined, object_of};
 
-/// Judges a write to any of Ichor's resources.
+/// Checks GitOps ownership for a write to any Ichor resource.
 pub async fn judge(judge: &Judge, request: &Request) -> Result<Admitted, Refusal> {
     let overridden = policy::overridden(request).map(OverrideUse::of);
     if request.exempt {
@@ -73,8 +73,9 @@ fn cannot_tell(request: &Request, object: &Value, why: &CannotTell) -> Refusal {
     }
 }
 
-/// Refuses an object that says of itself that Git manages it: whose a machine is goes by that.
-/// So do marks that Flux would not confirm now, unless they stood there: it may be gone tomorrow.
+/// Denies an object whose tracking metadata claims a GitOps owner, because that determines who
+/// manages it. Also denies newly added labels that Flux does not confirm: their owner may be
+/// deleted.
 async fn bears_no_mark(
     judge: &Judge,
     request: &Request,
@@ -208,7 +209,7 @@ async fn held(
     }
 }
 
-/// Who manages the object, for the audit log.
+/// The object's GitOps owner, for the audit log.
 fn manager(decision: &TrackingDecision) -> Option<String> {
     match decision {
         TrackingDecision::Known(by) => by.is_managed().then(|| by.to_string()),
@@ -216,18 +217,17 @@ fn manager(decision: &TrackingDecision) -> Option<String> {
     }
 }
 
-/// An update or a deletion, with the object as it is stored.
+/// An update or a deletion, with the stored object.
 struct Write<'r> {
     request: &'r Request,
     kind: Kind,
     old: &'r Value,
-    /// None where it is deleted.
+    /// `None` for a deletion.
     new: Option<&'r Value>,
 }
 
 impl<'r> Write<'r> {
-    /// Errors: the request does not say what is stored, or what is to be; the API server
-    /// always does.
+    /// Errors: the request lacks the old or the new object, which the API server always sends.
     fn of(request: &'r Request) -> Result<Self, Refusal> {
         let missing = |which: &str| Refusal::Unreadable {
             message: format!(
@@ -264,7 +264,7 @@ impl<'r> Write<'r> {
             || (self.kind == Kind::Cluster && policy::only_resumes_rollout(self.request))
     }
 
-    /// Whether labels or annotations change, by which Git's tools know what is theirs.
+    /// Whether the write changes the labels or annotations that GitOps tools track objects by.
     fn changes_marks(&self) -> bool {
         let marks = |object: &Value| {
             let metadata = &object["metadata"];
@@ -282,7 +282,7 @@ impl<'r> Write<'r> {
         }
     }
 
-    /// The refusal of a write to what Git manages.
+    /// The denial of a write to a GitOps-managed object.
     fn tracked(&self, manager: &Tracking) -> Refusal {
         let (name, resource) = (self.request.name(), &self.request.resource.resource);
         let gains_an_owner = self

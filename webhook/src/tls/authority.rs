@@ -17,21 +17,21 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 use crate::tls::TlsError;
 use crate::tls::served::validity;
 
-/// Certificates are made out from this long ago: the API server's clock may be behind.
+/// How far certificates are backdated, because the API server's clock may be behind.
 const BACKDATED: Duration = Duration::from_hours(24);
 
 /// Keys of the Secret.
 const CERTIFICATE: &str = "ca.crt";
 const KEY: &str = "ca.key";
 
-/// How long certificates live.
+/// Certificate lifetimes.
 #[derive(Clone, Copy, Debug)]
 pub struct Lifetimes {
-    /// The authority's. Its successor is made when a third of it is left.
+    /// The CA's lifetime. A successor is created when a third of it remains.
     pub authority: Duration,
-    /// A leaf's, of which every replica has its own. Renewed when half of it is left.
+    /// The lifetime of each replica's leaf certificate, which is renewed when half of it remains.
     pub leaf: Duration,
-    /// How long a successor stands published before leaves are signed by it.
+    /// How long a successor CA is published before it signs leaf certificates.
     pub overlap: Duration,
 }
 
@@ -70,7 +70,7 @@ pub struct Authority {
 }
 
 impl Authority {
-    /// A new one.
+    /// Generates a new CA.
     pub fn generate(now: Timestamp, lifetime: Duration) -> Result<Self, TlsError> {
         let failed = |e: rcgen::Error| unusable("a new certificate authority", e);
         let key = KeyPair::generate().map_err(failed)?;
@@ -90,7 +90,7 @@ impl Authority {
         )
     }
 
-    /// Reads one: certificate and key parse, belong together, and it may sign.
+    /// Parses a CA, and checks that the key matches the certificate and that it is a CA.
     pub fn parse(what: &str, certificate: &str, key: &str) -> Result<Self, TlsError> {
         let der = CertificateDer::from_pem_slice(certificate.as_bytes())
             .map_err(|e| unusable(what, format!("ca.crt is not valid PEM: {e}")))?;
@@ -117,26 +117,26 @@ impl Authority {
         })
     }
 
-    /// Its certificate, as PEM.
+    /// The CA certificate, as PEM.
     pub fn certificate(&self) -> &str {
         &self.certificate
     }
 
-    /// When it expires.
+    /// When the CA expires.
     pub fn not_after(&self) -> Timestamp {
         self.not_after
     }
 
-    /// Whether less than one `part`th of its life is left.
+    /// Whether less than 1/`part` of the CA's lifetime remains.
     pub fn has_less_than(&self, part: i32, now: Timestamp) -> bool {
         let life = self.not_after.duration_since(self.not_before);
         self.not_after.duration_since(now) < life / part
     }
 
-    /// Reads it from a Secret.
+    /// Reads the CA from a Secret.
     ///
-    /// Errors: it is missing, broken or expired at `now`. One that is not valid yet is none:
-    /// it is this machine's clock that is behind, and no reason to make another.
+    /// Errors: the CA is missing, invalid or expired at `now`. A CA that is not valid yet is
+    /// accepted: the local clock is behind, which is no reason to replace the CA.
     pub fn read(secret: &Secret, now: Timestamp) -> Result<Self, TlsError> {
         let text = |key: &str| {
             let data = secret.data.as_ref().and_then(|data| data.get(key));
@@ -155,15 +155,15 @@ impl Authority {
         Ok(authority)
     }
 
-    /// As a Secret's data.
+    /// The CA as Secret data.
     pub fn data(&self) -> BTreeMap<String, ByteString> {
         [(CERTIFICATE, &self.certificate), (KEY, &self.key)]
             .map(|(key, text)| (key.to_owned(), ByteString(text.as_bytes().to_vec())))
             .into()
     }
 
-    /// A leaf for `server_name` with a key of its own: chain and key, as PEM. It never
-    /// outlives the authority.
+    /// Issues a leaf certificate for `server_name` with a new key, and returns the chain and key as
+    /// PEM. The certificate never outlives the CA.
     pub fn leaf(
         &self,
         server_name: &str,

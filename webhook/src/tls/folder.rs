@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use crate::tls::TlsError;
 use crate::tls::served::{Certificates, Served};
 
-/// The folder, and what was last found in it.
+/// A certificate directory, and the content last loaded from it.
 pub struct Folder {
     path: PathBuf,
     server_name: String,
@@ -17,7 +17,7 @@ pub struct Folder {
 }
 
 impl Folder {
-    /// Reads `path`, for a server that is asked for by `server_name`.
+    /// Loads certificates for `server_name` from `path`.
     pub fn new(path: PathBuf, server_name: String) -> Self {
         Self {
             path,
@@ -26,7 +26,7 @@ impl Folder {
         }
     }
 
-    /// Swaps in what is new and usable.
+    /// Swaps in the certificate if it has changed and is valid.
     pub async fn pass(&mut self, certificates: &Certificates) -> Result<(), TlsError> {
         let (chain, key) = (self.file("tls.crt").await?, self.file("tls.key").await?);
         if self.loaded.as_ref() != Some(&(chain.clone(), key.clone())) {

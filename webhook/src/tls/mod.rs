@@ -20,26 +20,26 @@ pub use served::{Certificates, Readiness};
 use crate::answer::said;
 use crate::config::{SECRET, WebhookConfig};
 
-/// Something wrong with certificates. What is served already goes on being served.
+/// A certificate error. The current certificate continues to be served.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// A certificate or key that cannot be served or signed with.
+    /// A certificate or key that cannot be used for serving or signing.
     #[error("{what} cannot be used: {why}")]
     Unusable {
-        /// Which one, by where it comes from.
+        /// The source of the certificate or key.
         what: String,
         /// What is wrong with it.
         why: String,
     },
-    /// Nobody has made the certificate authority yet.
+    /// The certificate authority has not been created yet.
     #[error(
         "Secret {namespace}/{name} with the webhook CA does not exist. Check the Deployment that creates it: {}",
         publisher_logs(namespace)
     )]
     NoAuthority {
-        /// Its namespace.
+        /// The Secret's namespace.
         namespace: String,
-        /// Its name.
+        /// The Secret's name.
         name: String,
     },
     /// A file that cannot be read.
@@ -47,23 +47,23 @@ pub enum TlsError {
     File {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         #[source]
         source: std::io::Error,
     },
-    /// The API server did not do as it was asked.
+    /// An API request failed.
     #[error("failed to {what}: {}", said(source))]
     Api {
-        /// What was asked of it.
+        /// The attempted action.
         what: String,
-        /// Why not.
+        /// The cause.
         #[source]
         source: Box<kube::Error>,
     },
-    /// It did not answer.
+    /// An API request timed out.
     #[error("failed to {what}: the API server did not respond within {} s", API_DEADLINE.as_secs())]
     Silent {
-        /// What was asked of it.
+        /// The attempted action.
         what: String,
     },
 }
@@ -74,10 +74,10 @@ fn publisher_logs(namespace: &str) -> Command {
         .words("deployment/ichor-webhook-ca")
 }
 
-/// How long one call to the API server may take while certificates are kept.
+/// Timeout of one API request for certificate management.
 const API_DEADLINE: Duration = Duration::from_secs(10);
 
-/// Bounds a call by [`API_DEADLINE`] and says what it was for.
+/// Runs a request within [`API_DEADLINE`], and adds the action `what` to any error.
 pub(crate) async fn ask<T>(
     what: impl FnOnce() -> String,
     call: impl Future<Output = kube::Result<T>>,
@@ -95,20 +95,20 @@ pub(crate) async fn ask<T>(
 /// Where the serving certificate comes from.
 #[derive(Clone, Debug)]
 pub enum TlsSource {
-    /// A folder with `tls.crt` and `tls.key`, as cert-manager's Secret is mounted. Read again
-    /// by its content, since Secret volumes are swapped by symbolic links.
+    /// A directory with `tls.crt` and `tls.key`, such as a mounted cert-manager Secret. Changes are
+    /// detected by content, because Secret volumes are updated by swapping symbolic links.
     Folder(PathBuf),
-    /// A certificate authority of our own, in a Secret that the replicas share.
+    /// A self-managed certificate authority, in a Secret that the replicas share.
     Own {
         /// Name of the Secret, in the agent's namespace.
         secret: String,
-        /// How long certificates live.
+        /// Certificate lifetimes.
         lifetimes: Lifetimes,
     },
 }
 
 impl TlsSource {
-    /// An authority of our own, in the shipped Secret with the shipped lifetimes.
+    /// A self-managed CA with the default Secret and lifetimes.
     pub fn own() -> Self {
         Self::Own {
             secret: SECRET.to_owned(),
@@ -117,7 +117,7 @@ impl TlsSource {
     }
 }
 
-/// Keeps the certificate valid for as long as it runs.
+/// Keeps the serving certificate valid.
 pub struct Keeper {
     source: Source,
     certificates: Arc<Certificates>,
@@ -129,7 +129,7 @@ enum Source {
 }
 
 impl Keeper {
-    /// Keeps what `certificates` serve.
+    /// Creates a keeper that refreshes `certificates`.
     pub fn new(config: &WebhookConfig, client: Client, certificates: Arc<Certificates>) -> Self {
         let source = match &config.tls {
             TlsSource::Folder(path) => Source::Folder(Box::new(folder::Folder::new(
@@ -150,9 +150,9 @@ impl Keeper {
         }
     }
 
-    /// One look: renews and swaps what is due.
+    /// Renews or reloads the certificate if that is due.
     ///
-    /// Errors: something could not be had or done. What is served stays.
+    /// Errors: the refresh failed. The current certificate continues to be served.
     pub async fn pass(&mut self) -> Result<(), TlsError> {
         let passed = match &mut self.source {
             Source::Folder(folder) => folder.pass(&self.certificates).await,
@@ -162,13 +162,13 @@ impl Keeper {
         passed
     }
 
-    /// Looks again and again until `shutdown`.
+    /// Refreshes the certificate periodically until `shutdown`.
     pub async fn run(mut self, shutdown: CancellationToken) {
         while !ends(&shutdown, self.pass().await, Duration::from_secs(45)).await {}
     }
 }
 
-/// Waits for the next look, sooner where this one failed. Whether `shutdown` came first.
+/// Waits for the next pass, which comes sooner after a failure. Returns true on `shutdown`.
 async fn ends(shutdown: &CancellationToken, passed: Result<(), TlsError>, every: Duration) -> bool {
     let pause = match passed {
         Ok(()) => every,

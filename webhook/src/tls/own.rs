@@ -16,7 +16,7 @@ use crate::tls::authority::{Authority, Lifetimes};
 use crate::tls::served::{Certificates, Served};
 use crate::tls::{TlsError, ask, publisher_logs};
 
-/// Tells the time; tests bring their own.
+/// Returns the current time. Tests substitute their own clock.
 pub type Now = Arc<dyn Fn() -> Timestamp + Send + Sync>;
 
 /// Signs this replica's certificate.
@@ -27,13 +27,12 @@ pub struct OwnAuthority {
     server_name: String,
     lifetimes: Lifetimes,
     now: Now,
-    /// Certificate of the authority that our leaf is signed by.
+    /// The certificate of the CA that signed the current leaf.
     signed_by: Option<String>,
 }
 
 impl OwnAuthority {
-    /// Signs by the authority in Secret `namespace`/`name`, for a server that is asked for
-    /// by `server_name`.
+    /// Signs certificates for `server_name` with the CA in Secret `namespace`/`name`.
     pub fn new(
         client: Client,
         namespace: &str,
@@ -52,14 +51,14 @@ impl OwnAuthority {
         }
     }
 
-    /// Takes the time from `now`.
+    /// Uses `now` as the clock.
     #[must_use]
     pub fn with_time(mut self, now: Now) -> Self {
         self.now = now;
         self
     }
 
-    /// One look: signs a new leaf where the authority is another one, or half of its life is over.
+    /// Signs a new leaf if the CA has changed or half of the leaf's lifetime has passed.
     pub async fn pass(&mut self, certificates: &Certificates) -> Result<(), TlsError> {
         let now = (self.now)();
         let what = || format!("read Secret {}/{}", self.namespace, self.name);
@@ -76,7 +75,7 @@ impl OwnAuthority {
         if fresh && self.signed_by.as_deref() == Some(authority.certificate()) {
             return Ok(());
         }
-        // Its successor is made long before; with every new leaf there is another warning.
+        // The CA should have been replaced by now. The warning repeats with every new leaf.
         if authority.has_less_than(4, now) {
             tracing::warn!(
                 expires = %authority.not_after(),
@@ -100,7 +99,7 @@ impl OwnAuthority {
     }
 }
 
-/// Verifies the leaf as the API server will: against its authority, by name, at `now`.
+/// Verifies the leaf as the API server will: against its CA, for `server_name`, at `now`.
 fn verify(
     served: &Served,
     authority: &str,

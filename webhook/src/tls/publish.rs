@@ -29,28 +29,28 @@ use crate::tls::own::Now;
 use crate::tls::served::validity;
 use crate::tls::{TlsError, ask, ends};
 
-/// Annotations by which cert-manager writes the bundle itself.
+/// Prefix of the annotations that make cert-manager inject the CA bundle.
 const INJECTED: &str = "cert-manager.io/inject-";
 
-/// The authority in use, its successor, and two before it.
+/// Maximum CAs in the bundle: the active one, its successor and two predecessors.
 const BUNDLE: usize = 4;
 
-/// How a certificate ends in PEM.
+/// The last line of a PEM certificate.
 const END: &str = "-----END CERTIFICATE-----";
 
-/// Keeps the authority and its publication.
+/// Creates, rotates and publishes the CA.
 pub struct Publisher {
     secrets: Api<Secret>,
     configurations: Api<ValidatingWebhookConfiguration>,
     namespace: String,
     lifetimes: Lifetimes,
     now: Now,
-    /// The next authority, and since when it is published. If this process ends, another is made.
+    /// The successor CA, and when it was published. After a restart, a new one is generated.
     next: Option<(Authority, Instant)>,
 }
 
 impl Publisher {
-    /// For the webhook whose Service and Secret are in `namespace`.
+    /// Creates a publisher for the webhook whose Service and Secret are in `namespace`.
     pub fn new(client: Client, namespace: &str, lifetimes: Lifetimes) -> Self {
         Self {
             secrets: Api::namespaced(client.clone(), namespace),
@@ -62,7 +62,7 @@ impl Publisher {
         }
     }
 
-    /// Takes the time from `now`.
+    /// Uses `now` as the clock.
     #[must_use]
     pub fn with_time(mut self, now: Now) -> Self {
         self.now = now;
@@ -78,16 +78,16 @@ impl Publisher {
         loop {
             let passed = self.pass().await;
             report(&passed);
-            // While a configuration stands without its bundle, every write is refused.
+            // Reconcile often: while the configuration has no CA bundle, every write is denied.
             if ends(&shutdown, passed, Duration::from_secs(10)).await {
                 return;
             }
         }
     }
 
-    /// One look: makes, publishes and stores what is due.
+    /// Reconciles once: generates, publishes and stores the CA as needed.
     ///
-    /// Errors: something could not be had or done; the next look begins anew.
+    /// Errors: a step failed. The next pass starts over.
     pub async fn pass(&mut self) -> Result<(), TlsError> {
         let now = (self.now)();
         let what = || format!("read ValidatingWebhookConfiguration {CONFIGURATION}");
@@ -108,7 +108,7 @@ impl Publisher {
             return self.publish(&configuration, &[active], now).await;
         }
 
-        // Published first, signed with later: whoever verifies knows both.
+        // Publish the successor before it signs anything, so that verifiers trust both CAs.
         let published = self.next.take();
         let next = match &published {
             Some((next, _)) => next.clone(),
@@ -126,7 +126,7 @@ impl Publisher {
         Ok(())
     }
 
-    /// Puts the authority into the Secret, on the version that was read.
+    /// Writes the CA to the Secret, with the resourceVersion that was read as a precondition.
     async fn store(&self, secret: Option<Secret>, authority: &Authority) -> Result<(), TlsError> {
         let what = || format!("write Secret {}/{SECRET}", self.namespace);
         let (exists, mut secret) = (secret.is_some(), secret.unwrap_or_default());
@@ -144,9 +144,9 @@ impl Publisher {
         Ok(())
     }
 
-    /// Makes `authorities` the CA bundle of every webhook that leads to our Service. Those
-    /// published before stay while they are valid: leaves by them may still be served, also
-    /// where the Secret was deleted.
+    /// Publishes `authorities` in the CA bundle of every webhook that points to Ichor's Service.
+    /// Earlier CAs stay in the bundle while they are valid, because their leaves may still be
+    /// served, even after the Secret was deleted.
     async fn publish(
         &self,
         configuration: &ValidatingWebhookConfiguration,

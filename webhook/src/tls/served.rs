@@ -14,7 +14,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 use crate::metrics::{CertificateLabels, Metrics};
 use crate::tls::TlsError;
 
-/// A chain with its key that has been looked at.
+/// A validated certificate chain and its key.
 #[derive(Debug)]
 pub struct Served {
     key: Arc<CertifiedKey>,
@@ -24,7 +24,7 @@ pub struct Served {
     pub not_after: Timestamp,
 }
 
-/// When a certificate is valid.
+/// A certificate's validity period.
 pub(crate) fn validity(certificate: &X509Certificate<'_>) -> (Timestamp, Timestamp) {
     let at = |time: x509_parser::time::ASN1Time| {
         Timestamp::from_second(time.timestamp()).unwrap_or(Timestamp::MIN)
@@ -34,10 +34,10 @@ pub(crate) fn validity(certificate: &X509Certificate<'_>) -> (Timestamp, Timesta
 }
 
 impl Served {
-    /// Looks at a chain and its key before they are served: both parse, they belong
-    /// together, the leaf is made out for `server_name`, and it is valid at `now`.
+    /// Validates a chain and its key before they are served: both parse, the key matches, and the
+    /// leaf is valid for `server_name` at `now`.
     ///
-    /// `what`: where they come from, for the error.
+    /// `what` names their source in errors.
     pub fn check(
         what: &str,
         chain_pem: &[u8],
@@ -105,7 +105,7 @@ impl Served {
     }
 }
 
-/// What handshakes are answered with, and how the last look at it went.
+/// The serving certificate, and the result of its last refresh.
 pub struct Certificates {
     served: ArcSwapOption<Served>,
     trouble: ArcSwap<Option<String>>,
@@ -119,7 +119,7 @@ impl std::fmt::Debug for Certificates {
 }
 
 impl Certificates {
-    /// None yet: handshakes fail until there is one.
+    /// Starts without a certificate. Handshakes fail until one is loaded.
     pub fn new(metrics: Metrics) -> Self {
         Self {
             served: ArcSwapOption::empty(),
@@ -128,7 +128,7 @@ impl Certificates {
         }
     }
 
-    /// The one that is being served.
+    /// The current serving certificate.
     pub fn current(&self) -> Option<Arc<Served>> {
         self.served.load_full()
     }
@@ -144,7 +144,7 @@ impl Certificates {
         self.served.store(Some(Arc::new(next)));
     }
 
-    /// Notes how a look went.
+    /// Records the result of a refresh.
     pub fn note(&self, passed: &Result<(), TlsError>) {
         if passed.is_err() {
             self.count("failed");
@@ -167,7 +167,7 @@ impl ResolvesServerCert for Certificates {
     }
 }
 
-/// Whether the webhook can be reached over TLS.
+/// Reports whether the webhook can serve TLS.
 #[derive(Clone, Debug)]
 pub struct Readiness {
     certificates: Arc<Certificates>,
@@ -178,15 +178,15 @@ impl Readiness {
         Self { certificates }
     }
 
-    /// Fails only while there is no certificate, or the served one has expired: a
-    /// renewal that fails in time is no reason to stop serving.
+    /// Fails only if there is no certificate or it has expired. A failed renewal is no reason to
+    /// stop serving a valid certificate.
     ///
-    /// Errors: a sentence that says what is wrong.
+    /// Errors: a message that describes the problem.
     pub fn check(&self) -> Result<(), String> {
         self.check_at(Timestamp::now())
     }
 
-    /// As [`Readiness::check`], at another time.
+    /// Like [`Readiness::check`], at the time `now`.
     pub fn check_at(&self, now: Timestamp) -> Result<(), String> {
         let trouble = self.certificates.trouble.load();
         let why = || {

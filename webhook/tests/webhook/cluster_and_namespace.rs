@@ -28,7 +28,7 @@ fn owned(mut object: Value) -> Value {
 }
 
 #[tokio::test]
-async fn deleting_a_cluster_whose_machines_will_be_wiped_says_so() {
+async fn deleting_a_cluster_with_the_reset_policy_warns() {
     let api = FakeApi::demo();
     let mut reset = deletable(cluster("demo"));
     reset["spec"]["deletionPolicy"] = json!("Reset");
@@ -126,7 +126,7 @@ async fn deleting_a_cluster_with_machines_that_git_manages_is_judged_like_deleti
     assert_allowed("a holder", &held);
     assert_eq!(held["auditAnnotations"]["rule"], "override of tracked");
     assert_allowed("Git itself", &delete(&api, ARGOCD).await);
-    // One answer is enough for all of them.
+    // The machines share one lookup.
     let asked = api.calls().into_iter().filter(|c| c.path == ARGOCD_CM);
     assert!(asked.count() < 12);
     api.fault("argocd-cm", Fault::Status(500));

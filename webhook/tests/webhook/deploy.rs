@@ -27,7 +27,7 @@ fn files(folder: &Path, found: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(folder).expect("a folder") {
         let path = entry.expect("entry").path();
         if path.is_dir() {
-            // Of the Helm chart only what its objects are not made of lies there.
+            // The chart directory contains no Kubernetes manifests.
             if !path.ends_with("chart") {
                 files(&path, found);
             }
@@ -42,7 +42,7 @@ pub fn read(path: &str) -> Value {
     serde_saphyr::from_str(&text).expect("YAML")
 }
 
-/// Every object under `deploy/`, kustomizations left out.
+/// Every object under `deploy/`, except kustomizations.
 fn objects() -> Vec<Value> {
     let mut found = Vec::new();
     files(&deploy(), &mut found);
@@ -92,7 +92,7 @@ fn webhooks() -> Vec<Value> {
         .clone()
 }
 
-/// (name of the role, one of its rules) of every role of `kind`.
+/// Every rule of every role of `kind`, with the role's name.
 fn rules(kind: &str) -> Vec<(String, Value)> {
     of_kind(kind)
         .into_iter()
@@ -108,7 +108,7 @@ fn rules(kind: &str) -> Vec<(String, Value)> {
 }
 
 #[test]
-fn every_entry_is_called_for_what_it_judges_and_for_nothing_else() {
+fn entries_match_exactly_the_requests_they_validate() {
     let kept = ["talosclusters", "talosconfigpatches", "talosmachines"];
     let all = &["CREATE", "UPDATE", "DELETE"][..];
     let (create, writes) = (&all[..1], &all[..2]);
@@ -141,9 +141,9 @@ fn every_entry_is_called_for_what_it_judges_and_for_nothing_else() {
     }
 }
 
-/// The accounts that write for Git, wherever they stand.
+/// The list is repeated in the match conditions, the Deployment and the chart values.
 #[test]
-fn the_accounts_that_write_for_git_are_the_same_in_every_place() {
+fn gitops_accounts_are_the_same_everywhere() {
     let entries = webhooks();
     for name in ["neither-gitops-nor-holder", "gitops-or-holder"] {
         let mut conditions = entries
@@ -154,7 +154,7 @@ fn the_accounts_that_write_for_git_are_the_same_in_every_place() {
             .find(|c| c["name"] == name)
             .expect("the condition");
         let expression = found["expression"].as_str().expect("an expression");
-        // The overlay replaces the first quoted text.
+        // The overlay replaces the first quoted string.
         assert_eq!(expression.split('\'').nth(1), Some(users::GITOPS), "{name}");
     }
     let agent = one("Deployment", "ichor-agent");
@@ -169,7 +169,7 @@ fn the_accounts_that_write_for_git_are_the_same_in_every_place() {
 }
 
 #[test]
-fn the_image_is_the_one_of_this_version() {
+fn image_tag_matches_the_crate_version() {
     let image = &read("base/kustomization.yaml")["images"][0];
     assert_eq!(image["newTag"], concat!("v", env!("CARGO_PKG_VERSION")));
     for deployment in of_kind("Deployment") {
@@ -234,7 +234,7 @@ fn the_webhook_matches_nothing_that_a_cluster_needs_to_come_back() {
 }
 
 #[test]
-fn webhooks_lead_to_the_service_in_front_of_the_agent() {
+fn webhooks_point_to_the_agent_service() {
     let service = one("Service", SERVICE);
     assert_eq!(service["metadata"]["namespace"], names::AGENT_NAMESPACE);
     let port = &service["spec"]["ports"][0];
@@ -262,7 +262,7 @@ fn webhooks_lead_to_the_service_in_front_of_the_agent() {
 }
 
 #[test]
-fn the_only_account_that_everything_skips_is_the_agents() {
+fn only_the_agent_skips_all_admission_checks() {
     let users = Users::new(
         names::AGENT_NAMESPACE,
         names::AGENT_SERVICE_ACCOUNT,
@@ -318,7 +318,7 @@ fn no_cluster_role_touches_secrets_and_no_role_has_a_wildcard() {
 }
 
 #[test]
-fn secrets_are_read_by_name_in_the_agents_namespace_and_only_got_in_listed_ones() {
+fn secret_access_is_minimal() {
     for (name, rule) in rules("Role") {
         if !strings(&rule["resources"]).contains("secrets") {
             continue;
@@ -328,7 +328,7 @@ fn secrets_are_read_by_name_in_the_agents_namespace_and_only_got_in_listed_ones(
             assert_eq!(verbs, set(&["get", "update"]), "{name}");
             continue;
         }
-        // Who creates a Secret can have a token of any account of the namespace in it.
+        // Permission to create Secrets allows obtaining a token for any account in the namespace.
         if name != "ichor-webhook-ca" {
             assert_eq!(verbs, set(&["get"]), "{name}");
         }
@@ -379,7 +379,7 @@ fn only_the_agent_writes_status_and_only_two_roles_hold_override() {
 }
 
 #[test]
-fn who_writes_what_is_root_on_machines_holds_override_too() {
+fn only_admins_can_write_clusters_and_patches() {
     let writes = |name: &str, resource: &str| {
         let rules = rules("ClusterRole");
         let mut of_role = rules.iter().filter(|(role, _)| role == name);
@@ -437,7 +437,7 @@ fn roles_for_people_are_bound_to_nobody_and_only_reading_is_aggregated() {
 }
 
 #[test]
-fn every_kind_of_ours_is_in_every_role_for_people_and_guarded_by_the_webhook() {
+fn every_kind_is_covered_by_the_user_roles_and_the_webhook() {
     let kinds: BTreeSet<String> = ichor_api::crd::all()
         .into_iter()
         .map(|(_, crd)| crd.spec.names.plural)
@@ -463,7 +463,7 @@ fn every_kind_of_ours_is_in_every_role_for_people_and_guarded_by_the_webhook() {
     }
 }
 
-/// What tracking and the forecast read: (group, resource).
+/// The (group, resource) pairs that ownership tracking and the forecast read.
 const GITOPS: [(&str, &str); 6] = [
     ("", "configmaps"),
     ("argoproj.io", "applications"),
@@ -502,7 +502,7 @@ fn what_argo_cd_and_flux_keep_is_got_by_those_who_must_tell_and_never_listed_or_
                 "{role} cannot read {resource}"
             );
         }
-        // Where a pull request goes is the plugin's business alone.
+        // Only the plugin needs the repository, for pull requests.
         let more: Vec<_> = reached.into_iter().map(|(_, resource)| resource).collect();
         let expected: &[&str] = if role == "ichor-agent" {
             &[]
@@ -531,7 +531,7 @@ fn the_agent_asks_for_access_reviews_and_reviews_nothing_else() {
 }
 
 #[test]
-fn webhook_configurations_are_written_by_an_account_that_does_nothing_else() {
+fn only_the_ca_account_writes_webhook_configurations() {
     let mut found = 0;
     for (name, rule) in rules("ClusterRole") {
         if strings(&rule["apiGroups"]).contains("admissionregistration.k8s.io") {
@@ -552,7 +552,7 @@ fn webhook_configurations_are_written_by_an_account_that_does_nothing_else() {
 }
 
 #[test]
-fn the_pods_run_without_privilege_and_have_time_to_finish() {
+fn pods_are_unprivileged_and_have_a_grace_period() {
     for (name, account) in [
         ("ichor-agent", names::AGENT_SERVICE_ACCOUNT),
         ("ichor-webhook-ca", "ichor-webhook-ca"),
@@ -618,7 +618,7 @@ fn the_pods_run_without_privilege_and_have_time_to_finish() {
 }
 
 #[test]
-fn every_file_is_listed_and_every_listed_one_exists() {
+fn kustomizations_list_exactly_the_existing_files() {
     let mut found = Vec::new();
     files(&deploy(), &mut found);
     let mut reached = BTreeSet::new();

@@ -22,14 +22,14 @@ use case::{Case, Dice, Holds, Op};
 use oracle::{Answer, Expected};
 use world::World;
 
-/// Every difference from the oracle, in words; and how often each answer was given.
+/// Returns a description of every mismatch with the oracle, and the count of each outcome.
 async fn run(reviews: u64, seed: u64) -> (Vec<String>, BTreeMap<&'static str, u64>) {
     let world = World::default();
     let exempt = format!("{GITOPS},pipeline");
     let users = Users::new("ichor-system", "ichor-agent", "argocd", &exempt);
     let forever = Duration::from_secs(3600);
     let config = WebhookConfig {
-        // Nothing hangs here, and no answer may depend on how busy the machine is.
+        // Nothing hangs here, and results must not depend on machine load.
         limits: Limits {
             lookup: forever,
             review: forever,
@@ -157,7 +157,7 @@ async fn prove(reviews: u64) {
         differences.len()
     );
     assert!(differences.is_empty(), "{}", differences.join("\n\n"));
-    // A generator that never comes to an answer proves nothing of it.
+    // An outcome that the generator rarely produces is not being tested.
     for answer in [
         "allow",
         "let go of",
@@ -175,12 +175,12 @@ async fn prove(reviews: u64) {
 }
 
 #[tokio::test]
-async fn twenty_thousand_reviews_are_answered_as_the_oracle_says() {
+async fn twenty_thousand_reviews_match_the_oracle() {
     prove(20_000).await;
 }
 
 #[tokio::test]
 #[ignore = "make proof: a million reviews"]
-async fn a_million_reviews_are_answered_as_the_oracle_says() {
+async fn a_million_reviews_match_the_oracle() {
     prove(1_000_000).await;
 }

@@ -22,7 +22,7 @@ struct Case {
     user: &'static str,
     setup: Setup,
     machine: fn() -> Value,
-    /// None: allowed.
+    /// `None` if the deletion is allowed.
     refused: Option<&'static [&'static str]>,
 }
 
@@ -446,7 +446,7 @@ async fn the_agent_passes_without_a_read() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_read_is_refused_with_503_and_the_cause() {
+async fn failed_reads_deny_with_503_and_the_cause() {
     for (part, cause) in [
         (
             "/namespaces/default/talosmachines",
@@ -497,21 +497,21 @@ async fn deleting_a_collection_judges_each_by_its_own_name() {
 }
 
 #[tokio::test]
-async fn what_is_admitted_but_will_wait_is_warned_of() {
+async fn queued_removals_are_admitted_with_a_warning() {
     let warnings = |response: &Value| {
         let list = response["warnings"].as_array().cloned().unwrap_or_default();
         list.iter()
             .map(|w| w.as_str().expect("text").to_owned())
             .collect::<Vec<_>>()
     };
-    // Three now, two after, three declared.
+    // The deletion would leave two of the three declared control planes.
     let api = FakeApi::demo();
     assert_warns(
         &delete(&api, EVE, &cp1()).await,
         &["cp-1", "2 of 3", "spec.controlPlane.count"],
     );
 
-    // A voter that is known to be unhealthy need not wait for a fourth.
+    // The removal of a known unhealthy voter need not wait for a fourth control plane.
     api.change_cluster(|c| {
         c["status"]["etcd"]["members"] =
             json!([{"id": "1", "machine": "cp-1", "unhealthySince": "2026-01-01T00:00:00Z"}]);
@@ -521,7 +521,7 @@ async fn what_is_admitted_but_will_wait_is_warned_of() {
         Vec::<String>::new()
     );
 
-    // Four now: nothing to wait for, unless the lock is taken.
+    // With four control planes, the removal waits only if the lock is held.
     let api = FakeApi::demo();
     grow(&api);
     assert_eq!(
@@ -535,13 +535,13 @@ async fn what_is_admitted_but_will_wait_is_warned_of() {
         &delete(&api, EVE, &cp1()).await,
         &["cp-1", "08:15:00 UTC", "TalosMachine cp-2"],
     );
-    // Held under an identity that is no operation of ours: told as it stands.
+    // A holder that is not an Ichor operation is shown verbatim.
     api.change(lease, |l| {
         l["spec"]["holderIdentity"] = json!("somebody/else");
     });
     let foreign = warnings(&delete(&api, EVE, &cp1()).await);
     assert!(foreign[0].ends_with("by somebody/else"), "{foreign:?}");
-    // Held by its own removal, given back, or not to be read: nothing to say.
+    // No warning if the lock is held by this machine's removal, released or unreadable.
     api.change(lease, |l| {
         l["spec"]["holderIdentity"] = json!("removal/TalosMachine/cp-1/uid-cp-1@pod-1");
     });
@@ -558,7 +558,7 @@ async fn what_is_admitted_but_will_wait_is_warned_of() {
     let response = delete(&api, EVE, &cp1()).await;
     assert_allowed("no lease to be read", &response);
 
-    // A worker waits for a transition to end; a control plane may end it.
+    // A worker's removal waits for a transition to end. A control plane's removal may complete it.
     let api = FakeApi::demo();
     grow(&api);
     api.change_cluster(|c| c["status"]["conditions"] = json!([{"type": "Transitioning", "status": "True", "reason": "EvenControlPlaneCount",

@@ -45,7 +45,7 @@ fn new_worker() -> Value {
 }
 
 #[tokio::test]
-async fn an_address_or_node_name_that_another_machine_has_is_refused() {
+async fn duplicate_address_or_node_name_is_denied() {
     let api = FakeApi::demo();
     assert_allowed("its own", &create(&api, EVE, &new_worker()).await);
     for (spelling, taken_by) in [
@@ -89,7 +89,7 @@ async fn an_address_or_node_name_that_another_machine_has_is_refused() {
 }
 
 #[tokio::test]
-async fn labels_that_a_patch_selects_by_are_changed_by_who_may_write_it() {
+async fn changing_selected_labels_requires_access_to_the_patch() {
     let api = FakeApi::demo();
     let mut patch = config_patch("p1");
     patch["spec"]["target"] = json!({"selector": {"matchLabels": {"zone": "a"}}});
@@ -107,7 +107,7 @@ async fn labels_that_a_patch_selects_by_are_changed_by_who_may_write_it() {
 }
 
 #[tokio::test]
-async fn nobody_takes_the_place_of_a_machine_whose_removal_is_taken_back() {
+async fn canceled_removal_reserves_the_name_and_address() {
     let api = FakeApi::demo();
     let gone = new_worker();
     let waits = json!([{"name": "worker-2", "uid": "22", "spec": gone["spec"], "identity": {}}]);
@@ -121,7 +121,7 @@ async fn nobody_takes_the_place_of_a_machine_whose_removal_is_taken_back() {
 }
 
 #[tokio::test]
-async fn a_holder_of_override_cannot_take_an_address_either() {
+async fn override_does_not_allow_a_duplicate_address() {
     let api = FakeApi::demo();
     let new = with(new_worker(), "/spec/address", json!("192.0.2.1"));
     assert_refused(
@@ -133,7 +133,7 @@ async fn a_holder_of_override_cannot_take_an_address_either() {
 }
 
 #[tokio::test]
-async fn a_second_control_plane_is_not_approved_where_one_is_declared() {
+async fn single_control_plane_cluster_denies_a_second_approval() {
     let pending = with(control_plane("cp-2", 2), "/spec/approved", json!(false));
     let approved = control_plane("cp-2", 2);
     let single = || {
@@ -215,7 +215,7 @@ async fn the_last_worker_is_not_unapproved_except_under_override() {
         response["auditAnnotations"]["rule"],
         "override of last-worker"
     );
-    // The waiver of a removal is none of this.
+    // A removal waiver does not apply to withdrawing approval.
     let waived = annotated(old.clone(), &[("allow-last-worker", "true")]);
     let still = with(waived.clone(), "/spec/approved", json!(false));
     assert_refused(
@@ -224,7 +224,7 @@ async fn the_last_worker_is_not_unapproved_except_under_override() {
         403,
         &texts,
     );
-    // Un-approving one that is being deleted would take it past the rule under the lock.
+    // Unapproving a machine during its deletion would bypass the agent's check under the lock.
     let deleted = being_deleted(old.clone());
     let given_up = with(deleted.clone(), "/spec/approved", json!(false));
     assert_refused(
@@ -257,7 +257,7 @@ async fn gaining_an_owner_asks_what_a_deletion_would() {
 }
 
 #[tokio::test]
-async fn what_changes_nothing_of_concern_is_not_looked_into() {
+async fn unrelated_updates_and_agent_writes_need_no_reads() {
     let api = FakeApi::demo();
     let plain = control_plane("cp-1", 1);
     let relabelled = with(plain.clone(), "/metadata/labels", json!({"a": "b"}));
@@ -280,7 +280,7 @@ async fn what_changes_nothing_of_concern_is_not_looked_into() {
 }
 
 #[tokio::test]
-async fn a_machine_of_a_cluster_that_is_not_there_yet_may_be_created() {
+async fn machine_can_be_created_before_its_cluster() {
     let api = FakeApi::demo();
     api.remove_cluster();
     assert_allowed(
@@ -292,7 +292,7 @@ async fn a_machine_of_a_cluster_that_is_not_there_yet_may_be_created() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_read_or_understood_is_refused_and_nothing_crashes() {
+async fn invalid_objects_and_failed_reads_are_denied() {
     let api = FakeApi::demo();
     let machine = new_worker();
     let unknown_role = with(machine.clone(), "/spec/role", json!("gateway"));

@@ -10,7 +10,7 @@ async fn update(api: &FakeApi, resource: &str, user: &str, old: &Value, new: &Va
 }
 
 #[tokio::test]
-async fn consent_on_an_object_being_deleted_is_no_write_that_git_could_have_made() {
+async fn consent_annotations_are_admitted_during_deletion() {
     let api = FakeApi::demo();
     let old = being_deleted(control_plane("cp-1", 1));
     for annotation in [
@@ -38,7 +38,7 @@ async fn consent_on_an_object_being_deleted_is_no_write_that_git_could_have_made
 }
 
 #[tokio::test]
-async fn a_write_without_the_stored_object_is_not_judged_and_so_not_admitted() {
+async fn write_without_its_old_or_new_object_is_denied() {
     let api = FakeApi::demo();
     let machine = control_plane("cp-1", 1);
     for (operation, old, new) in [

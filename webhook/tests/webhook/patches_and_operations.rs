@@ -30,7 +30,7 @@ fn meant_for(target: &Value) -> Value {
 }
 
 #[tokio::test]
-async fn a_patch_that_cannot_be_read_is_refused_with_line_or_pointer() {
+async fn invalid_patch_is_denied_with_the_error_location() {
     let api = FakeApi::demo();
     assert_allowed("good", &create(&api, PATCH, EVE, &config_patch("p1")).await);
     assert_eq!(api.calls(), [], "nothing need be read for it");
@@ -60,7 +60,7 @@ async fn a_patch_that_cannot_be_read_is_refused_with_line_or_pointer() {
 }
 
 #[tokio::test]
-async fn a_bad_patch_that_stands_there_can_still_be_labelled_let_go_and_mended() {
+async fn stored_invalid_patch_can_be_labeled_fixed_and_deleted() {
     let api = FakeApi::demo();
     let bad = saying("nonsense");
     let labelled = labelled(bad.clone(), &[("a", "b")]);
@@ -77,7 +77,7 @@ async fn a_bad_patch_that_stands_there_can_still_be_labelled_let_go_and_mended()
 }
 
 #[tokio::test]
-async fn a_patch_is_for_machines_of_its_own_cluster() {
+async fn patch_targets_must_belong_to_its_cluster() {
     let api = FakeApi::demo();
     let mut stray = worker("stray", 41);
     stray["spec"]["clusterRef"]["name"] = json!("other");
@@ -284,7 +284,7 @@ async fn what_needs_the_verb_needs_it_on_the_very_object() {
             403,
             &[&text, " eve ", &rule],
         );
-        // The verb on another object, or on the operation itself, is not the verb on this one.
+        // A grant on another object, or on the operation itself, does not count.
         api.grant(EVE, "talosmachines", "cp-3");
         api.grant(EVE, "talosclusters", "other");
         api.grant(EVE, "talosoperations", "o1");
@@ -301,7 +301,7 @@ async fn what_needs_the_verb_needs_it_on_the_very_object() {
             response["auditAnnotations"]["rule"],
             format!("override of {gate}")
         );
-        // Exempt from the override path is not exempt here.
+        // GitOps service accounts are not exempt from these rules.
         assert_refused(
             case,
             &create(&api, OPERATION, ARGOCD, &wanted).await,
@@ -317,7 +317,7 @@ async fn what_needs_the_verb_needs_it_on_the_very_object() {
 }
 
 #[tokio::test]
-async fn what_does_not_need_the_verb_is_not_asked_for_it() {
+async fn ordinary_operations_need_no_access_review() {
     for wanted in [
         node("Reboot", "worker-1", &json!({})),
         node("Shutdown", "cp-1", &json!({"override": false})),
@@ -343,7 +343,7 @@ async fn nothing_resets_a_control_plane_past_quorum() {
     api.remove_machine("cp-3");
     let response = create(&api, OPERATION, OTTO, &reset).await;
     assert_refused("two", &response, 403, &["1 of 2", "[rule: quorum]"]);
-    // Under a cluster that is gone the agent does nothing to the node.
+    // If the cluster no longer exists, the agent does not act on the node.
     api.remove_cluster();
     assert_allowed("no cluster", &create(&api, OPERATION, OTTO, &reset).await);
     let api = FakeApi::demo();
@@ -356,7 +356,7 @@ async fn nothing_resets_a_control_plane_past_quorum() {
 }
 
 #[tokio::test]
-async fn an_operation_is_for_machines_of_its_own_cluster() {
+async fn operation_machine_must_belong_to_its_cluster() {
     let api = FakeApi::demo();
     let mut stray = worker("stray", 41);
     stray["spec"]["clusterRef"]["name"] = json!("other");

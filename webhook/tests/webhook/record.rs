@@ -78,7 +78,7 @@ async fn a_waived_deletion_is_recorded_for_the_agent_and_for_people() {
 }
 
 #[tokio::test]
-async fn whoever_deletes_a_machine_first_is_named_to_the_agent() {
+async fn first_deleter_is_recorded_as_the_requester() {
     let api = FakeApi::demo();
     let judge = patient(&api);
     let worker = deletable(api.get_machine("worker-1"));
@@ -131,7 +131,7 @@ async fn a_write_that_never_persists_records_nothing() {
 }
 
 #[tokio::test]
-async fn a_review_of_a_deletion_long_past_waives_nothing() {
+async fn replayed_deletion_review_records_no_waiver() {
     let (api, worker) = last_worker();
     let judge = api.judge_within(Limits {
         persisted_within: Duration::from_millis(200),
@@ -146,7 +146,7 @@ async fn a_review_of_a_deletion_long_past_waives_nothing() {
 }
 
 #[tokio::test]
-async fn a_waiver_is_not_written_on_a_successor_of_the_same_name() {
+async fn waiver_is_not_recorded_on_a_recreated_machine() {
     let (api, worker) = last_worker();
     let judge = patient(&api);
     let request = review("DELETE", "talosmachines", OTTO, Some(&worker), None);
@@ -161,7 +161,7 @@ async fn a_waiver_is_not_written_on_a_successor_of_the_same_name() {
 }
 
 #[tokio::test]
-async fn an_update_is_recorded_once_it_shows_and_by_its_own_verb() {
+async fn update_is_recorded_with_its_verb_once_persisted() {
     let (api, _) = last_worker();
     let judge = patient(&api);
     let old = api.get_machine("worker-1");
@@ -169,7 +169,7 @@ async fn an_update_is_recorded_once_it_shows_and_by_its_own_verb() {
     new["spec"]["approved"] = json!(false);
     let request = review("UPDATE", "talosmachines", OTTO, Some(&old), Some(&new));
     assert_allowed("waived", &ask(&judge, &request).await);
-    // Somebody else's write is not the one that was admitted.
+    // An unrelated write does not count as the admitted write.
     api.change_machine("worker-1", |m| m["metadata"]["labels"] = json!({"a": "b"}));
     tokio::time::sleep(Duration::from_millis(300)).await;
     assert_eq!(api.under(EVENTS).len(), 0);
@@ -187,7 +187,7 @@ async fn an_update_is_recorded_once_it_shows_and_by_its_own_verb() {
 }
 
 #[tokio::test]
-async fn a_stripped_finalizer_is_recorded_though_the_object_is_gone() {
+async fn finalizer_removal_is_recorded_after_the_object_is_gone() {
     let api = FakeApi::demo();
     let judge = patient(&api);
     api.machine(being_deleted(control_plane("cp-1", 1)));
@@ -205,7 +205,7 @@ async fn a_stripped_finalizer_is_recorded_though_the_object_is_gone() {
 }
 
 #[tokio::test]
-async fn a_created_object_is_recorded_under_the_uid_it_got() {
+async fn created_object_is_recorded_with_its_assigned_uid() {
     let api = FakeApi::demo();
     let judge = patient(&api);
     let mut new = annotated(worker("worker-2", 22), &[("allow-last-worker", "true")]);
@@ -241,7 +241,7 @@ async fn one_write_that_two_replicas_are_asked_about_is_one_event() {
 }
 
 #[tokio::test]
-async fn a_cluster_remembers_the_last_fifty() {
+async fn cluster_status_keeps_the_last_fifty_overrides() {
     let api = FakeApi::demo();
     api.remove_machine("worker-1");
     let entry = |n: usize| json!({"verb": "update", "kind": "TalosMachine", "name": format!("m-{n}"), "user": "x", "time": "2026-01-01T00:00:00Z"});
@@ -279,7 +279,7 @@ async fn a_failing_event_still_leaves_the_agent_its_waiver() {
     );
 }
 
-/// A world with Argo CD, and a machine that it manages.
+/// A cluster with Argo CD, and a machine that Argo CD manages.
 fn tracked() -> (FakeApi, Value) {
     let api = FakeApi::demo();
     api.argocd(&json!({"application.resourceTrackingMethod": "annotation"}));
@@ -296,7 +296,7 @@ fn approved(old: &Value) -> Value {
 }
 
 #[tokio::test]
-async fn a_holders_write_to_what_git_manages_is_recorded_once_it_shows() {
+async fn override_of_a_managed_object_is_recorded_once_persisted() {
     let (api, old) = tracked();
     let judge = patient(&api);
     let request = review(
@@ -307,7 +307,7 @@ async fn a_holders_write_to_what_git_manages_is_recorded_once_it_shows() {
         Some(&approved(&old)),
     );
     assert_allowed("override", &ask(&judge, &request).await);
-    // Another's write is not this one.
+    // An unrelated write does not count as the admitted write.
     api.change_machine("m2", |m| m["metadata"]["labels"] = json!({"a": "b"}));
     tokio::time::sleep(Duration::from_millis(300)).await;
     assert_eq!(api.under(EVENTS).len(), 0, "not before it has persisted");
@@ -383,7 +383,7 @@ async fn what_crossed_no_gate_or_changed_nothing_leaves_no_event() {
         settled(&judge).await;
         assert_eq!(api.under(EVENTS).len(), 0, "{case}");
     }
-    // The same write without any of that is recorded.
+    // Without any of those conditions, the same write is recorded.
     let request = review(
         "UPDATE",
         "talosmachines",
@@ -397,7 +397,7 @@ async fn what_crossed_no_gate_or_changed_nothing_leaves_no_event() {
 }
 
 #[tokio::test]
-async fn where_tracking_cannot_be_told_the_event_is_written_and_says_so() {
+async fn event_reports_unknown_gitops_ownership() {
     for fault in [Fault::Status(500), Fault::Hang] {
         let (api, old) = tracked();
         let judge = api.judge_within(Limits {
@@ -427,7 +427,7 @@ async fn where_tracking_cannot_be_told_the_event_is_written_and_says_so() {
 }
 
 #[tokio::test]
-async fn what_is_told_after_the_answer_decides_whether_there_was_a_gate() {
+async fn late_owner_lookup_decides_whether_to_record_an_override() {
     for (tracked_at_all, events) in [(true, 1), (false, 0)] {
         let (api, mut old) = tracked();
         if !tracked_at_all {
@@ -462,12 +462,12 @@ async fn what_is_told_after_the_answer_decides_whether_there_was_a_gate() {
 }
 
 #[tokio::test]
-async fn a_managers_own_write_is_no_override_and_its_missing_exemption_is_named_once() {
+async fn gitops_sync_without_an_exemption_is_reported_once() {
     let tenant = "system:serviceaccount:tenants:applier";
     for (user, manager, reasons) in [
         (tenant, "kustomize-controller", vec!["ExemptionMissing"]),
         (tenant, "kubectl-label", vec!["Override"; 3]),
-        // Anybody can give that name.
+        // Any client can set this field manager name.
         (OTTO, "kustomize-controller", vec!["Override"; 3]),
     ] {
         let (api, old) = tracked();
@@ -503,7 +503,7 @@ async fn a_managers_own_write_is_no_override_and_its_missing_exemption_is_named_
 }
 
 #[tokio::test]
-async fn what_flux_has_let_go_of_is_said_on_the_object_once_and_to_whoever_writes_it() {
+async fn object_dropped_by_flux_gets_warnings_and_one_event() {
     let api = FakeApi::demo();
     api.kustomization(
         "fleet",
@@ -545,7 +545,7 @@ async fn every_kind_is_recorded_under_its_own_name() {
     let mut labelled_cluster = cluster.clone();
     labelled_cluster["metadata"]["labels"]["x"] = json!("y");
     for request in [
-        // Gone at once: a patch has no finalizer.
+        // The patch is deleted immediately, because it has no finalizer.
         review("DELETE", "talosconfigpatches", OTTO, Some(&patch), None),
         review(
             "UPDATE",
@@ -582,7 +582,7 @@ async fn every_kind_is_recorded_under_its_own_name() {
 }
 
 #[tokio::test]
-async fn a_created_operation_is_recorded_and_another_of_its_name_is_not_it() {
+async fn created_operation_is_recorded_only_if_its_uid_matches() {
     let reset = operation(
         "reset-1",
         &json!({"node": {"machineRef": {"name": "worker-1"}, "action": "Reset"}}),

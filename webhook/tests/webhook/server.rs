@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::support::*;
 
 #[tokio::test]
-async fn what_is_no_review_is_answered_with_400_and_says_why() {
+async fn invalid_review_returns_400_with_the_reason() {
     let judge = FakeApi::demo().judge();
     for (body, part) in [
         ("", "admission.k8s.io/v1 AdmissionReview"),
@@ -29,7 +29,7 @@ async fn what_is_no_review_is_answered_with_400_and_says_why() {
 }
 
 #[tokio::test]
-async fn a_broken_request_with_a_uid_is_refused_under_that_uid() {
+async fn malformed_request_is_denied_with_its_uid() {
     let judge = FakeApi::demo().judge();
     let body = json!({"request": {"uid": "u-7", "operation": 5}});
     let (code, answer) = post(&judge, Entry::Gate.path(), body.to_string()).await;
@@ -45,7 +45,7 @@ async fn a_broken_request_with_a_uid_is_refused_under_that_uid() {
 }
 
 #[tokio::test]
-async fn a_request_is_read_leniently() {
+async fn requests_are_parsed_leniently() {
     let api = FakeApi::demo();
     let mut request = review(
         "DELETE",
@@ -67,7 +67,7 @@ async fn a_request_is_read_leniently() {
 }
 
 #[tokio::test]
-async fn an_operation_or_subresource_that_no_rule_speaks_of_passes() {
+async fn other_operations_and_subresources_are_admitted() {
     let api = FakeApi::demo();
     let machine = control_plane("cp-1", 1);
     let connect = review(
@@ -85,7 +85,7 @@ async fn an_operation_or_subresource_that_no_rule_speaks_of_passes() {
 }
 
 #[tokio::test]
-async fn a_resource_on_the_wrong_path_is_refused_not_waved_through() {
+async fn resource_on_the_wrong_path_is_denied() {
     let judge = FakeApi::demo().judge();
     let machine = control_plane("cp-1", 1);
     let request = review("DELETE", "talosmachines", EVE, Some(&machine), None);
@@ -120,7 +120,7 @@ async fn a_deletion_whose_old_object_is_missing_is_refused() {
 }
 
 #[tokio::test]
-async fn a_body_beyond_the_limit_is_not_read() {
+async fn oversized_body_is_rejected() {
     let api = FakeApi::demo();
     let judge = api.judge_within(Limits {
         body: 1024,
@@ -131,7 +131,7 @@ async fn a_body_beyond_the_limit_is_not_read() {
 }
 
 #[tokio::test]
-async fn an_object_of_the_largest_size_is_judged() {
+async fn largest_object_is_validated() {
     let api = FakeApi::demo();
     let mut old = deletable(control_plane("cp-1", 1));
     old["metadata"]["annotations"]["note"] = json!("x".repeat(1_500_000));
@@ -151,7 +151,7 @@ async fn an_object_of_the_largest_size_is_judged() {
 }
 
 #[tokio::test]
-async fn a_review_that_takes_too_long_is_answered_before_the_api_server_gives_up() {
+async fn slow_review_responds_before_the_webhook_timeout() {
     let api = FakeApi::demo();
     api.fault("/talosmachines", Fault::Hang);
     let judge = api.judge_within(Limits {
@@ -173,7 +173,7 @@ async fn a_review_that_takes_too_long_is_answered_before_the_api_server_gives_up
 }
 
 #[tokio::test]
-async fn what_cannot_be_checked_of_a_holders_write_passes_and_is_said() {
+async fn holders_entry_fails_open_with_a_warning() {
     let old = control_plane("cp-1", 1);
     let mut new = old.clone();
     new["spec"]["address"] = json!("192.0.2.99");
@@ -191,7 +191,7 @@ async fn what_cannot_be_checked_of_a_holders_write_passes_and_is_said() {
 }
 
 #[tokio::test]
-async fn a_panic_is_a_refusal_and_the_next_request_is_judged() {
+async fn panic_denies_only_the_current_request() {
     let api = FakeApi::demo();
     let judge = api.judge();
     api.fault("/talosmachines", Fault::Panic);
@@ -204,12 +204,12 @@ async fn a_panic_is_a_refusal_and_the_next_request_is_judged() {
     );
     assert_refused("panic", &ask(&judge, &request).await, 503, &["panic"]);
     api.heal();
-    // The pooled client is the judge's own: a new one stands for the next connection.
+    // The client belongs to the judge, so a new judge simulates the next connection.
     assert_allowed("after", &api.ask(&request).await);
 }
 
 #[tokio::test]
-async fn more_than_may_be_judged_at_once_wait_for_the_others() {
+async fn reviews_over_the_concurrency_limit_wait() {
     let api = FakeApi::demo();
     api.fault("/talosmachines", Fault::Hang);
     let judge = api.judge_within(Limits {
@@ -244,13 +244,13 @@ async fn more_than_may_be_judged_at_once_wait_for_the_others() {
         assert!(futures::poll!(&mut second).is_pending(), "it waits");
         tokio::task::yield_now().await;
     }
-    // Its caller went away: the permit comes back.
+    // Canceling the first review releases its permit.
     first.abort();
     assert_allowed("second", &second.await);
 }
 
 #[tokio::test]
-async fn answers_are_counted_by_path_and_rule() {
+async fn reviews_are_counted_by_path_and_rule() {
     use ichor_webhook::metrics::Metrics;
     use ichor_webhook::{Judge, Users, WebhookConfig};
     use prometheus_client::encoding::text::encode;

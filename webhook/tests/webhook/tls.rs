@@ -28,7 +28,7 @@ async fn overlap() {
     tokio::time::advance(Duration::from_mins(11)).await;
 }
 
-/// An authority that is published, and a replica that serves by it.
+/// A published CA, and a replica that serves a certificate signed by it.
 async fn started() -> (FakeApi, Clock, Ca, Replica) {
     let (api, clock) = (api(), Clock::at(start()));
     let (mut ca, mut replica) = (Ca::new(&api, &clock), Replica::new(&api, &clock));
@@ -42,7 +42,7 @@ fn signs(api: &FakeApi) -> Value {
 }
 
 #[tokio::test(start_paused = true)]
-async fn replicas_sign_by_the_authority_that_is_published_and_write_nothing() {
+async fn replicas_sign_with_the_published_ca_without_writing() {
     let (api, clock) = (api(), Clock::at(start()));
     let (mut one, mut two) = (Replica::new(&api, &clock), Replica::new(&api, &clock));
     let error = one.pass().await.expect_err("nobody has made it yet");
@@ -64,7 +64,7 @@ async fn replicas_sign_by_the_authority_that_is_published_and_write_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_entries_that_lead_to_our_service_get_the_bundle() {
+async fn only_entries_for_the_ichor_service_get_the_bundle() {
     let (api, ..) = started().await;
     let bundles = bundles(&api);
     assert!(bundles[0].is_some() && bundles[0] == bundles[2]);
@@ -72,7 +72,7 @@ async fn only_entries_that_lead_to_our_service_get_the_bundle() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_configuration_that_was_replaced_gets_its_bundle_back() {
+async fn bundle_is_restored_after_the_configuration_is_replaced() {
     let (api, _, mut ca, _) = started().await;
     let before = published(&api);
     api.forget_calls();
@@ -93,7 +93,7 @@ async fn a_configuration_that_was_replaced_gets_its_bundle_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_cert_manager_injects_is_left_alone() {
+async fn cert_manager_injection_disables_publishing() {
     let (api, clock) = (api(), Clock::at(start()));
     api.change(CONFIGURATION, |c| {
         c["metadata"]["annotations"] = json!({"cert-manager.io/inject-ca-from": "x/y"});
@@ -104,7 +104,7 @@ async fn what_cert_manager_injects_is_left_alone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leaf_is_renewed_at_half_its_life_and_verifies_all_the_time() {
+async fn leaf_is_renewed_at_half_its_lifetime() {
     let (api, clock, _, mut replica) = started().await;
     let expiry = |r: &Replica| r.certificates.current().expect("served").not_after;
     let first = expiry(&replica);
@@ -122,7 +122,7 @@ async fn a_leaf_is_renewed_at_half_its_life_and_verifies_all_the_time() {
 async fn an_authority_is_renewed_early_and_published_before_anything_is_signed_by_it() {
     let (api, clock, mut ca, mut replica) = started().await;
     let first = signs(&api);
-    // Two thirds of its life are over.
+    // Two thirds of the CA's lifetime have passed.
     clock.goes_to(start() + DAY * 250);
     replica.pass().await.expect("passes");
     for _ in 0..2 {
@@ -150,7 +150,7 @@ async fn an_authority_is_renewed_early_and_published_before_anything_is_signed_b
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_is_signed_by_an_authority_that_cannot_be_published() {
+async fn unpublished_ca_signs_nothing() {
     let (api, clock, mut ca, replica) = started().await;
     let old = signs(&api);
     clock.goes_to(start() + DAY * 250);
@@ -171,7 +171,7 @@ async fn nothing_is_signed_by_an_authority_that_cannot_be_published() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_secret_that_is_deleted_or_spoilt_is_made_anew_and_refuses_no_call_meanwhile() {
+async fn deleted_or_corrupt_secret_is_recreated_without_downtime() {
     let other = Authority::generate(start(), Duration::from_hours(24)).expect("generated");
     let leaf = other
         .leaf(NAME, start(), Duration::from_hours(1))
@@ -193,7 +193,7 @@ async fn a_secret_that_is_deleted_or_spoilt_is_made_anew_and_refuses_no_call_mea
         }
         replica.pass().await.expect_err(name);
         verifies(&api, &replica.certificates, clock.now()).expect(name);
-        // Whoever makes it may have forgotten the one before.
+        // The publisher may have restarted and lost its state.
         if name == "deleted" {
             ca = Ca::new(&api, &clock);
         }
@@ -205,7 +205,7 @@ async fn a_secret_that_is_deleted_or_spoilt_is_made_anew_and_refuses_no_call_mea
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_expired_authority_is_made_anew_but_a_clock_that_is_behind_changes_nothing() {
+async fn expired_ca_is_replaced_but_a_slow_clock_changes_nothing() {
     let (api, clock, mut ca, mut replica) = started().await;
     let before = signs(&api);
     clock.goes_to(start() - DAY * 400);
@@ -225,7 +225,7 @@ async fn an_expired_authority_is_made_anew_but_a_clock_that_is_behind_changes_no
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_hour_of_clock_skew_matters_to_nobody() {
+async fn an_hour_of_clock_skew_is_tolerated() {
     let (api, hour) = (api(), SignedDuration::from_hours(1));
     let (early, late) = (Clock::at(start() - hour), Clock::at(start() + hour));
     Ca::new(&api, &late).pass().await.expect("published");
@@ -250,7 +250,7 @@ fn data(pairs: &[(&str, &str)]) -> Value {
 }
 
 #[tokio::test]
-async fn readiness_fails_without_a_certificate_and_once_the_served_one_has_expired() {
+async fn readiness_requires_an_unexpired_certificate() {
     let api = api();
     api.fault("/secrets", Fault::Status(403));
     let webhook = Webhook::bind(&config(), api.client()).expect("binds");
@@ -278,7 +278,6 @@ async fn readiness_fails_without_a_certificate_and_once_the_served_one_has_expir
         expired.starts_with("the webhook's certificate expired at "),
         "{expired}"
     );
-    // Trouble with renewing is no reason while what is served is valid.
     shutdown.cancel();
     tokio::time::timeout(LONG, serving)
         .await
@@ -327,7 +326,7 @@ async fn call(address: std::net::SocketAddr, bundle: &[u8]) -> std::io::Result<V
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_silent_connection_blocks_nobody_and_shutdown_ends_the_server() {
+async fn idle_connection_blocks_neither_requests_nor_shutdown() {
     let api = api();
     let clock = Clock::at(Timestamp::now());
     Ca::new(&api, &clock).pass().await.expect("published");
@@ -356,16 +355,15 @@ async fn a_silent_connection_blocks_nobody_and_shutdown_ends_the_server() {
     drop(silent);
 }
 
-/// Clients read the published bundle, connect, verify and ask, without a pause, while
-/// the authority is rotated several times. Between two looks of the keeper every client
-/// ends at least one round that began after the first look, as API servers see a new
-/// bundle within the overlap.
+/// Clients continuously read the published bundle, connect, verify and send a review while the CA
+/// is rotated several times. Between two passes, every client completes at least one round that
+/// began after the first pass, just as API servers see a new bundle within the overlap.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rotation_under_load_fails_no_call() {
     const CLIENTS: usize = 4;
     let api = api();
-    // Being backdated by a day, one for an hour is old from the start: every other look
-    // of the keeper makes a successor, and the one after puts it in charge.
+    // Certificates are backdated by a day, so a one-hour CA is due for rotation immediately: passes
+    // alternate between creating a successor and activating it.
     let lifetimes = Lifetimes {
         authority: Duration::from_hours(1),
         overlap: Duration::from_millis(1),

@@ -43,7 +43,7 @@ fn leaf(certificates: &Certificates) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn new_content_is_swapped_in_however_it_came_there() {
+async fn changed_certificate_files_are_reloaded() {
     let (api, root) = (api(), tempfile::tempdir().expect("a folder"));
     let authority = authority();
     let pair = || {
@@ -51,7 +51,7 @@ async fn new_content_is_swapped_in_however_it_came_there() {
             .leaf(NAME, Timestamp::now(), HOUR)
             .expect("a leaf")
     };
-    // As a kubelet lays out a Secret: files are links into a folder that is swapped.
+    // Mimic the kubelet's Secret volume: files are links into a directory that is swapped.
     for (version, pair) in [("v1", pair()), ("v2", pair())] {
         fs::create_dir(root.path().join(version)).expect("made");
         write(&root.path().join(version), &pair);
@@ -76,7 +76,7 @@ async fn new_content_is_swapped_in_however_it_came_there() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_served_is_not_swapped_in() {
+async fn unusable_certificates_are_not_loaded() {
     let (api, root) = (api(), tempfile::tempdir().expect("a folder"));
     let authority = authority();
     let good = authority

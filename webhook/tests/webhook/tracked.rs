@@ -30,7 +30,7 @@ async fn delete(api: &FakeApi, resource: &str, user: &str, old: &Value) -> Value
         .await
 }
 
-/// Paths that were asked, in order of name.
+/// The requested paths, sorted.
 fn asked(api: &FakeApi) -> Vec<String> {
     let mut paths: Vec<String> = api.calls().into_iter().map(|call| call.path).collect();
     paths.sort();
@@ -38,7 +38,7 @@ fn asked(api: &FakeApi) -> Vec<String> {
 }
 
 type Mark = fn(Value) -> Value;
-/// A world in which the marks make an object tracked, and by whom.
+/// A tracking method: its name, cluster setup, tracking metadata and expected owner.
 type Way = (&'static str, fn(&FakeApi), Mark, &'static str);
 
 fn ways() -> [Way; 7] {
@@ -220,13 +220,13 @@ async fn what_another_clusters_argo_cd_or_flux_applies_is_theirs() {
         let response = delete(&api, "talosmachines", EVE, &old).await;
         assert_refused(manager, &response, 403, &[manager, "[rule: tracked]"]);
     }
-    // Helm labels with this one too.
+    // Helm also sets this label.
     let old = labelled(worker("m1", 31), &[("app.kubernetes.io/instance", "infra")]);
     assert_allowed("label", &delete(&api, "talosmachines", EVE, &old).await);
 }
 
 #[tokio::test]
-async fn nobody_keeps_an_operation_in_git() {
+async fn operations_are_never_tracked() {
     let api = FakeApi::demo();
     api.argocd(&json!({}));
     let old = tracked_by_argocd(
@@ -399,7 +399,7 @@ async fn each_lookup_that_fails_refuses_with_503_and_is_named_and_a_holder_still
 }
 
 #[tokio::test]
-async fn a_broken_argocd_cm_is_no_argocd_cm() {
+async fn invalid_argocd_cm_denies_with_503() {
     let api = FakeApi::demo();
     api.argocd(&json!({"application.resourceTrackingMethod": "magic"}));
     let old = tracked_by_argocd(worker("m1", 31), "infra");
@@ -468,7 +468,7 @@ async fn consent_on_what_is_being_deleted_is_anybodys_who_may_edit() {
 }
 
 #[tokio::test]
-async fn gaining_an_owner_is_refused_as_the_deletion_that_it_allows() {
+async fn adding_an_owner_is_denied_like_a_deletion() {
     let api = FakeApi::demo();
     api.argocd(&json!({}));
     for (resource, object) in kinds() {
@@ -499,7 +499,7 @@ async fn gaining_an_owner_is_refused_as_the_deletion_that_it_allows() {
 }
 
 #[tokio::test]
-async fn a_holder_is_warned_of_the_manager_and_of_what_it_will_do() {
+async fn override_warns_of_the_owner_and_its_reaction() {
     let api = FakeApi::demo();
     api.argocd(&json!({}));
     let old = tracked_by_argocd(worker("m1", 31), "infra");
@@ -548,8 +548,8 @@ async fn a_holder_is_warned_of_the_manager_and_of_what_it_will_do() {
     );
 }
 
-/// What a verb of kubectl arrives as, and what comes of it for one who does not hold the
-/// verb, on a tracked object: None is admitted.
+/// The request that each kubectl verb produces on a tracked object, and the result for a user
+/// without the verb `override`.
 #[tokio::test]
 async fn every_verb_on_the_object_and_on_its_status() {
     let api = FakeApi::demo();
@@ -564,7 +564,7 @@ async fn every_verb_on_the_object_and_on_its_status() {
         let create = review("CREATE", resource, EVE, None, Some(&new));
         let written = review("UPDATE", resource, EVE, Some(&old), Some(&new));
         let deleted = review("DELETE", resource, EVE, Some(&old), None);
-        // A collection is deleted one by one, and its request names none.
+        // A collection is deleted one object at a time, and its requests have no name.
         let one_of_many = named(deleted.clone(), "");
         let dry = {
             let mut request = written.clone();
@@ -587,7 +587,7 @@ async fn every_verb_on_the_object_and_on_its_status() {
                 403,
                 &["Argo CD (Application argocd/infra)"],
             );
-            // What may be written to a status is RBAC's to say: nobody but the agent.
+            // Only RBAC controls writes to the status, and it allows only the agent.
             let mut status = request.clone();
             status["request"]["subResource"] = json!("status");
             let response = api.ask(&status).await;

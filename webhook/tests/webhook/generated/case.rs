@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-/// SplitMix64: the same on every machine.
+/// SplitMix64, which produces the same sequence on every machine.
 pub struct Dice(u64);
 
 impl Dice {
@@ -22,7 +22,7 @@ impl Dice {
         self.next() % n
     }
 
-    /// True once in `n`.
+    /// True with probability 1/`n`.
     fn once_in(&mut self, n: u64) -> bool {
         self.below(n) == 0
     }
@@ -33,7 +33,7 @@ impl Dice {
     }
 }
 
-/// By what somebody is known to the stand-in's RBAC.
+/// How the fake RBAC grants a user the verb `override`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Holds {
     Not,
@@ -99,12 +99,12 @@ impl Kind {
     }
 }
 
-/// What the tracking-id annotation says.
+/// The value of the tracking-id annotation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Id {
     None,
     This,
-    /// This object, and an Application in namespace `teams`.
+    /// Names this object and an Application in namespace `teams`.
     ThisElsewhere,
     OtherName,
     OtherNamespace,
@@ -114,24 +114,24 @@ pub enum Id {
     Empty,
 }
 
-/// What an instance label says.
+/// The value of the instance label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Instance {
     None,
     Plain,
     Elsewhere,
-    /// No name that Kubernetes would take.
+    /// Not a valid Kubernetes name.
     NoName,
 }
 
-/// What owner labels say.
+/// The state of the Flux owner labels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Owner {
     None,
     Both,
     NameOnly,
     NamespaceOnly,
-    /// No name that Kubernetes would take.
+    /// Not a valid Kubernetes name.
     NoName,
 }
 
@@ -148,19 +148,19 @@ pub enum ArgoCd {
     NoMap,
 }
 
-/// Something that is read by name.
+/// The state of an object that is looked up by name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum There {
     Absent,
-    /// Nor is its kind served.
+    /// The API server does not serve its kind.
     NoKind,
     Failing(u16),
     Plain,
     /// Its inventory lists the object.
     Listing,
-    /// Its inventory does not.
+    /// Its inventory does not list the object.
     NotListing,
-    /// Its inventory cannot be understood.
+    /// Its inventory is malformed.
     Garbled,
 }
 
@@ -172,7 +172,7 @@ pub enum Change {
     Label,
     Consent,
     ConsentAndLabel,
-    /// An annotation of ours that needs the verb by itself.
+    /// Sets an Ichor annotation that requires the verb `override`.
     Waiver,
     Strip,
     StripAndUnapprove,
@@ -335,7 +335,7 @@ impl Case {
         }
     }
 
-    /// The object as it is stored.
+    /// The stored object.
     pub fn stored(&self) -> Value {
         let (kind, _) = self.kind.names();
         let mut object = json!({
@@ -346,7 +346,7 @@ impl Case {
                 "finalizers": ["example.org/other"],
                 "managedFields": [{"manager": "x"}],
             },
-            // What each of the kinds must have.
+            // The required fields of all the kinds.
             "spec": {"clusterRef": {"name": "demo"}, "rejected": false, "approved": self.approved, "size": 1,
                 "address": "192.0.2.1", "role": "worker",
                 "controlPlane": {"count": 3}, "talos": {"credentialsSecretRef": {"name": "talosconfig"}},
@@ -420,7 +420,7 @@ impl Case {
         object
     }
 
-    /// The object as an update would have it.
+    /// The object after the update.
     pub fn wanted(&self) -> Value {
         let mut object = self.stored();
         let consent = "ichor.maesh.dev/skip-reset";

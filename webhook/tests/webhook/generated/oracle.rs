@@ -8,7 +8,7 @@ pub enum Answer {
     Allow,
     /// Managed by one of these.
     Tracked(Vec<String>),
-    /// One of these lookups is named.
+    /// The denial names one of these failed lookups.
     CannotTell(Vec<String>),
 }
 
@@ -25,7 +25,7 @@ impl Answer {
 #[derive(Debug)]
 pub struct Expected {
     pub answer: Answer,
-    /// What the audit log says, where that is certain.
+    /// The expected audit annotation `rule`, if it is deterministic.
     pub rule: Option<&'static str>,
     pub reads_nothing: bool,
     pub events: Vec<Event>,
@@ -58,7 +58,7 @@ fn unread(rule: Option<&'static str>) -> Expected {
     }
 }
 
-/// Who manages the object: those who do, the lookups that failed, and who has let go of it.
+/// The object's GitOps owners, the failed lookups, and the owner whose inventory omits it.
 struct Managed {
     by: Vec<String>,
     failed: Vec<String>,
@@ -107,7 +107,7 @@ pub fn expect(case: &Case) -> Expected {
             ..plain(Answer::Allow)
         };
     }
-    // Of a write, the API server has said already whether the caller holds the verb.
+    // For creates and updates, the API server has already checked for the verb `override`.
     if case.op == Op::Delete && case.review.is_some() {
         return plain(Answer::CannotTell(vec!["SubjectAccessReview".to_owned()]));
     }
@@ -161,8 +161,8 @@ pub fn expect(case: &Case) -> Expected {
     }
 }
 
-/// What nobody but a holder gets past, whoever manages the object: a finalizer of ours comes
-/// off, or a rule is waived.
+/// The override that a write needs regardless of GitOps ownership, because it removes an Ichor
+/// finalizer or waives a rule.
 fn waives(case: &Case) -> Option<&'static str> {
     let strips = matches!(case.change, Change::Strip | Change::StripAndUnapprove);
     if case.op == Op::Update && case.ours && strips {
@@ -179,7 +179,7 @@ fn changes(case: &Case) -> bool {
     }
     match case.change {
         Change::Nothing | Change::Bookkeeping => false,
-        // There is nothing to set, or to take away.
+        // These change nothing if the machine is already approved or has no Ichor finalizer.
         Change::Approve => !case.approved,
         Change::Strip => case.ours,
         _ => true,
@@ -241,7 +241,7 @@ fn failed(lookup: &str) -> Managed {
 }
 
 fn argocd(case: &Case) -> Managed {
-    // The annotation counts where it names this very object, whichever installation wrote it.
+    // The annotation counts if it names this object, whichever Argo CD installation wrote it.
     let own = !case.installation || case.installed == Some(true);
     let names_it = match case.id {
         Id::This => Some("Argo CD (Application argocd/infra)"),
@@ -269,7 +269,7 @@ fn argocd(case: &Case) -> Managed {
     };
     let config = "ConfigMap argocd/argocd-cm";
     match case.argocd {
-        // Another cluster's.
+        // Argo CD runs in another cluster.
         ArgoCd::Absent => names_it.map_or(NOBODY, by),
         ArgoCd::Failing(_) | ArgoCd::NoMap => failed(config),
         ArgoCd::Label => labelled.map_or(NOBODY, by),
@@ -289,7 +289,7 @@ fn argocd(case: &Case) -> Managed {
 }
 
 fn flux(labels: Owner, owner: There, kind: &str, name: &str) -> Managed {
-    // By a name that Kubernetes would not take there is nothing.
+    // Incomplete labels or an invalid name cannot identify an owner.
     if labels != Owner::Both {
         return NOBODY;
     }

@@ -113,7 +113,7 @@ impl Inside {
                 let version = "helm.toolkit.fluxcd.io/v2";
                 Self::there(case.release, "HelmRelease", version, "apps", "talos", kind)
             }
-            // Is the kind served, of which there is no such object?
+            // Discovery requests, which check whether the kind of a missing object is served.
             "/apis/argoproj.io" => failure(404),
             "/apis/kustomize.toolkit.fluxcd.io" => Self::group(case.kustomization, "v1"),
             "/apis/helm.toolkit.fluxcd.io" => Self::group(case.release, "v2"),
@@ -122,19 +122,19 @@ impl Inside {
                 self.events.push(body.clone());
                 (201, body)
             }
-            // The write has persisted by the time it is looked for.
+            // The write is already persisted when the webhook reads the object back.
             path if path == own && case.op == Op::Delete => failure(404),
             path if path == own => {
                 let mut object = case.wanted();
                 if case.op == Op::Create {
-                    // Nothing is created as something that goes.
+                    // A new object never has a deletion timestamp.
                     object["metadata"]["deletionTimestamp"] = Value::Null;
                 }
                 (200, object)
             }
             // The cluster's own list of overrides.
             path if path.strip_suffix("/status") == Some(&own) => (200, case.wanted()),
-            // Who manages it is asked, not how the cluster stands.
+            // This test covers GitOps ownership, not the cluster's state.
             path if path.ends_with("/talosclusters/demo") => failure(404),
             path if path.ends_with("/talosclusters") => (
                 200,

@@ -25,7 +25,7 @@ pub const NAMESPACE_CONTROLLER: &str = "system:serviceaccount:kube-system:namesp
 pub const CONTROLLER_MANAGER: &str = "system:kube-controller-manager";
 pub const ARGOCD: &str = "system:serviceaccount:argocd:argocd-application-controller";
 pub const EVE: &str = "eve";
-/// Holds the verb `override`.
+/// A user with the verb `override`.
 pub const OTTO: &str = "otto";
 
 const MACHINES: &str = "/apis/ichor.maesh.dev/v1alpha1/namespaces/default/talosmachines";
@@ -47,7 +47,7 @@ pub struct Call {
     pub body: Value,
 }
 
-/// What a call whose path has this part meets instead of an answer.
+/// A fault injected into requests whose path contains a given string.
 #[derive(Clone, Debug)]
 pub enum Fault {
     Status(u16),
@@ -57,7 +57,7 @@ pub enum Fault {
     Slow(Duration),
     /// The next write takes effect, but its response is a 504.
     LostResponse,
-    /// It is answered as ever, once this is notified.
+    /// The normal response is delayed until this is notified.
     Until(Arc<tokio::sync::Notify>),
 }
 
@@ -72,7 +72,7 @@ struct Stored {
     history: Option<Vec<Value>>,
 }
 
-/// The API server.
+/// A fake API server.
 #[derive(Clone, Default)]
 pub struct FakeApi(Arc<Mutex<Stored>>);
 
@@ -93,7 +93,7 @@ fn merge(target: &mut Value, patch: &Value) {
     }
 }
 
-/// `test` and `add`, all or nothing.
+/// Applies a JSON patch atomically. Supports only `test` and `add`.
 fn json_patch(target: &mut Value, patch: &Value) -> bool {
     let mut result = target.clone();
     for operation in patch.as_array().expect("a list") {
@@ -256,7 +256,7 @@ impl FakeApi {
         self.0.lock().expect("lock").history = Some(Vec::new());
     }
 
-    /// `user` may override this one object.
+    /// Grants `user` the verb `override` on one object.
     pub fn grant(&self, user: &str, resource: &str, name: &str) {
         let mut stored = self.0.lock().expect("lock");
         stored.holders.insert(format!("{user} {resource}/{name}"));
@@ -294,7 +294,7 @@ impl FakeApi {
         );
     }
 
-    /// Flux is installed.
+    /// Serves Flux's Kustomization API group.
     pub fn serves_kustomizations(&self) {
         let version = json!({"version": "v1"});
         self.put(
@@ -366,7 +366,7 @@ impl FakeApi {
         self.remove(&format!("{MACHINES}/{name}"));
     }
 
-    /// Calls whose path has `part` meet `fault`.
+    /// Injects `fault` into requests whose path contains `part`.
     pub fn fault(&self, part: &str, fault: Fault) {
         self.0
             .lock()
@@ -475,13 +475,13 @@ impl FakeApi {
         Judge::new(&config, self.client(), Metrics::default())
     }
 
-    /// Sends `review` as the API server does and returns the `response` of the answer.
+    /// Sends `review` as the API server does, and returns the `response` field of the result.
     pub async fn ask(&self, review: &Value) -> Value {
         ask(&self.judge(), review).await
     }
 }
 
-/// The entry of the webhook configuration that takes `review`: its matchConditions, in Rust.
+/// The webhook entry that receives `review`. Mirrors the configuration's matchConditions.
 pub fn entry(review: &Value) -> Entry {
     let request = &review["request"];
     let user = request["userInfo"]["username"].as_str().expect("a user");
@@ -581,7 +581,7 @@ pub fn config_patch(name: &str) -> Value {
     })
 }
 
-/// A TalosOperation whose spec has `what` beside its cluster.
+/// A TalosOperation whose spec has a cluster reference and the fields of `what`.
 pub fn operation(name: &str, what: &Value) -> Value {
     let mut object = json!({
         "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosOperation",
@@ -594,7 +594,7 @@ pub fn operation(name: &str, what: &Value) -> Value {
     object
 }
 
-/// With Argo CD's annotation that names this very object.
+/// Adds an Argo CD tracking annotation that names this object.
 pub fn tracked_by_argocd(mut object: Value, application: &str) -> Value {
     let id = format!(
         "{application}:ichor.maesh.dev/{}:default/{}",
@@ -612,7 +612,7 @@ pub fn labelled(mut object: Value, labels: &[(&str, &str)]) -> Value {
     object
 }
 
-/// With the owner labels of a Kustomization in `flux-system`.
+/// Adds the owner labels of a Kustomization in `flux-system`.
 pub fn tracked_by_flux(object: Value, kustomization: &str) -> Value {
     labelled(
         object,

@@ -32,7 +32,7 @@ pub fn config() -> WebhookConfig {
     }
 }
 
-/// The shipped configuration in short, with a stranger's webhook in it.
+/// An abridged version of the shipped configuration, plus a third-party webhook.
 pub fn configuration() -> Value {
     let webhook = |name: &str, namespace: &str| {
         json!({"name": name, "sideEffects": "None", "admissionReviewVersions": ["v1"],
@@ -53,7 +53,7 @@ pub fn api() -> FakeApi {
     api
 }
 
-/// The bundle as it is published, per webhook.
+/// The published CA bundle of each webhook.
 pub fn bundles(api: &FakeApi) -> Vec<Option<Vec<u8>>> {
     use base64::Engine as _;
     let configuration = api.get(CONFIGURATION).expect("the configuration");
@@ -90,7 +90,7 @@ pub fn roots(bundle: &[u8]) -> RootCertStore {
     roots
 }
 
-/// Verifies what is served against what is published, as an API server at `now` would.
+/// Verifies the served certificate against the published bundle, as an API server would at `now`.
 pub fn verifies(
     api: &FakeApi,
     certificates: &Certificates,
@@ -119,7 +119,7 @@ pub fn client(bundle: &[u8]) -> ClientConfig {
         .with_no_client_auth()
 }
 
-/// A clock that the test moves.
+/// A clock that the test controls.
 #[derive(Clone)]
 pub struct Clock(Arc<std::sync::Mutex<Timestamp>>);
 
@@ -142,7 +142,7 @@ impl Clock {
     }
 }
 
-/// What makes and publishes the authority.
+/// The publisher that creates and rotates the CA.
 pub struct Ca(Publisher);
 
 impl Ca {
