@@ -10,7 +10,7 @@ mod server;
 pub use repository::{NAME, Pull, Repository};
 pub use server::{Asked, Reply, Server, State, certificates, git_config};
 
-/// Which host it answers like.
+/// The Git host to imitate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// GitHub Enterprise Server.
@@ -21,7 +21,7 @@ pub enum Kind {
     Gitea,
 }
 
-/// The folder of a kubectl to build with: the control plane's of the end-to-end tests.
+/// The directory of the kubectl binary that the end-to-end tests' control plane uses.
 pub fn kubectl() -> &'static str {
     static FOLDER: std::sync::OnceLock<String> = std::sync::OnceLock::new();
     FOLDER.get_or_init(|| {

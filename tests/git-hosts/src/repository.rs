@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// Owner and name of the one repository that a host has.
+/// The owner and name of the host's only repository.
 pub const NAME: &str = "acme/infra";
 
 /// A pull request.
@@ -13,9 +13,9 @@ pub const NAME: &str = "acme/infra";
 pub struct Pull {
     /// Its number, from 1.
     pub number: u64,
-    /// The branch that it brings.
+    /// The source branch.
     pub branch: String,
-    /// The branch that it goes to.
+    /// The target branch.
     pub base: String,
     /// Title.
     pub title: String,
@@ -23,20 +23,20 @@ pub struct Pull {
     pub body: String,
     /// `open`, `closed` or `merged`.
     pub state: &'static str,
-    /// Where it left the base; a merged one still shows what it brought.
+    /// The merge base, recorded so that a merged pull request still has a diff.
     pub began: String,
 }
 
-/// Branches in a folder, and pull requests in memory.
+/// A repository, with branches on disk and pull requests in memory.
 #[derive(Debug)]
 pub struct Repository {
     pub(crate) folder: PathBuf,
-    /// Pull requests in the order of their making.
+    /// Pull requests in order of creation.
     pub pulls: Vec<Pull>,
 }
 
 impl Repository {
-    /// Makes one in `root`, with these files on branch `main`.
+    /// Creates a repository in `root`, with these files on branch `main`.
     pub(crate) fn new(root: &Path, files: &[(&str, &str)]) -> Self {
         let folder = root.join(format!("{NAME}.git"));
         let this = Self {
@@ -56,7 +56,7 @@ impl Repository {
         this
     }
 
-    /// Runs git in it; what it said, or `None` where it failed.
+    /// Runs git in the repository. Returns its output, or `None` if it failed.
     fn try_git(&self, args: &[&str], input: &[u8]) -> Option<Vec<u8>> {
         let who = ["AUTHOR", "COMMITTER"].into_iter().flat_map(|who| {
             [
@@ -74,7 +74,7 @@ impl Repository {
             .stderr(Stdio::null())
             .spawn()
             .ok()?;
-        // One that reads nothing may have ended.
+        // A command that reads no input may already have exited.
         let _ = child.stdin.take()?.write_all(input);
         let ended = child.wait_with_output().ok()?;
         ended.status.success().then_some(ended.stdout)
@@ -87,7 +87,7 @@ impl Repository {
         }
     }
 
-    /// Commits files to a branch, which may be new; without a text, a file goes.
+    /// Commits files to a new or existing branch. A file without content is deleted.
     pub fn commit(&self, branch: &str, files: &[(&str, Option<&[u8]>)]) {
         let mut stream = format!(
             "commit refs/heads/{branch}\ncommitter Somebody <somebody@example.com> now\ndata 6\nChange\n"
@@ -128,7 +128,7 @@ impl Repository {
         self.commit(branch, &[(path, text)]);
     }
 
-    /// The commit that a branch is at.
+    /// The commit at the head of a branch.
     pub fn head(&self, branch: &str) -> Option<String> {
         let reference = format!("refs/heads/{branch}");
         let said = self.try_git(&["rev-parse", "--verify", "--quiet", &reference], b"")?;
@@ -146,18 +146,18 @@ impl Repository {
         all.lines().map(str::to_owned).collect()
     }
 
-    /// A file of a branch, if it is there.
+    /// The content of a file on a branch, if the file exists.
     pub fn file(&self, branch: &str, path: &str) -> Option<String> {
         let said = self.try_git(&["show", &format!("{branch}:{path}")], b"")?;
         Some(String::from_utf8_lossy(&said).into_owned())
     }
 
-    /// The same; empty where it is not there.
+    /// The content of a file on a branch; empty if the file does not exist.
     pub fn text(&self, branch: &str, path: &str) -> String {
         self.file(branch, path).unwrap_or_default()
     }
 
-    /// Makes a branch that is where another one is.
+    /// Creates a branch at the head of `from`.
     pub fn branch(&self, name: &str, from: &str) {
         self.git(&["branch", name, from], b"");
     }
@@ -182,7 +182,7 @@ impl Repository {
             .collect()
     }
 
-    /// Opens one.
+    /// Opens a pull request.
     pub fn open_pull(&mut self, branch: &str, base: &str, title: &str, body: &str) -> Pull {
         let pull = Pull {
             number: self.pulls.len() as u64 + 1,
@@ -191,19 +191,19 @@ impl Repository {
             title: title.to_owned(),
             body: body.to_owned(),
             state: "open",
-            // A clone of depth 1 has the base's commit for a parent.
+            // A commit from a clone of depth 1 has the base's commit as its parent.
             began: self.git(&["merge-base", base, branch], b""),
         };
         self.pulls.push(pull.clone());
         pull
     }
 
-    /// What a request changes, as a unified diff.
+    /// A pull request's changes, as a unified diff.
     pub fn unified(&self, pull: &Pull) -> String {
         self.git(&["diff", &pull.began, &pull.branch], b"")
     }
 
-    /// The lines that it changes.
+    /// The lines that a pull request adds or removes.
     pub fn changed(&self, pull: &Pull) -> Vec<String> {
         let is = |line: &&str| {
             line.starts_with(['-', '+']) && !line.starts_with("--- ") && !line.starts_with("+++ ")
@@ -212,10 +212,11 @@ impl Repository {
         diff.lines().filter(is).map(str::to_owned).collect()
     }
 
-    /// Merges a request.
+    /// Merges a pull request.
     ///
     /// # Errors
-    /// If it is not open, or conflicts.
+    ///
+    /// The pull request is not open, or has conflicts.
     pub fn merge(&mut self, number: u64) -> Result<(), String> {
         let at = self.pulls.iter().position(|pull| pull.number == number);
         let Some(at) = at else {
@@ -249,7 +250,7 @@ impl Repository {
         Ok(())
     }
 
-    /// Goes back to one commit with these files: no other branch, no request.
+    /// Resets `main` to these files, and deletes all other branches and all pull requests.
     pub fn reset(&mut self, files: &[(&str, &str)]) {
         let mut gone = String::new();
         for branch in self.branches() {

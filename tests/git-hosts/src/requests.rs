@@ -46,7 +46,7 @@ impl Kind {
         }
     }
 
-    /// The answer to a call of its API; `None`: it is none.
+    /// Handles an API request. Returns `None` if the request is not for the API.
     pub(crate) fn answer(
         self,
         asked: &Asked,
@@ -70,7 +70,7 @@ impl Kind {
         let number = rest.trim_start_matches('/').parse::<u64>().ok();
         Some(match (asked.method.as_str(), number) {
             ("GET", None) => {
-                // Gitea does not choose by the branch.
+                // Gitea does not filter by branch.
                 let wanted = match self {
                     Self::GitHub => asked.asks("head").split_once(':').map(|(owner, branch)| {
                         // A previous owner's name matches nothing.

@@ -20,7 +20,7 @@ use tokio_rustls::TlsAcceptor;
 use crate::Kind;
 use crate::repository::{NAME, Repository};
 
-/// One request as it arrived.
+/// A received request.
 #[derive(Clone, Debug)]
 pub struct Asked {
     /// HTTP method.
@@ -31,22 +31,22 @@ pub struct Asked {
     pub query: BTreeMap<String, String>,
     /// Headers by their lower-case names.
     pub headers: BTreeMap<String, String>,
-    /// The body; null where it is no JSON.
+    /// The body; null if it is not JSON.
     pub body: Value,
 }
 
 impl Asked {
-    /// Whether it is meant to change something.
+    /// Whether this is a write request.
     pub fn is_write(&self) -> bool {
         self.method != "GET" && !self.path.ends_with("/git-upload-pack")
     }
 
-    /// A value of the query; empty where it is missing.
+    /// A query parameter; empty if it is missing.
     pub(crate) fn asks(&self, key: &str) -> String {
         self.query.get(key).cloned().unwrap_or_default()
     }
 
-    /// Whether it carries `token`, as git or the API's callers do.
+    /// Whether the request authenticates with `token`, as git or an API client sends it.
     fn carries(&self, token: &str) -> bool {
         let given = self.headers.get("authorization").map_or("", String::as_str);
         let basic = given.strip_prefix("Basic ");
@@ -56,7 +56,7 @@ impl Asked {
     }
 }
 
-/// An answer.
+/// An HTTP response.
 #[derive(Clone, Debug)]
 pub struct Reply {
     /// HTTP status.
@@ -68,7 +68,7 @@ pub struct Reply {
 }
 
 impl Reply {
-    /// An answer with a body.
+    /// A response with a JSON body.
     pub fn json(status: u16, body: &Value) -> Self {
         Self {
             status,
@@ -84,24 +84,24 @@ impl Reply {
         self
     }
 
-    /// An error as all three hosts say it.
+    /// An error in the format that all three hosts use.
     pub fn message(status: u16, message: &str) -> Self {
         Self::json(status, &json!({"message": message}))
     }
 }
 
-/// Stands in for the host's own answer; what was asked is not done then.
+/// Replaces the host's response. The request then has no effect.
 type Fault = Box<dyn FnMut(&Asked) -> Option<Reply> + Send>;
 
-/// What a host has and does.
+/// A host's data and behavior.
 pub struct State {
     /// Its repository.
     pub repository: Repository,
     /// Every request, in the order of arrival.
     pub asked: Vec<Asked>,
-    /// Asked before a request is done.
+    /// Faults to check before each request is handled.
     pub faults: Vec<Fault>,
-    /// What every request must carry; `None`: nothing is checked.
+    /// The token that every request must present. `None` disables authentication.
     pub token: Option<String>,
     /// The path under which the host is installed, such as `/gitlab`. Other paths return 404.
     pub prefix: &'static str,
@@ -109,7 +109,7 @@ pub struct State {
     pub loses_responses: bool,
 }
 
-/// A host on loopback. Dropping it ends it.
+/// A mock Git host on loopback. Dropping it stops it.
 pub struct Server {
     /// Its port on 127.0.0.1.
     pub port: u16,
@@ -124,10 +124,11 @@ impl Drop for Server {
     }
 }
 
-/// A certificate for 127.0.0.1 in PEM: its authority's, its own, and its key.
+/// Generates the CA certificate, server certificate and key for 127.0.0.1, in PEM.
 ///
 /// # Errors
-/// No key can be made.
+///
+/// Key generation fails.
 pub fn certificates() -> Result<[String; 3], rcgen::Error> {
     let mut authority = CertificateParams::default();
     authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -143,11 +144,12 @@ pub fn certificates() -> Result<[String; 3], rcgen::Error> {
     Ok([authority.pem(), own.pem(), key.serialize_pem()])
 }
 
-/// Writes what a person's Git needs for a host on loopback, above their own settings: the
-/// authority, the host's name, and a name for commits. The file's path.
+/// Writes a Git configuration that extends the user's with the CA, host name and commit identity
+/// for a loopback host. Returns the file's path.
 ///
 /// # Errors
-/// The folder takes no files.
+///
+/// The directory is not writable.
 pub fn git_config(folder: &Path, authority: &str, host: &str) -> std::io::Result<PathBuf> {
     let (pem, config) = (folder.join("git-authority.pem"), folder.join("gitconfig"));
     std::fs::write(&pem, authority)?;
@@ -160,10 +162,11 @@ pub fn git_config(folder: &Path, authority: &str, host: &str) -> std::io::Result
 }
 
 impl Server {
-    /// Starts one with these files on branch `main`.
+    /// Starts a host with these files on branch `main`.
     ///
     /// # Errors
-    /// No port, folder or key could be had.
+    ///
+    /// A port, directory or key cannot be created.
     pub async fn start(kind: Kind, files: &[(&str, &str)]) -> std::io::Result<Self> {
         let folder = tempfile::tempdir()?;
         let [authority, certificate, key] = certificates().map_err(std::io::Error::other)?;
@@ -184,7 +187,6 @@ impl Server {
             handle(kind, port, root.clone(), Arc::clone(&shared), request)
         });
         let task = tokio::spawn(async move {
-            // It runs until the task is aborted.
             let _ = axum::serve(Tls { listener, acceptor }, app).await;
         });
         Ok(Self {
@@ -195,22 +197,22 @@ impl Server {
         })
     }
 
-    /// Its address.
+    /// The host's URL.
     pub fn url(&self) -> String {
         format!("https://127.0.0.1:{}", self.port)
     }
 
-    /// For `GIT_CONFIG_GLOBAL`: a person's Git that knows it.
+    /// The Git configuration that trusts this host, for `GIT_CONFIG_GLOBAL`.
     pub fn git_config(&self) -> PathBuf {
         self.folder.path().join("gitconfig")
     }
 
-    /// Looks at it, or changes it.
+    /// Reads or changes the host's state.
     pub fn with<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         change(&mut locked(&self.state))
     }
 
-    /// The same for its repository.
+    /// Reads or changes the repository.
     pub fn repository<T>(&self, change: impl FnOnce(&mut Repository) -> T) -> T {
         self.with(|state| change(&mut state.repository))
     }
@@ -220,7 +222,7 @@ impl Server {
         self.with(|state| state.asked.clone())
     }
 
-    /// Answers so whatever `when` takes.
+    /// Responds with `reply` to every request that matches `when`.
     pub fn fault(&self, when: impl Fn(&Asked) -> bool + Send + 'static, reply: Reply) {
         let fault: Fault = Box::new(move |asked| when(asked).then(|| reply.clone()));
         self.with(|state| state.faults.push(fault));
@@ -261,7 +263,7 @@ impl axum::serve::Listener for Tls {
             let Ok((stream, from)) = self.listener.accept().await else {
                 continue;
             };
-            // A client that does not trust us breaks off here.
+            // The handshake fails if the client does not trust the CA.
             if let Ok(stream) = self.acceptor.accept(stream).await {
                 return (stream, from);
             }
@@ -332,7 +334,7 @@ async fn handle(
     response.body(Body::from(reply.body)).unwrap_or_default()
 }
 
-/// `None`: it is for git.
+/// Handles a request. Returns `None` if git must handle it.
 fn answer(kind: Kind, web: &str, state: &mut State, asked: &Asked) -> Option<Reply> {
     state.asked.push(asked.clone());
     if let Some(reply) = state.faults.iter_mut().find_map(|fault| fault(asked)) {
@@ -359,7 +361,7 @@ fn answer(kind: Kind, web: &str, state: &mut State, asked: &Asked) -> Option<Rep
     Some(reply)
 }
 
-/// The page of a pull request, for whoever follows its link.
+/// Serves the web page that a pull request's link points to.
 fn page(web: &str, repository: &Repository, asked: &Asked) -> Option<Reply> {
     let rest = asked.path.strip_prefix(&format!("/{NAME}/"))?;
     let (_, number) = rest
@@ -386,10 +388,10 @@ fn page(web: &str, repository: &Repository, asked: &Asked) -> Option<Reply> {
     })
 }
 
-/// git's own program for HTTP, called as CGI has it.
+/// Handles a request by running `git http-backend` as a CGI program.
 async fn by_git(root: &Path, asked: &Asked, query: &str, body: &[u8]) -> Option<Reply> {
     let header = |name: &str| asked.headers.get(name).map_or("", String::as_str);
-    // A host takes the address with `.git` and without.
+    // Hosts accept the URL with or without `.git`.
     let bare = format!("/{NAME}");
     let path = match asked.path.strip_prefix(&bare) {
         Some(rest) if !rest.starts_with(".git") => format!("{bare}.git{rest}"),
@@ -415,7 +417,7 @@ async fn by_git(root: &Path, asked: &Asked, query: &str, body: &[u8]) -> Option<
         .ok()?;
     let mut stdin = child.stdin.take()?;
     let write = async move {
-        // One that has read enough ends early.
+        // The backend may exit before it has read the whole body.
         let _ = stdin.write_all(body).await;
     };
     let (ended, ()) = tokio::join!(child.wait_with_output(), write);
