@@ -7,21 +7,21 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 
 use crate::error::{BedError, Result};
 
-/// Where the control plane's programs lie.
+/// The location of the control plane binaries.
 #[derive(Clone, Debug)]
 pub struct ControlPlanePrograms {
     dir: PathBuf,
 }
 
 impl ControlPlanePrograms {
-    /// Finds them, or has the build script download or build them, which may take minutes;
-    /// each line of progress goes to `progress`. The script honours `KUBEBUILDER_ASSETS`.
+    /// Finds the binaries, or runs the build script to download or build them, which can take
+    /// minutes. Reports each line to `progress`. The script honors `KUBEBUILDER_ASSETS`.
     pub async fn find(progress: impl Fn(&str)) -> Result<Self> {
         let dir = build_script("control-plane", progress).await?;
         Ok(Self { dir })
     }
 
-    /// The folder.
+    /// The directory that contains the binaries.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
@@ -70,9 +70,9 @@ pub async fn build_gitops(what: &str, progress: impl Fn(&str)) -> Result<PathBuf
     run_script(&script, what, progress).await
 }
 
-/// Where a program of the system is.
+/// Finds a program on `PATH`.
 ///
-/// Errors: it is not installed; the error says what it is wanted for.
+/// Errors: the program is not installed. The message includes `wanted_for`.
 pub fn installed(program: &str, wanted_for: &str) -> Result<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path)
@@ -100,14 +100,13 @@ async fn run_script(script: &Path, what: &str, progress: impl Fn(&str)) -> Resul
     }
 }
 
-/// One of our own programs, of the profile that this one was built with.
+/// Builds one of this workspace's binaries with the running program's profile.
 ///
-/// Always asks cargo, which does nothing where the program is fresh: a test must not run
-/// against yesterday's agent. `override_by` names an environment variable with the path
-/// of a finished program to use instead.
+/// Always runs cargo, so that a test never uses a stale binary. `override_by` names an environment
+/// variable with the path of a prebuilt binary to use instead.
 ///
-/// What is answered is a copy named after its features: cargo keeps one program of a name,
-/// and two beds at a time may want it with different ones.
+/// Returns a copy named after its features, because cargo keeps one binary per name and concurrent
+/// test beds may need different features.
 pub async fn own_program(
     package: &str,
     features: &[String],
@@ -121,7 +120,7 @@ pub async fn own_program(
     let _one_at_a_time = lock(profile_dir.join("programs.lock")).await?;
     let mut command =
         tokio::process::Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    // As the Makefile does, or all that it built is built again with other features.
+    // Use `--workspace` like the Makefile, or cargo rebuilds everything with other features.
     command
         .current_dir(workspace_root())
         .args(["build", "--workspace", "--bin", package, "--target-dir"])
@@ -138,7 +137,7 @@ pub async fn own_program(
     if !features.is_empty() {
         command.arg("--features").arg(features.join(","));
     }
-    // Set by `cargo run` and `cargo test` for this very package; it would make the other look changed.
+    // `cargo run` and `cargo test` set these for this package. They would trigger a rebuild.
     for (name, _) in std::env::vars_os() {
         if name
             .to_str()
@@ -171,7 +170,7 @@ pub async fn own_program(
     Ok(copy)
 }
 
-/// Held until it is dropped, by one process at a time.
+/// Acquires an exclusive file lock, which is released when the file is dropped.
 async fn lock(path: PathBuf) -> Result<std::fs::File> {
     let what = format!("failed to lock {}", path.display());
     let locked = tokio::task::spawn_blocking(move || {
@@ -185,7 +184,7 @@ async fn lock(path: PathBuf) -> Result<std::fs::File> {
     }
 }
 
-/// Copies `program` to `copy`, under whoever runs the one that was there.
+/// Copies `program` to `copy` atomically, so that processes running the old copy are unaffected.
 fn keep(program: &Path, folder: &Path, copy: &Path) -> std::io::Result<()> {
     std::fs::create_dir_all(folder)?;
     let new = copy.with_extension("new");
@@ -204,8 +203,8 @@ fn profile_dir() -> Result<PathBuf> {
     })
 }
 
-/// Runs a command, passing each line of its standard error on. Its standard output,
-/// trimmed, where it succeeded.
+/// Runs a command and forwards each line of its standard error. Returns its trimmed standard output
+/// if it succeeded.
 async fn stream(
     mut command: tokio::process::Command,
     progress: impl Fn(&str),
@@ -251,8 +250,8 @@ mod tests {
         "kubectl",
     ];
 
-    /// Serves the releases of etcd and Kubernetes, each program with its name as its content.
-    /// `spoilt` names a file that is not what its checksum says.
+    /// Serves mock etcd and Kubernetes releases, in which each binary contains its own name.
+    /// `spoilt` names a file that does not match its checksum.
     async fn releases(spoilt: &'static str) -> String {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = format!("http://{}", listener.local_addr().unwrap());
@@ -297,8 +296,8 @@ mod tests {
         }
     }
 
-    /// What `build.sh control-plane` leaves where `releases` can be reached and nothing can
-    /// be built: the programs and their content, and how long that took.
+    /// Runs `build.sh control-plane` against `releases`, with building disabled. Returns whether it
+    /// succeeded, and the resulting binaries with their content.
     async fn loaded(releases: &str) -> (bool, BTreeMap<String, String>) {
         let cache = tempfile::tempdir().unwrap();
         let no_go = cache.path().join("go");
@@ -329,7 +328,7 @@ mod tests {
 
     #[cfg(target_os = "linux")]
     #[tokio::test]
-    async fn the_control_plane_is_downloaded_where_it_can_be_and_no_wrong_file_is_used() {
+    async fn control_plane_download_rejects_checksum_mismatches() {
         let all = PROGRAMS.map(|program| (program.to_owned(), program.to_owned()));
         let spoilt = ["nothing", "etcd", "kube-apiserver"];
         let each = spoilt.map(async |file| loaded(&releases(file).await).await);
@@ -338,7 +337,7 @@ mod tests {
         for ((complete, programs), spoilt) in each.iter().zip(spoilt).skip(1) {
             assert!(!complete && !programs.contains_key(spoilt), "{programs:?}");
         }
-        // Nobody is there: what follows is the building, which this test forbids.
+        // With no server, the script falls back to building, which this test disables.
         assert_eq!(loaded("http://127.0.0.1:1").await, (false, BTreeMap::new()));
     }
 }

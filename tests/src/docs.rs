@@ -21,8 +21,8 @@ pub fn pages() -> Vec<PathBuf> {
         .collect()
 }
 
-/// The commands of a page, each with the heading that it stands under. They are in blocks of no
-/// language; where such a block shows also what is printed, they begin with `$`.
+/// Extracts a page's commands, each with its heading, from code blocks without a language. In a
+/// block that also shows output, the commands start with `$`.
 pub fn commands(text: &str) -> Vec<(String, String)> {
     let (mut heading, mut commands) = ("", Vec::new());
     for (index, part) in text.split("```").enumerate() {

@@ -20,13 +20,13 @@ pub struct Endpoints {
 }
 
 impl Endpoints {
-    /// Puts `addresses` behind `target` (`ClusterIP:port`), in place of what was there.
+    /// Replaces the endpoints of `target` (`ClusterIP:port`) with `addresses`.
     pub fn set(&self, target: &str, addresses: Vec<SocketAddr>) {
         let mut services = self.services.lock().unwrap_or_else(PoisonError::into_inner);
         services.entry(target.to_owned()).or_default().1 = addresses;
     }
 
-    /// The addresses behind `target`, the next one first.
+    /// The endpoints of `target`, in round-robin order.
     fn next(&self, target: &str) -> Vec<SocketAddr> {
         let mut services = self.services.lock().unwrap_or_else(PoisonError::into_inner);
         let Some((turn, addresses)) = services.get_mut(target) else {
@@ -50,7 +50,7 @@ pub struct Egress {
 }
 
 impl Egress {
-    /// Starts one on the Unix socket `socket` (a short path: the system allows some 100 bytes).
+    /// Starts the proxy on the Unix socket `socket`, whose path is limited to about 100 bytes.
     pub fn start(socket: &Path) -> Result<Self> {
         let listener = UnixListener::bind(socket).map_err(|e| BedError::file(socket, e))?;
         let endpoints = Arc::new(Endpoints::default());
@@ -89,7 +89,7 @@ impl Egress {
         &self.socket
     }
 
-    /// What is behind each Service.
+    /// The endpoints of each Service.
     pub fn endpoints(&self) -> Arc<Endpoints> {
         Arc::clone(&self.endpoints)
     }
@@ -123,7 +123,7 @@ async fn tunnel(mut client: UnixStream, endpoints: &Endpoints) -> std::io::Resul
     client.write_all(answer.as_bytes()).await
 }
 
-/// Reads a request's head, byte by byte so that nothing of what follows is taken.
+/// Reads a request's head one byte at a time, to avoid consuming any of the tunneled data.
 async fn read_head(client: &mut UnixStream) -> std::io::Result<String> {
     const LIMIT: usize = 8192;
     let mut head = Vec::new();
@@ -141,14 +141,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_take_turns_and_an_unknown_service_has_none() {
+    fn endpoints_rotate_and_unknown_services_have_none() {
         let endpoints = Endpoints::default();
         let [one, two]: [SocketAddr; 2] =
             [1, 2].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
         endpoints.set("10.96.0.7:443", vec![one, two]);
         let firsts: Vec<_> = (0..4).map(|_| endpoints.next("10.96.0.7:443")[0]).collect();
         assert_eq!(firsts, [one, two, one, two]);
-        // The other one is tried where the first does not answer.
+        // The second address is the fallback if the first is unreachable.
         assert_eq!(endpoints.next("10.96.0.7:443").len(), 2);
         assert!(endpoints.next("10.96.0.8:443").is_empty());
     }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 /// Result of the bed's functions.
 pub type Result<T, E = BedError> = std::result::Result<T, E>;
 
-/// The bed could not do what was asked.
+/// An error from the test bed.
 #[derive(Debug, thiserror::Error)]
 pub enum BedError {
     /// A file or folder that could not be read or written.
@@ -13,21 +13,21 @@ pub enum BedError {
     File {
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying error.
         source: std::io::Error,
     },
     /// Any other failure of the operating system.
     #[error("{what}: {source}")]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         what: String,
-        /// What the system said.
+        /// The underlying error.
         source: std::io::Error,
     },
     /// A program that could not be built.
     #[error("failed to build {0}")]
     Build(String),
-    /// A program that ended by itself.
+    /// A program exited unexpectedly.
     #[error("{name} exited unexpectedly ({status}). Its last log lines:\n{log}")]
     Ended {
         /// Name of the process in this bed.
@@ -37,22 +37,22 @@ pub enum BedError {
         /// The last lines that it wrote.
         log: String,
     },
-    /// Something did not come about in time.
+    /// A wait timed out.
     #[error("timed out after {seconds} s waiting for {what}{}", if detail.is_empty() { String::new() } else { format!(": {detail}") })]
     Timeout {
-        /// What was waited for.
+        /// The awaited condition.
         what: String,
-        /// For how long.
+        /// The timeout.
         seconds: u64,
-        /// What stood in the way at the end.
+        /// The last reason that the condition was not met.
         detail: String,
     },
-    /// An answer of the API server.
+    /// A request to the API server failed.
     #[error("{what}: {source}")]
     Api {
-        /// What was asked.
+        /// The operation that failed.
         what: String,
-        /// The answer.
+        /// The underlying error.
         source: Box<kube::Error>,
     },
     /// A certificate that could not be made.
@@ -64,17 +64,17 @@ pub enum BedError {
     /// A client that could not be made.
     #[error(transparent)]
     Connect(#[from] ichor_rules::connect::ConnectError),
-    /// A name that nothing in this bed has.
+    /// A name was not found in the test bed.
     #[error("{kind} {name} not found. Known names: {known}")]
     Unknown {
-        /// What was looked for.
+        /// The kind of object.
         kind: &'static str,
         /// The name.
         name: String,
-        /// The names that there are.
+        /// The valid names.
         known: String,
     },
-    /// Something that cannot be done as things stand.
+    /// The operation is not possible in the current state.
     #[error("{0}")]
     Refused(String),
 }
@@ -88,7 +88,7 @@ impl BedError {
         }
     }
 
-    /// An error of the operating system while `what` was tried.
+    /// An operating system error during the operation `what`.
     pub fn io(what: impl Into<String>, source: std::io::Error) -> Self {
         Self::Io {
             what: what.into(),
@@ -96,7 +96,7 @@ impl BedError {
         }
     }
 
-    /// An answer of the API server to `what`.
+    /// A Kubernetes API error during the operation `what`.
     pub fn api(what: impl Into<String>, source: kube::Error) -> Self {
         Self::Api {
             what: what.into(),

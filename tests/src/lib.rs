@@ -1,8 +1,8 @@
-//! The test bed: a real control plane, simulated Talos nodes over real etcd, a kubelet
-//! stand-in, a fault-injecting proxy and the agent, all on loopback.
+//! The test bed: a real control plane, simulated Talos nodes with real etcd, simulated kubelets, a
+//! fault-injecting proxy and the agent, all on loopback.
 //!
-//! [`Bed`](bed::Bed) puts it all together; the program `playground` is the same bed for
-//! people. Everything that is started dies with the process that started it.
+//! [`Bed`](bed::Bed) combines them, and the `playground` binary runs the same test bed
+//! interactively. Every child process dies with the process that started it.
 
 pub mod agents;
 pub mod assets;

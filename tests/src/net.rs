@@ -4,11 +4,10 @@ use std::net::{Ipv4Addr, TcpListener};
 
 use crate::error::{BedError, Result};
 
-/// A TCP port on 127.0.0.1 that nobody listens on.
+/// Finds a free TCP port on 127.0.0.1.
 ///
-/// Taken at random below the range that the system hands to outgoing connections, so
-/// that neither those nor another bed starting at the same moment is likely to take it
-/// before the program that it is meant for does.
+/// The port is random and below the ephemeral range, so that outgoing connections and concurrent
+/// test beds are unlikely to take it before the intended program binds it.
 pub fn free_port() -> Result<u16> {
     let mut last = None;
     for _ in 0..100 {

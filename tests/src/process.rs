@@ -1,8 +1,8 @@
 //! Starts child processes and ensures that none outlives its test cluster.
 //!
-//! Each child has a process group of its own and a file in `<state>/pids`. Three things
-//! end it: dropping its [`Process`], a reaper (a small shell that notices when this
-//! process is gone, even by SIGKILL), and the next bed in the same folder.
+//! Each child has its own process group and a file in `<state>/pids`. It is killed when its
+//! [`Process`] is dropped, by a reaper (a small shell that detects this process's exit, even by
+//! SIGKILL), or by the next test bed in the same directory.
 
 use std::fs::{self, File};
 use std::os::unix::process::CommandExt as _;
@@ -16,8 +16,8 @@ use tokio::sync::watch;
 
 use crate::error::{BedError, Result};
 
-/// Kills what the pid files in `$1` name, then removes what the other arguments name.
-/// It reads its standard input until the bed's process, which holds the other end, is gone.
+/// Kills the processes in the pid files in `$1`, then removes the paths in the other arguments. It
+/// first blocks on standard input until the test bed's process exits and closes the pipe.
 const REAPER: &str = r#"
 trap '' INT TERM HUP
 cat >/dev/null
@@ -35,20 +35,20 @@ shift
 for dir in "$@"; do rm -rf -- "$dir"; done
 "#;
 
-/// Starts children and sees to it that none outlives the bed.
+/// Starts child processes and ensures that none outlives the test bed.
 #[derive(Debug)]
 pub struct Supervisor {
     pids: PathBuf,
     logs: PathBuf,
     // Held while the bed lives: two beds in one folder would kill each other's children.
     _lock: File,
-    // Its standard input is the rope: the reaper acts when it is let go.
+    // The reaper runs when its standard input is closed.
     reaper: std::sync::Mutex<std::process::Child>,
 }
 
 impl Supervisor {
-    /// A supervisor that keeps pid files and logs in `state`. Children that an earlier
-    /// bed left there are killed. The folders of `remove` go with the bed.
+    /// Creates a supervisor that keeps pid files and logs in `state`, and kills any children of an
+    /// earlier test bed there. The directories in `remove` are deleted with the test bed.
     pub fn new(state: &Path, remove: &[&Path]) -> Result<Arc<Self>> {
         let pids = state.join("pids");
         let logs = state.join("logs");
@@ -57,7 +57,8 @@ impl Supervisor {
         }
         let lock_path = state.join("lock");
         let lock = File::create(&lock_path).map_err(|e| BedError::file(&lock_path, e))?;
-        // A process that is just being started holds for a moment all that is open here.
+        // Retry briefly: a newly forked process holds all open files, including the lock, until
+        // exec.
         let began = Instant::now();
         while lock.try_lock().is_err() {
             if began.elapsed() > Duration::from_secs(1) {
@@ -130,8 +131,8 @@ impl Supervisor {
         let supervisor = Arc::clone(self);
         tokio::spawn(async move {
             let status = child.wait().await;
-            // Grandchildren share the group; the file goes before anybody is told, so
-            // that a restart under the same name writes its own.
+            // Kill the grandchildren, which share the group. Remove the pid file before reporting
+            // the exit, so that a restart under the same name can write its own.
             let _ = kill_process_group(pid, Signal::KILL);
             let _ = fs::remove_file(&pid_file);
             let _ = sender.send(status.ok());
@@ -185,12 +186,12 @@ impl Process {
         &self.log
     }
 
-    /// Whether it has not ended. A frozen process runs.
+    /// Whether the process has not exited. A frozen process counts as running.
     pub fn is_running(&self) -> bool {
         self.exit.borrow().is_none() && self.exit.has_changed().is_ok()
     }
 
-    /// Sends a signal to it and to what it started. A process that has ended is left alone.
+    /// Sends a signal to the process group. Does nothing if the process has exited.
     pub fn signal(&self, signal: Signal) -> Result<()> {
         if !self.is_running() {
             return Ok(());
@@ -204,18 +205,18 @@ impl Process {
         }
     }
 
-    /// Waits until it has ended.
+    /// Waits until the process exits.
     pub async fn wait(&self) -> Option<ExitStatus> {
         self.exit().await
     }
 
-    /// A future that waits until it has ended, and holds nothing of it.
+    /// A future that waits for the exit without borrowing the process.
     pub fn exit(&self) -> impl Future<Output = Option<ExitStatus>> + Send + use<> {
         let mut exit = self.exit.clone();
         async move { exit.wait_for(Option::is_some).await.ok().and_then(|s| *s) }
     }
 
-    /// How it ended, in words.
+    /// The exit status as text.
     pub fn exit_text(&self) -> String {
         match *self.exit.borrow() {
             Some(status) => status.to_string(),
@@ -223,15 +224,15 @@ impl Process {
         }
     }
 
-    /// Kills it and waits until it is gone.
+    /// Kills the process and waits until it exits.
     pub async fn kill(&self) -> Result<()> {
         self.signal(Signal::KILL)?;
         self.wait().await;
         Ok(())
     }
 
-    /// Asks it to end (SIGTERM) and waits for that, at most for `limit`; then kills it.
-    /// Returns whether it ended by itself.
+    /// Sends SIGTERM and waits up to `limit`, then kills the process. Returns whether it exited
+    /// within the limit.
     pub async fn terminate(&self, limit: Duration) -> Result<bool> {
         self.signal(Signal::TERM)?;
         if tokio::time::timeout(limit, self.wait()).await.is_ok() {
@@ -272,8 +273,8 @@ pub fn log_tail(path: &Path, lines: usize) -> String {
     all[all.len().saturating_sub(lines)..].join("\n")
 }
 
-/// Kills the children that the pid files in `pids` name, where the process of that
-/// number is still the one that was started. Returns how many there were.
+/// Kills the processes in the pid files in `pids`, unless their PID has been reused. Returns how
+/// many were killed.
 fn kill_stale(pids: &Path) -> Result<usize> {
     let mut killed = 0;
     for entry in fs::read_dir(pids).map_err(|e| BedError::file(pids, e))? {
@@ -297,11 +298,11 @@ fn kill_stale(pids: &Path) -> Result<usize> {
     Ok(killed)
 }
 
-/// When a process was started, in the kernel's own ticks: with its number it names the
-/// process, since numbers are used again. `None` where there is no such process, or no `/proc`.
+/// A process's start time in kernel ticks. Because PIDs are reused, only the pair identifies a
+/// process. `None` if the process or `/proc` does not exist.
 fn start_time(pid: Pid) -> Option<String> {
     let stat = fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero())).ok()?;
-    // The second field is the program's name in brackets and may hold anything.
+    // The second field is the program's name in parentheses, and can contain any character.
     let after = &stat[stat.rfind(')')? + 2..];
     after.split(' ').nth(19).map(str::to_owned)
 }

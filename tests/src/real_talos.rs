@@ -45,7 +45,7 @@ pub(crate) struct Kubernetes {
     pub release: PathBuf,
 }
 
-/// The nodes. Dropping it ends them.
+/// The real Talos nodes. Dropping this value stops them.
 pub struct RealTalos {
     dir: PathBuf,
     programs: PathBuf,
@@ -116,7 +116,7 @@ impl RealTalos {
         for node in 1..=count {
             nodes.power_on(node).await?;
         }
-        // One by one: one that comes while another is no voter yet waits half a minute.
+        // Join one at a time: a node waits 30 seconds if another member is still a learner.
         for node in 1..=count {
             nodes.configure(node).await?;
             if node == 1 {
@@ -146,7 +146,7 @@ impl RealTalos {
         &self.dir
     }
 
-    /// Something that runs beside the nodes.
+    /// Starts an auxiliary process that runs as long as the nodes do.
     pub(crate) fn keep(&self, name: &str, command: Command) -> Result<()> {
         let process = self.supervisor.spawn(name, command)?;
         lock(&self.around).push(process);
@@ -159,7 +159,7 @@ impl RealTalos {
         std::fs::read_to_string(&path).map_err(|e| BedError::file(path, e))
     }
 
-    /// What a control plane is given, without its name.
+    /// The control plane configuration, without a host name.
     pub fn configuration(&self) -> Result<String> {
         let path = self.dir.join("controlplane.yaml");
         std::fs::read_to_string(&path).map_err(|e| BedError::file(path, e))
@@ -173,14 +173,14 @@ impl RealTalos {
         TalosClient::connect(&config, &address(node)).map_err(|error| refused(&error))
     }
 
-    /// Gives a node that waits for it its configuration.
+    /// Applies the configuration to a node in maintenance mode.
     pub async fn configure(&self, node: usize) -> Result<()> {
         let mut join = self.lab("join");
         join.arg(name(node)).arg(address(node));
         run(join).await
     }
 
-    /// Waits until etcd has so many voters that have started, and nobody else.
+    /// Waits until etcd has exactly `count` members, all of them started voters.
     pub async fn voters(&self, count: usize) -> Result<()> {
         let what = format!("{count} voters");
         until(Duration::from_mins(5), &what, async || {
@@ -197,7 +197,7 @@ impl RealTalos {
         .await
     }
 
-    /// Sends a signal to a node's etcd: how many processes got it.
+    /// Sends a signal to a node's etcd. Returns the number of processes signaled.
     pub fn signal_etcd(&self, node: usize, signal: Signal) -> Result<usize> {
         let pids = Command::new("ip")
             .args(["netns", "pids", &name(node)])
@@ -245,7 +245,7 @@ impl RealTalos {
         Ok(ip)
     }
 
-    /// As a TalosMachine declares it.
+    /// A node's details for its TalosMachine.
     pub fn info(&self, node: usize, address: String) -> NodeInfo {
         NodeInfo {
             name: name(node),
@@ -254,11 +254,11 @@ impl RealTalos {
         }
     }
 
-    /// Runs the kubelets' part in Kubernetes while the nodes run.
+    /// Simulates each node's kubelet while the node is running.
     pub(crate) fn follow(self: &Arc<Self>, kubelets: Arc<Kubelets>) -> AbortOnDropHandle<()> {
         let nodes = Arc::clone(self);
         AbortOnDropHandle::new(tokio::spawn(async move {
-            // Each node's boot, and how often it did not answer since.
+            // Each node's boot ID, and its number of failed probes.
             let mut boots: BTreeMap<usize, (String, usize)> = BTreeMap::new();
             loop {
                 for node in 1..=MOST {
@@ -313,7 +313,7 @@ pub(crate) fn variable(name: &str) -> Result<String> {
     })
 }
 
-/// Where a node's API answers.
+/// The address of a node's Talos API.
 pub fn address(node: usize) -> String {
     format!("10.77.0.1{node}")
 }

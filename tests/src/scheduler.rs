@@ -1,9 +1,9 @@
 //! A minimal scheduler, so that the replacements of evicted pods start on another Node.
 //!
-//! It knows cordons, taints and their tolerations, `nodeSelector`, the Node of a DaemonSet's pod and
-//! where volumes are, and spreads the pods of one owner. It ignores resources and other affinities.
-//! It binds no claims: that is the
-//! controller manager's work, so a volume names its claim beforehand.
+//! It supports cordons, taints and tolerations, `nodeSelector`, the Node of a DaemonSet's pod and
+//! volume node affinity, and spreads the pods of one owner. It ignores resources and other
+//! affinities. It leaves binding claims to the controller manager, so a volume must name its claim
+//! in advance.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -21,7 +21,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::wait::bounded;
 
-/// Says on which node a pod goes, whatever the rules say; `None`: the rules decide.
+/// Overrides the node for a pod. `None` leaves the choice to the scheduler.
 pub type Placement = Box<dyn Fn(&Pod) -> Option<String> + Send + Sync>;
 
 /// Starts the scheduler; it works until the handle is dropped.
@@ -54,7 +54,7 @@ pub fn start(
                     continue;
                 }
                 let reads = bounded(Duration::from_secs(2), volumes_of(&client, pod)).await;
-                // A claim that is not bound yet is waited for.
+                // Wait until all claims are bound.
                 let Ok(Some(volumes)) = reads else { continue };
                 let reachable: Vec<_> = nodes
                     .iter()
@@ -112,7 +112,7 @@ fn wants_a_node(pod: &Pod) -> bool {
             .is_none_or(|n| n == "default-scheduler")
 }
 
-/// The volumes of the pod's claims; `None`: one is not bound.
+/// The volumes of the pod's claims; `None` if a claim is unbound.
 async fn volumes_of(
     client: &Client,
     pod: &Pod,
@@ -132,7 +132,7 @@ async fn volumes_of(
     Ok(Some(found))
 }
 
-/// Whether `volume` can be reached from `node`, by its labels (`In` is all that is used).
+/// Whether `node` satisfies the node affinity of `volume`. Only `In` is supported.
 fn reaches(node: &Node, volume: &PersistentVolume) -> bool {
     let affinity = volume.spec.as_ref().and_then(|s| s.node_affinity.as_ref());
     let Some(required) = affinity.and_then(|a| a.required.as_ref()) else {
@@ -146,7 +146,7 @@ fn reaches(node: &Node, volume: &PersistentVolume) -> bool {
     })
 }
 
-/// The node that fits and has the fewest pods of the same owner, then the fewest at all.
+/// Picks the feasible node with the fewest pods of the same owner, then the fewest pods overall.
 fn choose<N, P>(
     pod: &Pod,
     nodes: &[N],
@@ -264,7 +264,7 @@ async fn bind(client: &Client, pod: &Pod, node: &str) -> Result<(), kube::Error>
             ..ObjectReference::default()
         },
     };
-    // The answer is a Status, not a Pod.
+    // The response is a Status, not a Pod.
     api.create_subresource::<_, serde_json::Value>(
         "binding",
         &name,
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_goes_where_it_fits_and_its_siblings_are_few() {
+    fn scheduler_picks_a_feasible_node_and_spreads_siblings() {
         const CP: &str = "node-role.kubernetes.io/control-plane";
         let taint = json!({"taints": [{"key": CP, "effect": "NoSchedule"}]});
         let nodes = [

@@ -1,6 +1,6 @@
 //! Detects a test cluster's secrets in logs, objects and command output.
 
-/// Stands in every Secret of the bed, near its beginning: what a parser's error would quote.
+/// A marker near the start of every Secret in the test bed, where a parse error would quote it.
 pub const MARK: &str = "hunter2-in-a-secret";
 
 /// Replaces every key and token in the configurations of simulated machines.
@@ -15,7 +15,7 @@ const SECRET: [&str; 5] = [
     "MC4CAQAwBQYDK2VwBCIE",
 ];
 
-/// The line of `text` that tells a secret.
+/// The first line of `text` that leaks a secret.
 pub fn told(text: &str) -> Option<&str> {
     text.lines()
         .find(|line| SECRET.iter().any(|secret| line.contains(secret)))

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use crate::error::{BedError, Result};
 
-/// The end of one wait.
+/// The deadline of a polling loop.
 #[derive(Clone, Copy, Debug)]
 pub struct Deadline {
     at: Instant,
@@ -15,7 +15,7 @@ pub struct Deadline {
 }
 
 impl Deadline {
-    /// `limit` from now, looking about 20 times a second.
+    /// A deadline `limit` from now, polled about 20 times a second.
     pub fn after(limit: Duration) -> Self {
         Self {
             at: Instant::now() + limit,
@@ -24,10 +24,10 @@ impl Deadline {
         }
     }
 
-    /// Waits a moment before the next look.
+    /// Sleeps until the next poll.
     ///
-    /// Errors: the time is over; the error names `what` was waited for and `detail`,
-    /// what stood in the way.
+    /// Errors: the deadline has passed. The error includes the awaited condition (`what`) and the
+    /// reason that it was not met (`detail`).
     pub async fn pause(&self, what: &str, detail: &str) -> Result<()> {
         if Instant::now() >= self.at {
             return Err(BedError::Timeout {
@@ -41,8 +41,8 @@ impl Deadline {
     }
 }
 
-/// Calls `look` until it gives a value, at most for `limit`. `look` says in the `Err`
-/// case what stands in the way.
+/// Polls `look` for up to `limit`, until it returns a value. An `Err` from `look` describes why the
+/// condition is not met yet.
 pub async fn until<T, F>(limit: Duration, what: &str, mut look: impl FnMut() -> F) -> Result<T>
 where
     F: Future<Output = std::result::Result<T, String>>,
@@ -56,8 +56,8 @@ where
     }
 }
 
-/// A request with a bound: in shared mode the API server's own etcd may be frozen, and
-/// what hangs there hangs for good.
+/// Runs a request with a timeout. In shared mode, the API server's etcd may be frozen, and a
+/// request could otherwise hang forever.
 pub(crate) async fn bounded<T>(
     limit: Duration,
     request: impl Future<Output = std::result::Result<T, kube::Error>>,

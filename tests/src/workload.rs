@@ -1,7 +1,7 @@
 //! Creates a Node with pods for the drain tests and benchmarks.
 //!
-//! The pods have a controller that makes none again (a ConfigMap, which no controller acts
-//! on): an evicted pod is gone, and nothing lands on a node that somebody else drains.
+//! The pods' controller is a ConfigMap, which never recreates them. An evicted pod is therefore
+//! gone, and no replacement lands on a node that another test is draining.
 
 use std::time::Duration;
 
@@ -21,9 +21,9 @@ use crate::error::{BedError, Result};
 use crate::kubelet::{NodeIdentity, NodeRole};
 use crate::wait::until;
 
-/// How long pods and budgets are waited for.
+/// The timeout for waiting on pods and PodDisruptionBudgets.
 const SOON: Duration = Duration::from_secs(120);
-/// Creations in flight.
+/// The maximum number of concurrent create requests.
 const AT_ONCE: usize = 32;
 
 /// A namespace and a node of the same name, with pods.
@@ -34,12 +34,12 @@ pub struct Workload {
 }
 
 impl Workload {
-    /// Makes the namespace and the node `name`, which nothing is scheduled to by itself.
+    /// Creates the namespace and node `name`. Pods are never scheduled to the node automatically.
     pub async fn new(bed: &Bed, name: &str) -> Result<Self> {
         Self::with_role(bed, name, NodeRole::Bed).await
     }
 
-    /// Makes the namespace and the node `name`, of this role.
+    /// Creates the namespace and node `name`, with this role.
     pub async fn with_role(bed: &Bed, name: &str, role: NodeRole) -> Result<Self> {
         let client = bed.client("admin").await?;
         let namespaces: Api<Namespace> = Api::all(client.clone());
@@ -95,7 +95,7 @@ impl Workload {
         Api::namespaced(self.client.clone(), &self.name)
     }
 
-    /// A pod on the node, of label `app`, with a controller; it ends at once.
+    /// A pod on the node with the label `app`, a controller and no termination grace period.
     pub fn pod(&self, name: &str, app: &str) -> Value {
         json!({
             "metadata": {
@@ -112,7 +112,7 @@ impl Workload {
         })
     }
 
-    /// Creates `pods` and waits until the kubelet has looked at all: ready, where they may be.
+    /// Creates `pods` and waits until none is Pending.
     pub async fn run(&self, pods: impl IntoIterator<Item = Value>) -> Result<()> {
         let api = self.api::<Pod>();
         let created: Vec<Result<Pod>> = stream::iter(pods)
@@ -139,8 +139,8 @@ impl Workload {
         .await
     }
 
-    /// Makes a budget over the pods labelled `app`, and waits until it counts
-    /// `healthy` of them.
+    /// Creates a PodDisruptionBudget for the pods labeled `app`, and waits until it reports
+    /// `healthy` healthy pods.
     pub async fn budget(
         &self,
         name: &str,
@@ -180,8 +180,8 @@ impl Workload {
     }
 }
 
-/// A client with the token of the agent's ServiceAccount, made as the agent makes its own,
-/// of the API server (or the proxy before it) at `url`.
+/// A client for the API server or proxy at `url`, built as the agent builds its own and with the
+/// agent's ServiceAccount token.
 pub async fn agent_client(bed: &Bed, url: &str) -> Result<Client> {
     let admin = bed.client("admin").await?;
     let namespace = ichor_api::names::AGENT_NAMESPACE;

@@ -1,11 +1,11 @@
-//! The agent's pods, run as real processes.
+//! Runs the agent's pods as real processes.
 //!
-//! The shipped Deployment makes the pods, the bed's scheduler places them, and this
-//! module is their kubelet: one process per pod, with the environment that the manifest
-//! gives it and a token of its ServiceAccount, behind the fault proxy.
+//! The shipped Deployment creates the pods, the test bed's scheduler places them, and this module
+//! acts as their kubelet. Each pod is one process behind the fault proxy, with the manifest's
+//! environment and a ServiceAccount token.
 //!
-//! Their tokens are not bound to the pod: the API server would refuse a deleted pod's
-//! token, which hides whether the agent's own fencing holds.
+//! The tokens are not bound to the pod. The API server would reject a deleted pod's token, which
+//! would hide whether the agent's own fencing works.
 
 mod replica;
 
@@ -46,25 +46,25 @@ pub fn is_agent(pod: &Pod) -> bool {
 /// How the agent's processes are started.
 #[derive(Clone, Debug)]
 pub struct AgentOptions {
-    /// The program.
+    /// The agent binary.
     pub program: PathBuf,
-    /// Further arguments of `ichor-agent run`.
+    /// Additional arguments for `ichor-agent run`.
     pub args: Vec<String>,
     /// URL of the API server, as the agent sees it: the fault proxy.
     pub api_server: String,
-    /// Its authority, in PEM.
+    /// The API server's CA certificate, in PEM.
     pub authority: String,
-    /// Folder for kubeconfigs.
+    /// The directory for kubeconfigs.
     pub dir: PathBuf,
     /// `ClusterIP:port` of the webhook's Service.
     pub webhook_service: String,
 }
 
-/// How one agent stands.
+/// The status of one agent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct AgentStatus {
-    /// Its pod.
+    /// The pod's name.
     pub pod: String,
     /// UID of the pod.
     pub uid: String,
@@ -72,19 +72,19 @@ pub struct AgentStatus {
     pub node: String,
     /// `Running`, `Frozen`, `Stopped` (by command, or at a fail point).
     pub state: &'static str,
-    /// Whether its pod object is gone: another one has taken its place.
+    /// Whether another pod has replaced this one.
     pub replaced: bool,
-    /// Whether it answers `/readyz`.
+    /// Whether `/readyz` succeeds.
     pub ready: bool,
     /// Process ID, while it runs.
     pub pid: Option<i32>,
-    /// How often its container was started again, for whatever reason.
+    /// The number of container restarts, for any reason.
     pub restarts: u32,
-    /// How often it ended by itself, fail points aside.
+    /// The number of unexpected exits, excluding fail points.
     pub crashes: u32,
     /// The fail point that is set.
     pub failpoint: Option<String>,
-    /// How it ended last.
+    /// A description of the last exit.
     pub last_exit: Option<String>,
     /// Where it serves `/metrics`, `/livez` and `/readyz`.
     pub http: SocketAddr,
@@ -107,7 +107,7 @@ struct Shared {
 }
 
 impl Agents {
-    /// Runs the agent's pods from now on, those that are there and those that come.
+    /// Starts running the agent's current and future pods.
     pub fn start(
         client: Client,
         supervisor: Arc<Supervisor>,
@@ -150,13 +150,13 @@ impl Agents {
         }
     }
 
-    /// How each stands.
+    /// The status of each agent.
     pub async fn status(&self) -> Vec<AgentStatus> {
         let replicas = self.shared.replicas.lock().await;
         replicas.values().map(Replica::status).collect()
     }
 
-    /// Waits until `count` of them run and answer that they are ready.
+    /// Waits until `count` agents are running and ready.
     pub async fn wait_ready(&self, count: usize, limit: Duration) -> Result<()> {
         let what = format!("{count} agents to be ready");
         until(limit, &what, async || {
@@ -171,8 +171,8 @@ impl Agents {
         .await
     }
 
-    /// Waits until those that run are ready, one has ended, or `limit` is over: an agent
-    /// may have good reason not to get ready.
+    /// Waits up to `limit` until all running agents are ready. A timeout is not an error, because
+    /// an agent may be unready for a valid reason.
     pub async fn settle(&self, limit: Duration) {
         let settled = until(limit, "the agents to be ready", async || {
             let all = self.status().await;
@@ -184,8 +184,8 @@ impl Agents {
         let _ = settled.await;
     }
 
-    /// Ends them in good order (SIGTERM); each stays stopped until [`start_again`](Self::start_again).
-    /// `pod` names one of them, `None` means all.
+    /// Stops agents gracefully (SIGTERM) until [`start_again`](Self::start_again) is called. `pod`
+    /// selects one agent; `None` selects all.
     pub async fn stop(&self, pod: Option<&str>, limit: Duration) -> Result<usize> {
         let ended = {
             let mut replicas = self.shared.replicas.lock().await;
@@ -211,7 +211,7 @@ impl Agents {
         Ok(count)
     }
 
-    /// Kills them (SIGKILL); each stays stopped until [`start_again`](Self::start_again).
+    /// Kills agents (SIGKILL). Each stays stopped until [`start_again`](Self::start_again).
     pub async fn kill(&self, pod: Option<&str>) -> Result<usize> {
         let mut replicas = self.shared.replicas.lock().await;
         let mut count = 0;
@@ -222,8 +222,8 @@ impl Agents {
         Ok(count)
     }
 
-    /// Starts those that were stopped, killed, or ended at a fail point: the same pods,
-    /// their containers restarted. No fail point is set any more.
+    /// Restarts, in the same pods, the agents that were stopped, were killed or exited at a fail
+    /// point. Clears their fail points.
     pub async fn start_again(&self, pod: Option<&str>) -> Result<usize> {
         let mut replicas = self.shared.replicas.lock().await;
         let mut count = 0;
@@ -239,8 +239,8 @@ impl Agents {
         Ok(count)
     }
 
-    /// Replaces the pods: the Deployment makes others, with UIDs of their own. A process
-    /// that still runs (frozen, say) is left to itself: it believes what it believed.
+    /// Deletes the pods, so that the Deployment creates new ones with new UIDs. An old process that
+    /// is still running (for example, frozen) is left alone and keeps its stale state.
     pub async fn start_new_pods(&self, pod: Option<&str>, limit: Duration) -> Result<usize> {
         let replaced: Vec<(String, String)> = {
             let mut replicas = self.shared.replicas.lock().await;
@@ -291,7 +291,7 @@ impl Agents {
         Ok(replaced.len())
     }
 
-    /// Stops their clocks (SIGSTOP), or lets them go on.
+    /// Freezes agents (SIGSTOP), or resumes them.
     pub async fn freeze(&self, pod: Option<&str>, freeze: bool) -> Result<usize> {
         let signal = if freeze { Signal::STOP } else { Signal::CONT };
         let mut replicas = self.shared.replicas.lock().await;
@@ -308,9 +308,9 @@ impl Agents {
         Ok(count)
     }
 
-    /// Restarts one agent with a fail point set: it ends itself there, once, and stays
-    /// down until [`start_again`](Self::start_again) or [`start_new_pods`](Self::start_new_pods).
-    /// Without `pod`: the one that leads, as far as the election's Lease tells.
+    /// Restarts one agent with a fail point. It exits there once, and stays down until
+    /// [`start_again`](Self::start_again) or [`start_new_pods`](Self::start_new_pods). Without
+    /// `pod`, selects the holder of the leader election Lease.
     pub async fn failpoint(&self, point: &str, pod: Option<&str>) -> Result<String> {
         if !POINTS.contains(&point) {
             return Err(BedError::Unknown {
@@ -336,7 +336,7 @@ impl Agents {
         Ok(replica.name.clone())
     }
 
-    /// The pod that holds the election's Lease.
+    /// The pod that holds the leader election Lease.
     async fn leader(&self) -> Option<String> {
         let api: Api<Lease> = Api::namespaced(self.shared.client.clone(), names::AGENT_NAMESPACE);
         let leases = api.list(&ListParams::default()).await.ok()?;
@@ -355,7 +355,7 @@ impl Agents {
     }
 }
 
-/// The replicas that `pod` names: that one, or all where there is no name.
+/// Selects the replica named `pod`, or all replicas if `pod` is `None`.
 fn choose<'a>(
     replicas: &'a mut BTreeMap<String, Replica>,
     pod: Option<&str>,
@@ -379,7 +379,7 @@ fn choose<'a>(
 }
 
 impl Shared {
-    /// One round of what a kubelet does for these pods.
+    /// Runs one iteration of the kubelet's sync loop for the agent's pods.
     async fn tend(&self) {
         let pods: Vec<_> = self
             .kubelets
@@ -397,7 +397,7 @@ impl Shared {
                 continue;
             };
             if !self.kubelets.runs(&node) {
-                // Its node has no power: nothing runs on it, and nobody finishes its pods.
+                // The node is down, so its processes die and its terminating pods stay terminating.
                 if let Some(replica) = replicas.get_mut(&uid)
                     && !replica.replaced
                 {
@@ -425,7 +425,7 @@ impl Shared {
                 tracing::warn!(%error, pod = replica.name, "the agent could not be started");
             }
         }
-        // Pods that are gone, and were not replaced by command, take their process along.
+        // Kill the process of a pod that is gone, unless a command replaced the pod.
         let mut forgotten = Vec::new();
         for replica in replicas.values_mut() {
             let there = pods
@@ -442,9 +442,8 @@ impl Shared {
         replicas.retain(|uid, _| !forgotten.contains(uid));
     }
 
-    /// Ends a pod that is being deleted: SIGTERM, its grace period, SIGKILL. The process
-    /// of one that was replaced by command is left to itself, also while its object is
-    /// still being deleted.
+    /// Terminates a deleted pod: SIGTERM, the grace period, then SIGKILL. If a command replaced the
+    /// pod, its process is left alone, even while the object is terminating.
     async fn end(&self, pod: &Pod, replica: Option<&mut Replica>) {
         if let Some(replica) = replica.filter(|r| !r.replaced) {
             let grace = pod.metadata.deletion_grace_period_seconds.unwrap_or(0);
@@ -491,7 +490,7 @@ impl Shared {
         Ok(path)
     }
 
-    /// Asks each whether it is ready, and tells that to its pod and to the webhook's Service.
+    /// Probes each agent's readiness, and updates the pod status and the webhook's endpoints.
     async fn probe(&self) {
         let asked: Vec<SocketAddr> = {
             let replicas = self.replicas.lock().await;
@@ -501,7 +500,7 @@ impl Shared {
         let answers = asked
             .into_iter()
             .map(|address| async move { (address, replica::answers(address, "/readyz").await) });
-        // By address, which is another one after a restart.
+        // Keyed by address, which changes at each restart.
         let answers: BTreeMap<_, _> = futures::future::join_all(answers)
             .await
             .into_iter()
@@ -522,7 +521,8 @@ impl Shared {
                     serving.push(SocketAddr::from((Ipv4Addr::LOCALHOST, replica.webhook)));
                 }
             }
-            // Who sees one ready may call its webhook at once.
+            // Update the endpoints first: a test may call the webhook as soon as it sees a ready
+            // agent.
             self.endpoints.set(&self.options.webhook_service, serving);
         }
         for (name, ready, restarts) in changed {
@@ -547,7 +547,7 @@ impl Shared {
     }
 }
 
-/// A token of a ServiceAccount, good for a week.
+/// Requests a ServiceAccount token that is valid for a week.
 pub async fn service_account_token(
     client: &Client,
     namespace: &str,
@@ -565,7 +565,7 @@ pub async fn service_account_token(
         ..TokenRequest::default()
     };
     let what = || format!("failed to get a token of ServiceAccount {namespace}/{account}");
-    // More than once: in shared mode a member of the API server's own etcd may be frozen.
+    // Retry, because in shared mode a member of the API server's etcd may be frozen.
     let params = kube::api::PostParams::default();
     let answer = wait::until(Duration::from_secs(60), &what(), || {
         wait::bounded(

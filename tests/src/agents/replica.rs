@@ -20,7 +20,7 @@ use crate::process::{Process, Supervisor};
 
 use super::{AgentOptions, AgentStatus};
 
-/// Unanswered probes in a row until it counts as not ready.
+/// The number of consecutive failed probes that make a pod not ready.
 const PATIENCE: u32 = 4;
 
 #[derive(Debug)]
@@ -28,16 +28,16 @@ pub(super) struct Replica {
     pub name: String,
     pub uid: String,
     pub process: Option<Process>,
-    /// Whether it is to run: not after a stop, a kill or a fail point.
+    /// Whether the process should run. False after a stop, a kill or a fail point.
     pub wanted: bool,
     pub frozen: bool,
     pub failpoint: Option<String>,
-    /// How often its container was started again, for whatever reason.
+    /// The number of container restarts, for any reason.
     pub restarts: u32,
-    /// How often it ended by itself, fail points aside.
+    /// The number of unexpected exits, excluding fail points.
     pub crashes: u32,
     pub ready: bool,
-    /// Its pod was replaced by command; its process is left to itself.
+    /// A command replaced the pod, so the process is left alone.
     pub replaced: bool,
     /// Its pod has been seen in the watch.
     pub seen: bool,
@@ -91,7 +91,7 @@ impl Replica {
         options: &AgentOptions,
         kubeconfig: &Path,
     ) -> Result<()> {
-        // Anew each time: while nothing listened there, another bed may have taken them.
+        // Pick new ports each time: another test bed may have taken the old ones since the exit.
         self.http.set_port(free_port()?);
         self.webhook = free_port()?;
         let mut command = Command::new(&options.program);
@@ -126,7 +126,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Kills the process. Whether there was one.
+    /// Kills the process. Returns whether it was running.
     pub async fn kill(&mut self) -> Result<bool> {
         let Some(process) = self.process.take() else {
             return Ok(false);
@@ -140,7 +140,7 @@ impl Replica {
         Ok(ran)
     }
 
-    /// Sends SIGTERM, once; when that was.
+    /// Sends SIGTERM on the first call. Returns when it was sent.
     pub fn tell_to_end(&mut self) -> Instant {
         if let Some(told) = self.told {
             return told;
@@ -153,9 +153,9 @@ impl Replica {
         *self.told.insert(Instant::now())
     }
 
-    /// Takes note of a process that ended by itself. Whether it is to be started now:
-    /// after a pause that grows with every restart, as a kubelet's does; never after a
-    /// fail point, whose purpose is that somebody looks.
+    /// Records an unexpected exit, and returns whether to start the process now. Restarts use a
+    /// growing backoff, like a kubelet's. After a fail point, the process stays down so that the
+    /// test can inspect the state.
     pub fn note_exit(&mut self) -> bool {
         if self.is_running() {
             return false;
@@ -183,7 +183,7 @@ impl Replica {
         self.wanted && self.ended_at.is_none_or(|at| at.elapsed() >= pause)
     }
 
-    /// Takes note of a probe's answer. Whether the readiness has changed.
+    /// Records a probe result. Returns whether the readiness changed.
     pub fn note_readiness(&mut self, answered: bool) -> bool {
         let before = self.ready;
         if answered {
@@ -221,7 +221,7 @@ impl Replica {
     }
 }
 
-/// What a container finds in its environment, as a kubelet tells it.
+/// Resolves a container's environment variables, as a kubelet does.
 fn environment(pod: &Pod, container: &Container) -> Vec<(String, String)> {
     let spec = pod.spec.as_ref();
     let field = |path: &str| match path {
@@ -241,7 +241,7 @@ fn environment(pod: &Pod, container: &Container) -> Vec<(String, String)> {
     container.env.iter().flatten().filter_map(value).collect()
 }
 
-/// Whether `GET path` at `address` is answered 200 within half a second.
+/// Whether `GET path` at `address` returns 200 within half a second.
 pub(super) async fn answers(address: SocketAddr, path: &str) -> bool {
     let ask = async {
         let stream = TcpStream::connect(address).await.ok()?;

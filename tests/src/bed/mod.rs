@@ -39,18 +39,18 @@ use crate::wait::until;
 use objects::Machine;
 pub use options::{AgentPlacement, BedOptions, EtcdMode, Progress};
 
-/// The Node that the agent's pods are on, unless they are among the cluster's.
+/// The Node for the agent's pods, unless they run on the managed machines.
 pub const AGENT_NODE: &str = "agents";
 
 /// The version that the kubelets report: that of the control plane.
 const KUBERNETES: &str = "v1.36.3";
 
-/// A running bed. Dropping it ends everything that it started.
+/// A running test bed. Dropping it stops everything that it started.
 ///
-/// It lives on the tokio runtime that it was started on, and so do its clients: make a
-/// client where it is used ([`client`](Self::client)).
+/// The test bed and its clients are bound to the tokio runtime that created them. Create each
+/// client on the runtime that uses it ([`client`](Self::client)).
 pub struct Bed {
-    // In the order in which they are to go.
+    // The fields are declared in drop order.
     agents: Option<Agents>,
     publisher: Option<Process>,
     real_gitops: Option<RealGitOps>,
@@ -71,20 +71,19 @@ pub struct Bed {
     supervisor: Arc<Supervisor>,
 }
 
-/// A node of the bed, as it was when the bed was put up.
+/// A node's details at the time the test bed started.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct NodeInfo {
     /// Name of the machine, its TalosMachine and its Node.
     pub name: String,
     /// `controlplane` or `worker`.
     pub role: &'static str,
-    /// Where its Talos API answers.
+    /// The address of the Talos API.
     pub address: String,
 }
 
 impl Bed {
-    /// Puts a bed up and waits until it is ready, saying on `options.progress` what is
-    /// waited for.
+    /// Starts a test bed and waits until it is ready. Reports each step to `options.progress`.
     pub async fn start(options: BedOptions) -> Result<Self> {
         if options.control_planes == 0 && options.real.is_none() {
             return Err(BedError::Refused(
@@ -103,7 +102,7 @@ impl Bed {
                 options.talos
             ))
         })?;
-        // Somebody may have chosen one already; both are fine.
+        // Another provider may already be installed; either works.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let say = Arc::clone(&options.progress);
         let programs = ControlPlanePrograms::find(|line| say(line)).await?;
@@ -112,7 +111,7 @@ impl Bed {
             _ => Some(agent_program(&options).await?),
         };
 
-        // A short folder: the paths of Unix sockets are limited to some 100 bytes.
+        // Use a short path: Unix socket paths are limited to about 100 bytes.
         let sockets = temporary("ichor-bed-")?;
         let (state, supervisor) = if let Some(state) = &options.state {
             fs::create_dir_all(state).map_err(|e| BedError::file(state, e))?;
@@ -182,7 +181,7 @@ impl Bed {
         say("installing Ichor");
         objects::install(plane.kubectl(), &kubeconfig, options.install.as_deref()).await?;
         objects::scale(&client, names::AGENT_APP, options.agents).await?;
-        // Its process runs beside the pods: on the cluster's Nodes it would be in the tests' way.
+        // The CA publisher runs as a plain process. As a pod, it would interfere with tests.
         let publisher = objects::scale(&client, "ichor-webhook-ca", 0).await?;
         objects::bind_users(&client).await?;
         if options.agents == 0 {
@@ -309,7 +308,7 @@ impl Bed {
         Ok(())
     }
 
-    /// What the shipped Deployment starts, with the account that it names.
+    /// Starts the CA publisher with the shipped Deployment's arguments and ServiceAccount.
     async fn start_publisher(
         &self,
         client: &Client,
@@ -362,7 +361,7 @@ impl Bed {
         ready
     }
 
-    /// Declares the cluster and its machines.
+    /// Creates the TalosCluster and its TalosMachines.
     async fn declare(&mut self, client: &Client) -> Result<()> {
         let (talosconfig, control_plane) = match &self.options.real {
             Some((real, _)) => (real.talosconfig()?, real.configuration()?),
@@ -384,7 +383,7 @@ impl Bed {
             address: node.address.clone(),
             approved,
         };
-        // What Git has comes from Git.
+        // The GitOps sync creates the machines that are in Git.
         let git_has = self.options.gitops != Manager::None;
         let own = |node: &&NodeInfo| !git_has || node.name != gitops::APPROVED;
         let approved = self
@@ -454,8 +453,8 @@ impl Bed {
             },
         )
         .await?;
-        // The agent's look at the whole comes after, and who puts a bed up wants to see that
-        // one. Some beds are made to be ill: they are ready all the same.
+        // The agent probes the cluster after its machines, so wait for that result too. A timeout
+        // is not an error, because some test beds are deliberately unhealthy.
         let api: Api<TalosCluster> = Api::namespaced(client.clone(), objects::NAMESPACE);
         let healthy = until(
             Duration::from_secs(20),
@@ -482,7 +481,7 @@ impl Bed {
         Ok(())
     }
 
-    /// The folder that the bed lives in.
+    /// The test bed's state directory.
     pub fn state(&self) -> &Path {
         &self.state
     }
@@ -507,7 +506,7 @@ impl Bed {
         &self.kubelets
     }
 
-    /// The agents; an error in a bed without.
+    /// The agents. Fails if the test bed has none.
     pub fn agents(&self) -> Result<&Agents> {
         self.agents.as_ref().ok_or_else(|| {
             BedError::Refused(
@@ -516,23 +515,22 @@ impl Bed {
         })
     }
 
-    /// The nodes that were there at the start, the spare control plane left out.
+    /// The initial nodes, excluding the spare control plane.
     pub fn nodes(&self) -> &[NodeInfo] {
         &self.nodes
     }
 
-    /// The spare control plane, as it was at the start: in maintenance.
+    /// The spare control plane, which starts in maintenance mode.
     pub fn spare(&self) -> Option<&NodeInfo> {
         self.spare.as_ref()
     }
 
-    /// The worker that waits for its approval in Git, as it was at the start: in
-    /// maintenance. Only in a bed with GitOps.
+    /// The worker that starts in maintenance mode, awaiting approval in Git. Requires GitOps.
     pub fn pending(&self) -> Option<&NodeInfo> {
         self.pending.as_ref()
     }
 
-    /// Git and what deploys from it; an error in a bed without.
+    /// The mock Git host and GitOps controller. Fails if the test bed has none.
     pub fn gitops(&self) -> Result<&GitOps> {
         self.gitops.as_ref().ok_or_else(|| {
             BedError::Refused(
@@ -541,20 +539,20 @@ impl Bed {
         })
     }
 
-    /// The same where the programs themselves run; an error in a bed without.
+    /// The real Git host and GitOps controllers. Fails if the test bed has none.
     pub fn real_gitops(&self) -> Result<&RealGitOps> {
         self.real_gitops.as_ref().ok_or_else(|| {
             BedError::Refused("neither Argo CD nor Flux itself runs in this bed".to_owned())
         })
     }
 
-    /// A folder with a short path, for Unix sockets; it goes with the bed.
+    /// A temporary directory with a short path, for Unix sockets.
     pub(crate) fn sockets(&self) -> &Path {
         &self.sockets
     }
 
-    /// A new client of `user` (`admin`, `editor`, `viewer`, or one of the options'), for
-    /// the runtime that it is made on.
+    /// Creates a client for `user` (`admin`, `editor`, `viewer`, or one from the options), bound to
+    /// the current runtime.
     pub async fn client(&self, user: &str) -> Result<Client> {
         self.plane.client(user).await
     }
@@ -570,7 +568,7 @@ impl Bed {
         .await
     }
 
-    /// kubectl with this bed's kubeconfig, and its Git host's token, the arguments to follow.
+    /// A kubectl command with this test bed's kubeconfig and Git token, and no arguments yet.
     pub fn kubectl(&self) -> std::process::Command {
         let mut command = std::process::Command::new(self.plane.kubectl());
         command.env("KUBECONFIG", &self.kubeconfig);
@@ -580,7 +578,7 @@ impl Bed {
         let real = real.map(|git| (git.token(), git.url().to_owned(), git.git_config()));
         if let Some((token, host, config)) = stand_in.or(real) {
             command.env("GITEA_TOKEN", token).env("GITEA_HOST", host);
-            // The variable would go before the setting.
+            // `GIT_SSL_CAINFO` would override the CA in the Git configuration.
             command
                 .env("GIT_CONFIG_GLOBAL", config)
                 .env_remove("GIT_SSL_CAINFO");
@@ -593,7 +591,7 @@ impl Bed {
         self.supervisor.clean_up();
     }
 
-    /// Ends everything in order and waits for it.
+    /// Stops all components in order and waits for them to exit.
     pub async fn stop(mut self) -> Result<()> {
         if let Some(agents) = self.agents.take()
             && let Err(error) = agents.kill(None).await
@@ -620,7 +618,7 @@ async fn agent_program(options: &BedOptions) -> Result<PathBuf> {
         return Ok(program.clone());
     }
     let features = &options.agent_features;
-    // One that is at hand has not got the features that a test asks for.
+    // A prebuilt agent lacks the features that a test requests.
     let at_hand = features.is_empty().then_some("ICHOR_AGENT");
     own_program("ichor-agent", features, at_hand, |line| {
         (options.progress)(line);
@@ -651,7 +649,7 @@ fn temporary(prefix: &str) -> Result<PathBuf> {
         .map_err(|e| BedError::io("failed to make a temporary folder", e))
 }
 
-/// Copies a program: what a later build does to the original changes nothing here.
+/// Copies a binary, so that later builds do not affect the test bed.
 pub(crate) fn copy_program(from: &Path, to: &Path) -> Result<()> {
     let _ = fs::remove_file(to);
     // Builds replace the file instead of writing to it, so a link is as good as a copy.

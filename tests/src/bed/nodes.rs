@@ -13,8 +13,8 @@ use crate::sim::{AfterWipe, Call, Member, Node, Role};
 
 use super::{Bed, NodeInfo};
 
-/// Follows a machine: its kubelet runs while the machine runs, is configured and can be
-/// reached, and starts anew with each boot.
+/// Runs a machine's kubelet while the machine is running, configured and reachable. The kubelet
+/// restarts at each boot.
 pub(super) fn follow(
     node: Arc<Node>,
     kubelets: Arc<Kubelets>,
@@ -56,7 +56,7 @@ pub(super) fn follow(
                 match kubelets.run(identity).await {
                     Ok(()) => boot = Some(kubelet),
                     Err(error) => {
-                        // The API server may be away (its etcd without quorum, say).
+                        // The API server may be unavailable, for example if etcd lost quorum.
                         tracing::debug!(node = state.name, %error, "the kubelet does not come up yet");
                         let _ =
                             tokio::time::timeout(Duration::from_secs(1), states.changed()).await;
@@ -77,7 +77,7 @@ pub(super) fn follow(
     }))
 }
 
-/// The address to write into `spec.address`.
+/// A machine's name, role and `spec.address`.
 pub(super) fn info(node: &Node) -> NodeInfo {
     NodeInfo {
         name: node.name.clone(),
@@ -100,7 +100,7 @@ impl Bed {
         &self.sim
     }
 
-    /// Does something to a machine; what is to be said of it.
+    /// Performs an action on a machine. Returns the text to print.
     pub async fn node_action(&self, name: &str, action: NodeAction) -> Result<String> {
         let node = self.node(name)?;
         match action {
@@ -157,7 +157,7 @@ impl Bed {
         Ok(String::new())
     }
 
-    /// Every Talos call that reached a machine, or this one.
+    /// The Talos calls that reached the named machine, or any machine.
     pub fn calls(&self, node: Option<&str>) -> Result<Vec<Call>> {
         let mut calls = self.sim.calls();
         if let Some(name) = node {
@@ -167,7 +167,7 @@ impl Bed {
         Ok(calls)
     }
 
-    /// The members of the machines' etcd, asked of etcd itself.
+    /// Lists the members directly from the machines' etcd.
     pub async fn etcd_members(&self) -> Result<Vec<Member>> {
         self.sim.etcd_members().await
     }

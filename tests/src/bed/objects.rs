@@ -22,23 +22,23 @@ pub const CLUSTER: &str = "demo";
 pub const NAMESPACE: &str = "default";
 /// Name of the Secret with its talosconfig.
 pub const TALOSCONFIG: &str = "demo-talosconfig";
-/// Secret with the configurations that new machines are given.
+/// Name of the Secret with the configurations for new machines.
 pub const CONFIGURATIONS: &str = "demo-configurations";
 
-/// A machine to declare.
+/// A TalosMachine to create.
 #[derive(Clone, Debug)]
 pub struct Machine {
     /// Its name, and that of its Node.
     pub name: String,
     /// `controlplane` or `worker`.
     pub role: &'static str,
-    /// Where its Talos API answers.
+    /// The address of the Talos API.
     pub address: String,
     /// Whether it is approved.
     pub approved: bool,
 }
 
-/// Installs Ichor as an administrator would, by the shipped manifests or by a line for the shell.
+/// Installs Ichor as an administrator would, from the shipped manifests or with a shell command.
 pub async fn install(kubectl: &Path, kubeconfig: &Path, line: Option<&str>) -> Result<()> {
     let line = line.unwrap_or(
         "kubectl apply --server-side --validate=false -k deploy/overlays/default-namespace",
@@ -64,7 +64,7 @@ pub async fn install(kubectl: &Path, kubeconfig: &Path, line: Option<&str>) -> R
     )))
 }
 
-/// Sets how many pods a Deployment beside the agent's, or that itself, has.
+/// Scales a Deployment in the agent's namespace.
 pub async fn scale(client: &Client, name: &str, replicas: usize) -> Result<Deployment> {
     let api: Api<Deployment> = Api::namespaced(client.clone(), names::AGENT_NAMESPACE);
     let patch = Patch::Merge(json!({"spec": {"replicas": replicas}}));
@@ -73,8 +73,8 @@ pub async fn scale(client: &Client, name: &str, replicas: usize) -> Result<Deplo
         .map_err(|e| BedError::api(format!("failed to scale Deployment {name}"), e))
 }
 
-/// Takes the webhook configuration away: in a bed without agents every write to Ichor's
-/// resources would be refused.
+/// Deletes the webhook configuration. Without an agent, the webhook would block every write to
+/// Ichor's resources.
 pub async fn remove_webhooks(client: &Client) -> Result<()> {
     use k8s_openapi::api::admissionregistration::v1::ValidatingWebhookConfiguration;
     let api: Api<ValidatingWebhookConfiguration> = Api::all(client.clone());
@@ -126,7 +126,7 @@ pub async fn create_talosconfig(client: &Client, talosconfig: &str) -> Result<()
     create(&api, secret, "Secret with the talosconfig").await
 }
 
-/// Creates the Secret with what new machines are given.
+/// Creates the Secret with the configurations for new machines.
 pub async fn create_configurations(
     client: &Client,
     control_plane: &str,
@@ -143,8 +143,8 @@ pub async fn create_configurations(
     create(&api, secret, "Secret with the machine configurations").await
 }
 
-/// Creates the TalosCluster and its machines. Where a webhook is configured this waits
-/// until it answers. `gitops`: what Git keeps, where it keeps anything.
+/// Creates the TalosCluster and its machines. If a webhook is configured, waits until it responds.
+/// `gitops` is the value of `spec.gitops`.
 pub async fn create_cluster(
     client: &Client,
     count: i32,
@@ -211,8 +211,8 @@ pub(crate) async fn ensure(client: &Client, object: Value) -> Result<()> {
     create(&api, object, &what).await
 }
 
-/// Creates an object. A refusal for want of something that is still coming up (a
-/// webhook, a definition, a namespace's controller) is tried again for a minute.
+/// Creates an object. Retries for a minute while a dependency is still starting (a webhook, a CRD,
+/// a namespace's controller).
 async fn create<K>(api: &Api<K>, object: Value, what: &str) -> Result<()>
 where
     K: kube::Resource + Clone + std::fmt::Debug + DeserializeOwned + serde::Serialize,

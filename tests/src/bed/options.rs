@@ -31,56 +31,56 @@ pub enum AgentPlacement {
     Nodes,
 }
 
-/// Takes each line of progress.
+/// A callback for each line of progress.
 pub type Progress = Arc<dyn Fn(&str) + Send + Sync>;
 
-/// What a bed is made of, and how fast its stand-ins are.
+/// The components of a test bed, and the timings of its simulators.
 #[derive(Clone)]
 pub struct BedOptions {
-    /// Approved control planes, 1 or more; a spare one is always there besides.
+    /// The number of approved control planes, at least 1. A spare is always added.
     pub control_planes: usize,
     /// Workers.
     pub workers: usize,
-    /// Real Talos nodes, and those of them that are declared and approved. There are no
-    /// simulated ones then, where `control_planes` and `workers` are 0.
+    /// Real Talos nodes, and the subset that has approved TalosMachines. Set `control_planes` and
+    /// `workers` to 0 to run no simulated machines.
     pub real: Option<(Arc<RealTalos>, Vec<NodeInfo>)>,
     /// The Talos release that the nodes behave like: `1.13` or `1.14`.
     pub talos: String,
-    /// Where the API server stores.
+    /// Which etcd the API server uses.
     pub etcd: EtcdMode,
     /// How many agents run: 0 to 2. With none there is no webhook either.
     pub agents: usize,
-    /// Further arguments of the agent (`--lease-duration=3s`, `--divide-durations=60`).
+    /// Additional agent arguments (`--lease-duration=3s`, `--divide-durations=60`).
     pub agent_args: Vec<String>,
-    /// The agent's program, where it is not to be built.
+    /// A prebuilt agent binary. Without one, the agent is built.
     pub agent_program: Option<PathBuf>,
     /// Features that the agent is built with, besides those of this workspace.
     pub agent_features: Vec<String>,
-    /// On which nodes the agent's pods are.
+    /// Which nodes run the agent's pods.
     pub agent_placement: AgentPlacement,
-    /// How long a Node may go without a sign of life until it is `Unknown`.
+    /// How long a Node can miss heartbeats before it becomes `Unknown`.
     pub node_monitor_grace: Duration,
-    /// How the kubelet stand-in behaves.
+    /// Options for the simulated kubelets.
     pub kubelet: KubeletOptions,
     /// How long things take on the simulated machines.
     pub timings: crate::sim::Timings,
     /// Users besides `admin`, `editor` and `viewer`.
     pub users: Vec<User>,
-    /// What deploys from Git. With one there are two workers more, both tracked: `m1`,
-    /// approved, and `m2`, pending.
+    /// The GitOps controller. Setting one adds two workers that are managed in Git: `m1` (approved)
+    /// and `m2` (pending).
     pub gitops: Manager,
-    /// Which programs that is.
+    /// Whether the Git host and GitOps controller are simulated or real.
     pub gitops_parts: Parts,
-    /// The folder that the bed lives in; without it a temporary one, which goes with the bed.
+    /// The state directory. Defaults to a temporary one that is removed with the test bed.
     pub state: Option<PathBuf>,
-    /// What a person types to install Ichor. Without it the overlay for clusters in `default`
-    /// is applied.
+    /// The shell command that installs Ichor. Defaults to applying the overlay for clusters in the
+    /// `default` namespace.
     pub install: Option<String>,
-    /// Whether the cluster and its machines are declared.
+    /// Whether to create the TalosCluster and its TalosMachines.
     pub declare: bool,
     /// Whether to wait at the start until the agent has adopted every approved machine.
     pub wait_for_adoption: bool,
-    /// Takes each line of progress.
+    /// A callback for each line of progress.
     pub progress: Progress,
 }
 
@@ -113,8 +113,8 @@ impl Default for BedOptions {
 }
 
 impl BedOptions {
-    /// `spec.controlPlane.count` of the cluster: the largest of 1, 3 and 5 that is not
-    /// above the number of control planes; 3 for two, which is a cluster on its way.
+    /// The cluster's `spec.controlPlane.count`: the largest of 1, 3 and 5 that does not exceed the
+    /// number of control planes. Two control planes give 3, as in a growing cluster.
     pub fn declared_count(&self) -> i32 {
         let real = self.real.as_ref().map_or(0, |(_, nodes)| nodes.len());
         match self.control_planes + real {
@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_declared_count_is_the_largest_odd_one_that_there_is() {
+    fn declared_count_is_one_three_or_five() {
         let of = |control_planes| {
             BedOptions {
                 control_planes,

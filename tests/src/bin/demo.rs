@@ -1,7 +1,7 @@
 //! `make demo`: replaces a control plane in a local test cluster, then upgrades the cluster.
 //!
-//! The API server stores in the very etcd that the simulated control planes run: if a
-//! removal broke quorum, the API would be gone and the tour would fail.
+//! The API server uses the etcd of the simulated control planes. If a removal broke quorum, the API
+//! would become unavailable and the demo would fail.
 
 use std::io::Write as _;
 use std::path::PathBuf;
@@ -21,7 +21,7 @@ use kube::Api;
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
-/// Everything that is waited for comes within this, or the tour has failed.
+/// The timeout for each wait in the demo.
 const LIMIT: Duration = Duration::from_secs(90);
 
 fn main() -> ExitCode {
@@ -58,7 +58,7 @@ fn say(text: &str) {
     println!("\n\u{2501}\u{2501} {text}");
 }
 
-/// kubectl with the plugin on its path, shown and run.
+/// Prints and runs commands, with kubectl and the plugin on `PATH`.
 struct Shell {
     kubeconfig: PathBuf,
     path: String,

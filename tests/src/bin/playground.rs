@@ -90,7 +90,8 @@ impl Up {
         let mut agent_args = self.agent_args;
         if let Some(by) = self.divide_durations {
             agent_args.push(format!("--divide-durations={by}"));
-            // How fast this machine works does not change: each new leader counts anew.
+            // Set the election timings explicitly: the host is no faster, and each new leader
+            // restarts its timers.
             agent_args.extend(["--election-duration=4s", "--election-renew=1s"].map(str::to_owned));
         }
         let grace = Duration::from_secs(self.node_grace);
@@ -130,7 +131,7 @@ async fn main() -> ExitCode {
         What::Up(up) => hold(up).await,
         What::Ctl { state, command } => match send(&state, &command).await {
             Ok(reply) => {
-                // Whoever reads no further has seen enough.
+                // Ignore a closed pipe.
                 let _ = std::io::stdout().write_all(reply.out.as_bytes());
                 if !reply.err.is_empty() {
                     eprintln!("error: {}", reply.err);
@@ -142,7 +143,7 @@ async fn main() -> ExitCode {
     }
 }
 
-/// Puts a playground up and holds it until a signal comes.
+/// Starts a playground and runs it until SIGINT or SIGTERM.
 async fn hold(up: Up) -> ExitCode {
     let (Ok(mut term), Ok(mut int)) = (
         signal(SignalKind::terminate()),
@@ -178,7 +179,7 @@ async fn hold(up: Up) -> ExitCode {
     match serde_json::to_string(playground.ready()) {
         Ok(line) => {
             let mut out = std::io::stdout().lock();
-            // Whoever started it may not read on; that is no reason to end.
+            // Keep running even if the parent has stopped reading.
             let _ = writeln!(out, "{line}");
             let _ = out.flush();
         }

@@ -26,7 +26,7 @@ pub struct KeyAndCertificate {
 }
 
 impl Authority {
-    /// A new authority with the common name `name`.
+    /// Creates a CA with the common name `name`.
     pub fn new(name: &str) -> Result<Self> {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, name);
@@ -39,12 +39,12 @@ impl Authority {
         Ok(Self { issuer })
     }
 
-    /// Its own certificate, in PEM.
+    /// The CA certificate, in PEM.
     pub fn pem(&self) -> String {
         self.issuer.pem()
     }
 
-    /// Its own certificate, in DER.
+    /// The CA certificate, in DER.
     pub fn der(&self) -> &CertificateDer<'static> {
         self.issuer.der()
     }
@@ -64,7 +64,7 @@ impl Authority {
     pub fn client(&self, user: &str, groups: &[&str]) -> Result<KeyAndCertificate> {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, user);
-        // A name holds one value a type here; further groups go by the token file.
+        // rcgen keeps one value per attribute type. For more groups, use the token file.
         if let Some(group) = groups.first() {
             params
                 .distinguished_name

@@ -25,8 +25,8 @@ use certs::Authority;
 use component::Component;
 use users::{Context, User};
 
-/// The controllers that run: what budgets, replacement pods, deleted namespaces,
-/// garbage collection, unreachable nodes and volumes need.
+/// The enabled controllers. Tests need them for PodDisruptionBudgets, replacement pods, namespace
+/// deletion, garbage collection, unreachable nodes and volumes.
 const CONTROLLERS: &[&str] = &[
     "garbage-collector-controller",
     "namespace-controller",
@@ -56,27 +56,27 @@ resources:
   - secretbox: {keys: [{name: key2, secret: c2ltdWxhdGVkLXNlY3JldC13aXRoLTMyLWJ5dGVzLi4=}]}
 ";
 
-/// Where the API server stores.
+/// Which etcd the API server uses.
 #[derive(Clone, Debug, Default)]
 pub enum Storage {
-    /// In an etcd of its own, which nothing in the tests touches.
+    /// A dedicated etcd that tests do not disrupt.
     #[default]
     Own,
-    /// In the etcd whose client URLs these are.
+    /// The etcd cluster with these client URLs.
     Shared(Vec<String>),
 }
 
 /// How the control plane is started.
 #[derive(Clone, Debug)]
 pub struct ControlPlaneOptions {
-    /// Where the API server stores.
+    /// Which etcd the API server uses.
     pub storage: Storage,
-    /// How long a Node may go without a sign of life until it is `Unknown`.
+    /// How long a Node can miss heartbeats before it becomes `Unknown`.
     pub node_monitor_grace: Duration,
     /// A Unix socket with an HTTP CONNECT proxy by which the API server reaches
     /// Services (webhooks).
     pub egress: Option<PathBuf>,
-    /// Users besides the bed's own.
+    /// Users in addition to the default ones.
     pub users: Vec<User>,
 }
 
@@ -105,7 +105,7 @@ pub struct ControlPlane {
 }
 
 impl ControlPlane {
-    /// Starts it in `state` and waits until it is ready.
+    /// Starts the control plane in `state` and waits until it is ready.
     pub async fn start(
         programs: &ControlPlanePrograms,
         supervisor: &Arc<Supervisor>,
@@ -245,7 +245,7 @@ impl ControlPlane {
         &self.url
     }
 
-    /// The authority that the API server trusts, and that signed its certificate.
+    /// The CA that the API server trusts, and that signed its certificate.
     pub fn authority(&self) -> &Authority {
         &self.authority
     }
@@ -260,13 +260,13 @@ impl ControlPlane {
         &self.kubectl
     }
 
-    /// Client URL of the API server's own etcd; `None` where it stores in a shared one.
+    /// The client URL of the API server's dedicated etcd; `None` if etcd is shared.
     pub fn etcd_url(&self) -> Option<&str> {
         self.etcd_url.as_deref()
     }
 
-    /// A new client of `user`, one of the token file. A client lives on the runtime
-    /// that it is used on: make one for each.
+    /// Creates a client for a `user` in the token file. A client is bound to one runtime, so create
+    /// one per runtime.
     pub async fn client(&self, user: &str) -> Result<Client> {
         client_of(&self.url, user, &self.users, &self.authority.pem()).await
     }
@@ -276,12 +276,12 @@ impl ControlPlane {
         users::kubeconfig(contexts, &self.users, &self.authority.pem())
     }
 
-    /// A client's certificate of `user` in `group`, for a user whom the token file does not have.
+    /// Issues a client certificate for `user` in `group`, for users that are not in the token file.
     pub fn certificate(&self, user: &str, group: &str) -> Result<certs::KeyAndCertificate> {
         self.authority.client(user, &[group])
     }
 
-    /// An error if a part of it has ended by itself.
+    /// Fails if a component has exited unexpectedly.
     pub fn check(&self) -> Result<()> {
         let parts = [&self.api_server, &self.controller_manager].map(|c| c.process().clone());
         match parts
@@ -305,7 +305,7 @@ impl ControlPlane {
         Ok(())
     }
 
-    /// The controllers run once the ServiceAccount of `default` is there: pods can be created.
+    /// Waits until the controllers have created the `default` ServiceAccount, which pods require.
     async fn wait_controllers(&self, admin: &Client) -> Result<()> {
         use k8s_openapi::api::core::v1::ServiceAccount;
         let accounts: kube::Api<ServiceAccount> = kube::Api::namespaced(admin.clone(), "default");
@@ -344,7 +344,7 @@ pub(crate) async fn client_of_token(
     Ok(ichor_rules::connect::client(config_of(&text).await?)?)
 }
 
-/// The configuration that the current context of a kubeconfig's text names.
+/// Builds a client configuration from the current context of a kubeconfig.
 pub(crate) async fn config_of(kubeconfig: &str) -> Result<Config> {
     let bad = |e: kube::config::KubeconfigError| {
         BedError::Refused(format!("a kubeconfig of the bed's own is unusable: {e}"))
@@ -361,7 +361,7 @@ fn start_etcd(
     dir: &Path,
 ) -> Result<(Process, String)> {
     let data = dir.join("etcd");
-    // What an earlier bed stored in this folder is not this one's.
+    // Discard any data from an earlier test bed.
     match fs::remove_dir_all(&data) {
         Err(e) if e.kind() != std::io::ErrorKind::NotFound => return Err(BedError::file(&data, e)),
         _ => {}

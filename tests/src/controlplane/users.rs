@@ -35,7 +35,7 @@ pub(super) fn own() -> Vec<User> {
         User::new("admin", &["system:masters"]),
         User::new("editor", &[]),
         User::new("viewer", &[]),
-        // The bed's own hands: the stand-ins for kubelet and scheduler.
+        // Used by the test bed itself, for the simulated kubelets and scheduler.
         User::new("bed", &["system:masters"]),
         User::new("system:kube-controller-manager", &[]),
     ]
@@ -64,7 +64,7 @@ pub struct Context {
 }
 
 impl Context {
-    /// Context `name`: as `user`, at the server with the URL `server`.
+    /// Creates the context `name` for `user` and the API server URL `server`.
     pub fn new(name: &str, user: &str, server: &str) -> Self {
         Self {
             name: name.to_owned(),
@@ -74,8 +74,8 @@ impl Context {
     }
 }
 
-/// A kubeconfig with `contexts` of some of `users`; every context sets the namespace
-/// `default`, the first is the current one.
+/// Builds a kubeconfig with `contexts`, taking their tokens from `users`. Every context uses the
+/// namespace `default`, and the first is the current one.
 pub(super) fn kubeconfig(contexts: &[Context], users: &[User], ca: &str) -> Result<String> {
     let ca = base64::engine::general_purpose::STANDARD.encode(ca);
     let (mut clusters, mut logins, mut names) = (String::new(), String::new(), String::new());

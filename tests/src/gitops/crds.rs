@@ -7,21 +7,21 @@ use super::Manager;
 use crate::bed::objects::ensure;
 use crate::error::{BedError, Result};
 
-/// Argo CD's (`tests/crds/README.md`).
+/// The Argo CD CRDs (`tests/crds/README.md`).
 const ARGOCD: [&str; 2] = [
     include_str!("../../crds/argocd-applications.yaml"),
     include_str!("../../crds/argocd-appprojects.yaml"),
 ];
 
-/// Flux'.
+/// The Flux CRDs.
 const FLUX: [&str; 3] = [
     include_str!("../../crds/flux-gitrepositories.yaml"),
     include_str!("../../crds/flux-helmreleases.yaml"),
     include_str!("../../crds/flux-kustomizations.yaml"),
 ];
 
-/// Applies those of a manager. They are served a moment later: whoever creates an object
-/// of theirs tries until then.
+/// Creates the CRDs of `manager`. The API server serves them only after a short delay, so callers
+/// must retry when they create custom resources.
 pub(super) async fn apply(client: &Client, manager: Manager) -> Result<()> {
     let texts: &[&str] = match manager {
         Manager::None => &[],

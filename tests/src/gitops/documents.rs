@@ -13,7 +13,7 @@ use crate::error::{BedError, Result};
 
 pub(super) const README: &str = "# infra\n\nWhat is merged here is deployed.\n";
 
-/// One file with a document for each machine, comments and all.
+/// A manifest file with one document per machine, including YAML comments.
 pub(super) fn machines(nodes: &[NodeInfo]) -> String {
     let mut text = "# The workers of rack 7. Do not edit them in the cluster.\n".to_owned();
     for (index, node) in nodes.iter().enumerate() {
@@ -66,7 +66,7 @@ spec:
     )
 }
 
-/// What a repository with them begins with.
+/// The initial files of a repository with these machines.
 pub(super) fn files(machines: &str) -> [(&str, &str); 2] {
     [(FILE, machines), ("README.md", README)]
 }
@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_repository_begins_with_is_an_approved_worker_and_a_pending_one() {
+    fn initial_repository_has_an_approved_and_a_pending_worker() {
         let node = |name: &str| NodeInfo {
             name: name.to_owned(),
             role: "worker",

@@ -18,7 +18,7 @@ pub(super) fn objects(repository: &str) -> Vec<Value> {
     ]
 }
 
-/// The labels by which the Kustomization owns an object; its inventory decides.
+/// The Kustomization's ownership labels. Its inventory is the authoritative record.
 pub(super) fn mark() -> Value {
     json!({"labels": {
         "kustomize.toolkit.fluxcd.io/name": NAME,

@@ -23,15 +23,15 @@ use crate::bed::objects::{self, NAMESPACE};
 use crate::controlplane::{ControlPlane, client_of_token};
 use crate::error::{BedError, Result};
 
-/// The worker that Git approves.
+/// The worker that is approved in Git.
 pub const APPROVED: &str = "m1";
-/// The worker that waits in maintenance for its approval.
+/// The worker that is in maintenance mode, awaiting approval.
 pub const PENDING: &str = "m2";
 /// Name of the Application, or of Kustomization and GitRepository.
 pub const NAME: &str = "infra";
-/// The file that both machines stand in.
+/// The file that defines both machines.
 pub const FILE: &str = "clusters/demo/machines.yaml";
-/// Where that file is.
+/// The directory of that file.
 const FOLDER: &str = "clusters/demo";
 /// The branch that is deployed.
 pub const BRANCH: &str = "main";
@@ -50,7 +50,7 @@ pub enum Manager {
 }
 
 impl Manager {
-    /// Where the controller and its objects live.
+    /// The namespace of the controller and its objects.
     pub fn namespace(self) -> &'static str {
         match self {
             Self::None => "default",
@@ -59,8 +59,7 @@ impl Manager {
         }
     }
 
-    /// The ServiceAccount that writes, which is the field manager's name as well but for
-    /// Argo CD.
+    /// The ServiceAccount that applies objects. Except for Argo CD, this is also the field manager.
     pub fn account(self) -> &'static str {
         match self {
             Self::None => "default",
@@ -77,13 +76,13 @@ impl Manager {
     }
 }
 
-/// Which programs Git and its manager are.
+/// Whether the Git host and GitOps controller are simulated or real.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Parts {
-    /// [`GitOps`]: a sync is a call.
+    /// [`GitOps`]: syncs only when called.
     #[default]
     StandIn,
-    /// [`real::RealGitOps`]: controllers sync by themselves.
+    /// [`real::RealGitOps`]: the controllers sync automatically.
     Real,
 }
 
@@ -94,28 +93,28 @@ pub struct ShownPull {
     pub number: u64,
     /// `open`, `closed` or `merged`.
     pub state: &'static str,
-    /// The branch that it brings.
+    /// The source branch.
     pub branch: String,
-    /// The branch that it goes to.
+    /// The target branch.
     pub base: String,
     /// Title.
     pub title: String,
     /// Description.
     pub body: String,
-    /// Its page.
+    /// The URL of its web page.
     pub url: String,
-    /// What it changes, as a unified diff.
+    /// The changes, as a unified diff.
     pub diff: String,
 }
 
 /// One object that was applied: kind, namespace, name.
 type Applied = (String, String, String);
 
-/// Git, and what deploys from it.
+/// A mock Git host and a simulated GitOps controller.
 pub struct GitOps {
     manager: Manager,
     host: Server,
-    /// What the repository had at the beginning.
+    /// The initial content of the machines file.
     machines: String,
     token: String,
     server: String,
@@ -125,10 +124,10 @@ pub struct GitOps {
 }
 
 impl GitOps {
-    /// Starts the Git host and writes the manager's definitions, accounts and objects. The
-    /// machines come with the first [`sync`](Self::sync).
+    /// Starts the Git host and creates the controller's CRDs, ServiceAccounts and objects. The
+    /// first [`sync`](Self::sync) creates the machines.
     ///
-    /// Errors: an object that the API server does not take within a minute.
+    /// Errors: the API server does not accept an object within a minute.
     pub(crate) async fn start(
         manager: Manager,
         plane: &ControlPlane,
@@ -162,15 +161,15 @@ impl GitOps {
         Ok(gitops)
     }
 
-    /// Everything that stands in the cluster before the first sync.
+    /// The objects that exist before the first sync.
     fn declared(&self) -> Vec<Value> {
         let (namespace, account) = (self.manager.namespace(), self.manager.account());
         let mut all = vec![
             json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}}),
             json!({"apiVersion": "v1", "kind": "ServiceAccount",
                 "metadata": {"name": account, "namespace": namespace}}),
-            // What a sync needs, and not the verb `override`: the exemption by name is what
-            // lets it through.
+            // The permissions that a sync needs. `override` is omitted, because the controller is
+            // exempted by name.
             json!({"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRole",
             "metadata": {"name": account},
             "rules": [
@@ -196,7 +195,7 @@ impl GitOps {
         all
     }
 
-    /// What deploys.
+    /// The simulated GitOps controller.
     pub fn manager(&self) -> Manager {
         self.manager
     }
@@ -216,7 +215,7 @@ impl GitOps {
         format!("{}/{REPOSITORY}.git", self.host_url())
     }
 
-    /// The token that the Git host takes: for `GITEA_TOKEN`.
+    /// The Git host's access token, for `GITEA_TOKEN`.
     pub fn token(&self) -> &str {
         &self.token
     }
@@ -245,9 +244,9 @@ impl GitOps {
         self.host.repository(show)
     }
 
-    /// Merges a pull request and syncs; what the sync did.
+    /// Merges a pull request and syncs. Returns the sync's output.
     ///
-    /// Errors: the request cannot be merged; it was merged, and an object was not taken.
+    /// Errors: the merge fails, or the merge succeeds but an object is rejected.
     pub async fn merge(&self, number: u64) -> Result<Vec<String>> {
         self.host
             .repository(|repository| repository.merge(number))
@@ -263,13 +262,13 @@ impl GitOps {
         self.sync().await
     }
 
-    /// Puts the repository back to what it was at the beginning: no branch, no request.
+    /// Restores the initial files, and deletes all other branches and all pull requests.
     pub fn reset(&self) {
         let files = documents::files(&self.machines);
         self.host.repository(|repository| repository.reset(&files));
     }
 
-    /// A client that is the controller, by a token of its ServiceAccount.
+    /// A client that authenticates as the controller's ServiceAccount.
     pub async fn controller(&self) -> Result<Client> {
         let namespace = NAMESPACE;
         client_of_token(
@@ -286,7 +285,7 @@ impl GitOps {
     }
 }
 
-/// So that the plugin can tell who manages what.
+/// A RoleBinding that lets the plugin determine GitOps ownership.
 fn readers(namespace: &str) -> Value {
     let readers = ["editor", "viewer"]
         .map(|user| json!({"apiGroup": "rbac.authorization.k8s.io", "kind": "User", "name": user}));

@@ -13,11 +13,11 @@ use crate::error::{BedError, Result};
 use crate::wait::until;
 
 impl GitOps {
-    /// Applies what Git has, deletes what it no longer has, and writes the manager's
-    /// status; one line for each object. A webhook that does not answer yet is waited for.
+    /// Applies the objects in Git, prunes removed ones, and writes the controller's status. Returns
+    /// one line per object. Waits for the webhook if it is not serving yet.
     ///
-    /// Errors: a document that cannot be read, an object that is refused. What was applied
-    /// by then stays applied.
+    /// Errors: a document is invalid, or an object is rejected. Objects that were already applied
+    /// are not rolled back.
     pub async fn sync(&self) -> Result<Vec<String>> {
         let client = self.controller().await?;
         let (documents, revision) = self.host().repository(|repository| {
@@ -33,7 +33,7 @@ impl GitOps {
             now.insert(object);
         }
         let gone: Vec<Applied> = self.applied().difference(&now).cloned().collect();
-        // What is not pruned yet is pruned by a later sync.
+        // Keep tracking each object until it is pruned, so that a later sync can retry.
         self.applied().extend(now.iter().cloned());
         for object in gone {
             prune(&client, &object).await?;
@@ -99,7 +99,7 @@ impl GitOps {
             Manager::None => Ok(()),
             Manager::ArgoCd => {
                 let status = argocd::status(&self.repository_url(), revision, &now, all);
-                // Argo CD's definition has no status subresource.
+                // Argo CD's CRD has no status subresource.
                 write("argoproj.io", "v1alpha1", "Application", false, status).await
             }
             Manager::Flux => {

@@ -350,7 +350,7 @@ fn absolute(path: &str) -> std::io::Result<PathBuf> {
     std::path::absolute(path)
 }
 
-/// The playground's answer.
+/// The playground's response to a command.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reply {
     /// Exit code: 0 done, 1 failed, 2 an unknown name.

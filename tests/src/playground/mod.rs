@@ -28,18 +28,18 @@ pub use server::Server;
 pub struct Ready {
     /// Path of the kubeconfig.
     pub kubeconfig: PathBuf,
-    /// Path of kubectl; it finds the plugin by itself.
+    /// The path of a kubectl that finds the plugin automatically.
     pub kubectl: PathBuf,
     /// A folder for `PATH`, with kubectl and the plugin.
     pub path: PathBuf,
     /// The nodes of the cluster.
     pub nodes: Vec<NodeInfo>,
-    /// The control plane in maintenance.
+    /// The spare control plane, in maintenance mode.
     pub spare: Option<NodeInfo>,
     /// With GitOps: the worker that waits for its approval.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pending: Option<NodeInfo>,
-    /// With GitOps: Git, and how it is reached.
+    /// With GitOps: how to access the Git host.
     #[serde(flatten)]
     pub git: Option<Git>,
     /// With backups: what a restore needs.
@@ -47,18 +47,18 @@ pub struct Ready {
     pub backups: Option<BackupAccess>,
 }
 
-/// The stand-in Git host.
+/// The mock Git host.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Git {
     /// Its URL.
     pub git_host: String,
-    /// URL of the repository with the tracked objects' documents.
+    /// The URL of the repository with the manifests.
     pub repository: String,
-    /// A file with its token, which the plugin takes as `GITEA_TOKEN` where `GITEA_HOST` names
-    /// the host; the playground's kubectl hands all of this over by itself.
+    /// The file with the host's token. The plugin reads the token from `GITEA_TOKEN` if
+    /// `GITEA_HOST` names the host. The playground's kubectl sets both automatically.
     pub git_token_file: PathBuf,
-    /// For `GIT_CONFIG_GLOBAL`: the host and its authority, above the person's own settings.
+    /// For `GIT_CONFIG_GLOBAL`: extends the user's Git configuration with the host and its CA.
     pub git_config: PathBuf,
 }
 
@@ -71,7 +71,7 @@ pub struct Playground {
 }
 
 impl Playground {
-    /// Puts a bed up in `options.state`, with the plugin beside kubectl, and listens for
+    /// Starts a test bed in `options.state`, installs the plugin next to kubectl, and listens for
     /// commands.
     pub async fn up(options: BedOptions) -> Result<Self> {
         let progress = Arc::clone(&options.progress);
@@ -114,7 +114,7 @@ impl Playground {
         })
     }
 
-    /// What there is.
+    /// The playground's paths and nodes.
     pub fn ready(&self) -> &Ready {
         &self.ready
     }
@@ -124,12 +124,12 @@ impl Playground {
         &self.bed
     }
 
-    /// Ends everything.
+    /// Stops the playground.
     pub async fn down(self) -> Result<()> {
         self.server.stop().await;
         match Arc::into_inner(self.bed) {
             Some(bed) => bed.stop().await,
-            // A command is still at work; what the bed started goes with the process.
+            // A command is still running. The test bed's children die when this process exits.
             None => Ok(()),
         }
     }
@@ -139,8 +139,7 @@ impl Playground {
 async fn programs(bed: &Bed, plugin: &Path, git: Option<&Git>) -> Result<PathBuf> {
     let bin = bed.state().join("bin");
     fs::create_dir_all(&bin).map_err(|e| BedError::file(&bin, e))?;
-    // kubectl looks for plugins on its PATH: through this one it finds ours wherever it
-    // is called from.
+    // kubectl finds plugins on `PATH`. This wrapper adds Ichor's, wherever it is called from.
     let token = git.map_or_else(String::new, |git| {
         let file = git.git_token_file.display();
         let host = &git.git_host;
@@ -165,7 +164,7 @@ async fn programs(bed: &Bed, plugin: &Path, git: Option<&Git>) -> Result<PathBuf
         std::os::unix::fs::symlink("../agents/ichor-agent", &link)
             .map_err(|e| BedError::file(&link, e))?;
     }
-    // Writes kubectl_complete-ichor beside it.
+    // Writes kubectl_complete-ichor next to the plugin.
     let status = tokio::process::Command::new(bin.join("kubectl-ichor"))
         .args(["completion", "--install"])
         .arg(&bin)
@@ -179,8 +178,8 @@ async fn programs(bed: &Bed, plugin: &Path, git: Option<&Git>) -> Result<PathBuf
     Ok(bin)
 }
 
-/// Where the playground in `state` listens: the file holds the path of a socket, since a
-/// socket's own path must be short.
+/// The file in `state` that contains the control socket's path. The socket is elsewhere, because
+/// its path must be short.
 pub(crate) fn socket_file(state: &Path) -> PathBuf {
     state.join("ctl.socket")
 }

@@ -13,13 +13,13 @@ use crate::proxy::faults::{Fault, Matcher};
 use super::command::{AgentAction, ApiAction, Command, EtcdAction, GitAction, OutputFormat, Which};
 use super::table::table;
 
-/// How long an agent that was told to end is waited for.
+/// How long to wait for an agent to stop.
 const STOP: Duration = Duration::from_mins(1);
 
-/// How long one that was started is waited for until it is ready.
+/// How long to wait for a started agent to become ready.
 const SETTLE: Duration = Duration::from_secs(15);
 
-/// Does it; what is to be printed.
+/// Runs a command. Returns the text to print.
 pub(super) async fn perform(bed: &Bed, command: Command) -> Result<String> {
     match command {
         Command::Node { name, action } => bed.node_action(&name, action).await,

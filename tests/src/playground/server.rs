@@ -46,7 +46,7 @@ impl Server {
         Ok(Self { file, task })
     }
 
-    /// Listens no more; a command that is being done is broken off.
+    /// Stops listening and aborts any running command.
     pub async fn stop(self) {
         let _ = fs::remove_file(&self.file);
         self.task.abort();

@@ -26,7 +26,7 @@ pub(super) fn table(header: &[&str], rows: &[Vec<String>]) -> String {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn columns_are_three_blanks_apart() {
+    fn columns_are_three_spaces_apart() {
         let rows = [vec!["cp-1".to_owned(), "true".to_owned()]];
         assert_eq!(
             super::table(&["NAME", "STARTED"], &rows),

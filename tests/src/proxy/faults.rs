@@ -10,14 +10,14 @@ use tokio::time::Instant;
 
 use crate::error::{BedError, Result};
 
-/// What happens to a request that a fault is meant for.
+/// A fault to inject into matching requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// It reaches the API server this much later, even where its sender has given up by then.
+    /// Delays the request. It reaches the API server even if the client has given up.
     Delay(Duration),
-    /// It is applied, then the connection is cut without an answer.
+    /// Applies the request, then closes the connection without a response.
     DropAnswer,
-    /// It is answered with this code: without being applied, or `after` it was.
+    /// Responds with this code, either instead of applying the request or `after` applying it.
     Status {
         /// The HTTP status code.
         code: u16,
@@ -26,7 +26,7 @@ pub enum Fault {
     },
 }
 
-/// Which requests a fault is meant for.
+/// Selects the requests that a fault applies to.
 #[derive(Clone, Debug, Default)]
 pub struct Matcher {
     method: Option<Method>,
@@ -34,8 +34,8 @@ pub struct Matcher {
 }
 
 impl Matcher {
-    /// Reads `METHOD PATH-REGEX`, `METHOD` or `PATH-REGEX`. The method is HTTP's, `*`
-    /// is any; the expression is looked for anywhere in the path with its query.
+    /// Parses `METHOD PATH-REGEX`, `METHOD` or `PATH-REGEX`. The method is an HTTP method, or `*`
+    /// for any. The expression can match anywhere in the path and query.
     pub fn parse(text: &str) -> Result<Self> {
         let text = text.trim();
         let (method, path) = match text.split_once(char::is_whitespace) {
@@ -91,14 +91,14 @@ struct Rule {
     times: Option<u64>,
 }
 
-/// What is to be done with one request.
+/// The faults to apply to one request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Plan {
     pub delay: Option<Duration>,
     pub end: Option<Fault>,
 }
 
-/// The faults that are set, in the order in which they were.
+/// The active faults, in the order in which they were set.
 #[derive(Debug)]
 pub struct Faults {
     rules: Mutex<Vec<Rule>>,
@@ -117,7 +117,7 @@ impl Default for Faults {
 }
 
 impl Faults {
-    /// Sets `fault` for the requests that `matcher` takes, for so many of them, or until
+    /// Injects `fault` into the requests that match `matcher`, either `times` times or until
     /// [`clear`](Self::clear).
     pub fn set(&self, fault: Fault, matcher: Matcher, times: Option<u64>) {
         self.rules().push(Rule {
@@ -127,7 +127,7 @@ impl Faults {
         });
     }
 
-    /// Cuts every connection, watches too, and takes no other for `time`.
+    /// Closes all connections, including watches, and rejects new ones for `time`.
     pub fn outage(&self, time: Duration) {
         self.outage.send_replace(Some(Instant::now() + time));
     }
@@ -161,18 +161,18 @@ impl Faults {
         }
     }
 
-    /// Fair weather again.
+    /// Removes all faults and ends any outage.
     pub fn clear(&self) {
         self.rules().clear();
         self.outage.send_replace(None);
     }
 
-    /// Whether no fault that was set with a number of times is left.
+    /// Whether every fault with a limited count has been used up.
     pub fn spent(&self) -> bool {
         self.rules().iter().all(|rule| rule.times.is_none())
     }
 
-    /// Takes what is meant for one request: every delay, and the first that ends it.
+    /// Consumes the faults that match a request: every delay, and the first terminal fault.
     pub(super) fn take(&self, method: &Method, path: &str) -> Plan {
         let mut plan = Plan::default();
         let mut rules = self.rules();
@@ -218,7 +218,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_fault_takes_only_what_it_is_meant_for_and_only_so_often() {
+    fn fault_applies_to_matching_requests_up_to_its_count() {
         let faults = Faults::default();
         let matcher = Matcher::parse("patch /talosmachines/[^/]+/status$").unwrap();
         faults.set(Fault::DropAnswer, matcher, Some(2));
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn delays_add_up_and_the_first_end_wins() {
+    fn delays_add_up_and_the_first_terminal_fault_wins() {
         let faults = Faults::default();
         let any = Matcher::default;
         faults.set(Fault::Delay(Duration::from_millis(5)), any(), None);
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_matcher_names_what_it_cannot_read() {
+    fn matcher_errors_name_the_invalid_part() {
         assert!(
             Matcher::parse("FETCH /api")
                 .unwrap_err()

@@ -7,14 +7,14 @@ use http::Method;
 use jiff::Timestamp;
 use serde::Serialize;
 
-/// How many requests are kept; the oldest go first.
+/// The maximum number of requests kept. The oldest are dropped first.
 const KEPT: usize = 200_000;
 
 /// One request.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ApiRequest {
-    /// When it was answered, or its answer dropped.
+    /// When the response was sent or dropped.
     pub time: Timestamp,
     /// Its `User-Agent`.
     pub user_agent: String,
@@ -26,14 +26,14 @@ pub struct ApiRequest {
     pub verb: String,
     /// The resource, with its subresource: `pods`, `pods/eviction`; empty for other paths.
     pub resource: String,
-    /// The status code that the API server gave; 0 where it was not asked, or did not answer.
+    /// The API server's status code; 0 if the request was not forwarded or got no response.
     pub code: u16,
-    /// What the proxy did to it, if anything.
+    /// The injected fault, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fault: Option<String>,
 }
 
-/// Requests counted alike.
+/// The number of requests with the same user agent, verb and resource.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RequestCount {
@@ -43,11 +43,11 @@ pub struct RequestCount {
     pub verb: String,
     /// Resource with subresource.
     pub resource: String,
-    /// How many.
+    /// The number of requests.
     pub count: u64,
 }
 
-/// Every request that went through.
+/// A log of the proxied requests.
 #[derive(Debug, Default)]
 pub struct RequestLog {
     requests: Mutex<Vec<ApiRequest>>,
@@ -62,32 +62,32 @@ impl RequestLog {
         requests.push(request);
     }
 
-    /// A copy of all.
+    /// A copy of all requests.
     pub fn all(&self) -> Vec<ApiRequest> {
         self.requests().clone()
     }
 
-    /// How many there were; with [`since`](Self::since), marks a moment.
+    /// The number of requests. Use it as a mark for [`since`](Self::since).
     pub fn len(&self) -> usize {
         self.requests().len()
     }
 
-    /// Whether there was none.
+    /// Whether the log is empty.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Those that came after there were `mark`.
+    /// The requests after the first `mark`.
     pub fn since(&self, mark: usize) -> Vec<ApiRequest> {
         self.requests().get(mark..).unwrap_or_default().to_vec()
     }
 
-    /// Forgets all.
+    /// Clears the log.
     pub fn clear(&self) {
         self.requests().clear();
     }
 
-    /// How many of each kind.
+    /// Counts the requests by user agent, verb and resource.
     pub fn counts(&self) -> Vec<RequestCount> {
         let mut counts = BTreeMap::<(String, String, String), u64>::new();
         for request in self.requests().iter() {
@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn requests_are_named_as_rbac_names_them() {
+    fn requests_map_to_rbac_verbs_and_resources() {
         let of = |method: Method, path: &str| {
             let (verb, resource) = verb_and_resource(&method, path);
             format!("{verb} {resource}")

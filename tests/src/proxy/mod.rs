@@ -1,8 +1,8 @@
 //! A fault-injecting proxy in front of the API server.
 //!
-//! It ends TLS with a certificate of the bed's authority, passes the caller's
-//! credentials (bearer tokens; not client certificates) on, and answers, delays or drops
-//! as [`Faults`] say. Watches stream through.
+//! It terminates TLS with a certificate from the test bed's CA, and forwards bearer tokens but not
+//! client certificates. It fails, delays or drops requests according to [`Faults`]. Watches are
+//! streamed.
 
 pub mod faults;
 pub mod log;
@@ -55,8 +55,8 @@ struct Shared {
 }
 
 impl ApiProxy {
-    /// Starts one in front of the API server at `api_server` (`https://host:port`),
-    /// whose certificate `authority` signed.
+    /// Starts a proxy for the API server at `api_server` (`https://host:port`), whose certificate
+    /// `authority` signed.
     pub async fn start(api_server: &str, authority: &Authority) -> Result<Self> {
         let host = api_server
             .parse::<Uri>()
@@ -90,12 +90,12 @@ impl ApiProxy {
         &self.url
     }
 
-    /// Its weather.
+    /// The faults that the proxy injects.
     pub fn faults(&self) -> &Arc<Faults> {
         &self.faults
     }
 
-    /// What went through it.
+    /// The log of proxied requests.
     pub fn log(&self) -> &RequestLog {
         &self.log
     }
@@ -128,7 +128,7 @@ fn upstream(authority: &Authority) -> Result<Upstream> {
 }
 
 async fn accept(listener: TcpListener, acceptor: TlsAcceptor, shared: Arc<Shared>) {
-    // Its connections end with it.
+    // Dropping the set closes all connections.
     let mut connections = tokio::task::JoinSet::new();
     loop {
         tokio::select! {
@@ -159,7 +159,7 @@ async fn serve(stream: TcpStream, acceptor: TlsAcceptor, shared: Arc<Shared>) {
             return;
         };
         let service = service_fn(move |request| answer(request, Arc::clone(&shared)));
-        // An error here is a client that went, or an answer that was dropped on purpose.
+        // An error means that the client disconnected or a fault dropped the response.
         let _ = hyper::server::conn::http1::Builder::new()
             .serve_connection(TokioIo::new(stream), service)
             .await;
@@ -182,7 +182,7 @@ async fn drop_packets(socket: Socket) {
     drop(socket);
 }
 
-/// What becomes of one request. An error closes the connection without an answer.
+/// Handles one request. An error closes the connection without a response.
 async fn answer(
     request: Request<Incoming>,
     shared: Arc<Shared>,
@@ -196,8 +196,7 @@ async fn answer(
     if plan == Plan::default() {
         return forward(request.map(boxed), path, plan, shared).await;
     }
-    // From here on it goes its way even where its sender gives up: a message that is
-    // late arrives all the same.
+    // Forward in a separate task, so that a delayed request arrives even if the client gives up.
     let (parts, body) = request.into_parts();
     let body = body.collect().await?.to_bytes();
     let request = Request::from_parts(parts, full(body));
@@ -248,7 +247,7 @@ async fn forward(
     match plan.end {
         None | Some(Fault::Delay(_)) => Ok(response.map(boxed)),
         Some(end) => {
-            // The API server answers once the write is stored; a watch has no end to wait for.
+            // A complete response means that the write is stored. A watch never completes.
             if !watches {
                 response.into_body().collect().await?;
             }
@@ -276,7 +275,7 @@ fn describe(plan: Plan) -> Option<String> {
     }
 }
 
-/// An answer in the shape that the API server gives its errors.
+/// Builds an error response in the API server's format.
 fn status(code: u16, when: &str) -> Result<Response<Body>, BoxError> {
     let reason = match code {
         400 => "BadRequest",
@@ -301,7 +300,7 @@ fn status(code: u16, when: &str) -> Result<Response<Body>, BoxError> {
         .status(StatusCode::from_u16(code)?)
         .header(CONTENT_TYPE, "application/json");
     if code == 429 {
-        // So does the API server where it is overloaded (but not where a budget refuses).
+        // The API server sets this when overloaded, but not when a PodDisruptionBudget blocks.
         response = response.header(RETRY_AFTER, "1");
     }
     Ok(response.body(full(Bytes::from(body.to_string())))?)

@@ -1,5 +1,5 @@
-//! What a command costs: wall time and memory, by GNU time where it is installed. (A child's
-//! own figure would not do: Linux counts the memory of the process it was forked from.)
+//! Measures a command's wall time and, if GNU time is installed, its memory. The child's own
+//! resource usage is unsuitable, because Linux includes the memory of the process that forked it.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -8,16 +8,16 @@ use std::time::{Duration, Instant};
 use ichor_tests::bed::Bed;
 use ichor_tests::error::{BedError, Result};
 
-/// Figures of one command.
+/// The measurements of one command.
 #[derive(Clone, Copy, Debug)]
 pub struct Cost {
     /// Seconds, the fastest of the runs.
     pub wall: f64,
-    /// Megabytes at most; `None` where GNU time is not installed.
+    /// Peak memory in megabytes; `None` if GNU time is not installed.
     pub memory: Option<f64>,
 }
 
-/// Runs `program` with `args` some times. An empty variable is taken away.
+/// Runs `program` with `args` `runs` times. An empty value in `env` unsets the variable.
 pub fn measure(program: &Path, args: &[&str], env: &[(&str, &str)], runs: usize) -> Result<Cost> {
     let failed = |why: String| BedError::Refused(format!("{} failed: {why}", program.display()));
     let run = |through: Option<&str>| {

@@ -1,9 +1,9 @@
 //! Benchmarks a drain against `kubectl drain` on the same API server.
 //!
-//! Wall time is taken straight at the API server. Calls are counted in a second run through
-//! the bed's proxy, which both pay alike; beside them stands what the API server counts
-//! meanwhile for pods, budgets and Nodes: an eviction makes it list budgets and write one,
-//! again and again where two evictions meet, and the disruption controller answers.
+//! Wall time is measured with a direct connection. A second run counts each client's requests
+//! through the proxy. The report also shows the API server's own count for pods,
+//! PodDisruptionBudgets and Nodes: each eviction lists budgets and updates one, retries on
+//! conflicts with other evictions, and triggers the disruption controller.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -74,7 +74,7 @@ impl Default for Options {
     }
 }
 
-/// How long a drain may take until the bench gives up.
+/// The timeout for a drain.
 const LIMIT: Duration = Duration::from_secs(600);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -101,7 +101,7 @@ struct Figures {
     served: usize,
 }
 
-/// Measures, and says on stderr what is being done.
+/// Runs the benchmark and reports progress on stderr.
 pub async fn run(options: &Options) -> Result<Vec<Row>> {
     let bed = Bed::start(BedOptions {
         control_planes: 1,
@@ -168,7 +168,7 @@ fn compare(pods: usize, budgets: usize, figures: &[Figures]) -> Vec<Row> {
         1 => "one budget".to_owned(),
         n => format!("{n} budgets"),
     };
-    // What the project asks of itself: a quarter under one budget, never slower elsewhere.
+    // The target is a quarter of kubectl's time with one budget, and no slower otherwise.
     let wanted = if budgets == 1 { 0.25 } else { 1.0 };
     #[allow(clippy::cast_precision_loss)] // Thousands of calls.
     let number = |calls: usize| calls as f64;
@@ -191,8 +191,8 @@ fn compare(pods: usize, budgets: usize, figures: &[Figures]) -> Vec<Row> {
     ]
 }
 
-/// What the API server has counted so far for pods, budgets and Nodes, its own calls to
-/// itself and the controllers' included.
+/// The API server's request count for pods, PodDisruptionBudgets and Nodes, including its loopback
+/// requests and those of controllers.
 async fn served(bed: &Bed) -> Result<usize> {
     let client = bed.client("admin").await?;
     let request = http::Request::get("/metrics")
@@ -206,7 +206,7 @@ async fn served(bed: &Bed) -> Result<usize> {
     Ok(text
         .lines()
         .filter(|line| line.starts_with("apiserver_request_total{"))
-        // A watch is counted when it ends, whoever's it was.
+        // Skip watches: any client's watch is counted when it ends.
         .filter(|line| !line.contains("verb=\"WATCH\""))
         .filter(|line| {
             resources
@@ -218,7 +218,7 @@ async fn served(bed: &Bed) -> Result<usize> {
         .sum())
 }
 
-/// A node of `pods` ready pods, spread over `budgets` budgets that allow all of them.
+/// Creates a node with `pods` ready pods, spread over `budgets` budgets that allow all evictions.
 async fn node(bed: &Bed, name: &str, pods: usize, budgets: usize) -> Result<Workload> {
     let node = Workload::new(bed, name).await?;
     let app = |i: usize| match budgets {
@@ -269,7 +269,7 @@ async fn drain_as(
     )))
 }
 
-/// As the agent's removal does it: pass after pass, its own account, the same limits.
+/// Drains as the agent does in a removal: in repeated passes, with its ServiceAccount and limits.
 async fn ichor(bed: &Bed, node: &str, url: &str, options: &Options) -> Result<()> {
     let client = agent_client(bed, url).await?;
     let lock = held(node).await?;

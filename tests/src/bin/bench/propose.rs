@@ -11,7 +11,7 @@ use crate::Size;
 use crate::command::measure;
 use crate::table::Row;
 
-/// Measures, and says on stderr what is being done.
+/// Runs the benchmark and reports progress on stderr.
 pub async fn run(size: Size) -> Result<Vec<Row>> {
     let plugin = own_program("kubectl-ichor", &[], Some("KUBECTL_ICHOR"), |line| {
         eprintln!("{line}");

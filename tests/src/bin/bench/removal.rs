@@ -26,7 +26,7 @@ fn refused(error: kube::Error) -> BedError {
     BedError::Refused(error.to_string())
 }
 
-/// Measures, and says on stderr what is being done.
+/// Runs the benchmark and reports progress on stderr.
 pub async fn run(size: Size) -> Result<Vec<Row>> {
     let mut rows = Vec::new();
     let mut smallest = HashMap::new();
@@ -98,7 +98,7 @@ async fn fill_offline(bed: &Bed, padding: &mut Padding, machines: usize) -> Resu
     .await
 }
 
-/// Reboots cp-2. Own time: the wall time less what the machine took until its Node was Ready again.
+/// Reboots cp-2. The reported time excludes the wait for its Node to become Ready again.
 async fn reboot(bed: &Bed) -> Result<(f64, usize)> {
     let client = bed.client("admin").await?;
     quiet(bed).await?;
@@ -158,13 +158,13 @@ async fn reboot(bed: &Bed) -> Result<(f64, usize)> {
     Ok(((wall - waited).max(0.0), counted))
 }
 
-/// The requests since `mark` that a write about `machine` caused. What the webhook asks about the write
-/// itself is told by a dry run, and taken off.
+/// Counts the requests since `mark` that a write to `machine` caused. Callers measure the webhook's
+/// own requests with a dry run, and subtract them.
 fn counted(bed: &Bed, mark: usize, machine: &str) -> usize {
     let requests = bed.proxy().log().since(mark).into_iter();
     let counted = requests
         .filter(|r| r.verb != "watch" && r.resource != "pods/eviction" && r.resource != "leases")
-        // The looks at other machines, which come every half minute whatever is done.
+        // Exclude the probes of other machines, which run every 30 seconds regardless.
         .filter(|r| {
             let path = r.path.split('?').next().unwrap_or_default();
             let mut parts = path
@@ -180,8 +180,8 @@ fn counted(bed: &Bed, mark: usize, machine: &str) -> usize {
         .count()
 }
 
-/// Removes cp-1 once cp-4 has joined. Own time: the wall time less what Talos took to
-/// wipe and come back (from the reset's arrival until the machine is in maintenance mode).
+/// Removes cp-1 after cp-4 has joined. The reported time excludes the time from the reset request
+/// until the machine is in maintenance mode.
 async fn remove(bed: &Bed) -> Result<(f64, usize)> {
     let api: Api<TalosMachine> = Api::namespaced(bed.client("admin").await?, "default");
     let patch = |name: &'static str, patch: serde_json::Value| {
@@ -211,7 +211,7 @@ async fn remove(bed: &Bed) -> Result<(f64, usize)> {
         json!({"metadata": {"annotations": {names::ALLOW_DELETE: "true"}}}),
     )
     .await?;
-    // The looks that all this set off are not the removal's.
+    // Keep the reconciles that the setup triggered out of the measurement.
     quiet(bed).await?;
     let machine = bed.node("cp-1")?.clone();
     let wiped = tokio::spawn(async move {
@@ -247,7 +247,7 @@ async fn remove(bed: &Bed) -> Result<(f64, usize)> {
     Ok(((wall - waited).max(0.0), counted))
 }
 
-/// Waits until the agent has asked nothing for three seconds.
+/// Waits until the agent has sent no requests for three seconds.
 async fn quiet(bed: &Bed) -> Result<()> {
     let mut last = (usize::MAX, Instant::now());
     wait::until(LIMIT, "the agent to have nothing to do", || {
@@ -272,7 +272,7 @@ async fn quiet(bed: &Bed) -> Result<()> {
     .await
 }
 
-/// The agent with 500 machines, 50 patches and nothing to do.
+/// Measures an idle agent with 500 machines and 50 patches.
 pub async fn idle(size: Size) -> Result<Vec<Row>> {
     let (machines, count, seconds) = size.choose((500, 50, 45), (7, 2, 1));
     let bed = Bed::start(BedOptions {

@@ -11,10 +11,10 @@ use crate::command::measure;
 use crate::padding::Padding;
 use crate::table::Row;
 
-/// Machines, and the share of kubectl's time that is asked for at most.
+/// The number of machines, and the maximum allowed fraction of kubectl's time.
 const SIZES: [(usize, f64); 3] = [(3, 1.0 / 3.0), (100, 1.0 / 3.0), (1000, 1.0)];
 
-/// Measures, and says on stderr what is being done.
+/// Runs the benchmark and reports progress on stderr.
 pub async fn run(size: Size) -> Result<Vec<Row>> {
     let plugin = own_program("kubectl-ichor", &[], Some("KUBECTL_ICHOR"), |line| {
         eprintln!("{line}");

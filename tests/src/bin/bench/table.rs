@@ -1,24 +1,24 @@
-//! The table that a bench prints.
+//! The results table of a benchmark.
 
 use std::fmt::Write as _;
 
-/// One figure of ours beside the peer's.
+/// One measurement of Ichor and of the baseline.
 #[derive(Clone, Debug)]
 pub struct Row {
     /// What was measured.
     pub what: String,
     /// Its unit.
     pub unit: &'static str,
-    /// The peer's figure; `None` where it was not measured.
+    /// The baseline's value; `None` if it was not measured.
     pub peer: Option<f64>,
-    /// Ours.
+    /// Ichor's value.
     pub ours: f64,
-    /// What is asked for at most: of the ratio, ours to the peer's, or without a peer of our
-    /// own figure; `None`: just to know.
+    /// The upper limit for the ratio of Ichor to the baseline, or for Ichor's value if there is no
+    /// baseline. `None` makes the row informational.
     pub wanted: Option<f64>,
 }
 
-/// `rows` as aligned text, each with its ratio and whether that is what was asked for.
+/// Formats `rows` as aligned text, with each ratio and whether it meets its target.
 pub fn render(rows: &[Row]) -> String {
     let width = rows.iter().map(|r| r.what.chars().count()).max();
     let width = width.unwrap_or(0);
@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_ratio_above_what_is_wanted_is_called_missed() {
+    fn ratio_above_the_target_is_marked_missed() {
         let row = |ours| Row {
             what: "drain".to_owned(),
             unit: "s",
@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn a_figure_without_a_peer_is_held_against_its_own_limit() {
+    fn value_without_a_baseline_uses_an_absolute_limit() {
         let row = |ours| Row {
             what: "removal".to_owned(),
             unit: "calls",

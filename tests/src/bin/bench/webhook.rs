@@ -27,7 +27,7 @@ fn refused(error: impl std::fmt::Display) -> BedError {
     BedError::Refused(error.to_string())
 }
 
-/// Measures, and says on stderr what is being done.
+/// Runs the benchmark and reports progress on stderr.
 pub async fn run(size: Size) -> Result<Vec<Row>> {
     let (count, runs) = size.choose((20_000, 20), (10, 1));
     eprintln!("{count} reviews of each kind, on one core");
@@ -44,7 +44,7 @@ pub async fn run(size: Size) -> Result<Vec<Row>> {
     Ok(rows)
 }
 
-/// An API server that knows Argo CD, no Application, and nobody with the verb.
+/// A mock API server that has Argo CD but no Applications, and denies every access review.
 fn stand_in() -> Client {
     let service = tower::service_fn(|request: Request<Body>| async move {
         let path = request.uri().path();
@@ -196,7 +196,7 @@ async fn through_the_api_server(runs: usize) -> Result<Vec<Row>> {
     };
     let with = patch()?;
     objects::remove_webhooks(&bed.client("admin").await?).await?;
-    // The API server takes a moment to hear of it.
+    // The API server takes a moment to observe the deletion.
     tokio::time::sleep(Duration::from_secs(3)).await;
     let without = patch()?;
     bed.stop().await?;

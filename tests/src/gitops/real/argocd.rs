@@ -34,11 +34,11 @@ pub(super) fn syncs(repository: &str) -> Vec<Value> {
     ]
 }
 
-/// What the controller reads of its own, as an installation without options has it.
+/// The controller's settings, as in a default installation.
 fn settings() -> Vec<Value> {
     let metadata = |name: &str| {
         json!({"name": name, "namespace": ARGOCD,
-            // By this label Argo CD finds them.
+            // Argo CD finds its settings by this label.
             "labels": {"app.kubernetes.io/part-of": "argocd"}})
     };
     let config_map =
@@ -56,7 +56,7 @@ fn settings() -> Vec<Value> {
 }
 
 impl Start<'_> {
-    /// Starts it. It looks for new commits every ten seconds in place of three minutes.
+    /// Starts Argo CD. It polls for commits every ten seconds instead of every three minutes.
     pub(super) async fn argocd(&self, progress: impl Fn(&str)) -> Result<Vec<Process>> {
         let redis_server = installed("redis-server", "Argo CD keeps its cache in Redis")?;
         installed("git", "the Argo CD repository server requires git")?;
@@ -85,12 +85,12 @@ impl Start<'_> {
                 .env("HOME", &folder)
                 .env("TMPDIR", self.folder("argocd/tmp")?)
                 .env("KUBECONFIG", &kubeconfig)
-                // `https://kubernetes.default.svc` is the server of that kubeconfig.
+                // Map `https://kubernetes.default.svc` to the server in that kubeconfig.
                 .env("ARGOCD_FAKE_IN_CLUSTER", "true")
                 .env("ARGOCD_GPG_ENABLED", "false")
                 .env("ARGOCD_TLS_DATA_PATH", self.folder("argocd/tls")?)
                 .env("ARGOCD_SSH_DATA_PATH", self.folder("argocd/ssh")?)
-                // git asks a proxy also for a host on loopback.
+                // Otherwise git uses a configured proxy even for loopback.
                 .env("NO_PROXY", "127.0.0.1,localhost")
                 .env("SSL_CERT_FILE", self.authority())
                 .env("GIT_SSL_CAINFO", self.authority())

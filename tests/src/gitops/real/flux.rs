@@ -35,7 +35,7 @@ pub(super) fn syncs(repository: &str) -> Vec<Value> {
 }
 
 impl Start<'_> {
-    /// Starts it.
+    /// Starts the Flux controllers.
     pub(super) async fn flux(&self, progress: impl Fn(&str)) -> Result<Vec<Process>> {
         let built = build_gitops("flux", progress).await?;
         let mut processes = Vec::new();

@@ -19,14 +19,14 @@ use crate::net::free_port;
 use crate::process::{Process, Supervisor};
 use crate::wait::{Deadline, until};
 
-/// Who has the repository, and every right on the host.
+/// The repository's owner, who is also the host's administrator.
 const OWNER: &str = "acme";
-/// Whose token the plugin is given: one who may write to the repository.
+/// The user whose token the plugin gets. This user has write access to the repository.
 const PERSON: &str = "oncall";
 /// Owner and name of the repository.
 const REPOSITORY: &str = "acme/infra";
 
-/// A pull request, as Gitea tells of it.
+/// A pull request, as Gitea reports it.
 #[derive(Clone, Debug, Deserialize)]
 pub struct PullRequest {
     /// Its number.
@@ -39,11 +39,11 @@ pub struct PullRequest {
     pub title: String,
     /// Description.
     pub body: String,
-    /// Its page.
+    /// The URL of its web page.
     pub html_url: String,
-    /// The branch that it brings.
+    /// The source branch.
     pub head: Side,
-    /// The branch that it goes to.
+    /// The target branch.
     pub base: Side,
 }
 
@@ -67,7 +67,7 @@ pub struct Gitea {
 }
 
 impl Gitea {
-    /// Starts it in `dir`, with the repository, and waits until it answers.
+    /// Starts Gitea in `dir`, waits until it responds, and creates the repository.
     pub(super) async fn start(
         dir: &Path,
         supervisor: &Arc<Supervisor>,
@@ -106,7 +106,7 @@ impl Gitea {
             cli.run(&args).await?;
         }
         let owner_token = cli.token(OWNER, "all").await?;
-        // No more than the plugin's own advice asks for.
+        // Grant only the scope that the plugin recommends.
         let token = cli.token(PERSON, "write:repository").await?;
 
         let mut command = cli.command();
@@ -162,12 +162,12 @@ impl Gitea {
         Ok(())
     }
 
-    /// Its address: for `GITEA_HOST`.
+    /// Gitea's URL, for `GITEA_HOST`.
     pub fn url(&self) -> &str {
         &self.url
     }
 
-    /// For `GIT_CONFIG_GLOBAL`: a person's Git that knows it.
+    /// The Git configuration that trusts this host, for `GIT_CONFIG_GLOBAL`.
     pub fn git_config(&self) -> PathBuf {
         self.git_config.clone()
     }
@@ -177,19 +177,19 @@ impl Gitea {
         format!("{}/{REPOSITORY}.git", self.url)
     }
 
-    /// A person's token: for `GITEA_TOKEN`.
+    /// The user's access token, for `GITEA_TOKEN`.
     pub fn token(&self) -> &str {
         &self.token
     }
 
-    /// The commit that the deployed branch is at.
+    /// The commit at the head of the deployed branch.
     pub async fn head(&self) -> Result<String> {
         let path = format!("/repos/{REPOSITORY}/branches/{BRANCH}");
         let branch = self.call(Method::GET, &path, None).await?;
         text_of(&branch, "/commit/id")
     }
 
-    /// What a file of the deployed branch holds, and its version; none where it is not there.
+    /// The content and SHA of a file on the deployed branch; `None` if it does not exist.
     async fn file(&self, path: &str) -> Result<Option<(String, String)>> {
         let path = format!("/repos/{REPOSITORY}/contents/{path}?ref={BRANCH}");
         let (status, file) = self.ask(Method::GET, &path, None).await?;
@@ -205,14 +205,14 @@ impl Gitea {
         Ok(Some((text, text_of(&file, "/sha")?)))
     }
 
-    /// What a file of the deployed branch holds.
+    /// The content of a file on the deployed branch.
     pub async fn text(&self, path: &str) -> Result<String> {
         let file = self.file(path).await?;
         file.map(|(text, _)| text)
             .ok_or_else(|| BedError::Refused(format!("{path} not found in Git")))
     }
 
-    /// Commits one file to the deployed branch, where it is not so already.
+    /// Commits one file to the deployed branch, unless the content is unchanged.
     pub async fn write(&self, path: &str, text: &str) -> Result<()> {
         let mut wanted = json!({"content": BASE64.encode(text), "branch": BRANCH,
             "message": format!("Change {path}")});
@@ -236,7 +236,7 @@ impl Gitea {
             .map_err(|e| refused("failed to parse Gitea's pull requests", &e))
     }
 
-    /// What a pull request changes, as a unified diff.
+    /// A pull request's changes, as a unified diff.
     pub async fn diff(&self, number: u64) -> Result<String> {
         let url = format!("{}/api/v1/repos/{REPOSITORY}/pulls/{number}.diff", self.url);
         let told = |e: reqwest::Error| refused("failed to read a pull request's diff", &e);
@@ -245,11 +245,10 @@ impl Gitea {
         response.text().await.map_err(told)
     }
 
-    /// Merges a pull request, as its owner with the button.
+    /// Merges a pull request as the repository's owner.
     pub async fn merge(&self, number: u64) -> Result<()> {
         let path = format!("/repos/{REPOSITORY}/pulls/{number}/merge");
-        // Whether there are conflicts is worked out after a push; until then the answer is
-        // "try again later".
+        // Gitea checks for conflicts after a push, and responds "try again later" until it is done.
         until(Duration::from_secs(30), "the merge", async || {
             let wanted = json!({"Do": "merge"});
             match self.ask(Method::POST, &path, Some(wanted)).await {
@@ -277,8 +276,8 @@ impl Gitea {
                 let before = self.deletions().await?;
                 let path = format!("{path}/{name}");
                 self.call(Method::DELETE, &path, None).await?;
-                // What follows from it Gitea does a moment later: it closes the requests of
-                // that branch, and would close those of a new one of the same name.
+                // Gitea closes a deleted branch's pull requests asynchronously. Wait, or it could
+                // close those of a new branch with the same name.
                 let what = "the branch deletion to complete";
                 until(Duration::from_mins(1), what, async || {
                     match self.deletions().await {
@@ -292,7 +291,7 @@ impl Gitea {
         Ok(())
     }
 
-    /// The latest entry on a deleted branch in what the repository tells of itself.
+    /// The ID of the latest branch deletion in the repository's activity feed.
     async fn deletions(&self) -> Result<Option<u64>> {
         let path = format!("/repos/{REPOSITORY}/activities/feeds?limit=50");
         let feed = self.call(Method::GET, &path, None).await?;
@@ -350,7 +349,7 @@ fn refused(what: &str, error: &dyn std::error::Error) -> BedError {
     BedError::Refused(format!("{what}: {error}"))
 }
 
-/// Gitea's administration on the command line.
+/// Gitea's administrative CLI.
 struct Cli {
     program: PathBuf,
     dir: PathBuf,
@@ -364,7 +363,7 @@ impl Cli {
             .current_dir(&self.dir)
             .env("GITEA_WORK_DIR", &self.dir)
             .env("HOME", &self.dir)
-            // It refuses to run as root unless it is told that this is meant.
+            // Gitea refuses to run as root without this variable.
             .env("GITEA_I_AM_BEING_UNSAFE_RUNNING_AS_ROOT", "true")
             .arg("--config")
             .arg(&self.ini);

@@ -29,23 +29,23 @@ use crate::wait::until;
 
 use gitea::Gitea;
 
-/// Name of a second Application or Kustomization, which follows the same branch and is
-/// never held back: what it has synced, the other has had the time to.
+/// The name of a second Application or Kustomization on the same branch, which is never paused.
+/// Once it has synced a commit, the first has had time to sync it too.
 pub const WITNESS: &str = "witness";
 /// The file that the witness deploys.
 const WITNESS_FILE: &str = "witness/configmap.yaml";
-/// Where that file is.
+/// The directory of that file.
 const WITNESS_FOLDER: &str = "witness";
 /// ClusterRole of the controllers.
 pub const ROLE: &str = "gitops-without-override";
 
-/// How long a controller takes at most to come up and sync for the first time.
+/// The timeout for a controller to start and finish its first sync.
 const FIRST_SYNC: Duration = Duration::from_mins(3);
 
-/// Gitea, and what deploys from it.
+/// Gitea and the real GitOps controllers.
 #[derive(Debug)]
 pub struct RealGitOps {
-    // The controllers go before what they read from.
+    // Declared first, so that the controllers are dropped before Gitea.
     controllers: Vec<Process>,
     gitea: Gitea,
     manager: Manager,
@@ -78,8 +78,8 @@ impl Access {
 }
 
 impl RealGitOps {
-    /// Starts Gitea and declares everything but the controllers, which
-    /// [`deploy`](Self::deploy) starts.
+    /// Starts Gitea and creates the controllers' prerequisites. [`deploy`](Self::deploy) starts the
+    /// controllers.
     pub(crate) async fn start(
         manager: Manager,
         plane: &ControlPlane,
@@ -90,7 +90,7 @@ impl RealGitOps {
         progress: impl Fn(&str),
     ) -> Result<Self> {
         let dir = state.join("gitops");
-        // What an earlier bed stored in this folder is not this one's.
+        // Discard any data from an earlier test bed.
         match fs::remove_dir_all(&dir) {
             Err(e) if e.kind() != std::io::ErrorKind::NotFound => {
                 return Err(BedError::file(&dir, e));
@@ -123,7 +123,7 @@ impl RealGitOps {
         Ok(this)
     }
 
-    /// The accounts of what runs in the manager's namespace.
+    /// The ServiceAccounts of the controllers.
     fn controllers_accounts(&self) -> &'static [&'static str] {
         match self.manager {
             Manager::None => &[],
@@ -132,7 +132,7 @@ impl RealGitOps {
         }
     }
 
-    /// Namespace, accounts and their rights.
+    /// The namespace, ServiceAccounts and RBAC objects.
     fn accounts(&self) -> Vec<Value> {
         let namespace = self.manager.namespace();
         let subjects: Vec<Value> = self
@@ -142,7 +142,7 @@ impl RealGitOps {
             .collect();
         let mut all = vec![
             json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}}),
-            // Each verb by its name: `*` would take in `override`.
+            // List the verbs explicitly, because `*` would include `override`.
             json!({"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRole",
             "metadata": {"name": ROLE},
             "rules": [{"apiGroups": ["*"], "resources": ["*"],
@@ -160,8 +160,8 @@ impl RealGitOps {
         all
     }
 
-    /// Starts the controllers, declares what they sync, and waits until the machines that
-    /// Git has are there.
+    /// Starts the controllers, creates their sync objects, and waits until the machines in Git
+    /// exist in the cluster.
     pub(crate) async fn deploy(
         &mut self,
         client: &Client,
@@ -192,8 +192,8 @@ impl RealGitOps {
                 objects::ensure(client, object.clone()).await?;
             }
             match self.first_sync(client).await {
-                // They listen a second after they were given a port, which another bed may
-                // have taken by then.
+                // A controller binds its port about a second after it is chosen, and another test
+                // bed may have taken the port by then.
                 Err(BedError::Ended { name, log, .. }) if tries < 3 => {
                     progress(&format!(
                         "{name} exited unexpectedly and is being restarted:\n{log}"
@@ -207,7 +207,7 @@ impl RealGitOps {
         }
     }
 
-    /// Waits until the machines that Git has are there.
+    /// Waits until the machines in Git exist in the cluster.
     async fn first_sync(&self, client: &Client) -> Result<()> {
         let api: Api<TalosMachine> = Api::namespaced(client.clone(), NAMESPACE);
         until(FIRST_SYNC, "the first sync from Git", async || {
@@ -226,7 +226,7 @@ impl RealGitOps {
         .await?
     }
 
-    /// An error if a controller has ended by itself.
+    /// Fails if a controller has exited unexpectedly.
     pub fn check(&self) -> Result<()> {
         match self.controllers.iter().find(|p| !p.is_running()) {
             Some(process) => Err(process.ended()),
@@ -234,7 +234,7 @@ impl RealGitOps {
         }
     }
 
-    /// What deploys.
+    /// The GitOps controller in use.
     pub fn manager(&self) -> Manager {
         self.manager
     }
@@ -244,14 +244,13 @@ impl RealGitOps {
         &self.gitea
     }
 
-    /// Puts the deployed branch back to what it was at the beginning: no other branch, no
-    /// open request.
+    /// Restores the initial machines file, deletes other branches, and closes all pull requests.
     pub async fn reset(&self) -> Result<()> {
         self.gitea.close_all().await?;
         self.gitea.write(FILE, &self.machines).await
     }
 
-    /// Commits something that has nothing to do with the machines; the commit.
+    /// Commits a change that is unrelated to the machines. Returns the commit.
     pub async fn unrelated_commit(&self) -> Result<String> {
         self.gitea
             .write(WITNESS_FILE, &witness(rand::random()))
@@ -259,7 +258,7 @@ impl RealGitOps {
         self.gitea.head().await
     }
 
-    /// A client by a token of a ServiceAccount of the manager's namespace.
+    /// A client that authenticates as a ServiceAccount in the controllers' namespace.
     pub async fn client_of_account(&self, client: &Client, account: &str) -> Result<Client> {
         let token = service_account_token(client, self.manager.namespace(), account).await?;
         let Access { server, authority } = &self.access;
@@ -272,7 +271,7 @@ impl RealGitOps {
     }
 }
 
-/// What the starting of a controller takes.
+/// The context needed to start a controller.
 struct Start<'a> {
     client: &'a Client,
     supervisor: &'a Arc<Supervisor>,
@@ -282,7 +281,7 @@ struct Start<'a> {
 }
 
 impl Start<'_> {
-    /// Creates the custom resources that a release brings with it.
+    /// Creates the CRDs that ship with a release.
     async fn definitions(&self, folder: &Path) -> Result<()> {
         let files = fs::read_dir(folder).map_err(|e| BedError::file(folder, e))?;
         for file in files {
@@ -300,7 +299,7 @@ impl Start<'_> {
         self.git_config.with_file_name("git-authority.pem")
     }
 
-    /// A folder of a process' own.
+    /// Creates a private directory for a process.
     fn folder(&self, name: &str) -> Result<PathBuf> {
         let folder = self.dir.join(name);
         fs::create_dir_all(&folder).map_err(|e| BedError::file(&folder, e))?;
@@ -308,7 +307,7 @@ impl Start<'_> {
     }
 }
 
-/// What the witness deploys; it differs with each round.
+/// The witness's manifest, which differs in each round.
 fn witness(round: u32) -> String {
     format!(
         "apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: {WITNESS}\n  namespace: {NAMESPACE}\ndata:\n  round: \"{round}\"\n"
