@@ -20,57 +20,57 @@ use crate::tracking::{
     Answer, ArgoCdMark, ArgoCdOwner, FluxOwner, Question, Subject, Tracking, TrackingDecision, ask,
 };
 
-/// What was written.
+/// A change made directly to a live object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// Fields were set.
     Fields {
-        /// Each as a JSON pointer, as in `/spec/approved`.
+        /// The fields as JSON pointers, such as `/spec/approved`.
         paths: Vec<String>,
-        /// Whether Git says anything about these fields.
+        /// Whether the manifest in Git sets these fields.
         in_git: InGit,
     },
     /// The object was deleted.
     Deletion,
 }
 
-/// Whether Git's document has the fields that were written.
+/// Whether the manifest in Git sets the changed fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InGit {
-    /// At least one of them.
+    /// It sets at least one of them.
     Yes,
-    /// None of them: what Git does not say, it does not take back.
+    /// It sets none of them. Fields that are not in Git are not reverted.
     No,
-    /// The document was not looked at.
+    /// The manifest was not read.
     Unknown,
 }
 
-/// The owner, as it was read.
+/// The GitOps owner of an object, with the results of reading that owner.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Owner {
-    /// Nothing tracks the object.
+    /// No GitOps controller tracks the object.
     Nobody,
-    /// It cannot be told whether anything does.
+    /// Ownership is unknown, for the given reason.
     CannotTell(String),
     /// An Application.
     ArgoCd {
-        /// Which.
+        /// The reference to the Application.
         owner: ArgoCdOwner,
-        /// Itself.
+        /// The result of reading the Application.
         application: Answer,
-        /// Its AppProject.
+        /// The result of reading its AppProject.
         project: Answer,
     },
     /// A Kustomization, HelmRelease or ResourceSet.
     Flux {
-        /// Which.
+        /// The reference to the owner.
         owner: FluxOwner,
-        /// Itself.
+        /// The result of reading the owner.
         object: Answer,
     },
 }
 
-/// What makes the manager leave the write alone for now.
+/// Why the GitOps controller is not currently reverting the change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase", tag = "cause")]
 pub enum Hold {
@@ -87,33 +87,33 @@ pub enum Hold {
     },
 }
 
-/// What would end a state that otherwise lasts.
+/// The event that would revert a change that otherwise persists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum StaysUntil {
-    /// Somebody syncs the Application by hand.
+    /// The Application is synced manually.
     ManualSync,
-    /// The HelmRelease is upgraded: another chart or other values.
+    /// The HelmRelease is upgraded to a different chart or different values.
     HelmUpgrade,
-    /// Git says something about these fields.
+    /// The manifest in Git starts to set these fields.
     GitSetsIt,
-    /// The manager ignores these fields: its configuration changes.
+    /// The GitOps controller is reconfigured to stop ignoring these fields.
     NoLongerIgnored,
-    /// Nothing tracks the object.
+    /// None, because no GitOps controller tracks the object.
     NothingTracks,
 }
 
-/// A repository that is deployed, and what of it.
+/// A repository and the revision that is deployed from it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Followed {
-    /// URL of the repository (or of the chart's).
+    /// URL of the Git or chart repository.
     pub repository: String,
-    /// Branch, tag, range or commit; `HEAD` where none is named.
+    /// Branch, tag, range or commit. Defaults to `HEAD`.
     pub revision: String,
 }
 
-/// What becomes of the write.
+/// The expected outcome of a change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(
     rename_all = "camelCase",
@@ -121,39 +121,39 @@ pub struct Followed {
     tag = "when"
 )]
 pub enum Outcome {
-    /// The manager reverts it at once: within seconds, or from the time given on.
+    /// The GitOps controller reverts the change within seconds, or when its back-off expires.
     RevertedNow {
-        /// Not before this time, where its back-off says so.
+        /// When the self-heal back-off expires, if one applies.
         not_before: Option<Timestamp>,
     },
-    /// It is reverted with the next commit, also one that has nothing to do with it.
+    /// The next commit reverts the change, even if that commit is unrelated.
     AtNextCommit {
-        /// Where a commit counts.
+        /// The sources in which a commit triggers a sync.
         sources: Vec<Followed>,
-        /// Only commits that touch these paths count.
+        /// If set, only commits that touch these paths trigger a sync.
         paths: Option<String>,
     },
-    /// It is reverted at the manager's next round.
+    /// The next periodic reconciliation reverts the change.
     AtNextInterval {
-        /// The longest that takes.
+        /// The maximum delay.
         #[serde(serialize_with = "as_go_duration")]
         within: Duration,
-        /// When, where the last round's time is known.
+        /// The expected time, if the time of the last reconciliation is known.
         at: Option<Timestamp>,
     },
-    /// It stays while something holds the manager back.
+    /// The change persists while reconciliation is paused.
     Held {
-        /// What holds it.
+        /// Why reconciliation is paused.
         hold: Hold,
     },
-    /// It stays.
+    /// The change persists.
     Stays {
-        /// What would end that.
+        /// The event that would revert it.
         until: StaysUntil,
     },
-    /// It cannot be told.
+    /// The outcome is unknown.
     CannotTell {
-        /// Why.
+        /// The reason.
         cause: String,
     },
 }
@@ -189,7 +189,7 @@ impl Forecast {
     }
 }
 
-/// What [`argocd`] and [`flux`] come to.
+/// The result of the [`argocd`] and [`flux`] forecasts.
 struct Verdict {
     outcome: Outcome,
     caveats: Vec<Caveat>,
@@ -204,7 +204,7 @@ impl From<Outcome> for Verdict {
     }
 }
 
-/// Forecasts what becomes of `change` on `subject` (as it is stored), written at `now`.
+/// Forecasts the outcome of applying `change` to the stored `subject` at `now`.
 pub fn forecast(subject: &Subject, change: &Change, owner: &Owner, now: Timestamp) -> Forecast {
     let verdict = match owner {
         Owner::Nobody => Outcome::Stays {
@@ -239,8 +239,8 @@ pub fn forecast(subject: &Subject, change: &Change, owner: &Owner, now: Timestam
     }
 }
 
-/// Whether the manager has compared the object with Git since `written` and found nothing to do:
-/// Git has what was written then, or it was taken back.
+/// Whether the GitOps controller has found the object in sync with Git since `written`. If so, the
+/// change was either committed to Git or reverted.
 pub fn agrees(subject: &Subject, owner: &Owner, written: Timestamp) -> bool {
     match owner {
         Owner::Nobody => true,
@@ -271,9 +271,9 @@ fn found<'a>(
     }
 }
 
-/// Reads what the forecast stands on, each read with the reader's deadline.
+/// Reads the objects that a forecast depends on. The reader's deadline applies to each read.
 ///
-/// `argocd_namespace`: where AppProjects are.
+/// `argocd_namespace` is the namespace of the AppProjects.
 pub async fn look_up(
     reader: &DirectReader,
     tracking: &TrackingDecision,
@@ -288,7 +288,7 @@ pub async fn look_up(
                 name: owner.name.clone(),
             };
             let application = match owner.mark {
-                // One of that name here is a namesake.
+                // A local Application with this name would be unrelated.
                 ArgoCdMark::Elsewhere => Answer::Absent,
                 _ => ask(reader, &question).await,
             };
@@ -326,7 +326,7 @@ pub async fn look_up(
     }
 }
 
-/// A string at `pointer`, empty where there is none.
+/// The string at `pointer`, or an empty string.
 fn text<'v>(object: &'v Value, pointer: &str) -> &'v str {
     object
         .pointer(pointer)
@@ -358,18 +358,18 @@ fn time(object: &Value, pointer: &str) -> Option<Timestamp> {
     text(object, pointer).parse().ok()
 }
 
-/// `later` after `from`; `None` past the end of time.
+/// `from + later`, or `None` on overflow.
 fn after(from: Timestamp, later: Duration) -> Option<Timestamp> {
     from.checked_add(later).ok()
 }
 
-/// Whether a JSON pointer (or an ancestor of it) covers a path.
+/// Whether `pointer` equals `path` or is an ancestor of it.
 fn covers(pointer: &str, path: &str) -> bool {
     path.strip_prefix(pointer)
         .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// A duration as Go writes it: `1h30m`, `1.5h`, `90s`. `None` for anything else.
+/// Parses a Go duration such as `1h30m`, `1.5h` or `90s`.
 fn go_duration(text: &str) -> Option<Duration> {
     if text == "0" {
         return Some(Duration::ZERO);

@@ -1,6 +1,6 @@
 //! Compares Git repository URLs and removes credentials from them.
 
-/// Host with its port, where that tells Git hosts apart, and the path.
+/// The normalized parts of a repository URL.
 #[derive(PartialEq, Eq)]
 struct Place {
     scheme: String,
@@ -47,7 +47,7 @@ pub fn shown(url: &str) -> String {
         None => (None, url),
     };
     let (authority, _) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-    // `otto:s/3cret@host`: no port has such letters, so this is no host's colon.
+    // In `otto:s/3cret@host`, the text after the colon is not a port, so it is a password.
     let is_cut_short = || {
         authority
             .split_once(':')
@@ -61,7 +61,7 @@ pub fn shown(url: &str) -> String {
         },
         None => return url.to_owned(),
     };
-    // SSH says who logs in; that is no secret, and part of the address.
+    // An SSH user name is part of the address and is not secret.
     let is_ssh = scheme.is_none_or(|scheme| scheme.ends_with("ssh"));
     if is_ssh && !rest[..end].contains(':') {
         return url.to_owned();
@@ -77,7 +77,7 @@ fn place(url: &str) -> Option<Place> {
         None => ("ssh", url.as_str()),
     };
     let has_scheme = url.contains("://");
-    // The short form of SSH: the first colon ends the host.
+    // In the short SSH form, the first colon ends the host.
     let (authority, path) = if has_scheme {
         rest.split_once('/')?
     } else {
@@ -114,7 +114,7 @@ mod tests {
     use super::{same_repository, shown};
 
     #[test]
-    fn one_repository_is_the_same_in_every_form_of_its_url() {
+    fn equivalent_urls_name_the_same_repository() {
         let forms = [
             "https://git.example.com/ops/fleet",
             "https://git.example.com/ops/fleet.git",
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn another_host_port_or_path_is_another_repository() {
+    fn different_host_port_or_path_is_a_different_repository() {
         let ours = "https://git.example.com/ops/fleet";
         for other in [
             "https://git.example.org/ops/fleet",
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn no_credentials_of_a_url_are_shown() {
+    fn credentials_are_removed_from_urls() {
         for (url, without) in [
             ("https://otto:s3cret@h/a/b.git", "https://h/a/b.git"),
             ("https://s3cret@h/a", "https://h/a"),

@@ -18,10 +18,10 @@ use serde_json::Value;
 pub use argocd::{INSTALLATION_ID, TRACKING_ID};
 pub use reads::{Answer, Answers, Question, ask, track, track_all};
 
-/// Argo CD's namespace unless configured otherwise.
+/// The default Argo CD namespace.
 pub const ARGOCD_NAMESPACE: &str = "argocd";
 
-/// What tracking is decided by: an object's identity and its marks, as it is stored.
+/// The identity, labels and annotations of a stored object, which determine its GitOps owner.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Subject {
     /// API group; empty for the core group.
@@ -38,13 +38,13 @@ pub struct Subject {
     pub annotations: BTreeMap<String, String>,
 }
 
-/// An object that cannot be judged: it is none of Kubernetes'.
+/// The value is not a valid Kubernetes object.
 #[derive(Debug, thiserror::Error)]
 #[error("not a valid Kubernetes object: {0}")]
 pub struct NotAnObject(&'static str);
 
 impl Subject {
-    /// Of a typed object.
+    /// Builds a subject from a typed object.
     pub fn of<K: Resource<DynamicType = ()>>(object: &K) -> Self {
         let meta = object.meta();
         Self {
@@ -57,10 +57,10 @@ impl Subject {
         }
     }
 
-    /// Of an object as it came over the wire.
+    /// Builds a subject from a JSON object.
     ///
-    /// Errors: no `apiVersion`, `kind` or `metadata.name`, or labels or annotations that
-    /// are no map of strings.
+    /// Fails if `apiVersion`, `kind` or `metadata.name` is missing, or if the labels or annotations
+    /// are not a map of strings.
     pub fn from_json(object: &Value) -> Result<Self, NotAnObject> {
         let text = |pointer: &str| object.pointer(pointer).and_then(Value::as_str);
         let map = |pointer: &str| match object.pointer(pointer) {
@@ -94,20 +94,20 @@ impl Subject {
     }
 }
 
-/// An empty mark marks nothing.
+/// Treats an empty label or annotation as absent.
 fn filled(value: Option<&String>) -> Option<&str> {
     value.map(String::as_str).filter(|text| !text.is_empty())
 }
 
-/// By which mark Argo CD is known to manage an object.
+/// The evidence that Argo CD manages an object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase", tag = "type")]
 pub enum ArgoCdMark {
-    /// The tracking-id annotation, which names this very object.
+    /// A tracking-id annotation that refers to this object.
     Annotation,
-    /// The same, written by an Argo CD with another installation ID.
+    /// The same annotation, written by an Argo CD instance with a different installation ID.
     Elsewhere,
-    /// A label. It names the Application and cannot be tested against the object.
+    /// A label. It names only the Application, so it cannot be checked against the object.
     Label {
         /// The label's key.
         key: String,
@@ -121,11 +121,11 @@ pub struct ArgoCdOwner {
     pub namespace: String,
     /// Name of the Application.
     pub name: String,
-    /// How it is known.
+    /// The evidence of ownership.
     pub mark: ArgoCdMark,
 }
 
-/// A kind of Flux that applies objects.
+/// A Flux kind that applies objects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 pub enum FluxKind {
     /// `kustomize.toolkit.fluxcd.io`.
@@ -176,40 +176,40 @@ impl FluxKind {
     }
 }
 
-/// By what Flux is known to manage an object.
+/// The evidence that Flux manages an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase", tag = "type")]
 pub enum FluxMark {
     /// The owner's inventory lists the object.
     Inventory,
-    /// Its labels name a live owner that keeps no inventory.
+    /// The object's labels name an existing owner that has no inventory.
     Labels,
-    /// Its labels name an owner that is not in this cluster.
+    /// The object's labels name an owner that is not in this cluster.
     Elsewhere,
-    /// Its labels name an owner whose inventory does not list it.
+    /// The object's labels name an owner whose inventory does not list it.
     NotListed,
 }
 
 /// A Kustomization, HelmRelease or ResourceSet that manages an object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct FluxOwner {
-    /// Its kind.
+    /// Kind of the owner.
     pub kind: FluxKind,
-    /// Its namespace.
+    /// Namespace of the owner.
     pub namespace: String,
-    /// Its name.
+    /// Name of the owner.
     pub name: String,
-    /// How it is known.
+    /// The evidence of ownership.
     pub mark: FluxMark,
 }
 
-/// Who manages an object, where that is known.
+/// The GitOps controller that manages an object, if any.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase", tag = "manager")]
 pub enum Tracking {
-    /// Nobody: it is written directly.
+    /// The object is unmanaged and can be changed directly.
     NotTracked,
-    /// Nobody, although its labels name an owner of Flux': after a refused prune.
+    /// The object is unmanaged but still has Flux owner labels, as after a denied prune.
     Dropped(FluxOwner),
     /// Argo CD.
     ArgoCd(ArgoCdOwner),
@@ -218,7 +218,7 @@ pub enum Tracking {
 }
 
 impl Tracking {
-    /// Whether somebody manages the object, so that it is written in Git.
+    /// Whether a GitOps controller manages the object, so that changes belong in Git.
     pub fn is_managed(&self) -> bool {
         matches!(self, Self::ArgoCd(_) | Self::Flux(_))
     }
@@ -241,7 +241,7 @@ impl Tracking {
 }
 
 impl std::fmt::Display for Tracking {
-    /// The manager in a sentence, as in `Argo CD (Application argocd/infra)`.
+    /// Describes the manager for messages, such as `Argo CD (Application argocd/infra)`.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::NotTracked | Self::Dropped(_) => f.write_str("no GitOps controller"),
@@ -272,26 +272,26 @@ impl std::fmt::Display for Tracking {
     }
 }
 
-/// Why it cannot be told who manages an object.
+/// Why the GitOps ownership of an object is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, thiserror::Error)]
 #[error("failed to read {read}: {cause}")]
 pub struct CannotTell {
-    /// What was read, as in `ConfigMap argocd/argocd-cm`.
+    /// The object that could not be read, such as `ConfigMap argocd/argocd-cm`.
     pub read: String,
-    /// What came of it.
+    /// The error.
     pub cause: String,
 }
 
-/// Whether an object is tracked: known, or not to be told.
+/// The GitOps ownership of an object, which may be unknown.
 ///
-/// It has no `Default` and no way to a `bool`: both cases are to be looked at.
+/// This type has no `Default` and no conversion to `bool`, so callers must handle both cases.
 #[must_use = "an object that may be tracked is not written directly"]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum TrackingDecision {
-    /// It is known who manages it.
+    /// Ownership is known.
     Known(Tracking),
-    /// It is not, and that is never read as "not tracked".
+    /// Ownership is unknown. This must never be treated as "not tracked".
     CannotTell(CannotTell),
 }
 
@@ -310,16 +310,16 @@ impl std::fmt::Display for TrackingDecision {
     }
 }
 
-/// What comes next on the way to a decision.
+/// The next step in determining ownership.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// These must be read, at once or one by one.
+    /// These objects must be read first, in any order.
     Ask(Vec<Question>),
-    /// Nothing else is needed.
+    /// Ownership is decided and no more reads are needed.
     Decided(TrackingDecision),
 }
 
-/// What one manager's marks come to.
+/// The result of checking one controller's labels and annotations.
 enum Finding {
     Owner(Tracking),
     Dropped(FluxOwner),
@@ -328,12 +328,11 @@ enum Finding {
     Ask(Question),
 }
 
-/// Decides by the object's marks and what has been read, or says what else to read.
+/// Decides ownership from the object's metadata and `answers`, or returns the reads still needed.
 ///
-/// A manager that is known outranks another's read that failed; a failed read outranks
-/// "nobody". `argocd-cm` is always asked for: what counts as a mark of Argo CD is its own
-/// to say. Flux is asked only where its labels are on the object, and an Application
-/// only where a label decides alone.
+/// A known owner takes precedence over a failed read, and a failed read over "not tracked".
+/// `argocd-cm` is always needed because it sets Argo CD's tracking method. A Flux owner is read
+/// only if the object has its labels, and an Application only if a label is the sole evidence.
 pub fn decide(subject: &Subject, argocd_namespace: &str, answers: &Answers) -> Next {
     let findings = std::iter::once(argocd::finding(subject, argocd_namespace, answers))
         .chain(FluxKind::ALL.map(|kind| flux::finding(kind, subject, answers)));

@@ -12,7 +12,7 @@ use super::{
 use crate::repository::shown;
 use crate::tracking::{Answer, Subject};
 
-/// Longest pause between two self-heals of one revision.
+/// Maximum delay between two self-heal attempts for the same revision.
 const BACK_OFF_CAP: Duration = Duration::from_secs(300);
 
 pub(super) fn verdict(
@@ -40,12 +40,12 @@ pub(super) fn verdict(
             ..
         }
     );
-    // Replaced as a whole, an object loses what Git does not say.
+    // Replacing an object removes the fields that are not in Git.
     if absent_from_git && !replaces(subject, application) {
         return stays(StaysUntil::GitSetsIt).into();
     }
     let covered = ignored(subject, change, application, &mut caveats);
-    // Neither puts the Application out of sync; a sync for another reason writes both.
+    // Neither case makes the Application out of sync, but any other sync overwrites both.
     let ignored = covered || absent_from_git;
     if covered && has_sync_option(application, "RespectIgnoreDifferences=true") {
         return Verdict {
@@ -83,8 +83,8 @@ pub(super) fn verdict(
     }
     let self_heal = automated.is_some_and(|automated| automated["selfHeal"] == true);
     let outcome = match attempt(application) {
-        // What is out of sync at a revision that was not synced yet is synced whole,
-        // also with selfHeal off. An ignored difference does not put it out of sync.
+        // An Application that is out of sync at a new revision is fully synced, even with selfHeal
+        // off. An ignored difference does not make it out of sync.
         Attempt::None if !ignored => Outcome::RevertedNow { not_before: None },
         Attempt::Failed => {
             caveats.push(Caveat::LastSyncFailed);
@@ -98,7 +98,7 @@ pub(super) fn verdict(
     Verdict { outcome, caveats }
 }
 
-/// Whether it has compared the object with Git since `written`, and found them alike.
+/// Whether Argo CD has reconciled since `written` and reports the object as synced.
 pub(super) fn agrees(subject: &Subject, application: &Value, written: Timestamp) -> bool {
     let compared = time(application, "/status/reconciledAt");
     compared.is_some_and(|at| at > written)
@@ -110,7 +110,7 @@ pub(super) fn agrees(subject: &Subject, application: &Value, written: Timestamp)
         })
 }
 
-/// What Go's `strconv.ParseBool`, by which Argo CD reads this annotation, takes for true.
+/// Whether Go's `strconv.ParseBool`, which Argo CD uses for this annotation, returns true.
 fn go_true(text: &str) -> bool {
     matches!(text, "1" | "t" | "T" | "true" | "TRUE" | "True")
 }
@@ -123,7 +123,7 @@ fn stays(until: StaysUntil) -> Outcome {
     Outcome::Stays { until }
 }
 
-/// Whether an operation is under way or asked for.
+/// Whether an operation is running or has been requested.
 fn running(application: &Value) -> bool {
     application.get("operation").is_some_and(|o| !o.is_null())
         || matches!(
@@ -132,9 +132,9 @@ fn running(application: &Value) -> bool {
         )
 }
 
-/// How the last sync stands to the revision that is wanted now.
+/// The result of the last sync of the desired revision.
 enum Attempt {
-    /// It was of another revision, or there was none.
+    /// The desired revision has not been synced.
     None,
     Failed,
     Succeeded,
@@ -154,8 +154,8 @@ fn attempt(application: &Value) -> Attempt {
     let Some(result) = state.get("syncResult").filter(|r| !r.is_null()) else {
         return phase();
     };
-    // With this annotation a new commit that touches none of the paths counts as the
-    // same revision; which it was cannot be seen from here.
+    // With this annotation, a commit that touches none of the paths counts as the same revision.
+    // The status does not show which paths a commit touched.
     if !generate_paths(application).is_empty() {
         return phase();
     }
@@ -178,7 +178,7 @@ fn attempt(application: &Value) -> Attempt {
     }
 }
 
-/// When the next self-heal may start: 0 s, then 2, 6, 18 … s after the last one's end.
+/// When the next self-heal may start. The delay after the last attempt is 0, 2, 6, 18, … seconds.
 fn back_off(application: &Value) -> Option<Timestamp> {
     let attempts = application
         .pointer("/status/operationState/operation/sync/autoHealAttemptsCount")
@@ -202,8 +202,8 @@ fn at_next_commit(application: &Value) -> Outcome {
     }
 }
 
-/// Where a new commit makes Argo CD sync: `sources` before `source`; of a hydrated
-/// Application the branch that people write to.
+/// The sources in which a commit triggers a sync. `sources` takes precedence over `source`. A
+/// hydrated Application follows its dry source.
 fn followed(application: &Value) -> Vec<Followed> {
     let one = |source: &Value| {
         let repository = text(source, "/repoURL");
@@ -241,8 +241,7 @@ fn replaces(subject: &Subject, application: &Value) -> bool {
             .is_some_and(|options| options.split(',').any(|o| o.trim() == "Replace=true"))
 }
 
-/// Whether `spec.ignoreDifferences` covers every field that was written. A deletion is
-/// never a difference that is ignored.
+/// Whether `spec.ignoreDifferences` covers every changed field. A deletion is never ignored.
 fn ignored(
     subject: &Subject,
     change: &Change,
@@ -289,7 +288,7 @@ fn ignored(
     all
 }
 
-/// The JSON pointer of a jq path that is nothing but names: `.spec.approved`.
+/// Converts a jq path that has only field names, such as `.spec.approved`, to a JSON pointer.
 fn plain_jq(expression: &str) -> Option<String> {
     let names = expression.trim().strip_prefix('.')?.split('.');
     let mut pointer = String::new();
@@ -304,7 +303,7 @@ fn plain_jq(expression: &str) -> Option<String> {
     Some(pointer)
 }
 
-/// `*` for any text, `?` for one character.
+/// Matches a glob in which `*` is any text and `?` is one character.
 fn glob(pattern: &str, text: &str) -> bool {
     match pattern.chars().next() {
         None => text.is_empty(),

@@ -60,8 +60,8 @@ fn held(hold: Hold) -> Outcome {
     Outcome::Held { hold }
 }
 
-/// What of Flux's annotations is on the object. Their values are compared as Flux does,
-/// whatever their case.
+/// Returns `key: value` if the object has that annotation or label. Like Flux, this compares the
+/// value case-insensitively.
 fn annotated(subject: &Subject, key: &str, value: &str) -> Option<String> {
     subject
         .annotations
@@ -71,7 +71,7 @@ fn annotated(subject: &Subject, key: &str, value: &str) -> Option<String> {
         .map(|_| format!("{key}: {value}"))
 }
 
-/// The annotation by which a Kustomization leaves the object alone.
+/// The annotation, if any, that makes a Kustomization skip the object.
 fn skipped(subject: &Subject) -> Option<String> {
     annotated(subject, "kustomize.toolkit.fluxcd.io/reconcile", "disabled")
         .or_else(|| annotated(subject, SSA, "Ignore"))
@@ -86,7 +86,7 @@ fn kustomization(
     let skipped = skipped(subject);
     let (paths, in_git) = match change {
         Change::Deletion => {
-            // The annotation went with the object: what counts now is Git's document.
+            // The annotation was deleted with the object, so only the manifest in Git applies.
             if let Some(annotation) = skipped {
                 caveats.push(Caveat::ManifestAnnotation(annotation));
             }
@@ -141,7 +141,7 @@ fn helm_release(
     ignores(rules, subject, paths, caveats).then_some(until_upgrade)
 }
 
-/// Whether rules of `{paths, target}` cover every field that was written.
+/// Whether the `{paths, target}` rules cover every changed field.
 fn ignores<'v>(
     rules: impl Iterator<Item = &'v Value>,
     subject: &Subject,
@@ -182,8 +182,8 @@ fn ignores<'v>(
     all
 }
 
-/// At the owner's next round: its interval after the last one, or its retry interval
-/// while it is not ready.
+/// Forecasts the owner's next reconciliation: one interval after the last, or one retry interval if
+/// the owner is not ready.
 fn at_next_interval(
     kind: FluxKind,
     owner: &Value,
@@ -223,15 +223,15 @@ fn at_next_interval(
     Outcome::AtNextInterval { within, at }
 }
 
-/// When the last round ended, where the release keeps that in its status.
+/// When the last reconciliation ended, if this Flux version records it in the status.
 fn last_round(owner: &Value) -> Option<Timestamp> {
     items(owner, "/status/history")
         .filter_map(|entry| time(entry, "/lastReconciled"))
         .max()
 }
 
-/// Whether a round that succeeded has ended since `written`: it applies what differs. A
-/// HelmRelease does so by an upgrade alone.
+/// Whether a reconciliation has succeeded since `written` and so corrected any drift. For a
+/// HelmRelease, only an upgrade counts.
 pub(super) fn agrees(subject: &Subject, kind: FluxKind, owner: &Value, written: Timestamp) -> bool {
     let is_ready = |c: &Value| c["type"] == "Ready" && c["status"] == "True";
     let ended = |entry| time(entry, "/lastReconciled").or_else(|| time(entry, "/lastDeployed"));
@@ -243,7 +243,7 @@ pub(super) fn agrees(subject: &Subject, kind: FluxKind, owner: &Value, written: 
             .any(|at| at > written)
 }
 
-/// A duration in a sentence: `1h30m`.
+/// Formats a duration for messages, such as `1h30m`.
 pub(super) fn spoken(duration: Duration) -> String {
     let seconds = duration.as_secs();
     let parts = [
@@ -253,7 +253,7 @@ pub(super) fn spoken(duration: Duration) -> String {
     ];
     let mut text = String::new();
     for (number, unit) in parts {
-        // Zero seconds are said where there is nothing else to say.
+        // A zero duration is `0s`.
         if number > 0 || (unit == 's' && text.is_empty()) {
             text.push_str(&number.to_string());
             text.push(unit);

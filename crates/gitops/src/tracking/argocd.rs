@@ -7,9 +7,9 @@ use super::{
     Answer, Answers, ArgoCdMark, ArgoCdOwner, CannotTell, Finding, Question, Subject, Tracking,
 };
 
-/// Annotation: which Application tracks which object.
+/// The annotation that names an Application and the object that it tracks.
 pub const TRACKING_ID: &str = "argocd.argoproj.io/tracking-id";
-/// Annotation: which of several Argo CDs wrote the tracking-id.
+/// The annotation that identifies which Argo CD instance wrote the tracking-id.
 pub const INSTALLATION_ID: &str = "argocd.argoproj.io/installation-id";
 
 const DEFAULT_LABEL: &str = "app.kubernetes.io/instance";
@@ -17,11 +17,11 @@ const DEFAULT_LABEL: &str = "app.kubernetes.io/instance";
 /// How Argo CD matches objects to Applications.
 enum Method {
     Label,
-    /// Also `annotation+label`, where the label is decoration.
+    /// Also covers `annotation+label`, in which the label is only informational.
     Annotation,
-    /// The running release decides, which cannot be seen from here: both marks count.
+    /// The default depends on the Argo CD version, which is unknown, so both methods apply.
     NotConfigured,
-    /// A word that no release is known to have.
+    /// A value that no known Argo CD version supports.
     Strange(String),
 }
 
@@ -61,7 +61,7 @@ impl Config {
     }
 }
 
-/// What Argo CD's marks on `subject` come to.
+/// Checks the Argo CD labels and annotations on `subject`.
 pub(super) fn finding(subject: &Subject, namespace: &str, answers: &Answers) -> Finding {
     let question = Question::ArgoCdConfig {
         namespace: namespace.to_owned(),
@@ -75,8 +75,8 @@ pub(super) fn finding(subject: &Subject, namespace: &str, answers: &Answers) -> 
     let config = match answers.get(&question) {
         None => return Finding::Ask(question),
         Some(Answer::Failed(cause)) => return unknown(cause.clone()),
-        // An Argo CD in another cluster, or in another namespace. Its annotation names the
-        // object; its label is Helm's too.
+        // Argo CD may run in another cluster or namespace. Use only the annotation, which
+        // identifies the object, because Helm also sets the label.
         Some(Answer::Absent | Answer::NoKind) => Config {
             method: Method::Annotation,
             label: DEFAULT_LABEL.to_owned(),
@@ -125,8 +125,8 @@ pub(super) fn finding(subject: &Subject, namespace: &str, answers: &Answers) -> 
     }
 }
 
-/// Without a method a label counts where an Application of that name exists: the key is
-/// Helm's too, and much else carries it.
+/// With no tracking method configured, a label counts only if the named Application exists, because
+/// Helm and many other tools set the same label.
 fn named_by_label(owner: (String, String), mark: ArgoCdMark, answers: &Answers) -> Finding {
     let (namespace, name) = owner;
     let question = Question::Application {
@@ -148,8 +148,8 @@ fn named_by_label(owner: (String, String), mark: ArgoCdMark, answers: &Answers) 
     }
 }
 
-/// The Application that the tracking-id names, where it names this very object. A copied
-/// annotation names another one.
+/// The Application in the tracking-id, if the ID refers to this object. A copied annotation refers
+/// to a different object.
 fn annotated(subject: &Subject, namespace: &str) -> Option<(String, String)> {
     let id = TrackingId::parse(subject.annotation(TRACKING_ID)?)?;
     let same_place = subject.namespace.is_empty() || subject.namespace == id.namespace;
@@ -173,10 +173,10 @@ struct TrackingId<'t> {
 
 impl<'t> TrackingId<'t> {
     fn parse(text: &'t str) -> Option<Self> {
-        // Only the last part may hold further colons, as names of RBAC objects do.
+        // Only the last part can contain more colons, as in the names of RBAC objects.
         let mut parts = text.splitn(3, ':');
         let application = parts.next().filter(|name| !name.is_empty())?;
-        // A second slash stays in the kind or the name, which then are nobody's.
+        // An extra slash stays in the kind or name, which then matches no object.
         let (group, kind) = parts.next()?.split_once('/')?;
         let (namespace, name) = parts.next()?.split_once('/')?;
         Some(Self {
@@ -189,9 +189,9 @@ impl<'t> TrackingId<'t> {
     }
 }
 
-/// Namespace and name of the Application that a mark's value names: `<namespace>_<name>`
-/// where it lives outside Argo CD's own namespace. Anybody can write a mark: one that no Application
-/// can have is nobody's, and its text gets into no command that a person pastes.
+/// Parses the Application's namespace and name. Outside the Argo CD namespace, the value is
+/// `<namespace>_<name>`. The value is untrusted, so invalid names are rejected and never reach a
+/// suggested command.
 fn application(value: &str, argocd_namespace: &str) -> Option<(String, String)> {
     let (namespace, name) = value.split_once('_').unwrap_or((argocd_namespace, value));
     let is_one = is_object_name(namespace) && is_object_name(name);

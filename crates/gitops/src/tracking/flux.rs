@@ -8,12 +8,11 @@ use super::{
     Tracking,
 };
 
-/// What the owner labels of `kind` on `subject` come to: a live owner of that name, whose
-/// inventory, where it has one, decides. Labels are copied by much that makes children;
-/// an inventory is not.
+/// Checks the owner labels of `kind` on `subject`. If the owner has an inventory, the inventory
+/// decides, because many controllers copy labels to child objects.
 ///
-/// An owner that is suspended, or being deleted, is an owner still. One that is not here may
-/// have left the object behind, or apply it from another cluster: that cannot be told apart.
+/// A suspended or terminating owner still counts. A missing owner may have orphaned the object or
+/// may apply it from another cluster. The two cases are indistinguishable.
 pub(super) fn finding(kind: FluxKind, subject: &Subject, answers: &Answers) -> Finding {
     let prefix = kind.label_prefix();
     let (Some(name), Some(namespace)) = (
@@ -56,7 +55,7 @@ pub(super) fn finding(kind: FluxKind, subject: &Subject, answers: &Answers) -> F
     }
 }
 
-/// Whether the inventory lists the object; `None` where there is no inventory.
+/// Whether the inventory lists the object, or `None` if there is no inventory.
 fn listed(owner: &Value, subject: &Subject) -> Result<Option<bool>, String> {
     let inventory = match owner.pointer("/status/inventory") {
         None | Some(Value::Null) => return Ok(None),

@@ -11,32 +11,32 @@ use super::{CannotTell, FluxKind, Next, Subject, TrackingDecision, decide};
 /// One object to be read.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Question {
-    /// ConfigMap `argocd-cm`: how Argo CD tracks.
+    /// The `argocd-cm` ConfigMap, which sets Argo CD's tracking method.
     ArgoCdConfig {
         /// Argo CD's namespace.
         namespace: String,
     },
-    /// An Application of Argo CD.
+    /// An Argo CD Application.
     Application {
-        /// Its namespace.
+        /// Namespace of the Application.
         namespace: String,
-        /// Its name.
+        /// Name of the Application.
         name: String,
     },
-    /// An AppProject of Argo CD: its sync windows.
+    /// An Argo CD AppProject, which defines sync windows.
     Project {
         /// Argo CD's namespace.
         namespace: String,
-        /// Its name.
+        /// Name of the AppProject.
         name: String,
     },
     /// A Kustomization, HelmRelease or ResourceSet.
     Flux {
-        /// Its kind.
+        /// Kind of the owner.
         kind: FluxKind,
-        /// Its namespace.
+        /// Namespace of the owner.
         namespace: String,
-        /// Its name.
+        /// Name of the owner.
         name: String,
     },
 }
@@ -88,30 +88,30 @@ impl Question {
 }
 
 impl std::fmt::Display for Question {
-    /// What is read, as in `ConfigMap argocd/argocd-cm`.
+    /// Describes the object to read, such as `ConfigMap argocd/argocd-cm`.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let (kind, namespace, name) = self.target();
         write!(f, "{} {namespace}/{name}", kind.kind)
     }
 }
 
-/// What a read came to.
+/// The result of a read.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Answer {
-    /// There is no such object.
+    /// The object does not exist.
     Absent,
-    /// There is no such kind here.
+    /// The API server does not serve this kind.
     NoKind,
     /// The object.
     Found(Value),
-    /// It could not be read, and why.
+    /// The read failed with this error.
     Failed(String),
 }
 
-/// What has been read.
+/// The results of the reads so far.
 pub type Answers = BTreeMap<Question, Answer>;
 
-/// Reads one object. A failure is an answer: the caller decides what it means.
+/// Reads one object. A failure is returned as [`Answer::Failed`] for the caller to interpret.
 pub async fn ask(reader: &DirectReader, question: &Question) -> Answer {
     let (kind, namespace, name) = question.target();
     match reader.get_foreign(&kind, namespace, name).await {
@@ -129,10 +129,10 @@ pub async fn ask(reader: &DirectReader, question: &Question) -> Answer {
     }
 }
 
-/// Who manages `subject`, by as few reads as its marks make necessary, each with the
-/// reader's own deadline; those that do not depend on each other run at once.
+/// Determines who manages `subject`, reading only the objects that are needed. Independent reads
+/// run concurrently, and the reader's deadline applies to each one.
 ///
-/// `argocd_namespace`: where Argo CD's own ConfigMaps are ([`super::ARGOCD_NAMESPACE`]).
+/// `argocd_namespace` is the namespace of Argo CD's ConfigMaps ([`super::ARGOCD_NAMESPACE`]).
 pub async fn track(
     reader: &DirectReader,
     subject: &Subject,
@@ -145,7 +145,7 @@ pub async fn track(
         .unwrap_or_else(|| led_nowhere(""))
 }
 
-/// As [`track`], for each of `subjects`; what several hang on is read once.
+/// Runs [`track`] for each of `subjects`. Objects that several of them need are read once.
 pub async fn track_all(
     reader: &DirectReader,
     subjects: &[Subject],
@@ -164,8 +164,8 @@ pub async fn track_all(
         if questions.is_empty() {
             return decided;
         }
-        // Each round answers what it asked, so it ends; were that ever wrong, nothing
-        // would be known.
+        // Each iteration answers all of its questions, so the loop terminates. If a question ever
+        // repeats, report ownership as unknown.
         if let Some(again) = questions.iter().find(|q| answers.contains_key(q)) {
             return vec![led_nowhere(&again.to_string()); subjects.len()];
         }

@@ -38,7 +38,7 @@ impl<T: std::ops::Not> Doubt<u64> for T {}
 impl<T: std::ops::Deref> Doubt<i8> for T {}
 
 #[test]
-fn a_doubt_about_tracking_has_no_default_and_turns_into_no_bool() {
+fn tracking_decision_has_no_default_or_bool_conversion() {
     <ichor_gitops::TrackingDecision as Doubt<_>>::no_default_and_no_bool();
 }
 
@@ -55,7 +55,7 @@ fn programs(folder: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn every_program_that_must_not_compile_has_a_twin_that_does() {
+fn every_compile_fail_program_has_a_passing_twin() {
     let twins: BTreeSet<String> = TWINS.iter().map(ToString::to_string).collect();
     assert_eq!(programs("compile_fail"), twins);
     assert_eq!(programs("compile_pass"), twins);

@@ -50,7 +50,7 @@ fn self_heal_backs_off_between_attempts() {
 
 #[test]
 fn without_self_heal_any_next_commit_reverts_also_an_unrelated_one() {
-    // R1.
+    // Field report R1.
     let forecast = argocd(&[]);
     assert_eq!(forecast.outcome, next_commit());
     says(
@@ -64,7 +64,7 @@ fn without_self_heal_any_next_commit_reverts_also_an_unrelated_one() {
 }
 
 #[test]
-fn a_commit_that_was_seen_and_not_synced_reverts_at_once() {
+fn unsynced_commit_reverts_immediately() {
     let forecast = argocd(&[("/status/sync/revision", json!("beef"))]);
     assert_eq!(forecast.outcome, AT_ONCE);
     let never = argocd(&[("/status/operationState", Value::Null)]);
@@ -88,7 +88,7 @@ fn a_commit_that_was_seen_and_not_synced_reverts_at_once() {
 }
 
 #[test]
-fn with_generate_paths_only_commits_that_touch_them_count() {
+fn generate_paths_limit_which_commits_revert() {
     let paths = "/metadata/annotations/argocd.argoproj.io~1manifest-generate-paths";
     let forecast = argocd(&[
         (paths, json!(".")),
@@ -103,7 +103,7 @@ fn with_generate_paths_only_commits_that_touch_them_count() {
 
 #[test]
 fn after_a_failed_sync_self_heal_waits_for_another_commit_and_that_is_said() {
-    // R10.
+    // Field report R10.
     for phase in ["Failed", "Error"] {
         let forecast = argocd(&[
             (SELF_HEAL, json!(true)),
@@ -116,7 +116,7 @@ fn after_a_failed_sync_self_heal_waits_for_another_commit_and_that_is_said() {
 
 #[test]
 fn automation_that_is_switched_off_holds_even_with_self_heal() {
-    // R11.
+    // Field report R11.
     let forecast = argocd(&[
         (SELF_HEAL, json!(true)),
         ("/spec/syncPolicy/automated/enabled", json!(false)),
@@ -132,7 +132,7 @@ fn automation_that_is_switched_off_holds_even_with_self_heal() {
 }
 
 #[test]
-fn without_automation_it_stays_until_somebody_syncs() {
+fn without_automation_changes_persist_until_a_manual_sync() {
     for policy in [Value::Null, json!({}), json!({"automated": null})] {
         let forecast = argocd(&[("/spec/syncPolicy", policy)]);
         assert_eq!(forecast.outcome, stays(StaysUntil::ManualSync));
@@ -141,10 +141,10 @@ fn without_automation_it_stays_until_somebody_syncs() {
 }
 
 #[test]
-fn skip_reconcile_holds_everything() {
+fn skip_reconcile_pauses_self_heal() {
     let skip = "/metadata/annotations/argocd.argoproj.io~1skip-reconcile";
     let with = |value: &str| argocd(&[(SELF_HEAL, json!(true)), (skip, json!(value))]);
-    // As Argo CD reads it, which is as Go reads a bool.
+    // Argo CD parses the value with Go's `strconv.ParseBool`.
     for value in ["1", "t", "T", "true", "TRUE", "True"] {
         assert_eq!(with(value).outcome, held(Hold::SkipReconcile), "{value}");
     }
@@ -154,7 +154,7 @@ fn skip_reconcile_holds_everything() {
 }
 
 #[test]
-fn a_sync_that_runs_now_makes_it_uncertain_where_nothing_else_would_revert() {
+fn running_manual_sync_makes_the_outcome_unknown() {
     for running in [
         ("/operation", json!({"sync": {}})),
         ("/status/operationState/phase", json!("Running")),
@@ -171,7 +171,7 @@ fn a_sync_that_runs_now_makes_it_uncertain_where_nothing_else_would_revert() {
 }
 
 #[test]
-fn an_application_that_is_being_deleted_is_uncertain() {
+fn terminating_application_makes_the_outcome_unknown() {
     let forecast = argocd(&[
         (SELF_HEAL, json!(true)),
         ("/metadata/deletionTimestamp", json!("2026-06-17T09:00:00Z")),
@@ -180,7 +180,7 @@ fn an_application_that_is_being_deleted_is_uncertain() {
 }
 
 #[test]
-fn the_notice_names_the_application_set_that_would_take_the_hold_back() {
+fn notice_names_the_application_set_that_would_revert_a_pause() {
     let forecast = argocd(&[
         (SELF_HEAL, json!(true)),
         (
@@ -192,7 +192,7 @@ fn the_notice_names_the_application_set_that_would_take_the_hold_back() {
 }
 
 #[test]
-fn ignored_differences_stay_only_where_the_sync_respects_them() {
+fn ignored_differences_persist_only_if_the_sync_respects_them() {
     let respect = (
         "/spec/syncPolicy/syncOptions",
         json!(["RespectIgnoreDifferences=true"]),
@@ -212,15 +212,15 @@ fn ignored_differences_stay_only_where_the_sync_respects_them() {
             stays(StaysUntil::NoLongerIgnored),
             "{ignore:?}"
         );
-        // Not respected: nothing heals it, and any sync overwrites it.
+        // Without the option, self-heal skips the field but any sync overwrites it.
         assert_eq!(
             argocd(&[heal.clone(), ignore.clone()]).outcome,
             next_commit()
         );
-        // Nor does it put the Application out of sync with a commit that was seen.
+        // An ignored difference does not trigger a sync of a new revision either.
         let seen = ("/status/sync/revision", json!("beef"));
         assert_eq!(argocd(&[ignore.clone(), seen]).outcome, next_commit());
-        // And a deletion is no difference of a field.
+        // A deletion is never ignored.
         let deletion = argocd_with(
             &machine(),
             &Change::Deletion,
@@ -243,7 +243,7 @@ fn ignored_differences_stay_only_where_the_sync_respects_them() {
 }
 
 #[test]
-fn a_jq_expression_that_is_no_plain_path_is_said_to_be_uncertain() {
+fn complex_jq_expression_adds_a_caveat() {
     let entry = json!({"group": "*", "kind": "*", "jqPathExpressions": [".spec | .approved"]});
     let forecast = argocd(&[
         (SELF_HEAL, json!(true)),
@@ -258,7 +258,7 @@ fn a_jq_expression_that_is_no_plain_path_is_said_to_be_uncertain() {
 }
 
 #[test]
-fn what_git_does_not_say_stays_unless_objects_are_replaced_whole() {
+fn fields_absent_from_git_persist_unless_objects_are_replaced() {
     let change = approved(InGit::No);
     let heal = (SELF_HEAL, json!(true));
     let forecast = argocd_with(&machine(), &change, std::slice::from_ref(&heal));
@@ -283,7 +283,7 @@ fn what_git_does_not_say_stays_unless_objects_are_replaced_whole() {
 }
 
 #[test]
-fn a_deletion_is_forecast_as_made_again_from_git() {
+fn deleted_object_is_recreated_from_git() {
     let change = Change::Deletion;
     let forecast = argocd_with(&machine(), &change, &[(SELF_HEAL, json!(true))]);
     assert_eq!(forecast.outcome, AT_ONCE);
@@ -361,7 +361,7 @@ fn what_nothing_tracks_stays() {
 }
 
 #[test]
-fn a_write_is_settled_once_its_manager_has_found_the_object_as_git_has_it() {
+fn change_is_settled_once_the_object_is_in_sync() {
     let argocd = |compared: &str, status: &str| {
         let resource = json!([{"kind": "TalosMachine", "namespace": "default", "name": "m1", "status": status}]);
         let found = application(&[
@@ -404,7 +404,7 @@ fn a_write_is_settled_once_its_manager_has_found_the_object_as_git_has_it() {
 }
 
 #[test]
-fn sync_windows_are_told_of_and_not_worked_out() {
+fn sync_windows_only_add_a_caveat() {
     assert_eq!(
         windowed(json!([{"kind": "deny"}])).caveats,
         [Caveat::SyncWindows]

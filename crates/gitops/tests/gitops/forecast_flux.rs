@@ -43,7 +43,7 @@ fn flux_reverts_within_its_interval_or_at_the_time_that_its_history_tells() {
 }
 
 #[test]
-fn an_owner_that_is_not_ready_retries_and_that_is_said() {
+fn unready_owner_uses_the_retry_interval_and_adds_a_caveat() {
     let not_ready = (
         "/status/conditions",
         json!([{"type": "Ready", "status": "False", "reason": "BuildFailed"}]),
@@ -72,7 +72,7 @@ fn an_owner_that_is_not_ready_retries_and_that_is_said() {
 }
 
 #[test]
-fn a_suspended_owner_holds_both_kinds_of_change() {
+fn suspended_owner_reverts_neither_edits_nor_deletions() {
     for kind in [FluxKind::Kustomization, FluxKind::HelmRelease] {
         for change in [approved(InGit::Yes), Change::Deletion] {
             let forecast = flux_with(kind, &machine(), &change, &[("/spec/suspend", json!(true))]);
@@ -82,7 +82,7 @@ fn a_suspended_owner_holds_both_kinds_of_change() {
 }
 
 #[test]
-fn annotations_on_the_object_hold_its_fields_and_not_its_deletion() {
+fn object_annotations_preserve_edits_but_not_deletions() {
     for (key, value) in [
         ("kustomize.toolkit.fluxcd.io/reconcile", "disabled"),
         ("kustomize.toolkit.fluxcd.io/ssa", "Ignore"),
@@ -142,7 +142,7 @@ fn fields_that_git_does_not_set_stay_under_flux() {
 }
 
 #[test]
-fn rules_for_what_to_ignore_are_honoured_where_they_select_this_object() {
+fn ignore_rules_apply_only_to_selected_objects() {
     let rule = |target: Value| json!([{"paths": ["/spec/approved"], "target": target}]);
     let ignored = |target: Value| {
         let release = [
@@ -169,7 +169,7 @@ fn rules_for_what_to_ignore_are_honoured_where_they_select_this_object() {
 }
 
 #[test]
-fn a_helm_release_leaves_edits_until_an_upgrade_unless_it_corrects_drift() {
+fn helm_release_keeps_edits_until_an_upgrade_unless_it_corrects_drift() {
     let with = |subject: &Subject, change: &Change, mode: Value| {
         let mode = [("/spec/driftDetection", json!({"mode": mode}))];
         flux_with(FluxKind::HelmRelease, subject, change, &mode)
@@ -193,7 +193,7 @@ fn a_helm_release_leaves_edits_until_an_upgrade_unless_it_corrects_drift() {
 }
 
 #[test]
-fn an_interval_that_cannot_be_read_is_uncertain() {
+fn invalid_interval_makes_the_outcome_unknown() {
     for interval in [json!("soon"), json!("5"), json!(""), Value::Null] {
         let forecast = kustomization(&[("/spec/interval", interval)]);
         assert!(
@@ -212,7 +212,7 @@ fn an_interval_that_cannot_be_read_is_uncertain() {
 }
 
 #[test]
-fn a_suspend_that_another_kustomization_would_take_back_is_said() {
+fn notice_names_the_kustomization_that_would_revert_a_suspend() {
     let label = |key: &str| format!("/metadata/labels/kustomize.toolkit.fluxcd.io~1{key}");
     let forecast = kustomization(&[
         (&label("name"), json!("root")),

@@ -19,7 +19,7 @@ const KUSTOMIZATIONS: &str =
 const CONFIG: &str = "/api/v1/namespaces/argocd/configmaps/argocd-cm";
 const APPLICATION: &str = "/apis/argoproj.io/v1alpha1/namespaces/argocd/applications/infra";
 
-/// Decides by answers alone, as `track` does by reads; what was asked, in order.
+/// Like `track`, but uses `answer` instead of reads. Also returns the questions in order.
 fn decide_by(
     subject: &Subject,
     answer: impl Fn(&Question) -> Answer,
@@ -41,7 +41,7 @@ fn decide_by(
     }
 }
 
-/// Every word that an outcome is counted under, so that no kind of case goes missing.
+/// The category of an outcome, used to check that the cases cover every category.
 fn word(expected: &Expected) -> String {
     match expected {
         Expected::NotTracked => "not tracked".to_owned(),
@@ -55,7 +55,7 @@ fn word(expected: &Expected) -> String {
 }
 
 #[test]
-fn a_hundred_thousand_objects_are_decided_as_the_oracle_says() {
+fn random_objects_match_the_oracle() {
     let mut dice = Dice::new(0x1c40_2026);
     let mut seen: BTreeMap<String, usize> = BTreeMap::new();
     for number in 0..100_000 {
@@ -79,7 +79,7 @@ fn a_hundred_thousand_objects_are_decided_as_the_oracle_says() {
 }
 
 #[tokio::test]
-async fn over_the_wire_it_is_decided_as_from_the_answers() {
+async fn random_objects_match_the_oracle_over_http() {
     let mut dice = Dice::new(7);
     for number in 0..2000 {
         let case = Case::roll(&mut dice);
@@ -89,7 +89,7 @@ async fn over_the_wire_it_is_decided_as_from_the_answers() {
     }
 }
 
-// ---- by hand, one fact each ----
+// Individual cases.
 
 fn machine() -> Subject {
     Subject {
@@ -206,7 +206,7 @@ async fn an_object_without_marks_costs_argocd_cm_and_nothing_else() {
 }
 
 #[tokio::test]
-async fn the_annotation_costs_one_read_and_flux_is_not_asked() {
+async fn annotated_object_needs_one_read() {
     let served = [(CONFIG, config(json!({})))];
     let (decision, calls) = tracked(&annotated(OWN_ID), &served).await;
     assert_eq!(
@@ -218,7 +218,7 @@ async fn the_annotation_costs_one_read_and_flux_is_not_asked() {
 
 #[tokio::test]
 async fn an_annotation_that_was_copied_from_another_object_tracks_nothing() {
-    // R2, R9.
+    // Field reports R2 and R9.
     for id in [
         "infra:ichor.maesh.dev/TalosMachine:default/m2",
         "infra:ichor.maesh.dev/TalosMachine:other/m1",
@@ -229,7 +229,7 @@ async fn an_annotation_that_was_copied_from_another_object_tracks_nothing() {
         "infra:ichor.maesh.dev/TalosMachine:m1",
         "infra:ichor.maesh.dev/TalosMachine",
         ":ichor.maesh.dev/TalosMachine:default/m1",
-        // No Application can have that name; a person would paste it.
+        // Invalid Application names, which must not reach a suggested command.
         "x;reboot;:ichor.maesh.dev/TalosMachine:default/m1",
         "x\u{1b}[2J_infra:ichor.maesh.dev/TalosMachine:default/m1",
         "infra",
@@ -241,7 +241,7 @@ async fn an_annotation_that_was_copied_from_another_object_tracks_nothing() {
 }
 
 #[tokio::test]
-async fn without_argocd_cm_what_names_the_very_object_is_another_clusters_and_a_label_is_not() {
+async fn without_argocd_cm_only_the_annotation_counts() {
     let (decision, calls) = tracked(&annotated(OWN_ID), &[]).await;
     assert_eq!(argocd(&decision).1, ArgoCdMark::Annotation);
     assert_eq!(calls, [CONFIG]);
@@ -253,7 +253,7 @@ async fn without_argocd_cm_what_names_the_very_object_is_another_clusters_and_a_
 
 #[tokio::test]
 async fn the_method_says_which_mark_counts_and_is_read_anew_each_time() {
-    // R3, R7.
+    // Field reports R3 and R7.
     let label = labelled(&[(INSTANCE, "infra")]);
     let both = {
         let mut both = annotated(OWN_ID);
@@ -301,7 +301,7 @@ async fn without_a_method_a_label_counts_where_its_application_exists() {
     let (decision, calls) = tracked(&label, &there).await;
     assert_eq!(argocd(&decision).0, "argocd/infra");
     assert_eq!(calls, [CONFIG, APPLICATION]);
-    // What Kubernetes takes for no name names no Application, and is never asked for.
+    // Invalid object names are never looked up.
     for value in ["Infra", "a_B", "..", "x_y_z"] {
         let (decision, calls) = tracked(&labelled(&[(INSTANCE, value)]), &there).await;
         not_tracked(&decision);
@@ -310,7 +310,7 @@ async fn without_a_method_a_label_counts_where_its_application_exists() {
 }
 
 #[tokio::test]
-async fn a_custom_label_key_replaces_the_usual_one() {
+async fn custom_label_key_replaces_the_default() {
     let served = [(
         CONFIG,
         config(json!({
@@ -325,7 +325,7 @@ async fn a_custom_label_key_replaces_the_usual_one() {
 }
 
 #[tokio::test]
-async fn an_application_outside_argo_cds_namespace_is_named_with_its_own() {
+async fn application_can_be_outside_the_argocd_namespace() {
     let id = "team-a_infra:ichor.maesh.dev/TalosMachine:default/m1";
     let (decision, _) = tracked(&annotated(id), &[(CONFIG, config(json!({})))]).await;
     assert_eq!(argocd(&decision).0, "team-a/infra");
@@ -360,7 +360,7 @@ async fn what_an_argo_cd_with_another_installation_id_tracks_is_managed_by_that_
 }
 
 #[tokio::test]
-async fn argo_cd_is_looked_for_in_the_namespace_that_is_configured() {
+async fn argocd_namespace_is_configurable() {
     let path = "/api/v1/namespaces/gitops/configmaps/argocd-cm";
     let server = Server::new(&[(path, config(json!({})))]);
     let decision = track(&server.reader(), &annotated(OWN_ID), "gitops").await;
@@ -368,7 +368,7 @@ async fn argo_cd_is_looked_for_in_the_namespace_that_is_configured() {
 }
 
 #[tokio::test]
-async fn flux_owns_what_its_labels_and_a_live_owner_name() {
+async fn flux_labels_identify_the_owner() {
     let (decision, calls) = tracked(
         &labelled(&KUSTOMIZE),
         &[(KUSTOMIZATIONS, kustomization(json!({})))],
@@ -381,7 +381,7 @@ async fn flux_owns_what_its_labels_and_a_live_owner_name() {
     );
     assert_eq!(calls, [CONFIG, KUSTOMIZATIONS]);
 
-    // An owner that is not here applies it from another cluster, whether Flux is here or not.
+    // A missing owner is assumed to be in another cluster, even if Flux is installed here.
     let group = "/apis/kustomize.toolkit.fluxcd.io";
     for served in [&[][..], &[(group, Served::Object(api_group("v1")))]] {
         let (decision, _) = tracked(&labelled(&KUSTOMIZE), served).await;
@@ -396,7 +396,7 @@ async fn flux_owns_what_its_labels_and_a_live_owner_name() {
 }
 
 #[tokio::test]
-async fn an_inventory_decides_where_there_is_one() {
+async fn inventory_takes_precedence_over_labels() {
     let own = "default_m1_ichor.maesh.dev_TalosMachine";
     for (ids, counts) in [
         (vec![own], true),
@@ -421,7 +421,7 @@ async fn an_inventory_decides_where_there_is_one() {
 }
 
 #[tokio::test]
-async fn an_inventory_without_entries_lists_nothing_and_none_at_all_leaves_it_to_the_labels() {
+async fn empty_inventory_lists_nothing_and_missing_inventory_defers_to_labels() {
     for (status, counts) in [
         (json!({"inventory": {"entries": null}}), false),
         (json!({"inventory": {}}), false),
@@ -440,7 +440,7 @@ async fn an_inventory_without_entries_lists_nothing_and_none_at_all_leaves_it_to
 }
 
 #[tokio::test]
-async fn an_owner_that_is_suspended_or_being_deleted_is_an_owner_still() {
+async fn suspended_or_terminating_owner_still_counts() {
     for more in [
         json!({"spec": {"suspend": true}}),
         json!({"metadata": {"name": "infra", "deletionTimestamp": "2026-01-01T00:00:00Z"}}),
@@ -452,7 +452,7 @@ async fn an_owner_that_is_suspended_or_being_deleted_is_an_owner_still() {
 }
 
 #[tokio::test]
-async fn an_owner_of_another_version_of_flux_is_found() {
+async fn owner_with_another_api_version_is_found() {
     let older = KUSTOMIZATIONS.replace("/v1/", "/v1beta2/");
     let group = "/apis/kustomize.toolkit.fluxcd.io";
     let versions = Served::Object(json!({
@@ -474,7 +474,7 @@ async fn an_owner_of_another_version_of_flux_is_found() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_read_is_a_doubt_that_names_the_read_and_the_cause() {
+async fn failed_read_reports_the_object_and_the_cause() {
     let faults = [
         (Served::Status(403), vec!["(403 Forbidden)"]),
         (Served::Status(500), vec!["(500 InternalError)"]),
@@ -502,7 +502,7 @@ async fn what_cannot_be_read_is_a_doubt_that_names_the_read_and_the_cause() {
 }
 
 #[tokio::test]
-async fn an_object_of_the_right_shape_with_strange_content_is_a_doubt() {
+async fn unexpected_content_makes_ownership_unknown() {
     for (data, word) in [
         (json!("text"), "data"),
         (json!({"installationID": 7}), "installationID"),
@@ -523,14 +523,14 @@ async fn an_object_of_the_right_shape_with_strange_content_is_a_doubt() {
         let (decision, _) = tracked(&labelled(&KUSTOMIZE), &served).await;
         doubt(&decision, &["Kustomization flux-system/infra", "inventory"]);
     }
-    // Under no method does a thing without marks belong to anybody.
+    // An object with no tracking label or annotation is untracked under any method.
     let strange = config(json!({"application.resourceTrackingMethod": "guess"}));
     let (decision, _) = tracked(&machine(), &[(CONFIG, strange)]).await;
     not_tracked(&decision);
 }
 
 #[tokio::test]
-async fn one_manager_that_is_known_outranks_anothers_failed_read() {
+async fn known_owner_takes_precedence_over_a_failed_read() {
     let served = [
         (CONFIG, Served::Status(403)),
         (KUSTOMIZATIONS, kustomization(json!({}))),
@@ -540,8 +540,8 @@ async fn one_manager_that_is_known_outranks_anothers_failed_read() {
 }
 
 #[tokio::test]
-async fn each_read_has_a_deadline_of_its_own_and_they_run_at_once() {
-    // All three hang: one after the other they would outlast the bound.
+async fn reads_run_concurrently_with_separate_deadlines() {
+    // All three reads hang. Run in sequence, they would exceed the time limit.
     let mut subject = labelled(&KUSTOMIZE);
     for (key, value) in [("name", "infra"), ("namespace", "flux-system")] {
         let key = format!("helm.toolkit.fluxcd.io/{key}");
@@ -557,7 +557,7 @@ async fn each_read_has_a_deadline_of_its_own_and_they_run_at_once() {
 }
 
 #[test]
-fn a_subject_reads_the_same_from_json_as_from_its_type() {
+fn json_and_typed_objects_yield_the_same_subject() {
     let object = json!({
         "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosMachine",
         "metadata": {"name": "m1", "namespace": "default",

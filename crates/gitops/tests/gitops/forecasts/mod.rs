@@ -42,7 +42,7 @@ pub fn approved(in_git: InGit) -> Change {
     }
 }
 
-/// Sets what stands at `pointer`, making the maps on the way.
+/// Sets the value at `pointer`, creating parent maps as needed.
 pub fn set(object: &mut Value, pointer: &str, value: Value) {
     let mut target = object;
     for key in pointer.trim_start_matches('/').split('/') {
@@ -55,7 +55,7 @@ pub fn set(object: &mut Value, pointer: &str, value: Value) {
 pub const REPOSITORY: &str = "https://git.example.com/ops/fleet.git";
 pub const SELF_HEAL: &str = "/spec/syncPolicy/automated/selfHeal";
 
-/// An Application that has synced its commit, with automation and without selfHeal.
+/// A synced Application with automated sync on and selfHeal off.
 pub fn application(changes: &[(&str, Value)]) -> Value {
     let mut application = json!({
         "kind": "Application",
@@ -158,7 +158,7 @@ pub fn says(forecast: &Forecast, words: &[&str]) {
             forecast.notice
         );
     }
-    // A sentence, and at most one command on a line of its own.
+    // A notice is prose followed by at most one command on its own line.
     let (text, command) = forecast
         .notice
         .split_once(":\n  ")

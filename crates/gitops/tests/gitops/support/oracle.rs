@@ -6,7 +6,7 @@ use ichor_gitops::tracking::{
 
 use super::world::{Case, Flux, Id, Inventory, Method, Named, OWNER, OWNERS_NAMESPACE};
 
-/// An owner, with how it is known.
+/// An owner and the evidence of ownership.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Owner {
     Argo { application: String, by_label: bool },
@@ -17,9 +17,9 @@ pub enum Owner {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Expected {
     NotTracked,
-    /// Any of these is true.
+    /// Any of these owners is a correct result.
     OneOf(Vec<Owner>),
-    /// Something that had to be read could not be; its words.
+    /// A required read failed. `reads` describes each failed read.
     CannotTell {
         reads: Vec<String>,
     },
@@ -79,7 +79,7 @@ fn named(application: &Named) -> String {
     )
 }
 
-/// The tracking-id counts only if it names this very object, whichever Argo CD wrote it.
+/// The tracking-id counts only if it refers to this object, whichever Argo CD wrote it.
 fn by_annotation(case: &Case) -> Option<Owner> {
     let Id::Of {
         application,
@@ -98,7 +98,7 @@ fn by_annotation(case: &Case) -> Option<Owner> {
     })
 }
 
-/// A value that no Application can have as its name marks nothing.
+/// A label that is not a valid Application name is ignored.
 fn by_label(case: &Case) -> Option<&Named> {
     let label = if case.custom_key {
         &case.custom_label
@@ -138,7 +138,7 @@ fn argo(case: &Case, found: &mut Found) {
                 found.doubts.push(config);
             }
         }
-        // Both marks count: the annotation, or the label where the Application exists.
+        // Either the annotation counts, or the label if the Application exists.
         Method::Unset | Method::Empty => {
             if let Some(owner) = by_annotation(case) {
                 found.owners.push(owner);
@@ -175,7 +175,7 @@ fn flux(kind: &str, flux: &Flux, owner: impl Fn(bool) -> Owner, found: &mut Foun
     }
 }
 
-/// Known where anybody is known; else in doubt where anything is; else nobody's.
+/// A known owner takes precedence over a failed read, and a failed read over "not tracked".
 pub fn decide(case: &Case) -> Expected {
     let mut found = Found::default();
     argo(case, &mut found);
@@ -194,8 +194,8 @@ pub fn decide(case: &Case) -> Expected {
     }
 }
 
-/// Argo CD's ConfigMap is read once; Flux only where both of its labels are; an
-/// Application only where a label could decide alone.
+/// Checks that `argocd-cm` is read once, a Flux owner only if both of its labels are set, and an
+/// Application only if a label could be the sole evidence.
 pub fn check_cost(case: &Case, asked: &[Question], of: impl Fn() -> String) {
     let count = |wanted: fn(&Question) -> bool| asked.iter().filter(|q| wanted(q)).count();
     let config = count(|q| matches!(q, Question::ArgoCdConfig { .. }));

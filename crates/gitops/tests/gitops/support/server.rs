@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::world::Case;
 
-/// What stands at a path.
+/// The response for a path.
 #[derive(Clone, Debug)]
 pub enum Served {
     Object(Value),
@@ -43,7 +43,7 @@ impl Server {
         }
     }
 
-    /// One that never answers.
+    /// A server that never responds.
     pub fn hanging() -> Self {
         Self {
             otherwise: Some(Served::Hang),
@@ -52,7 +52,7 @@ impl Server {
         }
     }
 
-    /// One that serves a case's world.
+    /// A server that serves the objects of `case`.
     pub fn of(case: &Case) -> Self {
         let served = case.served();
         let served: Vec<_> = served
@@ -98,7 +98,7 @@ impl Server {
                     "code": code, "reason": reason, "message": "no"});
                 (*code, status.to_string())
             }
-            // As for a kind that is not served; a ConfigMap's absence is told by name.
+            // Respond as for an unserved kind. A missing ConfigMap gets a Status with its name.
             None if path.starts_with("/apis") => (404, "404 page not found\n".to_owned()),
             None => {
                 let name = path.rsplit('/').next().unwrap();

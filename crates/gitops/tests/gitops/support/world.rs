@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::server::Served;
 
-/// SplitMix64: the same cases on every machine.
+/// A SplitMix64 generator, so that the cases are reproducible.
 pub struct Dice(u64);
 
 impl Dice {
@@ -22,7 +22,7 @@ impl Dice {
         z ^ (z >> 31)
     }
 
-    /// True in `percent` of a hundred.
+    /// Returns true with a probability of `percent`.
     pub fn chance(&mut self, percent: u64) -> bool {
         self.roll() % 100 < percent
     }
@@ -32,7 +32,7 @@ impl Dice {
     }
 }
 
-/// What a read of something meets.
+/// The result of reading an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
     There,
@@ -73,10 +73,10 @@ pub enum Method {
     Unheard,
 }
 
-/// The Application that a mark names.
+/// The Application that a label or annotation names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Named {
-    /// Its own namespace; `None`: Argo CD's.
+    /// `None` means the Argo CD namespace.
     pub namespace: Option<&'static str>,
     pub name: &'static str,
 }
@@ -97,11 +97,11 @@ impl Named {
     }
 }
 
-/// How the tracking-id stands to the object.
+/// How the tracking-id relates to the object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Id {
     None,
-    /// It names an object; which of its parts are this object's.
+    /// A well-formed ID. Each flag is true if that part matches the object.
     Of {
         application: Named,
         group: bool,
@@ -109,7 +109,7 @@ pub enum Id {
         namespace: bool,
         name: bool,
     },
-    /// It cannot be read as one.
+    /// An ID that cannot be parsed.
     Malformed(&'static str),
 }
 
@@ -122,7 +122,7 @@ pub enum Inventory {
     Unreadable,
 }
 
-/// One of Flux's two kinds of owner.
+/// A Kustomization or HelmRelease.
 #[derive(Clone, Debug)]
 pub struct Flux {
     pub name_label: bool,
@@ -199,14 +199,13 @@ pub struct Case {
     pub custom_key: bool,
     /// `installationID`.
     pub installation: Option<&'static str>,
-    /// The annotation on the object.
+    /// The installation-id annotation on the object.
     pub installation_mark: Option<&'static str>,
     pub id: Id,
-    /// The label at the usual key, and at the custom one. `Err`: what names no
-    /// Application.
+    /// The labels with the default key and the custom key. `Err` holds an invalid Application name.
     pub usual_label: Option<Result<Named, &'static str>>,
     pub custom_label: Option<Result<Named, &'static str>>,
-    /// What a read of any Application meets.
+    /// The result of reading any Application.
     pub applications: State,
     pub kustomization: Flux,
     pub helm_release: Flux,
@@ -320,7 +319,7 @@ impl Case {
                     match (namespace, self.cluster_scoped) {
                         (true, false) => "default",
                         (false, false) => "elsewhere",
-                        // Where the Application's destination was, whatever that is.
+                        // For a cluster-scoped object, any destination namespace matches.
                         (true, true) => "",
                         (false, true) => "kube-system",
                     },
@@ -425,7 +424,7 @@ impl Case {
         }
     }
 
-    /// The same world by path.
+    /// The objects of this case, by API path.
     pub fn served(&self) -> Vec<(String, Served)> {
         let mut served = Vec::new();
         let mut put = |path: String, state: State, object: Value| {
@@ -484,7 +483,7 @@ impl Case {
     }
 }
 
-/// A group that is served, in one version.
+/// The discovery document of an API group with one version.
 pub fn api_group(version: &str) -> Value {
     let version = json!({"version": version});
     json!({"kind": "APIGroup", "versions": [version], "preferredVersion": version})
