@@ -21,7 +21,7 @@ fn deleted(server: &Server) -> bool {
 }
 
 #[test]
-fn status_asks_three_lists_and_nothing_else() {
+fn status_makes_only_three_requests() {
     let server = demo();
     let ran = ichor(&server, "status");
     assert_eq!(ran.code, 0, "{ran:?}");
@@ -36,7 +36,7 @@ fn status_asks_three_lists_and_nothing_else() {
 }
 
 #[test]
-fn a_list_longer_than_a_page_is_read_to_its_end() {
+fn paginated_lists_are_read_completely() {
     let server = demo();
     let mut page = 0;
     server.with(|s| {
@@ -62,7 +62,7 @@ fn a_list_longer_than_a_page_is_read_to_its_end() {
 }
 
 #[test]
-fn a_cluster_that_is_not_here_is_an_error_that_names_the_namespace() {
+fn not_found_errors_name_the_namespace() {
     let server = demo();
     let ran = ichor(&server, "status other");
     assert_eq!(ran.code, 1);
@@ -81,7 +81,7 @@ fn a_cluster_that_is_not_here_is_an_error_that_names_the_namespace() {
 }
 
 #[test]
-fn plan_tells_its_verdict_by_the_exit_code_and_writes_nothing() {
+fn plan_exit_code_reports_the_verdict_without_writing() {
     let server = demo();
     let ran = ichor(&server, "plan remove cp-1 -o json");
     assert_eq!(ran.code, 0, "{ran:?}");
@@ -102,7 +102,7 @@ fn plan_tells_its_verdict_by_the_exit_code_and_writes_nothing() {
 }
 
 #[test]
-fn a_blocking_budget_is_tried_once_by_dry_run_and_named() {
+fn plan_names_a_blocking_pdb_after_one_dry_run_eviction() {
     let server = demo();
     let pod = |name: &str| json!({"metadata": {"namespace": "default", "name": name, "labels": {"app": "web"}, "ownerReferences": [{"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "r", "uid": "r", "controller": true}]}, "spec": {"containers": []}, "status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}});
     server.with(|s| {
@@ -151,7 +151,7 @@ fn forbid(server: &Server, part: &'static str) {
 }
 
 #[test]
-fn a_caller_who_may_not_see_pods_or_the_lock_still_gets_a_plan() {
+fn plan_works_without_permission_to_read_pods_or_the_lock() {
     for part in [
         "/pods",
         "/poddisruptionbudgets",
@@ -167,7 +167,7 @@ fn a_caller_who_may_not_see_pods_or_the_lock_still_gets_a_plan() {
 }
 
 #[test]
-fn the_loss_of_data_is_a_question_of_its_own_that_yes_does_not_answer() {
+fn yes_does_not_accept_data_loss() {
     let keeps_data = || {
         let server = demo();
         let names_it = json!([{"matchExpressions": [
@@ -207,7 +207,7 @@ fn the_loss_of_data_is_a_question_of_its_own_that_yes_does_not_answer() {
 }
 
 #[test]
-fn a_missing_right_is_named_and_exits_3() {
+fn missing_permission_is_named_and_exits_3() {
     let server = demo();
     forbid(&server, "/talosmachines");
     let ran = ichor(&server, "status");
@@ -230,7 +230,7 @@ fn remove_without_a_terminal_and_without_yes_writes_nothing_and_exits_2() {
 }
 
 #[test]
-fn remove_marks_and_deletes_this_very_machine() {
+fn remove_annotates_and_deletes_with_preconditions() {
     let server = demo();
     let ran = ichor(&server, "remove cp-1 --yes");
     assert_eq!(ran.code, 0, "{ran:?}");
@@ -244,7 +244,7 @@ fn remove_marks_and_deletes_this_very_machine() {
 }
 
 #[test]
-fn on_a_terminal_the_machines_name_must_be_typed() {
+fn interactive_remove_requires_typing_the_machine_name() {
     let server = demo();
     let ran = ichor_asked(&server, "remove cp-1", Some("yes"));
     assert_eq!(ran.code, 1, "{ran:?}");
@@ -255,7 +255,7 @@ fn on_a_terminal_the_machines_name_must_be_typed() {
 }
 
 #[test]
-fn nothing_is_written_where_the_plan_waits_unless_asked_to() {
+fn blocked_removal_writes_nothing_without_wait() {
     let server = demo();
     server.with(|s| {
         s.machines.remove("cp-4");
@@ -272,7 +272,7 @@ fn nothing_is_written_where_the_plan_waits_unless_asked_to() {
 }
 
 #[test]
-fn nothing_is_written_where_the_plan_refuses_whatever_is_asked() {
+fn refused_removal_writes_nothing_even_with_wait() {
     let server = demo();
     server.with(|s| s.machines.retain(|name, _| name == "cp-1"));
     let ran = ichor(&server, "remove cp-1 --yes --wait");
@@ -281,7 +281,7 @@ fn nothing_is_written_where_the_plan_refuses_whatever_is_asked() {
 }
 
 #[test]
-fn a_delete_that_admission_refuses_leaves_the_machine_protected() {
+fn denied_delete_leaves_the_machine_protected() {
     let server = demo();
     server.with(|s| {
         s.fault = Some(Box::new(|asked| {
@@ -301,7 +301,7 @@ fn a_delete_that_admission_refuses_leaves_the_machine_protected() {
 }
 
 #[test]
-fn an_agent_that_writes_meanwhile_does_not_stop_the_marking() {
+fn remove_retries_the_annotation_after_a_conflict() {
     let server = demo();
     let state = std::sync::Arc::clone(&server.state);
     let mut times = 0;
@@ -319,7 +319,7 @@ fn an_agent_that_writes_meanwhile_does_not_stop_the_marking() {
 }
 
 #[test]
-fn a_lost_answer_to_the_delete_is_looked_at_not_guessed() {
+fn timed_out_delete_is_verified_by_a_read() {
     let server = demo();
     server.with(|s| {
         let mut machine = s.machines["cp-1"].clone();
@@ -348,7 +348,7 @@ fn a_lost_answer_to_the_delete_is_looked_at_not_guessed() {
 }
 
 #[test]
-fn a_dry_run_keeps_nothing() {
+fn dry_run_persists_nothing() {
     for words in [
         "remove cp-1 --dry-run=server",
         "remove cp-1 --dry-run=client",
@@ -381,7 +381,7 @@ fn removing(server: &Server, over: &Value) {
 }
 
 #[test]
-fn removing_again_lets_a_held_removal_go_on() {
+fn repeating_remove_resumes_a_held_removal() {
     let server = demo();
     removing(
         &server,
@@ -397,7 +397,7 @@ fn removing_again_lets_a_held_removal_go_on() {
 }
 
 #[test]
-fn removing_again_what_is_under_way_writes_nothing() {
+fn repeating_remove_during_a_removal_writes_nothing() {
     let server = demo();
     removing(&server, &json!({"removal": {"step": "Drain"}}));
     let ran = ichor(&server, "remove cp-1 --yes");
@@ -406,7 +406,7 @@ fn removing_again_what_is_under_way_writes_nothing() {
     assert_eq!(ran.out, ichor(&server, "status cp-1").out);
 }
 
-/// The status of a machine that is out of etcd.
+/// The status of a machine that has left etcd.
 fn left() -> Value {
     let at = "2026-01-02T00:00:00Z";
     let step = json!({"name": "LeaveEtcd", "startedAt": at, "finishedAt": at});
@@ -414,7 +414,7 @@ fn left() -> Value {
 }
 
 #[test]
-fn cancelling_is_possible_until_the_machine_is_out_of_etcd() {
+fn removal_can_be_canceled_until_the_machine_leaves_etcd() {
     let server = demo();
     assert_eq!(
         ichor(&server, "remove cp-1 --cancel").code,
@@ -433,7 +433,7 @@ fn cancelling_is_possible_until_the_machine_is_out_of_etcd() {
         &server,
         &json!({"intent": {"step": "LeaveEtcd", "operation": "o", "instance": "i", "deadline": "2026-01-02T00:00:00Z"}}),
     );
-    // Asked for now, or the agent would send it again before a person could.
+    // Request the cancellation now. Otherwise the agent would retry the step before a user could.
     let ran = ichor(&server, "remove cp-1 --cancel");
     assert_eq!(ran.code, 0, "{ran:?}");
     assert!(ran.err.contains("step LeaveEtcd"), "{}", ran.err);
@@ -447,7 +447,7 @@ fn cancelling_is_possible_until_the_machine_is_out_of_etcd() {
 }
 
 #[test]
-fn a_leave_that_ends_while_cancelling_is_seen() {
+fn cancel_detects_a_concurrent_etcd_leave() {
     let server = demo();
     removing(&server, &json!({"removal": {"step": "Drain"}}));
     let mut late = server.machine("cp-1");
@@ -470,7 +470,7 @@ fn a_leave_that_ends_while_cancelling_is_seen() {
 }
 
 #[test]
-fn drain_status_takes_a_machine_or_its_node() {
+fn drain_status_accepts_a_machine_or_its_node() {
     let server = demo();
     removing(
         &server,
@@ -485,7 +485,7 @@ fn drain_status_takes_a_machine_or_its_node() {
 }
 
 #[test]
-fn a_machine_that_was_let_go_unwiped_is_remembered() {
+fn removal_status_reports_a_machine_released_without_a_wipe() {
     let server = demo();
     server.with(|s| {
         let cluster = s.cluster.as_mut().unwrap();
@@ -497,7 +497,7 @@ fn a_machine_that_was_let_go_unwiped_is_remembered() {
 }
 
 #[test]
-fn the_api_servers_warnings_reach_the_person_once() {
+fn api_server_warnings_are_printed_once() {
     let server = demo();
     server.with(|s| s.warning = Some("this delete will wait".into()));
     let ran = ichor(&server, "remove cp-1 --yes");
@@ -525,7 +525,7 @@ fn requests_are_shown_at_verbosity_six() {
 }
 
 #[test]
-fn versions_are_told_with_and_without_a_server() {
+fn version_works_with_and_without_a_server() {
     let server = demo();
     let ran = ichor(&server, "version -o json");
     assert_eq!(ran.code, 0, "{ran:?}");
@@ -539,7 +539,7 @@ fn versions_are_told_with_and_without_a_server() {
 }
 
 #[test]
-fn mistakes_on_the_command_line_exit_2() {
+fn usage_errors_exit_2() {
     let server = demo();
     for words in [
         "",
@@ -557,8 +557,8 @@ fn mistakes_on_the_command_line_exit_2() {
 }
 
 #[test]
-fn a_silent_api_server_is_not_waited_for_longer_than_asked() {
-    // Accepts, and never answers.
+fn request_timeout_applies_to_an_unresponsive_api_server() {
+    // Accepts connections and never responds.
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let ran = support::ichor_env(
@@ -599,7 +599,7 @@ fn completion_offers_live_names_and_no_files() {
         words,
         ["remove", "replace", "reboot", "resume", "reject", ":4"]
     );
-    // Several names may follow each other; an override's words are completed as its verb's.
+    // Names complete in any position, and also after `override`.
     for line in [
         "approve cp-2 cp-1",
         "override reject cp-1",
@@ -611,7 +611,7 @@ fn completion_offers_live_names_and_no_files() {
     }
     let ran = support::ichor_env(&vars, "__complete status --context o", None);
     assert!(ran.out.starts_with("one\n"), "{}", ran.out);
-    // An API server that is not there is no reason to complain.
+    // An unreachable API server produces no error.
     let ran = support::ichor_env(
         &[],
         "__complete plan remove --server http://127.0.0.1:1 c",
@@ -624,7 +624,7 @@ fn completion_offers_live_names_and_no_files() {
 }
 
 #[test]
-fn the_completion_wrapper_is_written_where_asked() {
+fn completion_wrapper_is_installed_in_the_given_directory() {
     let folder = tempfile::tempdir().unwrap();
     let ran = support::ichor_env(
         &[],
@@ -642,7 +642,7 @@ fn the_completion_wrapper_is_written_where_asked() {
     assert!(ran.out.contains("kubectl-ichor"), "{}", ran.out);
 }
 
-/// Lists `cp-1` as it is, then lets a watch tell `event` of it once.
+/// Makes a watch of `cp-1` return `event` once, then only bookmarks.
 fn watching(server: &Server, event: &'static str, last: Value) {
     let mut told = false;
     server.with(|s| {
@@ -659,7 +659,7 @@ fn watching(server: &Server, event: &'static str, last: Value) {
 }
 
 #[test]
-fn following_a_removal_ends_when_the_machine_is_gone() {
+fn watching_a_removal_ends_when_the_machine_is_deleted() {
     let server = demo();
     removing(&server, &json!({"removal": {"step": "Finish"}}));
     watching(&server, "DELETED", server.machine("cp-1"));
@@ -670,7 +670,7 @@ fn following_a_removal_ends_when_the_machine_is_gone() {
 }
 
 #[test]
-fn following_tells_a_cancelled_removal_from_a_finished_one() {
+fn watch_distinguishes_canceled_from_completed_removals() {
     let server = demo();
     removing(&server, &json!({"removal": {"step": "Drain"}}));
     let mut last = server.machine("cp-1");
@@ -685,7 +685,7 @@ fn following_tells_a_cancelled_removal_from_a_finished_one() {
 }
 
 #[test]
-fn a_caller_who_may_list_but_not_watch_is_told_so() {
+fn missing_watch_permission_is_reported() {
     let server = demo();
     removing(&server, &json!({"removal": {"step": "Drain"}}));
     forbid(&server, "watch=true");
@@ -699,7 +699,7 @@ fn a_caller_who_may_list_but_not_watch_is_told_so() {
 }
 
 #[test]
-fn results_that_cannot_be_written_are_an_error() {
+fn failure_to_write_stdout_is_an_error() {
     let full = std::fs::File::options()
         .write(true)
         .open("/dev/full")
@@ -729,7 +729,7 @@ fn nodes(server: &Server) {
 }
 
 #[test]
-fn init_prints_what_apply_creates_and_leaves_alone_what_is_there() {
+fn init_prints_what_apply_creates_and_keeps_existing_objects() {
     let server = Server::start();
     nodes(&server);
     let ran = ichor(&server, "init prod");
@@ -770,7 +770,7 @@ fn init_prints_what_apply_creates_and_leaves_alone_what_is_there() {
 }
 
 #[test]
-fn init_lists_a_namespace_alone_and_reads_no_secret() {
+fn init_can_set_up_only_a_namespace_and_reads_no_secret() {
     let server = Server::start();
     nodes(&server);
     let ran = ichor(&server, "init --only-namespace --apply -n shop");
@@ -793,7 +793,7 @@ fn init_lists_a_namespace_alone_and_reads_no_secret() {
 }
 
 #[test]
-fn doctor_keeps_nothing_and_says_what_it_may_not_see() {
+fn doctor_persists_nothing_and_reports_forbidden_checks_as_unknown() {
     let server = demo();
     let ran = ichor(&server, "doctor");
     assert_eq!(ran.code, 4, "{ran:?}");

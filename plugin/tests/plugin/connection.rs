@@ -99,7 +99,7 @@ fn a_list_in_kubeconfig_is_merged_and_the_first_file_wins() {
     let ran = ichor_env(&[("KUBECONFIG", list.to_str().unwrap())], "version", None);
     assert_eq!(ran.code, 0, "{ran:?}");
     assert!(!one.asked().is_empty() && other.asked().is_empty());
-    // The flag beats the variable, and what it names must be there.
+    // The flag overrides the variable, and its file must exist.
     let ran = ichor_env(
         &[("KUBECONFIG", &second)],
         &format!("version --kubeconfig {third}"),
@@ -118,7 +118,7 @@ fn a_list_in_kubeconfig_is_merged_and_the_first_file_wins() {
 }
 
 #[test]
-fn the_home_folders_file_is_the_last_resort_and_nothing_comes_after_it() {
+fn home_kubeconfig_is_the_last_fallback() {
     let server = Server::start();
     let files = Files::new();
     std::fs::create_dir(files.folder.path().join(".kube")).unwrap();
@@ -159,7 +159,7 @@ fn impersonation_is_sent_with_every_request() {
 }
 
 #[test]
-fn flags_beat_the_kubeconfig_and_suffice_without_one() {
+fn flags_override_the_kubeconfig_and_work_without_one() {
     let (one, other) = (Server::start(), Server::start());
     let files = Files::new();
     let file = files.write("config", &kubeconfig(&one.url, ""));
@@ -170,7 +170,7 @@ fn flags_beat_the_kubeconfig_and_suffice_without_one() {
     assert_eq!(ichor_env(&[], &words, None).code, 0);
 }
 
-/// Answers every request itself, as an HTTP proxy would be asked, and tells what was asked.
+/// Starts a fake HTTP proxy. Returns its URL and a channel of the request lines it receives.
 fn proxy() -> (String, std::sync::mpsc::Receiver<String>) {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());

@@ -11,13 +11,13 @@ use clap::CommandFactory as _;
 use clap::error::ErrorKind;
 use kubectl_ichor::cli::{Cli, parsed};
 
-/// The tests that type whole sections, which they name by page and heading.
+/// The tests that run whole sections of the docs, identified by page and heading.
 const TYPING: [&str; 2] = [
     "tests/tests/extended/install.rs",
     "tests/tests/e2e/bed_playground.rs",
 ];
 
-/// What no test types as it stands there.
+/// Documented commands that no test runs verbatim, each with the reason.
 const NOT_TYPED: [(&str, &str); 9] = [
     (
         "kubectl krew install --manifest-url",
@@ -50,7 +50,7 @@ fn read(path: impl AsRef<Path>) -> String {
 }
 
 #[test]
-fn every_command_is_typed_by_a_test_or_named_here_with_the_reason() {
+fn every_documented_command_is_tested_or_exempt() {
     let tests = TYPING.map(read).concat();
     let tests = tests.split_whitespace().collect::<Vec<_>>().join(" ");
     let makefile = read("Makefile") + &read("tests/cluster.mk");
@@ -78,9 +78,9 @@ fn every_command_is_typed_by_a_test_or_named_here_with_the_reason() {
     );
 }
 
-/// As far as the plugin's own command line goes; what they do is tested elsewhere.
+/// Checks only argument parsing. Other tests cover what the commands do.
 #[test]
-fn every_command_of_the_plugin_is_understood() {
+fn every_documented_plugin_command_parses() {
     let mut understood = 0;
     for page in pages::pages() {
         let text = read(&page);
@@ -94,14 +94,14 @@ fn every_command_of_the_plugin_is_understood() {
                 continue;
             };
             let own = rest.split(['|', ';']).next().unwrap();
-            // A word in capitals is for the reader to fill in.
+            // Uppercase words are placeholders.
             let words = own.split_whitespace().map(|word| match word {
                 flag if flag.starts_with('-') => flag.to_owned(),
                 word => word.replace("KIND/", "tm/").to_lowercase(),
             });
             let words = std::iter::once("kubectl-ichor".to_owned()).chain(words);
             let answer = parsed(Cli::command(), words.map(Into::into).collect());
-            // Prose names a command without what it works on.
+            // Prose may mention a command without its arguments.
             let wrong = answer.err().filter(|error| {
                 let missing = ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand;
                 ![ErrorKind::MissingRequiredArgument, missing].contains(&error.kind())
@@ -113,7 +113,7 @@ fn every_command_of_the_plugin_is_understood() {
     assert!(understood > 30, "only {understood} were found");
 }
 
-/// As GitHub makes it of a heading.
+/// The anchor that GitHub generates for a heading.
 fn anchor(heading: &str) -> String {
     let kept = heading.to_lowercase();
     let kept = kept
@@ -123,7 +123,7 @@ fn anchor(heading: &str) -> String {
 }
 
 #[test]
-fn every_link_leads_somewhere() {
+fn every_relative_link_resolves() {
     let mut followed = 0;
     for page in pages::pages() {
         for link in read(&page).split("](").skip(1) {

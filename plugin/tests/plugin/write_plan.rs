@@ -27,7 +27,7 @@ enum Cluster {
     Doubt,
 }
 
-/// `spec.gitops`, against the manager's repository.
+/// How `spec.gitops` compares with the GitOps controller's repository.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Declared {
     Nothing,
@@ -189,12 +189,12 @@ fn plan(row: Row) -> WritePlan {
     })
 }
 
-/// A plan without its sentences, as both tables below speak of it.
+/// A plan without its messages, as both tables below describe it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 enum Answer {
     Direct,
     Refused(&'static str),
-    /// What of Git is edited where, and whether it is written before.
+    /// The edit in Git, its destination, and whether the live object is written first.
     Propose {
         edit: &'static str,
         to: &'static str,
@@ -260,16 +260,16 @@ fn answer(plan: &WritePlan) -> Answer {
     }
 }
 
-// ---- the table ----
+// The decision table.
 
-/// What a column may say; a dash is anything.
+/// Whether a table cell matches `word`. A dash matches anything.
 fn column(cell: &str, word: &str) -> bool {
     cell == "-" || cell.split('|').any(|option| option == word)
 }
 
-/// Each line is a rule of the whole table. Every combination meets exactly one.
+/// Each line is one rule. Every combination matches exactly one line.
 ///
-/// manager, action, cluster, spec.gitops, source -> without the flag; with it
+/// manager, action, cluster, spec.gitops, source -> without `--override`; with it
 const TABLE: &str = "
 doubt   -                     -                      -                           -                            -> refused: cannot tell               ; write, patch
 nobody  reject|update|patch|machine -                -                           -                            -> direct                             ; direct
@@ -288,7 +288,7 @@ argo|flux -                   relaxed|strict         same|other                 
 argo|flux -                   relaxed|strict         no-path                     unreadable|not-asked         -> request: declared root             ; write, request: declared root
 ";
 
-/// What the pull request edits: by action, tracked or not, allow-delete live, in Git.
+/// The pull request's edit, by action, manager, live allow-delete and allow-delete in Git.
 const EDITS: &str = "
 approve         nobody    -    -        -> fields or document ; fields or document
 approve|reject|update argo|flux - -     -> fields             ; fields
@@ -343,7 +343,7 @@ fn words(row: Row) -> ([&'static str; 5], [&'static str; 4]) {
     )
 }
 
-/// The one line of `table` that `words` meet, and its side of the arrow for `flag`.
+/// Finds the only line of `table` that matches `words` and returns its result for `flag`.
 fn look_up<'t>(
     table: &'t str,
     words: &[&str],
@@ -374,7 +374,7 @@ fn look_up<'t>(
 }
 
 #[test]
-fn every_combination_is_decided_by_one_line_of_the_table() {
+fn every_combination_matches_one_line_of_the_table() {
     let rows = every_row();
     assert_eq!(rows.len(), 6 * 4 * 4 * 5 * 4 * 6 * 2);
     let (mut lines, mut edits) = (BTreeSet::new(), BTreeSet::new());
@@ -408,9 +408,9 @@ fn every_combination_is_decided_by_one_line_of_the_table() {
     }
 }
 
-// ---- the oracle ----
+// The oracle.
 
-/// Could a pull request be opened, and to where? `Err`: why not.
+/// The destination of the pull request, or the reason that none can be opened.
 fn connected(row: Row) -> Result<&'static str, &'static str> {
     if row.from == From::Tag {
         return Err("unsuitable");
@@ -438,7 +438,7 @@ fn oracle(row: Row) -> Answer {
     let guarded = row.action == Action::DeleteMachine;
     let possible = match row.tracked {
         Tracked::Doubt => return cannot_tell,
-        // Direct: untracked, relaxed. Strict is about approvals alone.
+        // Untracked objects are written directly. Strict mode affects only approvals.
         Tracked::Nobody if !approval => return Answer::Direct,
         Tracked::Nobody => match row.cluster {
             Cluster::Doubt => return cannot_tell,
@@ -462,7 +462,7 @@ fn oracle(row: Row) -> Answer {
     } else if row.action == Action::DeletePatch || (guarded && row.flag) {
         "removal"
     } else if guarded {
-        // The second of the two merges is due once the first one's annotation is live.
+        // The second pull request is due once the annotation from the first is live.
         let first_is_merged = row.consent.in_git != Some(false);
         if row.consent.live && first_is_merged {
             "removal"
@@ -480,13 +480,13 @@ fn oracle(row: Row) -> Answer {
 }
 
 #[test]
-fn every_combination_is_decided_as_the_oracle_says() {
+fn every_combination_matches_the_oracle() {
     for row in every_row() {
         assert_eq!(answer(&plan(row)), oracle(row), "{row:?}");
     }
 }
 
-// ---- what holds beside the table ----
+// Properties that the table does not cover.
 
 #[test]
 fn under_override_the_review_asks_for_the_very_object_and_deletions_consent_live() {
@@ -518,7 +518,7 @@ fn under_override_the_review_asks_for_the_very_object_and_deletions_consent_live
 }
 
 #[test]
-fn without_the_flag_nothing_is_written_to_what_a_gate_stands_before() {
+fn gated_objects_are_never_written_without_override() {
     for row in every_row().into_iter().filter(|row| !row.flag) {
         assert!(!matches!(plan(row), WritePlan::Override { .. }), "{row:?}");
         let with = plan(Row { flag: true, ..row });
@@ -536,7 +536,7 @@ fn says(text: &str, words: &[&str]) {
 }
 
 #[test]
-fn every_refusal_says_what_why_and_what_to_do() {
+fn every_refusal_names_the_object_the_cause_and_the_fix() {
     let mut seen = BTreeSet::new();
     for row in every_row() {
         let WritePlan::Refused { reason, message } = plan(row) else {
@@ -576,7 +576,7 @@ fn every_refusal_says_what_why_and_what_to_do() {
 }
 
 #[test]
-fn a_pull_request_says_why_and_a_deletion_which_of_two_merges_it_is() {
+fn pull_request_gives_its_reason_and_the_deletion_step() {
     for row in every_row().into_iter().filter(|row| !row.flag) {
         let WritePlan::PullRequest(pull_request) = plan(row) else {
             continue;
@@ -598,7 +598,7 @@ fn a_pull_request_says_why_and_a_deletion_which_of_two_merges_it_is() {
 }
 
 #[test]
-fn no_credentials_in_a_repositorys_url_reach_a_plan() {
+fn plans_omit_credentials_from_repository_urls() {
     let spec = GitOpsSpec {
         repository: "https://otto:s3cret@git.example.com/ops/other".into(),
         branch: None,

@@ -20,7 +20,7 @@ fn after_a_request_a_person_may_have_it_written_at_once() {
 }
 
 #[test]
-fn anything_but_a_yes_leaves_it_as_it_is() {
+fn only_yes_accepts_the_override() {
     for answer in ["n", "", "m1", "yep"] {
         let bed = Bed::new().declares().argocd();
         let ran = bed.asked("approve m1", answer);
@@ -43,13 +43,13 @@ fn who_may_not_override_is_not_asked() {
 }
 
 #[test]
-fn what_an_override_would_not_change_is_not_offered() {
+fn override_is_not_offered_for_untracked_objects() {
     let direct = Bed::new().asked("approve m1", "y");
     assert!(!direct.err.contains(QUESTION), "{}", direct.err);
 }
 
 #[test]
-fn where_no_request_is_possible_the_question_says_that_a_patch_is_left() {
+fn accepted_override_saves_a_patch_if_no_pull_request_is_possible() {
     for bed in [
         Bed::new().declares().argocd().cannot_tell(),
         Bed::new().argocd(),
@@ -62,8 +62,8 @@ fn where_no_request_is_possible_the_question_says_that_a_patch_is_left() {
 }
 
 #[test]
-fn a_pipe_a_yes_and_a_program_are_never_asked() {
-    // A `y` stands in the pipe.
+fn non_interactive_runs_never_prompt() {
+    // The piped input contains `y`.
     let bed = Bed::new().declares().argocd();
     let ran = bed.ichor("approve m1");
     assert!(!ran.err.contains(QUESTION), "{}", ran.err);

@@ -14,7 +14,7 @@ use crate::support::{Asked, Ran, Server, kubeconfig, refusal, status};
 pub const TOKEN: &str = "tok_en-5up3rs3cr3t-0123456789";
 pub const FILE: &str = "clusters/demo/machines.yaml";
 
-/// Two machines, comments and all.
+/// Manifests of two machines, with YAML comments.
 pub const MACHINES: &str = "\
 # The machines of demo.
 apiVersion: ichor.maesh.dev/v1alpha1
@@ -75,28 +75,28 @@ spec:
         fs.file-max: \"1000\"
 ";
 
-/// The text of either.
+/// The `spec.patch` of both patches.
 pub const TEXT: &str = "machine:\n  sysctls:\n    # more of them\n    fs.file-max: \"1000\"\n";
 
-/// An answer in place of the world's own.
+/// A hook that can replace the fake API server's response.
 pub type Stand = Box<dyn FnMut(&Asked) -> Option<(u16, Value)> + Send>;
 
 pub struct World {
-    /// Every object but the machines, by its path.
+    /// Objects other than machines and patches, by API path.
     pub objects: BTreeMap<String, Value>,
     pub machines: BTreeMap<String, Value>,
     /// TalosConfigPatches.
     pub patches: BTreeMap<String, Value>,
-    /// Whether the caller holds `override`.
+    /// Whether the caller has the `override` permission.
     pub may: bool,
-    /// A verb of RBAC that they lack besides.
+    /// Another RBAC verb that the caller lacks.
     pub lacks: &'static str,
     pub stand: Option<Stand>,
-    /// What somebody else does to an object just before each of the next writes to it.
+    /// Concurrent changes. One is applied to the object just before each of the next writes.
     pub meanwhile: Vec<fn(&mut Value)>,
 }
 
-/// `WHO METHOD path` of every request, across both servers, as they arrived.
+/// `WHO METHOD path` for every request to either server, in order of arrival.
 type Log = Arc<Mutex<Vec<String>>>;
 
 pub struct Bed {
@@ -154,7 +154,7 @@ pub fn patch(name: &str) -> Value {
 }
 
 impl Bed {
-    /// Machines that nothing tracks, and a cluster that declares no repository.
+    /// Creates untracked machines and a cluster with no `spec.gitops`.
     pub fn new() -> Self {
         let _ = rustls::crypto::ring::default_provider().install_default();
         let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -227,7 +227,7 @@ impl Bed {
         change(&mut self.world.lock().unwrap())
     }
 
-    /// The cluster declares the repository.
+    /// Sets the cluster's `spec.gitops` to the repository.
     pub fn declares(self) -> Self {
         let gitops = json!({"repository": self.url, "branch": "main", "path": "clusters/demo", "provider": "gitea"});
         self.cluster(|cluster| cluster["spec"]["gitops"] = gitops);
@@ -257,7 +257,7 @@ impl Bed {
         });
     }
 
-    /// Argo CD deploys the machines, and heals what differs.
+    /// Makes Argo CD manage the machines, with self-heal on.
     pub fn argocd(self) -> Self {
         let (namespace, url) = ("/namespaces/argocd", self.url.clone());
         self.with(|world| {
@@ -286,7 +286,7 @@ impl Bed {
         self
     }
 
-    /// Flux deploys the machines.
+    /// Makes Flux manage the machines.
     pub fn flux(self) -> Self {
         let url = self.url.clone();
         self.with(|world| {
@@ -310,7 +310,7 @@ impl Bed {
         self
     }
 
-    /// `argocd-cm` cannot be read: it cannot be told whether anything tracks a machine.
+    /// Forbids reading `argocd-cm`, so that GitOps ownership is unknown.
     pub fn cannot_tell(self) -> Self {
         self.stand(|asked| {
             asked.uri.contains("argocd-cm").then(|| {
@@ -327,21 +327,21 @@ impl Bed {
         self.with(|world| world.stand = Some(Box::new(stand)));
     }
 
-    /// Answers every patch so.
+    /// Responds to every PATCH with this status.
     pub fn patches_answer(&self, code: u16, reason: &'static str, message: &'static str) {
         self.stand(move |asked| {
             (asked.method == "PATCH").then(|| (code, status(code, reason, message)))
         });
     }
 
-    /// Ichor's webhook refuses every patch by `rule`.
+    /// Makes Ichor's webhook deny every PATCH with `rule`.
     pub fn patches_refused(&self, code: u16, rule: &'static str, message: &'static str) {
         self.stand(move |asked| {
             (asked.method == "PATCH").then(|| (code, refusal(code, rule, message)))
         });
     }
 
-    /// Answers every write to Git so.
+    /// Responds to every Git write with this error.
     pub fn git_writes_answer(&self, code: u16, message: &'static str) {
         self.git.fault(
             ichor_git_hosts::Asked::is_write,
@@ -349,7 +349,7 @@ impl Bed {
         );
     }
 
-    /// And takes them again.
+    /// Makes the Git host accept writes again.
     pub fn git_takes_writes(&self) {
         self.git.with(|state| state.faults.truncate(1));
     }
@@ -377,22 +377,22 @@ impl Bed {
         }
     }
 
-    /// Runs it on a pipe, as loud as can be.
+    /// Runs the plugin without a terminal, at maximum verbosity.
     pub fn ichor(&self, words: &str) -> Ran {
         self.run(&format!("{words} -v 9"), None)
     }
 
-    /// Runs it at a terminal, where a person types `answer`.
+    /// Runs the plugin on a terminal and enters `answer`.
     pub fn asked(&self, words: &str, answer: &str) -> Ran {
         self.run(words, Some(answer))
     }
 
-    /// Runs it on a pipe that gives `input`.
+    /// Runs the plugin with `input` piped to stdin.
     pub fn piped(&self, words: &str, input: &str) -> Ran {
         self.run_with(&self.env(), words, input, false)
     }
 
-    /// Runs it at a terminal, where the editor is `script`: a shell's, with the file as `$1`.
+    /// Runs the plugin on a terminal. The editor is the shell `script`, with the file as `$1`.
     pub fn edited(&self, words: &str, script: &str, answer: &str) -> Ran {
         let editor = self.folder.path().join("editor");
         std::fs::write(&editor, format!("#!/bin/sh\n{script}\n")).unwrap();
@@ -402,12 +402,12 @@ impl Bed {
         self.run_with(&env, words, &format!("{answer}\n"), true)
     }
 
-    /// What `ichor-edit-…` files are left.
+    /// The remaining `ichor-edit-…` files.
     pub fn drafts(&self) -> Vec<PathBuf> {
         self.left("yaml")
     }
 
-    /// Runs it on a pipe, with one variable more.
+    /// Runs the plugin without a terminal and with one extra environment variable.
     pub fn with_variable(&self, name: &str, value: &str, words: &str) -> Ran {
         let mut env = self.env();
         env.vars.insert(name.to_owned(), value.to_owned());
@@ -419,7 +419,7 @@ impl Bed {
     }
 
     fn run_in(&self, env: &Env, words: &str, answer: Option<&str>) -> Ran {
-        // What stands in a pipe is an answer to nothing.
+        // Piped input must never be taken as the answer to a prompt.
         let input = format!("{}\n", answer.unwrap_or("y"));
         self.run_with(env, words, &input, answer.is_some())
     }
@@ -451,7 +451,7 @@ impl Bed {
         ran
     }
 
-    /// The requests that change something, or ask whether the caller may.
+    /// The write requests and access reviews.
     pub fn steps(&self) -> Vec<String> {
         let told = self.log.lock().unwrap();
         let step =
@@ -492,7 +492,7 @@ impl Bed {
             .collect()
     }
 
-    /// Lines that the only open request changes, and its title.
+    /// The changed lines and the title of the only open pull request.
     pub fn request(&self) -> (Vec<String>, String) {
         self.git.repository(|repository| {
             let open = repository.open_pulls();

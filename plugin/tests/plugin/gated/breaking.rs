@@ -35,7 +35,7 @@ fn who_may_not_override_gets_nothing_written_and_the_line_that_grants_it() {
 }
 
 #[test]
-fn a_review_that_is_not_answered_is_no_yes() {
+fn failed_access_review_does_not_allow_an_override() {
     for answer in [
         (500, status(500, "InternalError", "etcd is away")),
         (
@@ -111,7 +111,7 @@ fn is_replaced(object: &mut Value) {
 }
 
 #[test]
-fn what_only_the_status_of_changed_meanwhile_is_written_on_a_fresh_look() {
+fn write_is_retried_after_a_status_only_conflict() {
     for command in ["approve m1", "approve m1 --override"] {
         let bed = Bed::new();
         bed.with(|world| world.meanwhile = vec![status_changes; 4]);
@@ -120,12 +120,12 @@ fn what_only_the_status_of_changed_meanwhile_is_written_on_a_fresh_look() {
         assert_eq!(patches_sent(&bed), 5, "{}", ran.err);
         bed.with(|world| assert_eq!(world.machines["m1"]["spec"]["approved"], json!(true)));
     }
-    // The verb is asked for and Git is told once it is written, and once.
+    // The pull request is opened once, after the write succeeds.
     let bed = Bed::new().declares().argocd();
     bed.with(|world| world.meanwhile = vec![status_changes]);
     let ran = bed.ichor("approve m1 --override");
     assert_eq!((ran.code, bed.requests()), (0, 1), "{ran:?}");
-    // What never stands still ends in an error.
+    // Persistent conflicts end in an error.
     bed.with(|world| world.meanwhile = vec![status_changes; 5]);
     let ran = bed.ichor("approve m2 --override");
     assert_eq!((ran.code, bed.requests()), (1, 1), "{ran:?}");
@@ -133,7 +133,7 @@ fn what_only_the_status_of_changed_meanwhile_is_written_on_a_fresh_look() {
 }
 
 #[test]
-fn what_is_another_object_or_has_another_spec_meanwhile_is_not_written() {
+fn write_is_aborted_if_the_spec_or_uid_changed() {
     for change in [spec_changes, is_replaced] {
         for command in ["approve m1", "approve m1 --override"] {
             let bed = Bed::new();
@@ -147,7 +147,7 @@ fn what_is_another_object_or_has_another_spec_meanwhile_is_not_written() {
 }
 
 #[test]
-fn want_of_the_verb_at_admission_is_told_from_not_being_able_to_tell() {
+fn grant_is_suggested_only_when_the_override_permission_is_missing() {
     let bed = Bed::new();
     bed.patches_refused(403, "tracked", "m1 is managed by Argo CD");
     let ran = bed.ichor("approve m1");
@@ -166,7 +166,7 @@ fn want_of_the_verb_at_admission_is_told_from_not_being_able_to_tell() {
         ran.err
     );
     assert!(!ran.err.contains("rolebinding"), "{}", ran.err);
-    // Another rule's no is no want of the verb either.
+    // A denial by another rule does not suggest a grant either.
     bed.patches_refused(403, "single-control-plane", "a second control plane");
     let ran = bed.ichor("approve m1");
     assert_eq!(ran.code, 3, "{ran:?}");
@@ -192,7 +192,7 @@ fn a_request_that_cannot_be_opened_after_the_write_leaves_a_patch_and_succeeds()
     for said in [left[0].to_str().unwrap(), PAUSE] {
         assert!(notice.contains(said), "{notice}");
     }
-    // The same command again, when the host takes writes: nothing is written twice.
+    // A rerun after the Git host recovers does not repeat the write.
     bed.git_takes_writes();
     assert_eq!(bed.ichor("approve m1 --override").code, 0);
     assert_eq!(patches_sent(&bed), 1);
@@ -200,7 +200,7 @@ fn a_request_that_cannot_be_opened_after_the_write_leaves_a_patch_and_succeeds()
 }
 
 #[test]
-fn a_request_that_cannot_be_opened_without_a_write_is_an_error_with_the_patch() {
+fn failed_pull_request_without_an_override_prints_the_patch_and_fails() {
     let bed = Bed::new().declares().argocd();
     bed.git_writes_answer(403, "no write access");
     let ran = bed.ichor("approve m1");
@@ -212,7 +212,7 @@ fn a_request_that_cannot_be_opened_without_a_write_is_an_error_with_the_patch() 
 }
 
 #[test]
-fn not_to_be_told_who_one_is_stops_nothing() {
+fn unknown_user_identity_does_not_block_an_override() {
     let bed = Bed::new().declares().argocd();
     bed.stand(|asked| {
         asked.uri.contains("/selfsubjectreviews").then(|| {
@@ -233,7 +233,7 @@ fn not_to_be_told_who_one_is_stops_nothing() {
     assert!(bed.approved("m1"));
 }
 
-/// Runs `approve m1 m2 --override`, broken off when `interrupt` ends.
+/// Runs `approve m1 m2 --override` and interrupts it when `interrupt` completes.
 fn broken_off(bed: &Bed, interrupt: impl Future<Output = ()>) -> (u8, String) {
     let (env, mut out, mut err) = (bed.env(), Vec::new(), Vec::new());
     let flags = kubectl_ichor::cli::ConnectionFlags::default();
@@ -271,7 +271,7 @@ fn broken_off(bed: &Bed, interrupt: impl Future<Output = ()>) -> (u8, String) {
 }
 
 #[test]
-fn ctrl_c_between_write_and_request_says_what_is_done_and_what_is_not() {
+fn ctrl_c_before_the_pull_request_reports_partial_progress() {
     let bed = Bed::new().declares().argocd();
     let (tell, told) = tokio::sync::oneshot::channel();
     let mut tell = Some(tell);
@@ -299,7 +299,7 @@ fn ctrl_c_between_write_and_request_says_what_is_done_and_what_is_not() {
 }
 
 #[test]
-fn ctrl_c_during_the_write_says_that_it_is_not_known() {
+fn ctrl_c_during_the_write_reports_an_unknown_result() {
     let bed = Bed::new().declares().argocd();
     let (code, err) = broken_off(&bed, async {});
     assert_eq!(code, 130, "{err}");

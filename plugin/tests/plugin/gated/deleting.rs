@@ -13,7 +13,7 @@ fn there(bed: &Bed) -> bool {
     bed.with(|world| world.patches.contains_key("p1"))
 }
 
-/// What of Git's file stays when `p1` goes.
+/// The contents of the file in Git after `p1` is removed.
 fn without_p1() -> String {
     let second = &PATCHES[PATCHES.find("---").unwrap()..];
     format!("# The patches of demo.\n{second}")
@@ -26,7 +26,7 @@ fn file(bed: &Bed, path: &str) -> Option<String> {
     })
 }
 
-/// Git has each patch in a file of its own, and a kustomization that lists these.
+/// Puts each patch in its own file in Git, with `resources` as the kustomization.
 fn by_kustomization(bed: &Bed, resources: &str) {
     let documents: Vec<&str> = PATCHES.split("---\n").collect();
     bed.git.repository(|r| {
@@ -46,7 +46,7 @@ fn by_kustomization(bed: &Bed, resources: &str) {
 }
 
 #[test]
-fn what_is_tracked_becomes_a_request_that_removes_the_document_and_nothing_is_deleted() {
+fn deleting_a_tracked_patch_only_opens_a_pull_request() {
     for bed in [Bed::new().declares().argocd(), Bed::new().declares().flux()] {
         let ran = bed.ichor("delete-patch p1 -o json");
         assert_eq!(ran.code, 0, "{ran:?}");
@@ -88,7 +88,7 @@ fn under_override_it_is_reviewed_then_deleted_then_proposed() {
 }
 
 #[test]
-fn what_nobody_tracks_is_deleted_and_the_flag_is_ignored() {
+fn untracked_patch_is_deleted_and_override_is_ignored() {
     for words in [
         "delete-patch p1 p2 -o name",
         "override delete-patch p1 p2 -o name",
@@ -105,7 +105,7 @@ fn what_nobody_tracks_is_deleted_and_the_flag_is_ignored() {
 }
 
 #[test]
-fn the_only_document_of_a_file_takes_the_file_and_its_line_along() {
+fn deleting_the_only_document_removes_the_file_and_its_kustomization_entry() {
     let bed = Bed::new().declares().argocd();
     let before = "# kustomization of demo\nresources: # all of them\n  - machines.yaml   # by hand\n  - p1.yaml # the first\n  - \"p2.yaml\"\n";
     by_kustomization(&bed, before);
@@ -120,11 +120,11 @@ fn the_only_document_of_a_file_takes_the_file_and_its_line_along() {
 }
 
 #[test]
-fn what_git_cannot_be_changed_for_is_refused_and_shown() {
+fn deletion_that_cannot_be_made_in_git_fails_and_prints_the_change() {
     for (resources, code) in [
         // The kustomization does not build.
         ("resources: [p1.yaml]\npatches:\n- path: p2.yaml\n", 1),
-        // What patches it would be left without its object.
+        // The kustomize patch would lose its target.
         (
             "resources: [p1.yaml, machines.yaml]\npatches:\n- path: over.yaml\n",
             0,
@@ -142,7 +142,7 @@ fn what_git_cannot_be_changed_for_is_refused_and_shown() {
         assert!(there(&bed) && bed.requests() == 0, "{resources}");
 
         assert!(!ran.out.is_empty(), "the patch is printed: {ran:?}");
-        // Under override it is deleted, and the patch is left.
+        // An override deletes the object and saves the change to a file.
         let ran = bed.ichor("delete-patch p1 --override");
         assert_eq!(ran.code, code, "{resources}: {ran:?}");
         assert!(!there(&bed) && bed.requests() == 0);
@@ -153,7 +153,7 @@ fn what_git_cannot_be_changed_for_is_refused_and_shown() {
 }
 
 #[test]
-fn what_git_no_longer_has_is_not_proposed_and_not_created_again() {
+fn patch_already_removed_from_git_is_not_proposed_or_recreated() {
     let bed = Bed::new().declares().argocd();
     bed.git
         .repository(|r| r.write("main", PATCHES_FILE, Some(without_p1().as_bytes())));
@@ -173,8 +173,8 @@ fn what_git_no_longer_has_is_not_proposed_and_not_created_again() {
 }
 
 #[test]
-fn a_folder_that_is_only_declared_does_not_tell_that_git_has_none() {
-    // The Application cannot be read, and the declared folder is another one.
+fn absence_from_the_declared_path_does_not_prove_absence_from_git() {
+    // The Application is unreadable, and `spec.gitops.path` is a different directory.
     let bed = Bed::new().declares().argocd();
     bed.cluster(|cluster| cluster["spec"]["gitops"]["path"] = json!("elsewhere"));
     let other = PATCHES.split("---\n").nth(1).unwrap().as_bytes();
@@ -191,7 +191,7 @@ fn a_folder_that_is_only_declared_does_not_tell_that_git_has_none() {
 }
 
 #[test]
-fn a_manager_that_prunes_is_not_told_apart_for_nothing() {
+fn prune_warning_appears_only_when_pruning_is_disabled() {
     let bed = Bed::new().declares().argocd();
     bed.with(|world| {
         let path = "/apis/argoproj.io/v1alpha1/namespaces/argocd/applications/infra";
@@ -210,7 +210,7 @@ fn a_manager_that_prunes_is_not_told_apart_for_nothing() {
 }
 
 #[test]
-fn a_deletion_that_fails_is_not_repeated_and_nothing_is_proposed() {
+fn failed_deletion_is_not_retried_or_proposed() {
     for (code, reason, exit, said) in [
         (500, "InternalError", 1, "etcd is away"),
         (504, "Timeout", 1, "kubectl get tcp p1 -o yaml"),
@@ -228,7 +228,7 @@ fn a_deletion_that_fails_is_not_repeated_and_nothing_is_proposed() {
 }
 
 #[test]
-fn a_patch_that_was_replaced_meanwhile_is_not_deleted() {
+fn concurrently_replaced_patch_is_not_deleted() {
     let bed = Bed::new().declares().argocd();
     bed.with(|world| world.meanwhile = vec![|patch| patch["metadata"]["uid"] = json!("another")]);
     let ran = bed.ichor("delete-patch p1 --override");
@@ -239,7 +239,7 @@ fn a_patch_that_was_replaced_meanwhile_is_not_deleted() {
 }
 
 #[test]
-fn a_dry_run_asks_the_api_server_and_shows_what_goes() {
+fn dry_run_calls_the_api_server_and_shows_the_diff() {
     let bed = Bed::new().declares().argocd();
     let ran = bed.ichor("delete-patch p1 --override --dry-run=server");
     assert_eq!(ran.code, 0, "{ran:?}");
@@ -252,7 +252,7 @@ fn a_dry_run_asks_the_api_server_and_shows_what_goes() {
 }
 
 #[test]
-fn at_a_terminal_the_deletion_is_offered_in_its_own_words() {
+fn interactive_deletion_offers_an_override() {
     let bed = Bed::new().declares().argocd();
     let ran = bed.asked("delete-patch p1", "y");
     assert_eq!(ran.code, 0, "{ran:?}");

@@ -9,8 +9,8 @@ fn new_text() -> String {
     TEXT.replace("1000", "2000")
 }
 
-/// A script that does one thing the first time, and another one from then on; it leaves a
-/// copy of what it was opened with, `seen-1` and so on.
+/// An editor script that runs `first` on its first call and `then` on later calls. It saves each
+/// input as `seen-1`, `seen-2` and so on.
 fn in_turn(bed: &Bed, first: &str, then: &str) -> String {
     let folder = bed.folder.path().display();
     format!(
@@ -26,7 +26,7 @@ fn turns(bed: &Bed) -> String {
     std::fs::read_to_string(bed.folder.path().join("turns")).unwrap()
 }
 
-/// The only file that is left, which must be told of.
+/// Returns the contents of the only remaining draft and asserts that `err` names it.
 fn kept(bed: &Bed, err: &str) -> String {
     let drafts = bed.drafts();
     assert_eq!(drafts.len(), 1, "{err}");
@@ -35,7 +35,7 @@ fn kept(bed: &Bed, err: &str) -> String {
 }
 
 #[test]
-fn an_edit_is_written_and_its_file_goes() {
+fn edit_is_applied_and_its_draft_is_deleted() {
     let bed = Bed::new();
     let ran = bed.edited("update-patch p1", &in_turn(&bed, BETTER, "exit 1"), "");
     assert_eq!(ran.code, 0, "{ran:?}");
@@ -55,7 +55,7 @@ fn an_edit_is_written_and_its_file_goes() {
 }
 
 #[test]
-fn an_edit_of_what_git_manages_goes_through_git_and_a_yes_writes_it_too() {
+fn edit_of_a_tracked_patch_opens_a_pull_request_and_offers_an_override() {
     let bed = Bed::new().declares().argocd();
     let ran = bed.edited("update-patch p1", BETTER, "y");
     assert_eq!(ran.code, 0, "{ran:?}");
@@ -74,7 +74,7 @@ fn an_edit_of_what_git_manages_goes_through_git_and_a_yes_writes_it_too() {
 }
 
 #[test]
-fn an_unchanged_or_empty_file_cancels_and_leaves_nothing() {
+fn unchanged_or_empty_file_cancels_and_leaves_no_draft() {
     let mut messages = String::new();
     for script in [
         ":",
@@ -97,7 +97,7 @@ fn an_unchanged_or_empty_file_cancels_and_leaves_nothing() {
 }
 
 #[test]
-fn a_bad_edit_comes_back_with_its_reason_and_a_good_one_after_it_counts() {
+fn invalid_edit_reopens_the_editor_with_the_error() {
     for (bad, good, reason) in [
         (
             r#"sed -i 's/machine:/machine: [/' "$1""#,
@@ -126,7 +126,7 @@ fn a_bad_edit_comes_back_with_its_reason_and_a_good_one_after_it_counts() {
         let second = seen(&bed, 2);
         let above: Vec<&str> = second.lines().take_while(|l| l.starts_with('#')).collect();
         assert!(above.iter().any(|l| l.contains(reason)), "{second}");
-        // What was typed is there, not what was there before.
+        // The editor reopens with the user's edit, not the original text.
         assert_eq!(second.contains("1000"), bad.contains('['), "{second}");
         assert_eq!(bed.text("p1"), new_text());
         assert!(bed.drafts().is_empty());
@@ -134,7 +134,7 @@ fn a_bad_edit_comes_back_with_its_reason_and_a_good_one_after_it_counts() {
 }
 
 #[test]
-fn a_bad_edit_that_is_given_up_is_kept_and_its_file_is_named() {
+fn abandoned_invalid_edit_is_saved_and_its_path_is_printed() {
     for then in [":", r#": > "$1""#] {
         let bed = Bed::new();
         let script = in_turn(
@@ -157,7 +157,7 @@ fn a_bad_edit_that_is_given_up_is_kept_and_its_file_is_named() {
 }
 
 #[test]
-fn what_the_api_server_does_not_take_comes_back_too() {
+fn edit_rejected_by_the_api_server_reopens_the_editor() {
     for (message, answer) in [
         ("Too long", status(422, "Invalid", "spec.patch: Too long")),
         ("spec.patch: no", refusal(403, "patch", "spec.patch: no")),
@@ -177,7 +177,7 @@ fn what_the_api_server_does_not_take_comes_back_too() {
 }
 
 #[test]
-fn a_write_that_is_refused_keeps_what_was_typed_and_that_can_be_given_again() {
+fn denied_write_keeps_a_reusable_draft() {
     let bed = Bed::new().declares().argocd();
     bed.with(|world| world.may = false);
     let ran = bed.edited(
@@ -198,7 +198,7 @@ fn a_write_that_is_refused_keeps_what_was_typed_and_that_can_be_given_again() {
 }
 
 #[test]
-fn a_dry_run_keeps_what_was_typed() {
+fn dry_run_keeps_the_draft() {
     let bed = Bed::new();
     let ran = bed.edited("update-patch p1 --dry-run=server", BETTER, "");
     assert_eq!(ran.code, 0, "{ran:?}");
@@ -207,7 +207,7 @@ fn a_dry_run_keeps_what_was_typed() {
 }
 
 #[test]
-fn what_changed_while_it_was_edited_is_not_written_over() {
+fn edit_does_not_overwrite_a_concurrent_change() {
     let bed = Bed::new();
     let mut reads = 0;
     bed.stand(move |asked| {
@@ -225,7 +225,7 @@ fn what_changed_while_it_was_edited_is_not_written_over() {
 }
 
 #[test]
-fn an_editor_that_fails_is_named_and_what_it_wrote_is_kept() {
+fn editor_failure_is_reported_and_the_draft_is_kept() {
     let bed = Bed::new();
     let ran = bed.edited("update-patch p1", "exit 3", "");
     assert_eq!(ran.code, 1, "{ran:?}");

@@ -9,7 +9,7 @@ fn json_of(out: &str) -> Value {
     serde_json::from_str(out).unwrap()
 }
 
-/// Answers the rules review with these rules.
+/// Responds to a SelfSubjectRulesReview with `rules`.
 fn rules(bed: &Bed, rules: Value) {
     bed.stand(move |asked| {
         asked.uri.contains("/selfsubjectrulesreviews").then(|| {
@@ -39,7 +39,7 @@ fn where_names_repository_branch_file_and_line() {
 }
 
 #[test]
-fn where_shows_no_credentials_of_the_managers_url() {
+fn where_hides_credentials_in_the_repository_url() {
     let bed = Bed::new().declares().argocd();
     let url = bed.url.replace("https://", "https://bob:hunter2@");
     bed.with(|world| {
@@ -57,7 +57,7 @@ fn where_shows_no_credentials_of_the_managers_url() {
 }
 
 #[test]
-fn where_tells_nobody_from_not_known() {
+fn where_distinguishes_untracked_from_unknown() {
     let bed = Bed::new().declares();
     let ran = bed.ichor("where m1 -o json");
     assert_eq!(ran.code, 0, "{ran:?}");
@@ -74,7 +74,7 @@ fn where_tells_nobody_from_not_known() {
 }
 
 #[test]
-fn check_names_the_rule_that_gives_the_verb_wildcards_included() {
+fn check_names_the_granting_rule_including_wildcards() {
     for (rule, gives) in [
         (
             json!({"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"]}),
@@ -129,7 +129,7 @@ fn check_names_the_rule_that_gives_the_verb_wildcards_included() {
 }
 
 #[test]
-fn check_says_no_by_its_exit_code_and_how_the_verb_is_granted() {
+fn denied_check_exits_3_and_suggests_a_grant() {
     let bed = Bed::new().declares().argocd();
     bed.with(|world| world.may = false);
     let ran = bed.ichor("override check");
@@ -158,14 +158,14 @@ fn recorded(bed: &Bed) {
 }
 
 #[test]
-fn list_says_what_became_of_each_request() {
+fn list_shows_the_state_of_each_pull_request() {
     let bed = Bed::new().declares().argocd();
     assert_eq!(bed.ichor("approve m1 --override").code, 0);
     recorded(&bed);
     let ran = bed.ichor("override list -o json");
     assert_eq!(ran.code, 0, "{ran:?}");
     let list = json_of(&ran.out);
-    // The latest first.
+    // Newest first.
     assert_eq!(list[0]["name"], "m2");
     assert_eq!(list[0]["git"], "none");
     assert_eq!(list[1]["git"], "open");
@@ -177,7 +177,7 @@ fn list_says_what_became_of_each_request() {
 }
 
 #[test]
-fn a_request_that_a_namesake_opened_is_not_told_of() {
+fn list_ignores_pull_requests_for_another_namespace() {
     let bed = Bed::new().declares().argocd();
     recorded(&bed);
     bed.git.repository(|repository| {
@@ -190,7 +190,7 @@ fn a_request_that_a_namesake_opened_is_not_told_of() {
 }
 
 #[test]
-fn without_an_answer_of_the_host_it_is_unknown_and_the_host_is_asked_once() {
+fn list_reports_unknown_after_one_failed_git_request() {
     let bed = Bed::new().declares();
     recorded(&bed);
     bed.git.fault(|_| true, Reply::message(401, "bad token"));
@@ -201,7 +201,7 @@ fn without_an_answer_of_the_host_it_is_unknown_and_the_host_is_asked_once() {
 }
 
 #[test]
-fn patches_are_completed_by_their_names_and_a_file_by_the_shell() {
+fn completion_offers_patch_names_and_leaves_files_to_the_shell() {
     let bed = Bed::new();
     for line in [
         "update-patch p",
@@ -246,7 +246,7 @@ fn list_shows_operations_and_keeps_a_strict_approval_open_until_it_is_merged() {
     assert_eq!(list()[1]["settled"], true);
 }
 
-/// The API server's list of clusters.
+/// Makes the API server return the cluster in list requests.
 fn listed_by(bed: &Bed) {
     let mut cluster = Value::Null;
     bed.cluster(|found| cluster = found.clone());

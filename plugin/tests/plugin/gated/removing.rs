@@ -9,7 +9,7 @@ const REVIEW: &str = "api POST /apis/authorization.k8s.io/v1/selfsubjectaccessre
 const PATCH: &str = "api PATCH /talosmachines/m1";
 const DELETE: &str = "api DELETE /talosmachines/m1";
 
-/// Machines that Ichor has taken on: the rules let one of them go.
+/// Marks the machines as adopted, in a cluster whose rules allow removing one of them.
 pub fn adopted(bed: Bed) -> Bed {
     bed.with(|world| {
         for (name, machine) in &mut world.machines {
@@ -60,7 +60,7 @@ fn deleted(bed: &Bed) -> bool {
     bed.with(|world| world.machines["m1"]["metadata"]["deletionTimestamp"].is_string())
 }
 
-/// What Git has after the first merge, and after the second.
+/// The file in Git after the first merge. `second` returns it after the second merge.
 fn first() -> String {
     let name = "  name: m1\n  namespace: default\n";
     MACHINES.replacen(
@@ -104,13 +104,13 @@ fn it_takes_two_merges_and_the_one_that_is_due_is_opened() {
             "delete TalosMachine default/m1 (1 of 2: allow deletion)"
         );
         assert!(ran.err.contains("1 of 2"), "{}", ran.err);
-        // Merged, and not synced yet: neither is due.
+        // The first pull request is merged but not synced, so nothing is opened.
         bed.git.repository(|r| r.merge(1)).unwrap();
         let ran = bed.ichor("remove m1 --yes -o json");
         assert_eq!(ran.code, 0, "{ran:?}");
         assert_eq!(json_of(&ran)["git"], "upToDate");
         assert_eq!(bed.requests(), 1);
-        // Live: the second.
+        // After the sync, the second pull request is opened.
         live(&bed, &json!("true"));
         let ran = bed.ichor("remove m1 --yes");
         assert_eq!(ran.code, 0, "{ran:?}");
@@ -127,7 +127,7 @@ fn it_takes_two_merges_and_the_one_that_is_due_is_opened() {
 }
 
 #[test]
-fn an_annotation_that_git_does_not_have_is_no_first_merge() {
+fn live_only_annotation_does_not_skip_the_first_pull_request() {
     let bed = tracked();
     live(&bed, &json!("true"));
     let ran = bed.ichor("remove m1 --yes");
@@ -136,7 +136,7 @@ fn an_annotation_that_git_does_not_have_is_no_first_merge() {
 }
 
 #[test]
-fn under_override_both_are_done_live_and_then_proposed() {
+fn override_annotates_and_deletes_then_proposes() {
     for words in [
         "remove m1 --yes --override -o json",
         "override remove m1 --yes -o json",
@@ -159,7 +159,7 @@ fn under_override_both_are_done_live_and_then_proposed() {
 }
 
 #[test]
-fn who_may_not_gets_neither_the_annotation_nor_the_deletion() {
+fn denied_override_neither_annotates_nor_deletes() {
     let bed = tracked();
     bed.with(|world| world.may = false);
     let ran = bed.ichor("remove m1 --yes --override");
@@ -175,7 +175,7 @@ fn who_may_not_gets_neither_the_annotation_nor_the_deletion() {
 }
 
 #[test]
-fn a_deletion_that_is_refused_takes_the_annotation_back_and_proposes_nothing() {
+fn denied_deletion_reverts_the_annotation_and_proposes_nothing() {
     let bed = tracked();
     bed.stand(|asked| {
         let said = "the last one [rule: quorum]";
@@ -189,7 +189,7 @@ fn a_deletion_that_is_refused_takes_the_annotation_back_and_proposes_nothing() {
 }
 
 #[test]
-fn what_nobody_tracks_is_removed_as_ever_and_the_flag_is_ignored() {
+fn untracked_machine_is_removed_and_override_is_ignored() {
     for words in ["remove m1 --yes", "remove m1 --yes --override"] {
         let bed = adopted(Bed::new().declares());
         bed.with(|world| world.may = false);
@@ -209,19 +209,19 @@ fn what_nobody_tracks_is_removed_as_ever_and_the_flag_is_ignored() {
 }
 
 #[test]
-fn the_rules_come_first_and_a_pipe_needs_a_yes() {
+fn override_skips_neither_removal_rules_nor_confirmation() {
     let bed = tracked();
     let ran = bed.ichor("remove m1 --override");
     assert_eq!(ran.code, 2, "{ran:?}");
     assert!(bed.api.asked().is_empty());
-    // The last worker, where control planes run nothing: it would be refused.
+    // Removing the last worker is refused if the control planes are unschedulable.
     let refused = tracked();
     refused.cluster(|cluster| cluster["spec"]["schedulable"] = json!("false"));
     refused.with(|world| {
         world.machines.get_mut("m2").unwrap()["spec"]["approved"] = json!(false);
         world.may = false;
     });
-    // Nobody has seen etcd: it would stand still.
+    // With no etcd status, the removal would be blocked.
     let waits = tracked();
     waits.cluster(|cluster| cluster["status"] = json!({}));
     for (bed, code) in [(refused, 3), (waits, 4)] {
@@ -236,7 +236,7 @@ fn the_rules_come_first_and_a_pipe_needs_a_yes() {
 }
 
 #[test]
-fn where_it_cannot_be_told_it_is_refused_and_under_override_a_patch_is_left() {
+fn unknown_ownership_requires_an_override_which_saves_a_patch() {
     let bed = tracked().cannot_tell();
     let ran = bed.ichor("remove m1 --yes");
     assert_eq!(ran.code, 3, "{ran:?}");
@@ -275,7 +275,7 @@ fn a_request_that_could_not_be_opened_is_opened_by_the_same_command_again() {
 }
 
 #[test]
-fn at_a_terminal_the_name_is_asked_for_and_the_override_offered() {
+fn interactive_removal_asks_for_the_name_and_offers_an_override() {
     let bed = tracked();
     let ran = bed.asked("remove m1", "no");
     assert_eq!(ran.code, 1, "{ran:?}");
@@ -297,7 +297,7 @@ fn at_a_terminal_the_name_is_asked_for_and_the_override_offered() {
 }
 
 #[test]
-fn a_yes_to_what_cannot_be_told_still_asks_for_the_name() {
+fn accepted_override_with_unknown_ownership_still_asks_for_the_name() {
     let bed = tracked().cannot_tell();
     let ran = bed.asked("remove m1", "y\ny");
     assert_eq!(ran.code, 1, "{ran:?}");

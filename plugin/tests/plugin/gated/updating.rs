@@ -25,7 +25,7 @@ fn in_git(bed: &Bed) -> String {
 }
 
 #[test]
-fn a_new_text_becomes_a_request_that_changes_its_lines_alone_and_nothing_is_written() {
+fn updating_a_tracked_patch_only_opens_a_minimal_pull_request() {
     for bed in [Bed::new().declares().argocd(), Bed::new().declares().flux()] {
         let words = update(&bed, &new_text());
         let ran = bed.ichor(&format!("{words} -o json"));
@@ -82,7 +82,7 @@ fn under_override_it_is_reviewed_then_written_then_proposed() {
 }
 
 #[test]
-fn what_nobody_tracks_is_written_at_once_from_stdin_too() {
+fn untracked_patch_is_updated_directly_from_stdin() {
     for flag in ["", " --override"] {
         let bed = Bed::new();
         bed.with(|world| world.may = false);
@@ -96,7 +96,7 @@ fn what_nobody_tracks_is_written_at_once_from_stdin_too() {
 }
 
 #[test]
-fn the_object_as_kubectl_prints_it_gives_its_content() {
+fn full_object_is_accepted_as_input() {
     let bed = Bed::new();
     let mut object = patch("p1");
     object["spec"]["patch"] = json!(new_text());
@@ -106,7 +106,7 @@ fn the_object_as_kubectl_prints_it_gives_its_content() {
     let ran = bed.ichor(&update(&bed, &object.to_string()));
     assert_eq!(ran.code, 0, "{ran:?}");
     assert_eq!(bed.text("p1"), new_text());
-    // A copy from Git says less than the object, and its lines may end as Windows has it.
+    // A manifest from Git has fewer fields than the live object and may use CRLF line endings.
     let bed = Bed::new().argocd().declares();
     let copy = PATCHES.split("---").next().unwrap();
     let copy = copy.replace("1000", "3000").replace('\n', "\r\n");
@@ -116,7 +116,7 @@ fn the_object_as_kubectl_prints_it_gives_its_content() {
 }
 
 #[test]
-fn a_text_with_the_line_ends_of_windows_is_written_with_plain_ones() {
+fn crlf_line_endings_are_normalized() {
     let bed = Bed::new();
     let text = format!("\u{feff}{}", new_text().replace('\n', "\r\n"));
     let ran = bed.ichor(&update(&bed, &text));
@@ -124,7 +124,7 @@ fn a_text_with_the_line_ends_of_windows_is_written_with_plain_ones() {
     assert_eq!(bed.text("p1"), new_text());
 }
 
-/// The object with one thing another.
+/// The object with a new patch text and with `value` set at `pointer`.
 fn with(pointer: &str, value: Value) -> String {
     let mut object = patch("p1");
     object["spec"]["patch"] = json!(new_text());
@@ -134,8 +134,8 @@ fn with(pointer: &str, value: Value) -> String {
 }
 
 #[test]
-fn what_is_no_new_content_of_this_patch_is_refused_and_named() {
-    // What says no priority says 0.
+fn changes_to_other_fields_are_rejected_by_name() {
+    // An omitted priority means 0.
     let mut default = patch("p1");
     default["spec"].as_object_mut().unwrap().remove("priority");
     for (content, said) in [
@@ -179,7 +179,7 @@ fn what_is_no_new_content_of_this_patch_is_refused_and_named() {
 }
 
 #[test]
-fn what_cannot_be_a_patch_at_all_is_refused_before_anything_is_asked() {
+fn invalid_input_is_rejected_before_any_request() {
     let machine = super::bed::machine("m1").to_string();
     let list = json!({"apiVersion": "v1", "kind": "List", "items": [patch("p1")]}).to_string();
     for (content, said) in [
@@ -223,7 +223,7 @@ fn what_cannot_be_a_patch_at_all_is_refused_before_anything_is_asked() {
 }
 
 #[test]
-fn a_patch_with_a_key_in_it_is_quoted_by_no_refusal() {
+fn errors_never_quote_patch_values() {
     let bed = Bed::new().declares().argocd();
     for content in [
         "machine:\n  token: hunter2\n  token: hunter2\n".to_owned(),
@@ -238,7 +238,7 @@ fn a_patch_with_a_key_in_it_is_quoted_by_no_refusal() {
 }
 
 #[test]
-fn the_command_line_wants_one_name_and_off_a_terminal_a_file() {
+fn update_requires_one_name_and_a_file_or_terminal() {
     let bed = Bed::new();
     for words in [
         "update-patch",
@@ -256,7 +256,7 @@ fn the_command_line_wants_one_name_and_off_a_terminal_a_file() {
 }
 
 #[test]
-fn what_is_live_already_is_not_written_and_git_gets_it_all_the_same() {
+fn unchanged_live_patch_is_not_rewritten_but_is_still_proposed() {
     let bed = Bed::new().declares().argocd();
     bed.git_writes_answer(403, "no write access");
     let words = format!("override {}", update(&bed, &new_text()));
@@ -280,7 +280,7 @@ fn what_is_live_already_is_not_written_and_git_gets_it_all_the_same() {
 }
 
 #[test]
-fn where_git_had_another_text_than_the_cluster_that_is_told() {
+fn drift_between_git_and_the_cluster_is_reported() {
     let bed = Bed::new().declares().argocd();
     let ahead = PATCHES.replacen(
         "        fs.file-max",
@@ -304,7 +304,7 @@ fn where_git_had_another_text_than_the_cluster_that_is_told() {
 }
 
 #[test]
-fn a_dry_run_shows_the_diff_and_keeps_nothing() {
+fn dry_run_shows_the_diff_and_persists_nothing() {
     let bed = Bed::new().declares().argocd();
     let words = update(&bed, &new_text());
     let ran = bed.ichor(&format!("{words} --override --dry-run=server"));
@@ -323,7 +323,7 @@ fn a_dry_run_shows_the_diff_and_keeps_nothing() {
 }
 
 #[test]
-fn without_a_repository_it_is_refused_and_the_text_is_printed_as_a_block() {
+fn update_without_a_repository_is_refused_and_prints_the_diff() {
     let bed = Bed::new().argocd();
     let ran = bed.ichor(&update(&bed, &new_text()));
     assert_eq!(ran.code, 3, "{ran:?}");
@@ -333,7 +333,7 @@ fn without_a_repository_it_is_refused_and_the_text_is_printed_as_a_block() {
 }
 
 #[test]
-fn who_may_not_and_a_write_that_fails_leave_all_as_it_was() {
+fn denied_or_failed_override_changes_nothing() {
     let bed = Bed::new().declares().argocd();
     bed.with(|world| world.may = false);
     let words = format!("override {}", update(&bed, &new_text()));
@@ -358,7 +358,7 @@ fn who_may_not_and_a_write_that_fails_leave_all_as_it_was() {
 }
 
 #[test]
-fn a_patch_that_somebody_else_changed_meanwhile_is_not_written_over() {
+fn update_does_not_overwrite_a_concurrent_change() {
     let bed = Bed::new().declares().argocd();
     bed.with(|world| {
         world.meanwhile = vec![|patch| {
@@ -374,7 +374,7 @@ fn a_patch_that_somebody_else_changed_meanwhile_is_not_written_over() {
 }
 
 #[test]
-fn a_patch_that_is_being_deleted_is_not_changed() {
+fn terminating_patch_is_not_updated() {
     let bed = Bed::new();
     bed.with(|world| {
         let time = json!("2026-01-02T00:00:00Z");

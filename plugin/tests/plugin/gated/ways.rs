@@ -31,7 +31,7 @@ fn what_nobody_tracks_is_written_and_the_flag_is_ignored() {
 }
 
 #[test]
-fn what_is_tracked_becomes_a_request_of_one_line_and_nothing_is_written() {
+fn approving_a_tracked_machine_only_opens_a_one_line_pull_request() {
     for bed in [Bed::new().declares().argocd(), Bed::new().declares().flux()] {
         let ran = bed.ichor("approve m1 -o json");
         assert_eq!(ran.code, 0, "{ran:?}");
@@ -74,7 +74,7 @@ fn what_is_tracked_becomes_a_request_of_one_line_and_nothing_is_written() {
         );
         let time = record["time"].as_str().unwrap();
         assert!(time.len() == 20 && time.ends_with('Z'), "{time}");
-        // Once more: the request that is open is the one that is told of.
+        // A rerun reuses the open pull request.
         assert_eq!(bed.ichor("approve m1").code, 0);
         assert_eq!(bed.requests(), 1);
     }
@@ -153,12 +153,12 @@ fn where_no_request_is_possible_it_is_refused_and_under_override_written_with_a_
 }
 
 #[test]
-fn what_cannot_be_told_is_refused_and_under_override_written_with_a_patch_left() {
+fn unknown_ownership_requires_an_override_which_saves_a_patch() {
     let bed = Bed::new().declares().argocd().cannot_tell();
     let ran = bed.ichor("approve m1");
     assert_eq!(ran.code, 3, "{ran:?}");
     assert!(ran.err.contains("argocd-cm"), "{}", ran.err);
-    // Admission lets a holder through whoever manages it, and is not asked.
+    // Admission always admits a user with `override`, so no dry run is sent.
     assert_eq!(bed.steps(), [REVIEW]);
     assert!(!bed.asked_git());
     bed.log.lock().unwrap().clear();
@@ -180,12 +180,12 @@ fn what_cannot_be_told_is_refused_and_under_override_written_with_a_patch_left()
 }
 
 #[test]
-fn who_may_not_read_argo_cds_configuration_is_told_by_admission() {
+fn admission_determines_ownership_if_argocd_cm_is_forbidden() {
     let bed = Bed::new().declares().cannot_tell();
     bed.with(|world| world.may = false);
     let ran = bed.ichor("approve m1");
     assert_eq!(ran.code, 0, "{ran:?}");
-    // The question, and then the write.
+    // A dry run, then the write.
     assert_eq!(bed.steps(), [REVIEW, PATCH, PATCH]);
     assert!(bed.approved("m1") && !bed.asked_git());
 
@@ -210,7 +210,7 @@ fn who_may_not_read_argo_cds_configuration_is_told_by_admission() {
 }
 
 #[test]
-fn strict_adds_the_document_where_git_has_none() {
+fn strict_approval_adds_a_manifest_missing_from_git() {
     let bed = Bed::new().declares();
     bed.cluster(|cluster| cluster["spec"]["approval"] = json!("strict"));
     bed.with(|world| {
@@ -223,13 +223,13 @@ fn strict_adds_the_document_where_git_has_none() {
     let (diff, _) = bed.request();
     assert!(diff.contains(&"+  approved: true".to_owned()), "{diff:?}");
     assert!(diff.iter().all(|line| line.starts_with('+')), "{diff:?}");
-    // Rejecting is not what strict is about.
+    // Strict approval does not apply to rejections.
     assert_eq!(bed.ichor("reject m2").code, 0);
     assert_eq!(bed.requests(), 1);
 }
 
 #[test]
-fn reject_sets_its_own_field_and_never_takes_an_approval_back() {
+fn reject_sets_rejected_and_never_revokes_an_approval() {
     let bed = Bed::new().declares().argocd();
     let ran = bed.ichor("override reject m1 -o json");
     assert_eq!(ran.code, 0, "{ran:?}");
@@ -244,7 +244,7 @@ fn reject_sets_its_own_field_and_never_takes_an_approval_back() {
 }
 
 #[test]
-fn approving_a_rejected_machine_takes_the_rejection_back() {
+fn approve_clears_a_rejection() {
     let bed = Bed::new();
     bed.with(|world| world.machines.get_mut("m1").unwrap()["spec"]["rejected"] = json!(true));
     assert_eq!(bed.ichor("approve m1").code, 0);
@@ -256,11 +256,11 @@ fn approving_a_rejected_machine_takes_the_rejection_back() {
 }
 
 #[test]
-fn what_is_so_already_is_not_written_again() {
+fn approved_machine_is_not_written_again() {
     let bed = Bed::new().declares().argocd();
     bed.with(|world| world.machines.get_mut("m1").unwrap()["spec"]["approved"] = json!(true));
     bed.with(|world| world.may = false);
-    // Written before, by an override whose request could not be opened.
+    // As after an earlier override that failed to open its pull request.
     let ran = bed.ichor("approve m1 --override -o json");
     assert_eq!(ran.code, 0, "{ran:?}");
     assert!(bed.steps().iter().all(|step| step.starts_with("git ")));
@@ -269,7 +269,7 @@ fn what_is_so_already_is_not_written_again() {
 }
 
 #[test]
-fn a_dry_run_asks_the_api_server_shows_the_change_and_proposes_nothing() {
+fn dry_run_calls_the_api_server_shows_the_diff_and_proposes_nothing() {
     let bed = Bed::new().declares().argocd();
     let ran = bed.ichor("approve m1 --override --dry-run=server");
     assert_eq!(ran.code, 0, "{ran:?}");
@@ -294,7 +294,7 @@ fn a_dry_run_asks_the_api_server_shows_the_change_and_proposes_nothing() {
 }
 
 #[test]
-fn several_names_are_each_done_and_the_first_failure_is_the_exit_code() {
+fn all_names_are_processed_and_the_first_failure_sets_the_exit_code() {
     let bed = Bed::new();
     let ran = bed.ichor("approve m9 tm/m1 m2 -o name");
     assert_eq!(ran.code, 1, "{ran:?}");
@@ -321,7 +321,7 @@ fn with_as_every_question_and_the_write_are_the_other_persons() {
 }
 
 #[test]
-fn who_has_no_token_uses_the_clusters_if_that_says_that_it_is_for_this_host() {
+fn cluster_git_token_is_used_only_if_its_secret_names_the_host() {
     use base64::Engine as _;
     let bed = Bed::new().declares().argocd();
     let approve = || bed.with_variable("GITEA_TOKEN", "", "approve m1");
@@ -332,7 +332,8 @@ fn who_has_no_token_uses_the_clusters_if_that_says_that_it_is_for_this_host() {
     assert!(ran.err.contains("git clone"), "{}", ran.err);
     let token = base64::engine::general_purpose::STANDARD.encode(super::bed::TOKEN);
     let host = format!("127.0.0.1:{}", bed.git.port);
-    // Whoever writes the TalosCluster names Secrets and hosts: the Secret itself must say both.
+    // Anyone who can edit the TalosCluster can choose the Secret and the host, so the Secret itself
+    // must specify its purpose and host.
     let (label, says) = ("ichor.maesh.dev/credentials", "ichor.maesh.dev/host");
     let cases = [
         (
@@ -379,7 +380,7 @@ fn who_has_no_token_uses_the_clusters_if_that_says_that_it_is_for_this_host() {
 }
 
 #[test]
-fn argo_cd_is_looked_for_where_it_is_said_to_be() {
+fn argocd_namespace_is_configurable() {
     let bed = Bed::new().declares().argocd();
     let ran = bed.with_variable("ICHOR_ARGOCD_NAMESPACE", "elsewhere", "approve m1");
     assert_eq!(ran.code, 0, "{ran:?}");

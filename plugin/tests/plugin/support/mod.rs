@@ -15,7 +15,7 @@ use hyper_util::rt::TokioIo;
 use kubectl_ichor::io::{Env, Io};
 use serde_json::{Value, json};
 
-/// One request as it arrived.
+/// A recorded request.
 #[derive(Clone, Debug)]
 pub struct Asked {
     pub method: String,
@@ -25,7 +25,7 @@ pub struct Asked {
     pub body: Value,
 }
 
-/// An answer that stands in for the server's own.
+/// A hook that can replace the server's response.
 pub type Fault = Box<dyn FnMut(&Asked) -> Option<(u16, Value)> + Send>;
 
 #[derive(Default)]
@@ -36,7 +36,7 @@ pub struct State {
     pub pods: Vec<Value>,
     pub budgets: Vec<Value>,
     pub volumes: Vec<Value>,
-    /// Whatever else there is, by its path.
+    /// All other objects, by API path.
     pub objects: BTreeMap<String, Value>,
     pub asked: Vec<Asked>,
     pub fault: Option<Fault>,
@@ -54,7 +54,7 @@ pub fn status(code: u16, reason: &str, message: &str) -> Value {
     json!({"kind": "Status", "apiVersion": "v1", "status": "Failure", "code": code, "reason": reason, "message": message})
 }
 
-/// A refusal of Ichor's webhook.
+/// A denial from Ichor's webhook.
 pub fn refusal(code: u16, rule: &str, message: &str) -> Value {
     let said = format!("admission webhook \"gate.ichor.maesh.dev\" denied the request: {message}");
     let mut answer = status(code, "Forbidden", &said);
@@ -117,7 +117,7 @@ impl Server {
         self.state.lock().unwrap().asked.clone()
     }
 
-    /// Requests that would change something.
+    /// The write requests, excluding evictions.
     pub fn writes(&self) -> Vec<String> {
         self.asked()
             .iter()
@@ -285,7 +285,7 @@ impl State {
         self.machines.insert(name.to_owned(), machine);
     }
 
-    /// Four voting control planes, three declared: one may go.
+    /// Adds four voting control planes where three are desired, so that one can be removed.
     pub fn demo(&mut self) {
         let now = k8s_openapi::jiff::Timestamp::now()
             .strftime("%Y-%m-%dT%H:%M:%SZ")
@@ -315,7 +315,7 @@ impl State {
     }
 }
 
-/// What a run of the program came to.
+/// The exit code and output of a plugin run.
 #[derive(Debug)]
 pub struct Ran {
     pub code: u8,
@@ -323,8 +323,8 @@ pub struct Ran {
     pub err: String,
 }
 
-/// Runs the program with a kubeconfig for `server`. `answer`: what a person at a terminal
-/// types; `None`: no terminal.
+/// Runs the plugin with a kubeconfig for `server`. `answer` is the terminal input, or `None` to run
+/// without a terminal.
 pub fn ichor_asked(server: &Server, words: &str, answer: Option<&str>) -> Ran {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("config");
@@ -363,7 +363,7 @@ pub fn ichor_env(vars: &[(&str, &str)], words: &str, answer: Option<&str>) -> Ra
     }
 }
 
-/// A kubeconfig with one context `one` for `url`; `extra` goes into its cluster.
+/// A kubeconfig with a single context, `one`, for `url`. `extra` is added to the cluster entry.
 pub fn kubeconfig(url: &str, extra: &str) -> String {
     format!(
         "apiVersion: v1\nkind: Config\ncurrent-context: one\nclusters:\n- name: c-one\n  cluster:\n    server: {url}\n{extra}users:\n- name: u-one\n  user:\n    token: token-one\ncontexts:\n- name: one\n  context:\n    cluster: c-one\n    user: u-one\n    namespace: default\n"
