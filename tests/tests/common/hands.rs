@@ -14,7 +14,7 @@ use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity
 
 use super::{SOON, Stage};
 
-/// A command that has ended.
+/// The exit code and output of a command.
 #[derive(Debug)]
 pub struct Ran {
     pub code: i32,
@@ -22,7 +22,7 @@ pub struct Ran {
     pub stderr: String,
 }
 
-/// Where `kubectl` finds the plugin, and a shell both.
+/// A `PATH` that includes `kubectl` and the plugin.
 pub fn path(bed: &Bed) -> std::ffi::OsString {
     // Without the variable, use the plugin that cargo built with this test binary.
     let built = std::env::current_exe()
@@ -37,21 +37,21 @@ pub fn path(bed: &Bed) -> std::ffi::OsString {
 }
 
 impl Stage {
-    /// `kubectl` as the administrator, or as whom `--context` names.
+    /// Runs `kubectl` as the administrator, unless `--context` selects another user.
     pub async fn kubectl(&self, args: &[&str]) -> Ran {
         let mut command = self.bed.kubectl();
         command.args(args);
         self.ran(command, "").await
     }
 
-    /// `line` as a person types it in a terminal, who gives these `answers` and edits by `editor`.
+    /// Runs `line` in a terminal, with `answers` as input and `editor` as `KUBE_EDITOR`.
     pub async fn types(&self, line: &str, answers: &str, editor: &str) -> Ran {
         let mut command = self.terminal(line);
         command.env("KUBE_EDITOR", editor);
         self.ran(command, answers).await
     }
 
-    /// A terminal in which `line` runs.
+    /// A command that runs `line` in a pseudo-terminal.
     pub fn terminal(&self, line: &str) -> std::process::Command {
         let mut command = std::process::Command::new("script");
         command.args(["-qec", line, "/dev/null"]);
@@ -81,21 +81,21 @@ impl Stage {
         ran
     }
 
-    /// Configures a machine in maintenance, as a person would with talosctl, and waits until
-    /// it votes (a worker: until it runs).
+    /// Configures a machine in maintenance mode, as talosctl would, and waits until it is an etcd
+    /// voter or, for a worker, until it is running.
     pub async fn join(&self, name: &str) {
         if let Err(error) = self.bed.node_action(name, NodeAction::Join).await {
             panic!("{name} did not join: {error}\n{}", self.picture().await);
         }
     }
 
-    /// Joins the spare and approves it: four that vote.
+    /// Joins and approves the spare, which makes four voters.
     pub async fn join_spare(&self) {
         self.join(&self.spare).await;
         self.approve(&self.spare).await;
     }
 
-    /// Deletes `name` with the agent set to end itself at `point`, and waits until it has.
+    /// Sets the failpoint `point`, deletes `name` and waits until the agent exits.
     pub async fn stop_at(&self, point: &str, name: &str) {
         let agents = self.bed.agents().unwrap();
         agents.failpoint(point, None).await.unwrap();
@@ -104,7 +104,7 @@ impl Stage {
         self.until_stopped(point).await;
     }
 
-    /// Waits until the agent has ended itself at `point`.
+    /// Waits until the agent has exited at the failpoint `point`.
     pub async fn until_stopped(&self, point: &str) {
         let agents = self.bed.agents().unwrap();
         self.wait(&format!("the agent to end at {point}"), async || {
@@ -118,7 +118,7 @@ impl Stage {
         .await;
     }
 
-    /// etcd's leader, by name.
+    /// The name of the etcd leader.
     pub async fn leader(&self) -> String {
         self.wait("etcd to have a leader", async || {
             let statuses = self.bed.sim().etcd_statuses().await;
@@ -132,7 +132,7 @@ impl Stage {
     }
 }
 
-/// Talos' API of a machine, as talosctl uses it.
+/// A client for a machine's Talos API, equivalent to talosctl.
 pub async fn talosctl(bed: &Bed, name: &str) -> MachineServiceClient<Channel> {
     connect(bed, name).await.unwrap()
 }

@@ -1,9 +1,9 @@
 //! The fixture of the end-to-end tests, called a stage: a test cluster in a known state.
 //!
-//! Tests that share a bed run one after another. Each begins on the same
-//! stage: three approved control planes that vote, one in maintenance with an unapproved
-//! TalosMachine, the workers approved, nothing cordoned, the lock free. Which machine is the
-//! one in maintenance differs from test to test: a removed machine is the next one's spare.
+//! Tests that share a bed run in sequence. Each starts with three approved, voting control planes,
+//! a spare in maintenance mode with an unapproved TalosMachine, approved workers, no cordoned Nodes
+//! and a free lock. The spare differs between tests, because a machine that one test removes
+//! becomes the next test's spare.
 
 #![allow(dead_code, unused_imports, reason = "each binary uses what it needs")]
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails there")]
@@ -37,7 +37,7 @@ pub use history::{Histories, History};
 pub use objects::denied;
 pub use pods::WORK;
 
-/// The bound of a wait whose end is a matter of seconds on an idle machine.
+/// The timeout for conditions that take seconds on an idle host.
 pub const SOON: Duration = Duration::from_secs(120);
 
 /// Calls that change a machine or its etcd.
@@ -52,10 +52,10 @@ pub const CHANGING: [&str; 8] = [
     "ApplyConfiguration",
 ];
 
-/// A bed whose agent waits a sixtieth of what it does in production.
+/// Options that divide the agent's production durations by 60.
 ///
-/// Times that are bounded by how fast this machine works (the lock's and the election's
-/// Lease, the looks that a wait is counted by) shrink less.
+/// Durations that depend on the speed of the host (the lock and election Leases, and the polling
+/// intervals) are reduced less.
 pub fn options() -> BedOptions {
     let args = [
         "--divide-durations=60",
@@ -69,7 +69,7 @@ pub fn options() -> BedOptions {
     let test = std::thread::current().name().unwrap().replace("::", "-");
     BedOptions {
         agent_args: args.map(str::to_owned).to_vec(),
-        // Kept where somebody wants to look at the logs afterwards.
+        // Set `ICHOR_BED_STATE` to keep the logs after the test.
         state: std::env::var_os("ICHOR_BED_STATE").map(|dir| Path::new(&dir).join(test)),
         ..BedOptions::default()
     }
@@ -87,16 +87,16 @@ pub fn on_stage(shared: &'static SharedBed, test: impl AsyncFnOnce(&Stage)) {
     });
 }
 
-/// The bed, and who is who on it as the test begins.
+/// The test bed and the role of each machine at the start of the test.
 pub struct Stage {
     pub bed: &'static Bed,
-    /// An administrator: holds `override`.
+    /// An administrator, who has the `override` permission.
     pub admin: Client,
-    /// The three control planes that vote.
+    /// The three voting control planes.
     pub voters: [String; 3],
-    /// The one in maintenance.
+    /// The control plane in maintenance mode.
     pub spare: String,
-    /// How long a wait may last.
+    /// The timeout for each wait.
     pub patience: Duration,
     pub history: Histories,
     calls_before: usize,
@@ -119,7 +119,7 @@ impl Stage {
         }
     }
 
-    /// On a bed of real nodes, which nobody sets back.
+    /// Creates a stage on a bed of real nodes, without restoring their state.
     pub async fn of_real_nodes(bed: &'static Bed) -> Self {
         let admin = bed.client("admin").await.unwrap();
         pods::clear(bed, &admin).await;
@@ -144,7 +144,7 @@ impl Stage {
         }
     }
 
-    /// Declares a real control plane at its own address; the agent lets it in where it is `approved`.
+    /// Creates the TalosMachine of a real control plane. The agent joins it if `approved` is true.
     pub async fn declare_real(&self, node: usize, approved: bool) {
         let machine = ichor_tests::bed::objects::Machine {
             name: format!("cp-{node}"),
@@ -185,7 +185,7 @@ impl Stage {
         self.clusters().get(CLUSTER).await.unwrap()
     }
 
-    /// No secret stands in what the agents have logged, in any object of ours or in any Event.
+    /// Asserts that no secret appears in the agent logs, in Ichor objects or in Events.
     async fn tells_no_secret(&self) {
         let logs = std::fs::read_dir(self.bed.state().join("logs")).unwrap();
         let ours = logs.map(|file| file.unwrap().path()).filter(|path| {
@@ -217,7 +217,7 @@ impl Stage {
         }
     }
 
-    /// Who holds the cluster lock; none where nobody does.
+    /// The holder of the cluster lock, if any.
     pub async fn lock_holder(&self) -> Option<String> {
         let leases: Api<Lease> = Api::namespaced(self.admin.clone(), NAMESPACE);
         let lease = leases.get_opt(&names::lease_name(CLUSTER)).await.unwrap();
@@ -227,7 +227,7 @@ impl Stage {
             .filter(|holder| !holder.is_empty())
     }
 
-    /// How often the cluster lock has changed hands.
+    /// The number of times that the cluster lock's holder has changed.
     pub async fn lock_transitions(&self) -> Option<i32> {
         let leases: Api<Lease> = Api::namespaced(self.admin.clone(), NAMESPACE);
         let lease = leases.get_opt(&names::lease_name(CLUSTER)).await.unwrap();
@@ -239,8 +239,7 @@ impl Stage {
         self.bed.sim().calls().split_off(self.calls_before)
     }
 
-    /// Those that changed something, or were meant to, as `METHOD of NODE`, in the order
-    /// of their arrival.
+    /// The mutating calls, including failed ones, as `METHOD of NODE` in order of arrival.
     pub fn changing_calls(&self) -> Vec<String> {
         self.calls()
             .iter()
@@ -256,12 +255,12 @@ impl Stage {
         calls
     }
 
-    /// Requests to the API server through the proxy (the agent's) since the test began.
+    /// The agent's API requests, as recorded by the proxy since the test began.
     pub fn requests(&self) -> Vec<ichor_tests::proxy::log::ApiRequest> {
         self.bed.proxy().log().since(self.requests_before)
     }
 
-    /// Names of etcd's voters that have started, sorted.
+    /// The sorted names of the etcd voters that have started.
     pub async fn etcd_voters(&self) -> Vec<String> {
         voters_of(self.bed).await
     }

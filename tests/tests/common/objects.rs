@@ -10,8 +10,7 @@ use serde_json::{Value, json};
 
 use super::{SOON, Stage};
 
-/// A write, made again while no replica serves admission: an agent that has just been
-/// started may not be reached yet.
+/// Retries a write while the webhook is unavailable, as it can be just after the agent starts.
 async fn served<T>(write: impl AsyncFn() -> kube::Result<T>) -> T {
     wait::until(SOON, "admission to be served", async || {
         match write().await {
@@ -46,7 +45,7 @@ impl Stage {
             .unwrap()
     }
 
-    /// Sets an annotation of ours on a TalosMachine, or takes it off.
+    /// Sets or removes an annotation on a TalosMachine.
     pub async fn annotate(&self, name: &str, key: &str, value: Option<&str>) {
         self.patch(name, json!({"metadata": {"annotations": {key: value}}}))
             .await;
@@ -64,23 +63,23 @@ impl Stage {
             .map(drop)
     }
 
-    /// Deletes a TalosMachine with the annotation.
+    /// Sets the allow-delete annotation and deletes the TalosMachine.
     pub async fn delete(&self, name: &str) {
         self.allow_delete(name).await;
         served(async || self.try_delete(name).await).await;
     }
 
-    /// Lets an object go for good, and leaves its machine as it is.
+    /// Permanently deletes a TalosMachine without changing its machine.
     pub async fn unmanage(&self, name: &str) {
         super::restore::strip(&self.admin, name).await;
     }
 
-    /// What admission answers to the deletion: 403 and its text.
+    /// Asserts that admission denies the deletion with a 403 and returns the message.
     pub async fn refused_delete(&self, name: &str) -> String {
         denied(self.try_delete(name).await)
     }
 
-    /// Approves a machine that runs, and waits until the agent has adopted it.
+    /// Approves a running machine and waits until the agent has adopted it.
     pub async fn approve(&self, name: &str) {
         self.patch(name, json!({"spec": {"approved": true}})).await;
         self.until_machine(name, "be joined", |machine| {
@@ -93,7 +92,7 @@ impl Stage {
         .await;
     }
 
-    /// The TalosMachine of a machine, as a person would write it.
+    /// The TalosMachine manifest that a user would write for a machine.
     pub fn object(&self, name: &str, approved: bool) -> Value {
         let node = self.machine_of(name);
         Machine {
@@ -105,7 +104,7 @@ impl Stage {
         .object()
     }
 
-    /// Creates an object of Ichor's.
+    /// Creates a TalosMachine.
     pub async fn create(&self, object: Value) -> TalosMachine {
         self.try_create(object).await.unwrap()
     }
@@ -125,7 +124,7 @@ pub(super) fn role(role: Role) -> &'static str {
     }
 }
 
-/// What admission answers where it refuses.
+/// Asserts that the request was denied with a 403 and returns the message.
 pub fn denied<T: std::fmt::Debug>(answer: kube::Result<T>) -> String {
     match answer {
         Err(kube::Error::Api(status)) if status.code == 403 => status.message,

@@ -30,7 +30,7 @@ pub fn patch_for(name: &str, machine: &str, text: &str) -> TalosConfigPatch {
     patch
 }
 
-/// Waits until the patch is `Ready` for `reason`.
+/// Waits until the patch's `Ready` condition has `reason`, and returns its message.
 pub async fn until(stage: &Stage, name: &str, reason: &str) -> String {
     let check = |patch: &TalosConfigPatch| {
         let mut conditions = patch.status.iter().flat_map(|status| &status.conditions);

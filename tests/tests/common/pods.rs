@@ -25,7 +25,7 @@ impl Stage {
         Api::namespaced(self.admin.clone(), WORK)
     }
 
-    /// A pod with label `app` on a Node; its controller makes no other in its place.
+    /// A pod on `node` with the label `app`. Its owner does not create a replacement.
     pub async fn pod(&self, name: &str, app: &str, node: &str) -> Value {
         let owners: Api<ConfigMap> = Api::namespaced(self.admin.clone(), WORK);
         let owner = owners.get("owner").await.unwrap();
@@ -65,14 +65,14 @@ impl Stage {
         .await;
     }
 
-    /// A pod on `node` under a budget that allows no disruption.
+    /// Runs a pod on `node` with a PodDisruptionBudget that allows no disruption.
     pub async fn blocked_pod(&self, node: &str) {
         let name = format!("on-{node}");
         self.run(self.pod(&name, &name, node).await).await;
         self.budget(&format!("budget-{node}"), &name, 1).await;
     }
 
-    /// A budget over the pods labelled `app`, worked out.
+    /// Creates a PodDisruptionBudget for the pods labeled `app` and waits for its status.
     pub async fn budget(&self, name: &str, app: &str, min_available: i32) {
         let api = self.budgets();
         let budget = json!({
@@ -95,7 +95,7 @@ impl Stage {
         .await;
     }
 
-    /// Takes the budget of [`blocked_pod`](Self::blocked_pod) away.
+    /// Deletes the PodDisruptionBudget of [`blocked_pod`](Self::blocked_pod).
     pub async fn free(&self, node: &str) {
         self.budgets()
             .delete(&format!("budget-{node}"), &DeleteParams::default())
@@ -104,7 +104,7 @@ impl Stage {
     }
 }
 
-/// Makes the namespace where there is none, else empties it.
+/// Creates the namespace, or empties it if it exists.
 pub(super) async fn clear(bed: &Bed, client: &Client) {
     let namespaces: Api<Namespace> = Api::all(client.clone());
     let budgets: Api<PodDisruptionBudget> = Api::namespaced(client.clone(), WORK);

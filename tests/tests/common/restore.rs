@@ -21,7 +21,7 @@ use serde_json::json;
 
 use super::{SOON, control_planes, hands, pods, voters_of};
 
-/// Restores the stage: the three that vote, and the spare.
+/// Restores the stage and returns the names of the three voters and the spare.
 pub(super) async fn restore(bed: &'static Bed, client: &Client) -> ([String; 3], String) {
     calm(bed).await;
     webhook_back(client).await;
@@ -41,7 +41,7 @@ pub(super) async fn restore(bed: &'static Bed, client: &Client) -> ([String; 3],
     (voters.try_into().unwrap(), spare)
 }
 
-/// Takes back everything that a test did to lines, power and agents.
+/// Reverts a test's changes to the network, power and agents.
 async fn calm(bed: &'static Bed) {
     bed.proxy().faults().clear();
     for node in bed.sim().nodes() {
@@ -63,7 +63,7 @@ async fn calm(bed: &'static Bed) {
         }
         node.power_on().await;
     }
-    // Whose home is taken waits until that one has moved out.
+    // Use two passes, because another node may still hold a node's original address.
     for _ in 0..2 {
         for node in bed.sim().nodes() {
             if let Some(home) = home(bed, &node.name)
@@ -79,7 +79,7 @@ async fn calm(bed: &'static Bed) {
     agents.wait_ready(1, SOON).await.unwrap();
 }
 
-/// Puts the webhook's Service back where it serves.
+/// Restores the webhook's Service port.
 async fn webhook_back(client: &Client) {
     let api: Api<ValidatingWebhookConfiguration> = Api::all(client.clone());
     let mut configuration = api.get("ichor").await.unwrap();
@@ -96,7 +96,7 @@ async fn webhook_back(client: &Client) {
     }
 }
 
-/// Admission is reached again: a dry run says so without a change.
+/// Waits until a dry run reaches the admission webhook.
 async fn admission(client: &Client) {
     let clusters: Api<TalosCluster> = Api::namespaced(client.clone(), NAMESPACE);
     let touch = Patch::Merge(json!({"metadata": {"labels": {"touched": "dry-run"}}}));
@@ -116,7 +116,7 @@ async fn admission(client: &Client) {
     .unwrap();
 }
 
-/// The address that the machine had when the bed was put up.
+/// The machine's address when the bed was created.
 fn home(bed: &Bed, name: &str) -> Option<String> {
     bed.nodes()
         .iter()
@@ -196,7 +196,7 @@ async fn credentials_and_cluster(bed: &Bed, client: &Client) {
     }
 }
 
-/// Brings the machines to three that vote and one in maintenance, workers running.
+/// Restores three voters, one control plane in maintenance mode and running workers.
 async fn hardware(bed: &'static Bed) {
     let by_hand = RefCell::new(BTreeSet::new());
     until(
@@ -268,14 +268,14 @@ fn settled(node: &Arc<SimNode>) -> bool {
         || (node.now().powered && node.now().configured && node.now().stage == At::Booting)
 }
 
-/// One TalosMachine for each machine: approved where it runs, unapproved where it waits.
+/// Ensures one TalosMachine per machine, approved only if the machine is running.
 async fn machines(bed: &'static Bed, client: &Client, voters: &[String]) {
     let api: Api<TalosMachine> = Api::namespaced(client.clone(), NAMESPACE);
     for machine in api.list(&ListParams::default()).await.unwrap() {
         let name = machine.name_any();
         let node = bed.sim().nodes().iter().find(|n| n.name == name);
         let runs = node.is_some_and(|n| n.role == Role::Worker || voters.contains(&name));
-        // As tests on UUIDs leave it.
+        // The UUID tests can leave a different UUID recorded.
         let is_its_own = machine
             .identity()
             .hardware_uuid
@@ -329,8 +329,8 @@ async fn machines(bed: &'static Bed, client: &Client, voters: &[String]) {
     }
 }
 
-/// Deletes an object without work on its machine, and for good: taken back as soon as it is deleted,
-/// and what the agent would create again struck out before the object goes.
+/// Permanently deletes a TalosMachine without changing its machine. This cancels the removal and
+/// clears `status.takenBack`, so that the agent does not recreate the object.
 pub(super) async fn strip(client: &Client, name: &str) {
     let api: Api<TalosMachine> = Api::namespaced(client.clone(), NAMESPACE);
     let clusters: Api<TalosCluster> = Api::namespaced(client.clone(), NAMESPACE);
@@ -358,7 +358,7 @@ pub(super) async fn strip(client: &Client, name: &str) {
         if deleted && let_go.await.is_ok() {
             let nobody = Patch::Merge(json!({"status": {"takenBack": null}}));
             let _ = clusters.patch_status(CLUSTER, &params, &nobody).await;
-            // A look that began before still creates it anew, once it is gone.
+            // A reconcile that is already running could still recreate the object.
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
     }
@@ -379,7 +379,7 @@ pub(super) async fn strip(client: &Client, name: &str) {
     .unwrap();
 }
 
-/// Nodes of those that run and of nobody else, uncordoned and Ready.
+/// Leaves only the Nodes of running machines, uncordoned and Ready.
 async fn nodes(bed: &'static Bed, client: &Client, voters: &[String]) {
     let api: Api<Node> = Api::all(client.clone());
     let runs = |name: &str| {
@@ -407,7 +407,7 @@ async fn nodes(bed: &'static Bed, client: &Client, voters: &[String]) {
     }
 }
 
-/// The agent has seen that all is well.
+/// Waits until the agent reports that everything is healthy.
 async fn healthy(client: &Client) {
     let machines: Api<TalosMachine> = Api::namespaced(client.clone(), NAMESPACE);
     let clusters: Api<TalosCluster> = Api::namespaced(client.clone(), NAMESPACE);

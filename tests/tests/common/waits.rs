@@ -13,15 +13,15 @@ use kube::ResourceExt as _;
 
 use super::Stage;
 
-/// How long a look at a cluster takes at most, in whole seconds as the API server keeps times.
+/// The maximum duration of a cluster probe, in whole seconds like API server timestamps.
 const LOOK: SignedDuration = SignedDuration::from_secs(2);
 
 impl Stage {
-    /// Calls `look` until it gives a value.
+    /// Calls `look` until it returns a value.
     ///
     /// # Panics
     ///
-    /// Where it does not within the stage's patience; says how everything stands then.
+    /// Panics with a summary of the cluster state if the stage's timeout expires.
     pub async fn wait<T, F>(&self, what: &str, look: impl FnMut() -> F) -> T
     where
         F: Future<Output = Result<T, String>>,
@@ -32,7 +32,7 @@ impl Stage {
         }
     }
 
-    /// Waits until a machine is as `holds` wants it: `Err` says what is wrong with it.
+    /// Waits until `holds` accepts the machine. An `Err` describes the mismatch.
     pub async fn until_machine<T>(
         &self,
         name: &str,
@@ -43,14 +43,14 @@ impl Stage {
         self.history.machines.until(self, name, &what, holds).await
     }
 
-    /// Waits until the removal of `name` stands still for `reason`; its message.
+    /// Waits until the removal of `name` is blocked with `reason`, and returns the message.
     pub async fn stands(&self, name: &str, reason: &str) -> String {
         self.until_condition(name, REMOVAL, ConditionStatus::False, reason)
             .await
     }
 
-    /// Waits until the removal of `name` stands still for `reason` and says `part`; its message.
-    /// For what is not the first thing that a look may find: etcd elects for a while, say.
+    /// Like `stands`, but the message must also contain `part`. Use this when a transient state,
+    /// such as an etcd election, can produce the same reason first.
     pub async fn stands_saying(&self, name: &str, reason: &str, part: &str) -> String {
         self.until_machine(name, &format!("stand still for {reason}: {part}"), |m| {
             let removal = m.condition(REMOVAL).ok_or("no condition")?;
@@ -80,7 +80,7 @@ impl Stage {
         self.history.machines.ever(self, name, &what, check).await
     }
 
-    /// Waits until a condition of a machine has this status and reason; its message.
+    /// Waits until a machine condition has this status and reason, and returns its message.
     pub async fn until_condition(
         &self,
         name: &str,
@@ -95,7 +95,7 @@ impl Stage {
         .await
     }
 
-    /// Waits until a condition of the cluster has this status and reason; its message.
+    /// Waits until a cluster condition has this status and reason, and returns its message.
     pub async fn until_cluster(
         &self,
         type_: &str,
@@ -127,7 +127,7 @@ impl Stage {
         .await;
     }
 
-    /// The cluster's status by a look at etcd that began after `time`.
+    /// Waits for a cluster status from an etcd probe that began after `time`.
     pub async fn observed_after(&self, time: Timestamp) -> TalosClusterStatus {
         let later = time + self::LOOK;
         self.wait("the agent to look at the cluster", async || {
@@ -142,8 +142,7 @@ impl Stage {
         .await
     }
 
-    /// Waits until a removal that was taken back has ended: `old` has gone, and another object
-    /// stands for the machine as it did.
+    /// Waits until a canceled removal has replaced `old` with an equivalent new object.
     pub async fn created_again(&self, old: &TalosMachine) {
         let new = self
             .until_machine(&old.name_any(), "be created again", |m| {
@@ -161,14 +160,14 @@ impl Stage {
         }
     }
 
-    /// The same, and the machine is Ready.
+    /// Like `created_again`, and also waits until the machine is Ready.
     pub async fn managed_again(&self, old: &TalosMachine) {
         self.created_again(old).await;
         self.until_condition(&old.name_any(), READY, ConditionStatus::True, "Healthy")
             .await;
     }
 
-    /// Waits until the machine is at a stage.
+    /// Waits until the machine reaches a Talos stage.
     pub async fn until_stage(&self, name: &str, stage: ichor_talos::Stage) {
         let node = self.machine_of(name);
         self.wait(&format!("{name} to be at stage {stage}"), async || {
@@ -214,7 +213,7 @@ impl Stage {
         .await;
     }
 
-    /// Waits until the Node is cordoned, or is not.
+    /// Waits until the Node's cordon state is `wanted`.
     pub async fn until_cordoned(&self, name: &str, wanted: bool) {
         let api = self.nodes();
         let what = format!(
@@ -233,7 +232,7 @@ impl Stage {
         .await;
     }
 
-    /// How everything stands, for a failed test.
+    /// A summary of the cluster state, for a failure message.
     pub async fn picture(&self) -> String {
         let mut text = String::new();
         for machine in self
@@ -289,7 +288,7 @@ fn match_condition(
     }
 }
 
-/// What a machine's status says, in a line.
+/// A one-line summary of a machine's status.
 pub(super) fn said(machine: &TalosMachine) -> String {
     let status = machine.status.clone().unwrap_or_default();
     let conditions: Vec<String> = status

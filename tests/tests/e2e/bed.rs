@@ -100,7 +100,7 @@ async fn is_gone(api: &Api<Pod>, name: &str) {
 
 #[test]
 #[ignore = "make proof: tests the test bed itself"]
-fn every_node_is_ready_and_says_what_it_is() {
+fn every_node_is_ready_and_reports_its_identity() {
     BED.run(async |bed| {
         let api: Api<Node> = Api::all(bed.client("admin").await.unwrap());
         let nodes = api.list(&ListParams::default()).await.unwrap();
@@ -119,7 +119,7 @@ fn every_node_is_ready_and_says_what_it_is() {
 
 #[test]
 #[ignore = "make proof: tests the test bed itself"]
-fn a_node_without_power_is_unknown_and_boots_anew() {
+fn powered_off_node_is_unknown_and_returns_with_a_new_boot_id() {
     BED.run(async |bed| {
         let api: Api<Node> = Api::all(bed.client("admin").await.unwrap());
         let boot_id = async || {
@@ -139,7 +139,7 @@ fn a_node_without_power_is_unknown_and_boots_anew() {
             .await
             .unwrap();
         assert_ne!(boot_id().await, before);
-        // A line that is cut is as bad as no power, and heals.
+        // A network partition has the same effect until it is healed.
         bed.node("cp-3").unwrap().cut();
         bed.kubelets()
             .wait_ready("cp-3", "Unknown", SOON)
@@ -189,7 +189,7 @@ fn the_machines_are_declared_and_the_spare_waits_for_approval() {
 
 #[test]
 #[ignore = "make proof: tests the test bed itself"]
-fn the_editor_may_edit_ichors_resources_and_no_more() {
+fn editor_has_only_the_intended_permissions() {
     BED.run(async |bed| {
         let may = async |user: &str, args: &[&str]| {
             let output = tokio::process::Command::from(bed.kubectl())
@@ -225,7 +225,7 @@ fn the_editor_may_edit_ichors_resources_and_no_more() {
 
 #[test]
 #[ignore = "make proof: tests the test bed itself"]
-fn a_budget_refuses_an_eviction_with_429() {
+fn pdb_denies_an_eviction_with_429() {
     BED.run(async |bed| {
         let client = bed.client("admin").await.unwrap();
         run_pods(&client, "budget", "worker-1", 1, BTreeMap::new()).await;
@@ -271,12 +271,12 @@ fn a_budget_refuses_an_eviction_with_429() {
 
 #[test]
 #[ignore = "make proof: tests the test bed itself"]
-fn two_hundred_pods_get_ready_and_deleted_ones_are_finished() {
+fn two_hundred_pods_become_ready_and_deleted_pods_terminate() {
     BED.run(async |bed| {
         let client = bed.client("admin").await.unwrap();
         run_pods(&client, "many", "worker-1", 200, BTreeMap::new()).await;
         let api = pods(&client);
-        // With the grace period of 30 s that every pod has by itself.
+        // Uses the default grace period of 30 seconds.
         api.delete("many-7", &DeleteParams::default())
             .await
             .unwrap();
@@ -286,7 +286,7 @@ fn two_hundred_pods_get_ready_and_deleted_ones_are_finished() {
 
 #[test]
 #[ignore = "make proof: tests the test bed itself"]
-fn a_pod_that_never_ends_stays_until_somebody_forces_it() {
+fn stuck_pod_remains_until_force_deleted() {
     BED.run(async |bed| {
         let client = bed.client("admin").await.unwrap();
         run_pods(
@@ -316,7 +316,7 @@ fn a_pod_that_never_ends_stays_until_somebody_forces_it() {
 
 #[test]
 #[ignore = "make proof: tests the test bed itself"]
-fn a_pod_without_a_node_gets_one() {
+fn unscheduled_pod_is_assigned_a_node() {
     BED.run(async |bed| {
         let api = pods(&bed.client("admin").await.unwrap());
         let pod: Pod = read(json!({
@@ -341,7 +341,7 @@ fn a_pod_without_a_node_gets_one() {
 
 #[test]
 #[ignore = "make proof: tests the test bed itself"]
-fn a_dropped_answer_leaves_the_write_applied() {
+fn dropped_response_leaves_the_write_applied() {
     BED.run(async |bed| {
         let proxied: Api<ConfigMap> =
             Api::namespaced(bed.proxied_client().await.unwrap(), "default");
@@ -358,7 +358,7 @@ fn a_dropped_answer_leaves_the_write_applied() {
             "there was an answer: {answer:?}"
         );
         assert!(direct.get_opt("dropped").await.unwrap().is_some());
-        // Once was asked for.
+        // The fault applies only once.
         proxied
             .create(&PostParams::default(), &config_map("kept"))
             .await
@@ -368,7 +368,7 @@ fn a_dropped_answer_leaves_the_write_applied() {
 
 #[test]
 #[ignore = "make proof: tests the test bed itself"]
-fn a_status_stands_in_for_the_write_or_comes_after_it() {
+fn status_fault_replaces_or_follows_the_write() {
     BED.run(async |bed| {
         let proxied: Api<ConfigMap> =
             Api::namespaced(bed.proxied_client().await.unwrap(), "default");
@@ -396,7 +396,7 @@ fn a_status_stands_in_for_the_write_or_comes_after_it() {
 
 #[test]
 #[ignore = "make proof: tests the test bed itself"]
-fn a_delayed_write_arrives_after_its_sender_has_given_up() {
+fn delayed_write_arrives_after_the_client_times_out() {
     BED.run(async |bed| {
         let proxied: Api<ConfigMap> =
             Api::namespaced(bed.proxied_client().await.unwrap(), "default");
@@ -424,14 +424,14 @@ fn a_delayed_write_arrives_after_its_sender_has_given_up() {
 
 #[test]
 #[ignore = "make proof: tests the test bed itself"]
-fn an_outage_cuts_watches_and_ends() {
+fn outage_closes_watches_until_cleared() {
     BED.run(async |bed| {
         let proxied: Api<ConfigMap> =
             Api::namespaced(bed.proxied_client().await.unwrap(), "default");
         let watch = kube::api::WatchParams::default();
         let events = proxied.watch(&watch, "0").await.unwrap();
         bed.proxy().faults().outage(Duration::from_mins(10));
-        // The stream ends, where an idle watch would stay open for minutes.
+        // The stream ends, although an idle watch would stay open for minutes.
         let drained = futures::StreamExt::count(events);
         tokio::time::timeout(SOON, drained).await.unwrap();
         assert!(proxied.get_opt("any").await.is_err());
@@ -442,7 +442,7 @@ fn an_outage_cuts_watches_and_ends() {
 
 #[test]
 #[ignore = "make proof: tests the test bed itself"]
-fn the_proxy_counts_what_went_through_it() {
+fn proxy_logs_requests() {
     BED.run(async |bed| {
         let proxied: Api<ConfigMap> =
             Api::namespaced(bed.proxied_client().await.unwrap(), "kube-public");
@@ -459,7 +459,7 @@ fn the_proxy_counts_what_went_through_it() {
 
 #[test]
 #[ignore = "make proof: tests the test bed itself"]
-fn a_child_that_an_earlier_bed_left_is_killed() {
+fn process_left_by_an_earlier_bed_is_killed() {
     use std::os::unix::process::CommandExt as _;
     let state = tempfile::tempdir().unwrap();
     let pids = state.path().join("pids");
@@ -483,7 +483,7 @@ fn a_child_that_an_earlier_bed_left_is_killed() {
         format!("{} {}\n", left.id(), started(left.id())),
     )
     .unwrap();
-    // The number of one that ended long ago, which another process has now.
+    // A stale PID file whose PID now belongs to another process.
     std::fs::write(pids.join("other.pid"), format!("{} 1\n", other.id())).unwrap();
     let supervisor = Supervisor::new(state.path(), &[]).unwrap();
     assert!(!left.wait().unwrap().success());

@@ -16,7 +16,7 @@ use serde_json::Value;
 const UP: Duration = Duration::from_mins(30);
 const SOON: Duration = Duration::from_mins(1);
 
-/// A playground in a process of its own, ended with the test.
+/// A playground in its own process, which is stopped when the test ends.
 struct Playground {
     process: Child,
     state: tempfile::TempDir,
@@ -64,7 +64,7 @@ impl Playground {
             .unwrap()
     }
 
-    /// What a command says that must succeed.
+    /// Runs a command that must succeed and returns its stdout.
     fn told(&self, args: &[&str]) -> String {
         let output = self.ctl(args);
         let error = String::from_utf8_lossy(&output.stderr);
@@ -84,8 +84,8 @@ impl Playground {
             .unwrap()
     }
 
-    /// Types what a page says under a heading; of those, `refused` begin the ones that fail, in
-    /// this order. What a command did may take a moment to be true everywhere.
+    /// Runs the commands under `heading` in `page`, with retries while earlier changes propagate.
+    /// `refused` lists the prefixes of the commands that must fail, in order.
     fn follows(&self, page: &str, heading: &str, refused: &[&str]) {
         let mut refused = refused.iter().peekable();
         let mut exports = String::new();
@@ -108,7 +108,8 @@ impl Playground {
             let fails = refused
                 .next_if(|begin| command.starts_with(**begin))
                 .is_some();
-            // A removal asks for the machine's name, and an approval for the fingerprint, at a terminal alone.
+            // `remove` prompts for the name and `approve` for the fingerprint, but only on a
+            // terminal.
             let words: Vec<&str> = line.split(' ').collect();
             let answer = match words[..] {
                 ["kubectl", "ichor", "remove", name, ..] => Some(name),
@@ -147,7 +148,7 @@ impl Playground {
         agent
     }
 
-    /// Processes that the bed has started and that run.
+    /// The running processes that the bed started.
     fn children(&self) -> Vec<(PathBuf, i32)> {
         let pids = self.state.path().join("pids");
         let read = |entry: std::io::Result<std::fs::DirEntry>| {
@@ -169,7 +170,7 @@ impl Drop for Playground {
     fn drop(&mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();
-        // What it started is ended by what stands in its folder, which goes with `state`.
+        // Child cleanup depends on files in `state`, so wait for it before deleting them.
         let pids = self.state.path().join("pids");
         let end = Instant::now() + SOON;
         let left = || std::fs::read_dir(&pids).is_ok_and(|mut all| all.next().is_some());
@@ -189,7 +190,7 @@ fn wait_until(what: &str, mut look: impl FnMut() -> bool) {
 
 fn runs(pid: i32) -> bool {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-    // A zombie has ended.
+    // A zombie counts as exited.
     stat.rsplit(") ")
         .next()
         .is_some_and(|rest| !rest.is_empty() && !rest.starts_with('Z'))
@@ -201,7 +202,7 @@ fn exit_code(output: &Output) -> Option<i32> {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn nothing_outlives_a_playground_that_is_killed() {
+fn killing_the_playground_stops_its_children() {
     let mut playground =
         Playground::up(&["--agents", "0", "--control-planes", "1", "--workers", "0"]);
     let children = playground.children();
@@ -222,7 +223,7 @@ fn nothing_outlives_a_playground_that_is_killed() {
 
 #[test]
 #[ignore = "make proof: tests the test bed itself"]
-fn a_playground_does_what_its_help_says() {
+fn playground_commands_match_their_help() {
     let mut playground = Playground::up(&["--etcd", "shared", "--workers", "1"]);
     says_what_there_is(&playground);
     knows_names(&playground);
@@ -396,8 +397,7 @@ fn runs_the_agents_pod(playground: &Playground) {
     assert_ne!(same["pid"], first["pid"]);
 
     playground.told(&["agent", "freeze"]);
-    // A finalizer makes long what is short otherwise: the pod is being deleted, and is
-    // still there.
+    // A finalizer keeps the pod in the otherwise brief terminating state.
     let old = first["pod"].as_str().unwrap();
     let hold = |finalizers: &str| {
         let patch = format!(r#"{{"metadata":{{"finalizers":{finalizers}}}}}"#);
@@ -430,7 +430,7 @@ fn runs_the_agents_pod(playground: &Playground) {
     hold("null");
     playground.told(&["agent", "--pod", old, "kill"]);
 
-    // It ends at the point, once, and stays down so that somebody can look.
+    // The agent exits once at the failpoint and stays down for inspection.
     playground.told(&["agent", "failpoint", "after-acquire"]);
     ready("the agent with a fail point");
     let annotate = [
@@ -478,7 +478,7 @@ fn joins_the_spare(playground: &Playground) {
 }
 
 #[test]
-fn a_playground_with_gitops_goes_as_the_pages_say() {
+fn documented_gitops_playground_commands_work() {
     let incident = "Perform an override";
     let commands = docs::section("docs/emergency-override.md", incident).unwrap();
     let (_, options) = commands[0].split_once(" up --state /tmp/ichor ").unwrap();
@@ -535,7 +535,7 @@ fn a_playground_with_gitops_goes_as_the_pages_say() {
         "{text}"
     );
 
-    // What is written past Git is taken back when it syncs.
+    // A sync reverts changes that bypassed Git.
     let approved = || {
         let get = ["get", "tm", "m2", "-o", "jsonpath={.spec.approved}"];
         String::from_utf8(playground.kubectl(&get).stdout).unwrap()
@@ -570,7 +570,7 @@ fn a_playground_with_gitops_goes_as_the_pages_say() {
 }
 
 #[test]
-fn every_file_that_the_pages_apply_is_made_by_make_package() {
+fn make_package_builds_every_documented_manifest() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let programs = runtime.block_on(ControlPlanePrograms::find(|line| println!("{line}")));
     let folder = tempfile::tempdir().unwrap();

@@ -40,7 +40,7 @@ async fn create(stage: &Stage, patch: &TalosConfigPatch) {
     create_after(stage, patch, "1s").await;
 }
 
-/// Which is also how long the first machine is watched.
+/// Creates the patch after setting `settle`, which is also how long the first machine is observed.
 async fn create_after(stage: &Stage, patch: &TalosConfigPatch, settle: &str) {
     let settle = json!({"spec": {"configuration": {"settle": settle}}});
     stage.patch_cluster(settle).await;
@@ -48,7 +48,7 @@ async fn create_after(stage: &Stage, patch: &TalosConfigPatch, settle: &str) {
     created.unwrap();
 }
 
-/// Each machine, as often as it was told to reboot.
+/// The machine of each Reboot call, sorted.
 fn rebooted(stage: &Stage) -> Vec<String> {
     let calls = stage.calls_of("Reboot").into_iter();
     let mut names: Vec<String> = calls.map(|call| call.node).collect();
@@ -61,7 +61,7 @@ async fn has_failed_trial(stage: &Stage, name: &str) -> bool {
     entries.iter().any(|own| own.state == EntryState::Failed)
 }
 
-/// Waits until each of them has `config` again.
+/// Waits until each machine has its configuration from `before` again.
 async fn until_as_before(stage: &Stage, names: &[&str], before: &[String]) {
     stage
         .wait("all to be as before", async || {
@@ -77,7 +77,7 @@ async fn until_as_before(stage: &Stage, names: &[&str], before: &[String]) {
 }
 
 #[test]
-fn a_sysctl_is_live_on_every_worker_and_gone_with_its_patch() {
+fn sysctl_is_applied_to_every_worker_and_removed_with_its_patch() {
     on_stage(&BED, async |stage| {
         let workers = ["worker-1", "worker-2"];
         let before = workers.map(|name| stage.machine_of(name).config());
@@ -106,7 +106,7 @@ fn a_sysctl_is_live_on_every_worker_and_gone_with_its_patch() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn an_argument_of_etcd_waits_for_a_reboot_that_a_person_asks_for() {
+fn etcd_argument_waits_for_a_requested_reboot() {
     on_stage(&BED, async |stage| {
         let text = "cluster:\n  etcd:\n    extraArgs:\n      heartbeat-interval: \"200\"\n";
         create(stage, &patch("heartbeat", "controlplane", text)).await;
@@ -140,7 +140,7 @@ fn an_argument_of_etcd_waits_for_a_reboot_that_a_person_asks_for() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn an_argument_is_tried_first_and_one_that_breaks_the_api_server_goes_back_by_itself() {
+fn argument_that_breaks_the_api_server_is_reverted_by_its_trial() {
     on_stage(&BED, async |stage| {
         let voters: Vec<&str> = stage.voters.iter().map(String::as_str).collect();
         let of = |name: &&str| stage.machine_of(name).config();
@@ -180,21 +180,21 @@ fn an_argument_is_tried_first_and_one_that_breaks_the_api_server_goes_back_by_it
     });
 }
 
-/// What machines were given to try.
+/// The ApplyConfiguration calls in try mode.
 fn trials(stage: &Stage) -> Vec<Call> {
     let mut all = stage.calls_of("ApplyConfiguration");
     all.retain(|call| call.request["mode"] == "TRY");
     all
 }
 
-/// A document, as a patch takes it.
+/// A configuration document for use in a patch.
 fn document(kind: &str, rest: &str) -> String {
     format!("apiVersion: v1alpha1\nkind: {kind}\n{rest}\n")
 }
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_network_that_loses_a_machine_its_names_or_its_time_goes_back_and_a_right_one_stays() {
+fn broken_network_dns_or_ntp_config_is_reverted_and_valid_config_stays() {
     on_stage(&BED, async |stage| {
         let workers = ["worker-1", "worker-2"];
         let before = workers.map(|name| stage.machine_of(name).config());
@@ -209,7 +209,7 @@ fn a_network_that_loses_a_machine_its_names_or_its_time_goes_back_and_a_right_on
             let name = format!("network-{number}");
             let calls = trials(stage).len();
             if text.contains("lost") {
-                // Whether it has the configuration, only its silence tells.
+                // The response is lost, so unreachability is the only sign of the change.
                 for name in workers {
                     let machine = stage.machine_of(name);
                     machine.answer_after_deadline("ApplyConfiguration");
@@ -250,7 +250,7 @@ fn a_network_that_loses_a_machine_its_names_or_its_time_goes_back_and_a_right_on
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn where_the_cluster_says_so_the_agent_reboots_what_waits_for_it() {
+fn automatic_reboots_apply_pending_changes() {
     on_stage(&BED, async |stage| {
         let text = "cluster: {etcd: {extraArgs: {election-timeout: \"2000\"}}}";
         create(stage, &patch("election", "controlplane", text)).await;
@@ -271,8 +271,7 @@ fn where_the_cluster_says_so_the_agent_reboots_what_waits_for_it() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn what_somebody_else_changes_stays_until_it_is_overwritten_and_a_patch_that_says_more_does_nothing()
- {
+fn external_change_blocks_patch_updates_until_overwritten() {
     on_stage(&BED, async |stage| {
         let worker = stage.machine_of("worker-1");
         let before = worker.config();
@@ -312,7 +311,7 @@ fn what_somebody_else_changes_stays_until_it_is_overwritten_and_a_patch_that_say
         assert_eq!(ran.code, 0, "{ran:?}");
         until(stage, "swap", "Applied").await;
 
-        // Where one has to wait for the other, a person's yes holds until then.
+        // The approval to overwrite stays valid while one machine waits for the other.
         for name in ["worker-1", "worker-2"] {
             let machine = stage.machine_of(name);
             machine.reconfigure(machine.config().replace("\"20\"", "\"40\""), ApplyMode::Now);
@@ -369,7 +368,7 @@ fn what_somebody_else_changes_stays_until_it_is_overwritten_and_a_patch_that_say
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn what_somebody_writes_in_the_very_moment_is_not_lost() {
+fn concurrent_external_write_is_not_lost() {
     on_stage(&BED, async |stage| {
         let worker = stage.machine_of("worker-1");
         let before = worker.config();
@@ -401,7 +400,7 @@ fn what_somebody_writes_in_the_very_moment_is_not_lost() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn what_somebody_tries_after_a_boot_is_not_made_to_stay() {
+fn external_trial_after_a_boot_is_not_persisted() {
     on_stage(&BED, async |stage| {
         let worker = stage.machine_of("worker-1");
         worker.power_cycle().await;
@@ -425,7 +424,7 @@ fn what_somebody_tries_after_a_boot_is_not_made_to_stay() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_volume_counts_once_its_machine_has_it() {
+fn volume_patch_is_applied_only_once_the_volume_exists() {
     on_stage(&BED, async |stage| {
         let workers = ["worker-1", "worker-2"];
         let before = workers.map(|name| stage.machine_of(name).config());
@@ -464,7 +463,7 @@ fn a_volume_counts_once_its_machine_has_it() {
 }
 
 #[test]
-fn what_breaks_the_first_machine_reaches_no_second_and_is_taken_back() {
+fn patch_that_breaks_the_first_machine_stops_and_is_reverted() {
     on_stage(&BED, async |stage| {
         let workers = ["worker-1", "worker-2"];
         let before = workers.map(|name| stage.machine_of(name).config());
@@ -498,7 +497,7 @@ fn what_breaks_the_first_machine_reaches_no_second_and_is_taken_back() {
 }
 
 #[test]
-fn what_stands_in_a_secret_reaches_the_machines_and_nobody_else() {
+fn secret_patch_reaches_the_machines_without_leaking() {
     on_stage(&BED, async |stage| {
         let workers = ["worker-1", "worker-2"];
         let before = workers.map(|name| stage.machine_of(name).config());
@@ -564,7 +563,7 @@ fn what_stands_in_a_secret_reaches_the_machines_and_nobody_else() {
         until_as_before(stage, &workers, &before).await;
         let deleted = secrets.delete("tailscale", &DeleteParams::default()).await;
         deleted.unwrap();
-        // Who shows the agent what it has sealed for another machine gets it back as it is.
+        // The agent must not decrypt a value that it encrypted for another machine.
         let copied = format!(
             "{}---\n{}",
             before[0],
@@ -895,13 +894,13 @@ fn killed_at(index: usize, point: &'static str) {
 }
 
 #[test]
-fn killed_after_the_call_every_machine_has_it_and_gives_it_back() {
+fn patch_applies_and_reverts_despite_a_crash_after_the_call() {
     killed_at(1, "configure-after-call");
 }
 
 #[test]
 #[ignore = "make proof: at every named point it takes minutes"]
-fn killed_at_every_named_point_every_machine_has_it_and_gives_it_back() {
+fn patch_applies_and_reverts_despite_a_crash_at_any_failpoint() {
     let points = POINTS.iter().filter(|p| p.starts_with("configure"));
     let mut killed = 0;
     for (index, point) in points.enumerate() {

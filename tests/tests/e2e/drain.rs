@@ -35,7 +35,7 @@ static BED: SharedBed = SharedBed::new(|| BedOptions {
 
 const SOON: Duration = Duration::from_secs(120);
 
-/// A drain of a workload's node, as the agent makes it.
+/// Drains a workload's node in the same way as the agent.
 struct Drain {
     client: Client,
     lock: DisruptiveLock,
@@ -96,8 +96,8 @@ impl Drain {
         pass
     }
 
-    /// Passes until one ends as `wanted`; what else it may come by is `Progressing`, or
-    /// a budget that is still being worked out.
+    /// Runs passes until the outcome is `wanted`. Earlier passes may report `Progressing` or a
+    /// PodDisruptionBudget whose status is not computed yet.
     async fn until(&mut self, wanted: fn(&DrainOutcome) -> bool) -> DrainPass {
         loop {
             let pass = self.pass().await;

@@ -28,27 +28,27 @@ fn options() -> BedOptions {
     options
 }
 
-/// A holder that is no operation of Ichor's.
+/// A lock holder that is not an Ichor operation.
 const THIEF: &str = "somebody-else";
 
 static BED: SharedBed = SharedBed::new(options);
 
-/// What happens while the agent is dead, or as it comes back.
+/// The fault that is injected while the agent is down or restarting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Crossed {
-    /// Nothing else.
+    /// No additional fault.
     Plain,
     /// The API server is unreachable for a while.
     ApiOutage,
-    /// Writes to the machine are answered 409.
+    /// Writes to the TalosMachine fail with 409.
     Conflict,
-    /// Writes to the machine are applied, and answered 504.
+    /// Writes to the TalosMachine are applied but return 504.
     AppliedThen504,
-    /// The target's Talos API is silent for a while.
+    /// The target's Talos API is unreachable for a while.
     ApidSilent,
     /// etcd's leader is frozen for a while.
     LeaderGone,
-    /// Somebody else has taken the lock.
+    /// Another holder has taken the lock.
     LockStolen,
     /// The target is power-cycled.
     Rebooted,
@@ -64,14 +64,14 @@ const FAULTS: [Crossed; 7] = [
     Crossed::Rebooted,
 ];
 
-/// Who goes on with it.
+/// Which agent pod resumes the removal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Resumed {
     BySamePod,
     ByAnotherPod,
 }
 
-/// Points that a removal of this role passes. Adoption has its own test.
+/// The failpoints that a removal of this role reaches. Adoption has its own test.
 fn points(role: Role) -> Vec<&'static str> {
     POINTS
         .iter()
@@ -172,7 +172,7 @@ async fn end(stage: &Stage, target: &str, crossed: Crossed) {
     }
 }
 
-/// Where the removal needed the lock no more, the thief's record stands until it goes.
+/// Releases the stolen lock, which stays held if the removal no longer needed it.
 async fn thief_lets_go(stage: &Stage) {
     if stage.lock_holder().await.as_deref() == Some(THIEF) {
         let leases: Api<Lease> = Api::namespaced(stage.admin.clone(), NAMESPACE);
@@ -188,13 +188,13 @@ async fn thief_lets_go(stage: &Stage) {
     }
 }
 
-/// One removal: killed at `point`, crossed with a fault, resumed, and what came of it.
+/// Runs one removal: kills the agent at `point`, injects a fault, resumes and checks the result.
 async fn case(stage: &Stage, role: Role, point: &str, crossed: Crossed, resumed: Resumed) {
     let what = format!("{point}, {crossed:?}, {resumed:?}");
     println!("-- {role:?}: {what}");
     let target = if role == Role::ControlPlane {
         stage.join_spare().await;
-        // Leadership is given up only by a leader.
+        // Only the etcd leader forfeits leadership.
         if point == "before-forfeit" {
             stage.leader().await
         } else {
@@ -225,7 +225,7 @@ async fn case(stage: &Stage, role: Role, point: &str, crossed: Crossed, resumed:
         .into_iter()
         .filter(|c| c.node == target && c.code == "OK")
         .collect();
-    // A machine that was power-cycled may need another one: it was not wiped.
+    // A power cycle can interrupt the wipe, which requires a second reset.
     let allowed = if crossed == Crossed::Rebooted { 2 } else { 1 };
     assert!(
         !resets.is_empty() && resets.len() <= allowed,
@@ -274,8 +274,8 @@ fn each(bed: &'static SharedBed, role: Role, crossed: Crossed, resumed: Resumed)
     }
 }
 
-/// `Rebooted` is for machines that are still there to be rebooted, before their reset, and a
-/// worker's removal asks no leader.
+/// Replaces a fault that does not apply: `Rebooted` after the reset, or `LeaderGone` for a worker,
+/// whose removal does not contact the etcd leader.
 fn possible(fault: Crossed, role: Role, point: &str) -> Crossed {
     let after_reset = [
         "reset-after-call",
@@ -291,8 +291,8 @@ fn possible(fault: Crossed, role: Role, point: &str) -> Crossed {
     }
 }
 
-/// Every second one a worker's removal, where that passes the point; every third one is resumed
-/// by the same pod.
+/// Every second case removes a worker, if a worker's removal reaches that failpoint. Every third
+/// case is resumed by the same pod.
 #[test]
 #[ignore = "make proof: long sweep"]
 fn killed_at_every_named_point_and_crossed_with_a_fault_it_resumes_to_the_same_end() {
@@ -331,7 +331,7 @@ fn a_crash_after_the_leave_or_the_reset_does_not_repeat_the_call() {
 }
 
 #[test]
-fn killed_after_the_finalizer_was_set_it_adopts_the_machine() {
+fn adoption_resumes_after_a_crash_following_the_finalizer() {
     on_stage(&BED, async |stage| {
         stage.join(&stage.spare).await;
         let agents = stage.bed.agents().unwrap();
@@ -354,7 +354,7 @@ fn killed_after_the_finalizer_was_set_it_adopts_the_machine() {
     });
 }
 
-/// Every point, plain and crossed with every fault; prints how many there were.
+/// Runs every failpoint with each fault and with none, and prints the number of cases.
 fn whole(bed: &'static SharedBed, role: Role, resumed: Resumed) {
     for fault in std::iter::once(Crossed::Plain).chain(FAULTS) {
         each(bed, role, fault, resumed);
@@ -367,28 +367,28 @@ fn whole(bed: &'static SharedBed, role: Role, resumed: Resumed) {
 
 #[test]
 #[ignore = "make proof: every point crossed with every fault"]
-fn the_whole_matrix_of_a_control_plane_resumed_by_the_same_pod_ends_the_same() {
+fn control_plane_fault_matrix_resumed_by_the_same_pod() {
     static OWN: SharedBed = SharedBed::slow(options);
     whole(&OWN, Role::ControlPlane, Resumed::BySamePod);
 }
 
 #[test]
 #[ignore = "make proof: every point crossed with every fault"]
-fn the_whole_matrix_of_a_control_plane_resumed_by_another_pod_ends_the_same() {
+fn control_plane_fault_matrix_resumed_by_another_pod() {
     static OWN: SharedBed = SharedBed::slow(options);
     whole(&OWN, Role::ControlPlane, Resumed::ByAnotherPod);
 }
 
 #[test]
 #[ignore = "make proof: every point crossed with every fault"]
-fn the_whole_matrix_of_a_worker_resumed_by_the_same_pod_ends_the_same() {
+fn worker_fault_matrix_resumed_by_the_same_pod() {
     static OWN: SharedBed = SharedBed::slow(options);
     whole(&OWN, Role::Worker, Resumed::BySamePod);
 }
 
 #[test]
 #[ignore = "make proof: every point crossed with every fault"]
-fn the_whole_matrix_of_a_worker_resumed_by_another_pod_ends_the_same() {
+fn worker_fault_matrix_resumed_by_another_pod() {
     static OWN: SharedBed = SharedBed::slow(options);
     whole(&OWN, Role::Worker, Resumed::ByAnotherPod);
 }

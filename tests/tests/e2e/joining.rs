@@ -18,7 +18,7 @@ mod patches;
 
 static BED: SharedBed = SharedBed::new(common::options);
 
-/// What the spare shows, which nobody has approved.
+/// Waits for the unapproved spare's certificate fingerprint.
 async fn fingerprint(stage: &Stage) -> String {
     let seen = |m: &TalosMachine| {
         let status = m.status.as_ref().and_then(|s| s.maintenance.as_ref());
@@ -58,7 +58,7 @@ fn given(stage: &Stage) -> usize {
 }
 
 #[test]
-fn a_person_who_sees_the_fingerprint_lets_a_fourth_control_plane_in() {
+fn confirming_the_fingerprint_joins_a_fourth_control_plane() {
     on_stage(&BED, async |stage| {
         let shown = fingerprint(stage).await;
         let asked = stage
@@ -169,7 +169,7 @@ fn is_missed(machine: &TalosMachine) -> Result<(), String> {
     }
 }
 
-/// Whether `first` was called before `second`, both only once.
+/// Asserts that `first` was called before `second`, and each exactly once.
 fn in_order(stage: &Stage, first: &str, second: &str) {
     let calls = stage.changing_calls();
     let at = |call: &str| {
@@ -181,11 +181,11 @@ fn in_order(stage: &Stage, first: &str, second: &str) {
 }
 
 #[test]
-fn one_command_replaces_a_living_control_plane() {
+fn one_command_replaces_a_running_control_plane() {
     on_stage(&BED, async |stage| {
         fingerprint(stage).await;
         let (old, new) = (&stage.voters[1], &stage.spare);
-        // One that votes already takes nobody's place.
+        // An existing voter cannot be the replacement.
         let with = format!("--with={}", stage.voters[0]);
         let refused = ["ichor", "replace", old, &with, "--yes"];
         let refused = stage.kubectl(&refused).await;
@@ -224,7 +224,7 @@ fn a_dead_control_plane_leaves_etcd_before_the_new_one_joins() {
         let calls = stage.changing_calls();
         assert!(calls[0].starts_with("EtcdRemoveMemberByID"), "{calls:?}");
         assert_eq!(given(stage), 1);
-        // It is still to be wiped, and holds up nobody.
+        // The old machine still awaits its wipe but does not hold the lock.
         stage.until_unlocked().await;
         stage.machine_of(old).power_on().await;
         stage.gone(old).await;
@@ -233,7 +233,7 @@ fn a_dead_control_plane_leaves_etcd_before_the_new_one_joins() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn without_another_one_the_same_machine_is_wiped_and_joins_again() {
+fn replace_without_a_spare_wipes_and_rejoins_the_same_machine() {
     on_stage(&BED, async |stage| {
         let before = stage.machine("worker-1").await;
         let line = "kubectl ichor replace worker-1";
@@ -248,7 +248,7 @@ fn without_another_one_the_same_machine_is_wiped_and_joins_again() {
             before.identity().hardware_uuid
         );
         assert_eq!(now.spec.address, before.spec.address);
-        // The same again, as after a lost connection.
+        // Repeat the command, as after a lost connection.
         let again = ["ichor", "replace", "worker-1", "--yes"];
         let again = stage.kubectl(&again).await;
         assert_eq!(again.code, 0, "{again:?}");
@@ -259,7 +259,7 @@ fn without_another_one_the_same_machine_is_wiped_and_joins_again() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_join_that_a_power_failure_cuts_off_goes_on_when_the_power_is_back() {
+fn join_resumes_after_a_power_failure() {
     on_stage(&BED, async |stage| {
         fingerprint(stage).await;
         let node = stage.machine_of(&stage.spare);
@@ -269,7 +269,7 @@ fn a_join_that_a_power_failure_cuts_off_goes_on_when_the_power_is_back() {
         until_joining(stage, "CatchingUp").await;
         node.power_off().await;
         until_joining(stage, "Starting").await;
-        // A learner that is off is in nobody's way, and says so.
+        // A powered-off learner blocks nothing and is reported as slow.
         until_joining(stage, "TakesLong").await;
         node.hold_learner(false);
         node.power_on().await;
@@ -281,10 +281,10 @@ fn a_join_that_a_power_failure_cuts_off_goes_on_when_the_power_is_back() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn nothing_is_given_to_who_is_no_talos_machine_nor_to_one_whose_name_etcd_lists() {
+fn config_is_not_sent_to_a_non_talos_server_or_for_a_taken_etcd_name() {
     on_stage(&BED, async |stage| {
         fingerprint(stage).await;
-        // A server with a certificate, and HTTP/2, and no idea of Talos.
+        // A TLS and HTTP/2 server that does not implement the Talos API.
         let (_, server) = stage.bed.proxy().url().split_once("://").unwrap();
         let address = stage.machine_of(&stage.spare).address().to_string();
         let join = json!({"spec": {"approved": true, "join": "Any", "address": server}});
@@ -307,7 +307,7 @@ fn nothing_is_given_to_who_is_no_talos_machine_nor_to_one_whose_name_etcd_lists(
                 .any(|r| r.path.contains("ApplyConfiguration"))
         );
 
-        // A machine that died, and of which nobody took the member away.
+        // A dead machine whose etcd member was never removed.
         let other = &stage.voters[0];
         stage.unmanage(other).await;
         stage.machine_of(other).power_off().await;
@@ -321,7 +321,7 @@ fn nothing_is_given_to_who_is_no_talos_machine_nor_to_one_whose_name_etcd_lists(
 }
 
 #[test]
-fn who_lacks_the_verb_approve_hands_nobody_the_keys_and_another_certificate_gets_none() {
+fn join_requires_the_approve_verb_and_a_matching_fingerprint() {
     on_stage(&BED, async |stage| {
         let shown = fingerprint(stage).await;
         let editor: Api<TalosMachine> =
@@ -344,7 +344,7 @@ fn who_lacks_the_verb_approve_hands_nobody_the_keys_and_another_certificate_gets
             .await;
         let message = until_joining(stage, "FingerprintChanged").await;
         assert!(message.contains(&shown), "{message}");
-        // Whoever answers at an address that anybody may type is given nothing either.
+        // Changing the address also requires `approve`, because it redirects the configuration.
         stage
             .patch(&stage.spare, json!({"spec": {"join": "Any"}}))
             .await;
@@ -360,7 +360,7 @@ fn who_lacks_the_verb_approve_hands_nobody_the_keys_and_another_certificate_gets
     });
 }
 
-/// One control plane replaced by another, while the agent is killed at `point` and a call goes wrong.
+/// Replaces a control plane while the agent is killed at `point` and a call optionally fails.
 fn replaced_killed_at(index: usize, point: &str, dead: bool, fault: Option<(&str, Fault)>) {
     on_stage(&BED, async |stage| {
         println!("-- {point}, dead: {dead}, {fault:?}");
@@ -388,7 +388,7 @@ fn replaced_killed_at(index: usize, point: &str, dead: bool, fault: Option<(&str
                 agents.start_new_pods(None, common::SOON).await.unwrap();
             }
         });
-        // Broken off, the same command goes on.
+        // Rerunning an interrupted command resumes the replacement.
         for _ in 0..5 {
             if ran.code == 0 {
                 break;
@@ -413,7 +413,7 @@ fn replaced_killed_at(index: usize, point: &str, dead: bool, fault: Option<(&str
 
 #[test]
 #[ignore = "make proof: at every named point, living and dead, it takes half an hour"]
-fn killed_at_every_named_point_a_control_plane_is_replaced_once() {
+fn control_plane_is_replaced_once_despite_a_crash_at_any_failpoint() {
     let faults = [
         ("Reset", Fault::AnswerLate),
         ("ApplyConfiguration", Fault::AnswerLate),
@@ -432,13 +432,13 @@ fn killed_at_every_named_point_a_control_plane_is_replaced_once() {
         {
             continue;
         }
-        // A reset whose answer is lost is never seen to stop the services.
+        // If the reset's response is lost, the agent never sees the services stop.
         let seen = *point == "reset-after-services-stopped";
         let fault = if seen { 1 } else { index % 3 };
         replaced_killed_at(index, point, false, None);
         replaced_killed_at(index, point, false, Some(faults[fault]));
         killed += 2;
-        // A dead one asks nobody to leave, and waits for its power before the wipe.
+        // A dead machine skips the graceful leave, and its wipe waits for power.
         if point.starts_with("join") || point.starts_with("leave") || *point == "after-acquire" {
             replaced_killed_at(index, point, true, None);
             killed += 1;
@@ -473,13 +473,13 @@ fn killed_at(index: usize, point: &str) {
 }
 
 #[test]
-fn killed_after_the_call_a_machine_is_given_its_configuration_once() {
+fn config_is_applied_once_despite_a_crash_after_the_call() {
     killed_at(0, "join-after-call");
 }
 
 #[test]
 #[ignore = "make proof: at every named point it takes minutes"]
-fn killed_at_every_named_point_a_machine_joins_once() {
+fn machine_joins_once_despite_a_crash_at_any_failpoint() {
     let points = POINTS.iter().filter(|p| p.starts_with("join"));
     let mut killed = 0;
     for (index, point) in points.enumerate() {

@@ -29,7 +29,7 @@ fn leases(stage: &Stage) -> Api<Lease> {
     Api::namespaced(stage.admin.clone(), names::AGENT_NAMESPACE)
 }
 
-/// Whether an agent believes that it leads: what its metric says.
+/// Whether the agent's metrics report that it is the leader.
 async fn believes(agent: &AgentStatus) -> Result<bool, String> {
     let text = get(agent.http, "/metrics")
         .await
@@ -50,7 +50,7 @@ async fn get(address: SocketAddr, path: &str) -> std::io::Result<String> {
     Ok(text)
 }
 
-/// Waits until an agent believes that it leads, or that it does not.
+/// Waits until the agent's reported leadership is `wanted`.
 async fn until_believes(stage: &Stage, agent: &AgentStatus, wanted: bool) {
     let what = format!("{} to lead: {wanted}", agent.pod);
     stage
@@ -61,7 +61,7 @@ async fn until_believes(stage: &Stage, agent: &AgentStatus, wanted: bool) {
         .await;
 }
 
-/// The one that leads and the other one, both ready.
+/// Waits until both agents are ready and returns the leader and the follower.
 async fn leader_and_other(stage: &Stage) -> (AgentStatus, AgentStatus) {
     let agents = stage.bed.agents().unwrap();
     agents.wait_ready(2, SOON).await.unwrap();
@@ -92,7 +92,7 @@ async fn holder(stage: &Stage) -> Option<String> {
     lease.spec?.holder_identity
 }
 
-/// The same process as before, neither restarted nor ended by itself.
+/// Asserts that the agent's process has not restarted or crashed.
 async fn is_the_same(stage: &Stage, agent: &AgentStatus) {
     let now = stage.bed.agents().unwrap().status().await;
     let now = now.into_iter().find(|a| a.uid == agent.uid).unwrap();
@@ -103,7 +103,7 @@ async fn is_the_same(stage: &Stage, agent: &AgentStatus) {
     );
 }
 
-/// Waits until the lock is held for the removal of `name` by this agent.
+/// Waits until this agent holds the lock for the removal of `name`.
 async fn until_works(stage: &Stage, agent: &AgentStatus, name: &str) {
     let machine = stage.machine(name).await.metadata.uid.unwrap();
     let wanted = format!("removal/TalosMachine/{name}/{machine}@{}", agent.uid);
@@ -127,7 +127,7 @@ fn an_agent_that_lost_its_leadership_leads_again() {
         stage.stands("worker-1", "DrainFailed").await;
         until_works(stage, &first, "worker-1").await;
 
-        // Its Lease is another's from now on: it stops, and the other one takes the work over.
+        // Reassign the Lease. The first agent stops and the second takes over.
         let taken = json!({"spec": {"holderIdentity": second.uid}});
         leases(stage)
             .patch(LEASE, &PatchParams::default(), &Patch::Merge(taken))
@@ -145,7 +145,7 @@ fn an_agent_that_lost_its_leadership_leads_again() {
             })
             .await;
 
-        // The other one dies: the first leads again, in the same process, and ends the work.
+        // Kill the second agent. The first leads again without a restart and finishes the removal.
         let agents = stage.bed.agents().unwrap();
         agents.kill(Some(&second.pod)).await.unwrap();
         until_believes(stage, &first, true).await;
@@ -163,7 +163,7 @@ fn an_agent_that_lost_its_leadership_leads_again() {
 fn a_leader_whose_renewal_is_never_answered_stops_and_leads_again() {
     on_stage(&BED, async |stage| {
         let (first, second) = leader_and_other(stage).await;
-        // Its next renewal is on its way for longer than this test runs.
+        // Delay Lease renewals for longer than the test runs.
         stage.bed.proxy().faults().set(
             Fault::Delay(Duration::from_hours(1)),
             Matcher::parse(&format!("PATCH /leases/{LEASE}")).unwrap(),
@@ -197,7 +197,7 @@ fn agents_cut_off_for_longer_than_their_lease_stop_and_one_leads_again() {
     });
 }
 
-/// One agent that waits as in production.
+/// One agent with production durations.
 static UNHURRIED: SharedBed = SharedBed::new(|| BedOptions {
     agent_args: Vec::new(),
     ..common::options()
@@ -205,7 +205,7 @@ static UNHURRIED: SharedBed = SharedBed::new(|| BedOptions {
 
 #[test]
 #[ignore = "make proof: a minute, with the durations of production"]
-fn a_removal_after_an_outage_that_began_before_the_first_list_begins_within_a_minute() {
+fn removal_starts_within_a_minute_of_an_outage_during_startup() {
     on_stage(&UNHURRIED, async |stage| {
         let (agents, faults) = (stage.bed.agents().unwrap(), stage.bed.proxy().faults());
         agents.kill(None).await.unwrap();
@@ -218,7 +218,7 @@ fn a_removal_after_an_outage_that_began_before_the_first_list_begins_within_a_mi
         agents.start_again(None).await.unwrap();
         agents.wait_ready(1, SOON).await.unwrap();
         until_believes(stage, &agents.status().await[0], true).await;
-        // Longer than the election's Lease.
+        // Longer than the leader election Lease.
         faults.outage(Duration::from_secs(16));
         tokio::time::sleep(Duration::from_secs(16)).await;
         faults.clear();

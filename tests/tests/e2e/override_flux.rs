@@ -19,7 +19,7 @@ mod writes;
 use ichor_tests::gitops::Manager;
 use ichor_tests::shared::SharedBed;
 
-/// As refusals and notices name it.
+/// The manager as it appears in denials and notices.
 const MANAGER: &str = "Flux (Kustomization flux-system/infra)";
 
 static BED: SharedBed = SharedBed::new(|| stage::options(Manager::Flux));

@@ -23,7 +23,7 @@ use tokio::sync::watch;
 use crate::common::patches::{patch, patches};
 use crate::common::{self, Stage, denied, on_stage};
 
-/// Two processors do it all.
+/// Long enough for a host with two CPUs.
 const LIMIT: Duration = Duration::from_secs(1500);
 
 static BED: SharedBed = SharedBed::slow(|| {
@@ -31,7 +31,7 @@ static BED: SharedBed = SharedBed::slow(|| {
     let args = [
         "--configuration-settle=1s",
         "--configuration-trial=10s",
-        // Ten that are looked at every second leave no time for anything else.
+        // Probing ten workers every second would saturate the host.
         "--observe=5s",
         "--observe-worker=10s",
         "--wipe-poll=2s",
@@ -45,19 +45,19 @@ static BED: SharedBed = SharedBed::slow(|| {
     options
 });
 
-/// What becomes of a patch.
+/// The expected outcome of a patch.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum End {
-    /// Its machines have it.
+    /// The patch is applied to its machines.
     Runs,
-    /// One tries it, and goes back to what it had.
+    /// One machine tries the patch and reverts it.
     GoesBack,
-    /// Nobody may write it.
+    /// Admission denies the patch.
     Denied,
 }
 
-/// `@` is the patch's own name, `#` a number that no other change has. The last two have no name, so that one
-/// machine after the other tries them: few do.
+/// `@` is replaced with the patch's name and `#` with a unique number. The last two documents have
+/// no name, so machines try them one at a time. Only a few machines use them.
 const ON_WORKERS: [(End, &str, &str); 17] = [
     (Runs, "", "machine: {sysctls: {net.@: #}}"),
     (Runs, "", "machine: {sysctls: {net.@: #, vm.#: 1}}"),
@@ -145,17 +145,18 @@ const ON_CONTROL_PLANES: [(End, &str, &str); 8] = [
     (Denied, "ca", "cluster: {ca: {crt: #}}"),
 ];
 
-/// All machines and patches: so many that ask for their own would keep the API server busy.
+/// A shared snapshot of all machines and patches. Polling per patch would overload the API server.
 type Seen = (Vec<TalosMachine>, Vec<TalosConfigPatch>);
 
-/// What all share that write.
+/// The state that all writers share.
 struct Run<'s> {
     seen: watch::Sender<Seen>,
     stage: &'s Stage,
-    /// So many patches each machine has.
+    /// The number of patches per machine.
     each: usize,
     number: AtomicUsize,
-    /// How many good ones ran, and how many went back all the same: the agent was away, or this machine slow.
+    /// The number of valid changes that were applied. `went_back` counts those that were reverted
+    /// because the agent was down or the host was slow.
     ran: AtomicUsize,
     went_back: AtomicUsize,
 }
@@ -173,7 +174,7 @@ impl Run<'_> {
         }
     }
 
-    /// Gives the patches of `machines` one text after the other.
+    /// Changes the patches of `machines` for `rounds` rounds.
     async fn write(&self, name: &str, machines: &[String], rounds: usize, random: u64) {
         let is_worker = machines.len() == 1;
         let texts: &[_] = if name.ends_with(['1', '6']) {
@@ -183,7 +184,7 @@ impl Run<'_> {
         } else {
             &ON_CONTROL_PLANES
         };
-        // What is tried together goes back together: there is never more than one of these.
+        // Changes in the same trial are reverted together, so each round has only one such change.
         let is_tried =
             |(end, _, text): &&(End, _, &str)| *end != Denied && !text.starts_with("machine:");
         let (tried, others): (Vec<_>, Vec<_>) = texts.iter().partition(is_tried);
@@ -212,7 +213,7 @@ impl Run<'_> {
         }
     }
 
-    /// Gives the patch `name` another text, and waits for what becomes of it.
+    /// Changes the text of the patch `name` and waits for the outcome.
     async fn change(
         &self,
         name: String,
@@ -242,12 +243,12 @@ impl Run<'_> {
         let (reason, message) = self.settled(&name, machines, generation).await;
         println!("{number}: {text}: {reason} after {:?}", since.elapsed());
         if *end == Denied {
-            // No agent was there to refuse it.
+            // The patch was admitted because the agent was down.
             assert!(
                 reason == "Unusable" && message.contains(path),
                 "{text}: {reason}: {message}"
             );
-            // Others that set the same documents wait for that.
+            // Other patches that set the same documents are blocked until it is deleted.
             patches(self.stage)
                 .delete(&name, &DeleteParams::default())
                 .await
@@ -286,7 +287,7 @@ impl Run<'_> {
         }
     }
 
-    /// Writes it, also while the agent is about to serve admission again.
+    /// Applies the patch, retrying while the webhook is unavailable.
     async fn apply(&self, patch: &TalosConfigPatch) -> kube::Result<TalosConfigPatch> {
         let api = patches(self.stage);
         let name = patch.metadata.name.as_deref().unwrap();
@@ -303,7 +304,7 @@ impl Run<'_> {
         }
     }
 
-    /// Waits until it has ended on all its machines, and nothing is on its way to one of them.
+    /// Waits until the patch has an outcome on all its machines and none has a change in progress.
     async fn settled(
         &self,
         name: &str,
@@ -334,8 +335,8 @@ impl Run<'_> {
     }
 }
 
-/// `each` patches of each worker are changed `rounds` times, and those of the control planes, which keep the others
-/// waiting, more rarely.
+/// Changes `each` patches per worker `rounds` times. Control plane patches change less often,
+/// because they block the others.
 fn at_random(seed: u64, each: usize, rounds: usize) -> usize {
     let mut count = 0;
     on_stage(&BED, async |stage| {
@@ -343,7 +344,7 @@ fn at_random(seed: u64, each: usize, rounds: usize) -> usize {
         stage.patch_cluster(settle).await;
         let workers: Vec<String> = (1..=10).map(|number| format!("worker-{number}")).collect();
         let all: Vec<&String> = workers.iter().chain(&stage.voters).collect();
-        // But for what somebody else has written, of an earlier run too.
+        // Ignore external changes, including those from an earlier run.
         let config = |name: &&String| {
             // Removing the last item also removes a collection that Talos generated empty.
             let text = stage
@@ -421,7 +422,7 @@ fn at_random(seed: u64, each: usize, rounds: usize) -> usize {
             for (name, before) in all.iter().zip(&before) {
                 let machine = stage.machine(name).await;
                 let own = machine.status.unwrap_or_default().configuration;
-                // It could not be seen in time to be well without it, and says so.
+                // The agent could not verify the revert in time, and the status reports that.
                 let keeps = |document: &Value| {
                     own.iter().any(|own| {
                         own.state == EntryState::Failed
@@ -455,13 +456,13 @@ fn at_random(seed: u64, each: usize, rounds: usize) -> usize {
 
 #[test]
 #[ignore = "make proof: long sweep"]
-fn two_hundred_patches_at_random_lose_no_machine() {
+fn two_hundred_random_patches_lose_no_machine() {
     assert!(at_random(1, 10, 2) > 200);
 }
 
 #[test]
 #[ignore = "make proof: 10,000 changes take long"]
-fn ten_thousand_patches_at_random_lose_no_machine() {
+fn ten_thousand_random_patches_lose_no_machine() {
     let mut count = 0;
     for seed in 2.. {
         count += at_random(seed, 40, 4);

@@ -28,7 +28,7 @@ fn operations(stage: &Stage) -> Api<TalosOperation> {
     Api::namespaced(stage.admin.clone(), NAMESPACE)
 }
 
-/// Asks for `action` on `machine`; `extra` joins `spec.node`. The operation's name.
+/// Creates an operation for `action` on `machine`, with `extra` in `spec.node`. Returns its name.
 async fn ask(stage: &Stage, machine: &str, action: &str, extra: Value) -> String {
     let mut node = json!({"machineRef": {"name": machine}, "action": action});
     for (key, value) in extra.as_object().into_iter().flatten() {
@@ -37,7 +37,7 @@ async fn ask(stage: &Stage, machine: &str, action: &str, extra: Value) -> String
     create(stage, json!({"node": node})).await
 }
 
-/// Creates an operation on the cluster with this in its `spec`; its name.
+/// Creates an operation on the cluster with this `spec` and returns its name.
 async fn create(stage: &Stage, mut spec: Value) -> String {
     spec["clusterRef"] = json!({"name": CLUSTER});
     let operation = json!({
@@ -72,21 +72,21 @@ async fn until(stage: &Stage, name: &str, phase: OperationPhase, part: &str) -> 
         .await
 }
 
-/// Whether the Node of `name` takes pods, and has no mark of ours.
+/// Whether the Node is schedulable and has no Ichor cordon annotation.
 async fn takes_pods(stage: &Stage, name: &str) -> bool {
     let node = stage.nodes().get(name).await.unwrap();
     let marked = node.metadata.annotations.unwrap_or_default();
     node.spec.unwrap().unschedulable != Some(true) && !marked.contains_key(names::CORDONED_BY)
 }
 
-/// Calls that `method` names, by machine, of those that were accepted.
+/// The machine of each successful call of `method`.
 fn told(stage: &Stage, method: &str) -> Vec<String> {
     let calls = stage.calls_of(method).into_iter();
     calls.filter(|c| c.code == "OK").map(|c| c.node).collect()
 }
 
 #[test]
-fn a_worker_is_drained_rebooted_once_and_takes_pods_again() {
+fn worker_is_drained_rebooted_once_and_uncordoned() {
     on_stage(&BED, async |stage| {
         stage.run(stage.pod("free", "free", "worker-1").await).await;
         let before = stage.machine_of("worker-1").now().boot_id;
@@ -141,7 +141,7 @@ fn a_reboot_waits_for_volumes_to_detach() {
 }
 
 #[test]
-fn control_planes_reboot_one_after_the_other_and_the_leader_gives_up_its_office_first() {
+fn control_planes_reboot_in_sequence_and_the_leader_forfeits_first() {
     on_stage(&BED, async |stage| {
         let leader = stage.leader().await;
         let other = stage.voters.iter().find(|name| **name != leader).unwrap();
@@ -156,7 +156,7 @@ fn control_planes_reboot_one_after_the_other_and_the_leader_gives_up_its_office_
             format!("Reboot of {other}"),
         ];
         let mut calls = stage.changing_calls();
-        // Who leads by then is chance.
+        // The next leader is unpredictable.
         calls.retain(|call| *call != format!("EtcdForfeitLeadership of {other}"));
         assert_eq!(calls, expected);
         assert_eq!(stage.etcd_voters().await.len(), 3);
@@ -165,7 +165,7 @@ fn control_planes_reboot_one_after_the_other_and_the_leader_gives_up_its_office_
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn all_of_a_role_reboot_one_at_a_time_and_one_that_is_not_there_is_passed_over() {
+fn rolling_reboot_is_sequential_and_skips_missing_machines() {
     on_stage(&BED, async |stage| {
         let asked = stage
             .kubectl(&["ichor", "reboot", "--role", "controlplane", "-w"])
@@ -190,7 +190,7 @@ fn all_of_a_role_reboot_one_at_a_time_and_one_that_is_not_there_is_passed_over()
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_machine_that_was_powered_off_takes_pods_again_when_it_is_back() {
+fn shut_down_machine_is_uncordoned_when_it_returns() {
     on_stage(&BED, async |stage| {
         let name = ask(stage, "worker-2", "Shutdown", json!({})).await;
         until(stage, &name, OperationPhase::Complete, "Complete").await;
@@ -212,10 +212,10 @@ fn a_machine_that_was_powered_off_takes_pods_again_when_it_is_back() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn no_control_plane_goes_away_while_somebody_else_may_take_another_one_down() {
+fn cordoned_control_plane_blocks_disruption_of_another() {
     on_stage(&BED, async |stage| {
         let [one, other, _] = &stage.voters;
-        // As kured and tuppr do before they reboot.
+        // kured and tuppr cordon a Node before they reboot it.
         let cordoned = stage.kubectl(&["cordon", other]).await;
         assert_eq!(cordoned.code, 0, "{cordoned:?}");
         let name = ask(stage, one, "Reboot", json!({})).await;
@@ -236,7 +236,7 @@ fn no_control_plane_goes_away_while_somebody_else_may_take_another_one_down() {
 }
 
 #[test]
-fn one_that_is_drained_keeps_the_next_waiting_and_taken_back_it_sends_nothing() {
+fn blocked_drain_holds_the_next_operation_and_cancels_without_a_reboot() {
     on_stage(&BED, async |stage| {
         stage.blocked_pod("worker-1").await;
         let name = ask(stage, "worker-1", "Reboot", json!({})).await;
@@ -261,17 +261,17 @@ fn one_that_is_drained_keeps_the_next_waiting_and_taken_back_it_sends_nothing() 
     });
 }
 
-/// What a machine may be when it comes back, and what is said of it then.
+/// Checks each abnormal state after a reboot and the message that reports it.
 #[test]
 #[ignore = "make proof: each waits until a person is asked"]
-fn a_machine_that_does_not_come_back_as_it_was_stops_the_rest_until_a_person_says_so() {
+fn abnormal_reboot_pauses_the_rollout_until_resumed() {
     let mut shown = 0;
     for case in ["another", "learner", "never", "wiped"] {
         on_stage(&BED, async |stage| {
             println!("-- {case}");
             let [first, second, _] = &stage.voters;
             let node = stage.machine_of(first);
-            // Before it is told: a reboot is over in no time here.
+            // Set this first, because a simulated reboot finishes immediately.
             if case == "learner" {
                 node.hold_learner(true);
             }
@@ -310,7 +310,7 @@ fn a_machine_that_does_not_come_back_as_it_was_stops_the_rest_until_a_person_say
                         let left = common::leave_by_hand(stage.bed, first).await;
                         left.map(drop).map_err(|e| e.to_string())
                     };
-                    // Its API goes down and comes back meanwhile.
+                    // Retry while its Talos API restarts.
                     stage.wait("the machine to leave etcd", leave).await;
                     node.power_cycle().await;
                     "promoted"
@@ -331,8 +331,8 @@ fn a_machine_that_does_not_come_back_as_it_was_stops_the_rest_until_a_person_say
     println!("proof: {shown} ways of not coming back, each with its way out: 0 failed");
 }
 
-/// As tuppr's documentation says of itself: it looks whether all Nodes are Ready, cordons one, drains
-/// it, reboots it and waits until it is back; it knows nothing of etcd nor of anybody's lock.
+/// Imitates tuppr as its documentation describes it: checks that all Nodes are Ready, then cordons,
+/// drains and reboots one and waits for it. It ignores etcd and all locks.
 async fn foreign_tool(
     stage: &Stage,
     away: &std::cell::RefCell<Vec<(String, Timestamp, Timestamp)>>,
@@ -365,7 +365,7 @@ async fn foreign_tool(
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn beside_a_tool_that_reboots_by_its_own_logic_the_second_one_is_never_taken_down_by_us() {
+fn no_reboot_starts_while_another_tool_has_a_control_plane_down() {
     on_stage(&BED, async |stage| {
         let target = json!({"reboot": {"target": {"role": "controlplane"}}});
         let name = create(stage, target).await;
@@ -388,7 +388,7 @@ fn beside_a_tool_that_reboots_by_its_own_logic_the_second_one_is_never_taken_dow
     });
 }
 
-/// Kills the agent at `point` of a reboot, the `index`th of its kind.
+/// Kills the agent at `point` of a reboot. `index` selects the machine.
 fn killed_at(index: usize, point: &'static str) {
     on_stage(&BED, async |stage| {
         println!("-- {point}");
@@ -415,13 +415,13 @@ fn killed_at(index: usize, point: &'static str) {
 }
 
 #[test]
-fn killed_after_the_call_a_machine_is_rebooted_once_and_the_lock_given_back() {
+fn machine_reboots_once_despite_a_crash_after_the_call() {
     killed_at(4, "reboot-after-call");
 }
 
 #[test]
 #[ignore = "make proof: at every named point it takes minutes"]
-fn killed_at_every_named_point_a_machine_is_rebooted_once_and_takes_pods_again() {
+fn machine_reboots_once_despite_a_crash_at_any_failpoint() {
     let points = POINTS.iter().filter(|p| p.starts_with("reboot"));
     let mut killed = 0;
     for (index, point) in points.enumerate() {

@@ -12,7 +12,7 @@ use crate::common;
 
 static BED: SharedBed = SharedBed::new(|| {
     let mut options: BedOptions = common::options();
-    // An hour is worth waiting for here.
+    // Shorten the one-hour hold so that a test can wait for it.
     options.agent_args.push("--hold-after=30s".to_owned());
     options
 });

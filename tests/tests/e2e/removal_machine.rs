@@ -10,7 +10,7 @@ use crate::common;
 
 static BED: SharedBed = SharedBed::new(|| {
     let mut options: BedOptions = common::options();
-    // A look may take half the time in which a call has to be sent, as by default.
+    // Keep the default ratio, in which an etcd probe may take half of `--send-within`.
     let times = ["--wipe-wait=6s", "--etcd-deadline=2s", "--send-within=4s"];
     options.agent_args.extend(times.map(str::to_owned));
     options

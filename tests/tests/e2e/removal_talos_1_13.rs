@@ -14,7 +14,7 @@ static BED: SharedBed = SharedBed::new(|| BedOptions {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn machines_of_talos_1_13_are_removed_alike() {
+fn removal_works_on_talos_1_13() {
     on_stage(&BED, async |stage| {
         stage.join_spare().await;
         let name = stage.voters[0].as_str();
@@ -46,7 +46,7 @@ fn machines_of_talos_1_13_are_removed_alike() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn on_talos_1_13_too_a_machine_that_rebooted_after_its_leave_leaves_again() {
+fn talos_1_13_machine_that_reboots_after_its_leave_leaves_again() {
     on_stage(&BED, async |stage| {
         stage.join_spare().await;
         let name = stage.voters[0].as_str();

@@ -1,5 +1,5 @@
-//! Three control planes are replaced at once: three new ones vote, three old ones are
-//! deleted in the same moment.
+//! Replaces three control planes at once: three new ones join, then the three old ones are deleted
+//! simultaneously.
 
 use ichor_api::ConditionStatus;
 use ichor_api::conditions::HEALTHY;
@@ -9,7 +9,7 @@ use ichor_tests::shared::SharedBed;
 use crate::common;
 use crate::common::on_stage;
 
-// Three that are there, and with the spare three that are new.
+// Three old control planes and three new ones, including the spare.
 static BED: SharedBed = SharedBed::new(|| BedOptions {
     control_planes: 5,
     ..common::options()
@@ -17,7 +17,7 @@ static BED: SharedBed = SharedBed::new(|| BedOptions {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn three_replacements_at_once_go_one_after_the_other_and_three_voters_are_left() {
+fn three_simultaneous_replacements_run_in_sequence_and_leave_three_voters() {
     on_stage(&BED, async |stage| {
         let new: Vec<&str> = (1..=6)
             .filter_map(|n| stage.bed.node(&format!("cp-{n}")).ok())
@@ -37,7 +37,7 @@ fn three_replacements_at_once_go_one_after_the_other_and_three_voters_are_left()
         for answer in deleted {
             answer.unwrap();
         }
-        // All the while: never fewer than three that vote, and no two removals at once.
+        // There must never be fewer than three voters or two removals in progress.
         assert_eq!(stage.etcd_voters().await.len(), 6);
         let list = kube::api::ListParams::default();
         stage
@@ -76,7 +76,7 @@ fn three_replacements_at_once_go_one_after_the_other_and_three_voters_are_left()
         stage
             .until_cluster(HEALTHY, ConditionStatus::True, "AllHealthy")
             .await;
-        // A fourth would leave two.
+        // A fourth removal would leave two voters.
         stage.delete(new[0]).await;
         let message = stage.stands(new[0], "BelowDeclaredCount").await;
         assert!(

@@ -22,7 +22,7 @@ use crate::common::{Stage, on_stage, reset_by_hand};
 static BED: SharedBed = SharedBed::new(|| {
     let mut options: BedOptions = common::options();
     options.workers = 4;
-    // Long enough for a look at what goes on by itself.
+    // Long enough to observe states that resolve automatically.
     let times = [
         "--retry=4s",
         "--settle-after=60s",
@@ -33,7 +33,7 @@ static BED: SharedBed = SharedBed::new(|| {
     options
 });
 
-/// Why something stands still.
+/// The reason that something is blocked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Why {
     Removal(BlockedReason),
@@ -41,7 +41,8 @@ enum Why {
     Cluster(ClusterReason),
 }
 
-/// Which test stages it. A new reason is given to one here, which fails until it has ended it.
+/// The test that covers a reason. Assign each new reason here. That test then fails until it
+/// reproduces and resolves the reason.
 fn act_of(why: Why) -> Option<Act> {
     use {BlockedReason as R, ClusterReason as C, MachineReadyReason as M};
     let act = match why {
@@ -123,7 +124,7 @@ fn act_of(why: Why) -> Option<Act> {
     Some(act)
 }
 
-/// The tests.
+/// The test scenarios.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Act {
     Worker,
@@ -133,14 +134,14 @@ enum Act {
     Cluster,
 }
 
-/// A stage, and what has been told and ended on it.
+/// A stage, with the reasons that have been reported and resolved on it.
 struct Play<'a> {
     stage: &'a Stage,
     told: RefCell<BTreeSet<Why>>,
     ended: RefCell<BTreeSet<Why>>,
 }
 
-/// Plays an act; every reason that is its own has to end in it.
+/// Runs a scenario and asserts that it resolved every reason assigned to it.
 fn play(act: Act, test: impl AsyncFnOnce(&Play<'_>)) {
     on_stage(&BED, async |stage| {
         let play = Play {
@@ -160,12 +161,12 @@ fn play(act: Act, test: impl AsyncFnOnce(&Play<'_>)) {
 }
 
 impl Play<'_> {
-    /// Whether `name` stands still for `why`, by its conditions.
+    /// Whether the conditions of `name` show it as blocked for `why`.
     async fn stands(&self, name: &str, why: Why) -> bool {
         let (reason, cluster) = match why {
             Why::Removal(reason) => (reason.as_str(), None),
             Why::Machine(reason) => (reason.as_str(), None),
-            // Told of a machine that has no object any more.
+            // These concern a machine whose object no longer exists.
             Why::Cluster(
                 reason @ (ClusterReason::AbandonedRemoval | ClusterReason::NotWipedSeenAgain),
             ) => (reason.as_str(), Some(CLUSTER)),
@@ -183,7 +184,7 @@ impl Play<'_> {
         conditions.any(|c| c.reason == reason && (c.type_ == REMOVAL) == is_removal)
     }
 
-    /// What `why` says of `name` when that stands still for `why`.
+    /// Waits until `name` is blocked for `why` and returns the output of `kubectl ichor why`.
     async fn told(&self, name: &str, why: Why) -> String {
         let (word, asked) = match why {
             Why::Removal(reason) => (reason.as_str(), vec!["ichor", "why", name]),
@@ -217,7 +218,7 @@ impl Play<'_> {
         said
     }
 
-    /// Waits until `name` stands still for `why` no more, which has been told.
+    /// Waits until `name` is no longer blocked for `why`, which must have been reported earlier.
     async fn ended(&self, name: &str, why: Why) {
         assert!(self.told.borrow().contains(&why), "{why:?} was not told");
         let look = async || {
@@ -229,12 +230,13 @@ impl Play<'_> {
         self.ended.borrow_mut().insert(why);
     }
 
-    /// Runs the command that `why` prints, and sees the standstill end; what that was.
+    /// Runs the command that `kubectl ichor why` suggests, waits for the block to clear and returns
+    /// the command.
     async fn mend(&self, name: &str, why: Why) -> String {
         self.edit(name, why, "false").await
     }
 
-    /// The same where the command opens an editor.
+    /// Like `mend`, for a command that opens an editor.
     async fn edit(&self, name: &str, why: Why, editor: &str) -> String {
         let command = command(&self.told(name, why).await);
         self.run(&command, editor).await;
@@ -242,7 +244,7 @@ impl Play<'_> {
         command
     }
 
-    /// Runs a command as it is printed, and types the machine's name where that is asked for.
+    /// Runs a command verbatim and answers its confirmation prompt.
     async fn run(&self, command: &str, editor: &str) {
         if let Some(words) = command.strip_prefix("talosctl -n ") {
             return self.talosctl(words).await;
@@ -255,7 +257,7 @@ impl Play<'_> {
         assert_eq!(ran.code, 0, "{command}\n{}", ran.stdout);
     }
 
-    /// What talosctl does to a machine.
+    /// Simulates a talosctl command.
     async fn talosctl(&self, words: &str) {
         let words = shlex::split(words).unwrap();
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
@@ -280,14 +282,14 @@ impl Play<'_> {
         }
     }
 
-    /// Begins to remove a machine whose drain cannot end.
+    /// Starts removing a machine whose drain is blocked.
     async fn delete_blocked(&self, name: &str) {
         self.stage.blocked_pod(name).await;
         self.stage.delete(name).await;
         self.stage.stands(name, "DrainFailed").await;
     }
 
-    /// Writes over what the agent has recorded of a machine.
+    /// Overwrites the machine's recorded identity.
     async fn record(&self, name: &str, identity: Value) {
         let patch = Patch::Merge(json!({"status": {"identity": identity}}));
         let (machines, params) = (self.stage.machines(), PatchParams::default());
@@ -295,7 +297,7 @@ impl Play<'_> {
     }
 }
 
-/// The command in what `why` says.
+/// The suggested command in the output of `kubectl ichor why`.
 fn command(said: &str) -> String {
     let command = said.lines().last().and_then(|line| line.strip_prefix("  "));
     command

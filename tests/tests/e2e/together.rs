@@ -27,7 +27,7 @@ fn options(control_planes: usize, agents: usize) -> BedOptions {
         ..common::options()
     };
     if agents > 1 {
-        // Both believe that they lead: the lock alone keeps them apart.
+        // Both agents act as leader, so only the cluster lock serializes them.
         options.agent_args.push("--no-election".to_owned());
     }
     options
@@ -44,8 +44,8 @@ fn on_bed(options: BedOptions, test: impl AsyncFnOnce(&Bed)) {
     });
 }
 
-/// Writes to the API every 20 ms, and counts those that failed twice in a row: the first
-/// failure may be of the very connection to the member that leaves.
+/// Writes to the API every 20 ms and counts the writes that fail twice in a row. One failure is
+/// tolerated because the connection may be to the departing member.
 struct Writes {
     stop: Arc<AtomicBool>,
     failed: Arc<AtomicU64>,
@@ -112,7 +112,7 @@ fn machines(client: &kube::Client) -> Api<TalosMachine> {
     Api::namespaced(client.clone(), NAMESPACE)
 }
 
-/// Marks and deletes machines all at the same moment; the names of those admitted.
+/// Sets allow-delete, deletes the machines concurrently and returns those that were admitted.
 async fn delete_all(client: &kube::Client, names: &[&str]) -> Vec<String> {
     let api = machines(client);
     for name in names {
@@ -137,8 +137,8 @@ async fn delete_all(client: &kube::Client, names: &[&str]) -> Vec<String> {
         .collect()
 }
 
-/// Machines under removal, each with the reason that its condition gives. A look is
-/// bounded, and may fail: the API server's own etcd is what is worked on.
+/// The terminating machines, each with the reason of its Removal condition. The request can time
+/// out or fail, because the test disrupts the API server's own etcd.
 async fn reasons(client: &kube::Client) -> Result<Vec<(String, String)>, String> {
     let api = machines(client);
     let params = kube::api::ListParams::default();
@@ -172,8 +172,8 @@ async fn until(client: &kube::Client, what: &str, holds: impl Fn(&[(String, Stri
     .unwrap_or_else(|error| panic!("{error}"));
 }
 
-/// Whether the API still takes writes: one of twelve tries succeeds. A single one may hang
-/// on the very connection to a frozen member while the others have their quorum.
+/// Whether one of twelve writes succeeds. A single write can hang on a connection to a frozen
+/// member even though the others have quorum.
 async fn takes_writes(client: &kube::Client) -> bool {
     let maps: Api<ConfigMap> = Api::namespaced(client.clone(), NAMESPACE);
     for n in 0..12 {
@@ -202,7 +202,7 @@ async fn voters(bed: &Bed) -> usize {
         .count()
 }
 
-/// At most one accepted reset and one successful member removal for each machine.
+/// Asserts at most one accepted reset and one successful member removal per machine.
 fn once_each(bed: &Bed) {
     for node in bed.sim().nodes() {
         let calls = bed.calls(Some(&node.name)).unwrap();
@@ -227,7 +227,7 @@ async fn several(bed: &Bed, targets: &[&str], stays: usize, left: usize) {
     let writes = Writes::start(bed).await;
     let admitted = delete_all(&client, targets).await;
     assert!(admitted.len() > stays, "{admitted:?}");
-    // All but so many go; those stand, and say why.
+    // At most `stays` machines remain, each blocked with a reason.
     until(&client, "the end of those that may go", |now| {
         now.len() <= stays
             && now.iter().all(|(_, reason)| {
@@ -249,9 +249,9 @@ async fn several(bed: &Bed, targets: &[&str], stays: usize, left: usize) {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn two_removals_at_once_go_one_after_the_other_and_the_api_never_stops() {
+fn two_concurrent_removals_are_serialized_without_api_downtime() {
     on_bed(options(5, 1), async |bed| {
-        // 5 declared: one joins, then two are removed; the second would be 5 to 4.
+        // With 5 declared, add one and delete two. The second removal would leave 4.
         bed.node("cp-6").unwrap().join().await.unwrap();
         let client = bed.client("admin").await.unwrap();
         let approve = Patch::Merge(json!({"spec": {"approved": true}}));
@@ -280,7 +280,7 @@ fn three_removals_at_once_with_two_agents_that_both_lead_keep_quorum() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn five_removals_at_once_keep_quorum() {
+fn five_concurrent_removals_keep_quorum() {
     for agents in [1, 2] {
         on_bed(options(5, agents), async |bed| {
             let client = bed.client("admin").await.unwrap();
@@ -341,7 +341,7 @@ fn a_rolling_reboot_of_every_machine_fails_no_write() {
 
 #[test]
 #[ignore = "make proof: eight machines are configured, and three of them reboot"]
-fn a_patch_for_every_machine_reboots_the_control_planes_alone_and_fails_no_write() {
+fn cluster_wide_patch_reboots_only_control_planes_and_fails_no_write() {
     let mut options = options(3, 1);
     options.workers = 5;
     on_bed(options, async |bed| {
@@ -397,7 +397,7 @@ fn replacing_every_control_plane_fails_no_write_and_never_leaves_fewer_than_thre
         let client = bed.client("admin").await.unwrap();
         let api = machines(&client);
         let writes = Writes::start(bed).await;
-        // Each that goes is declared again, and takes the place of the next.
+        // Each removed machine is declared again and replaces the next one.
         for (old, new) in [("cp-1", "cp-4"), ("cp-2", "cp-1"), ("cp-3", "cp-2")] {
             let waits = wait::until(SOON, "the new one to be seen", async || {
                 let machine = api.get(new).await.map_err(|e| e.to_string())?;
@@ -449,9 +449,9 @@ async fn wait_adopted(client: &kube::Client, name: &str) {
     .unwrap();
 }
 
-/// Five voters, and two of them are frozen (not stopped: etcd itself would refuse) just
-/// before the last live check of a removal: three of five are a quorum, but without the
-/// target two of four are none. Answers whether the API still takes writes afterwards.
+/// Freezes two of five voters just before a removal's final live check. They are frozen, not
+/// stopped, because etcd would then reject the removal itself. Three of five is a quorum, but two
+/// of four is not. Returns whether the API still accepts writes afterwards.
 async fn frozen_before_the_last_check(bed: &Bed) -> bool {
     let client = bed.client("admin").await.unwrap();
     let cluster: Api<ichor_api::TalosCluster> = Api::namespaced(client.clone(), NAMESPACE);
@@ -469,7 +469,7 @@ async fn frozen_before_the_last_check(bed: &Bed) -> bool {
         [others.next().unwrap(), others.next().unwrap()],
     );
 
-    // The agent dies with the Node drained; what it looks at next is frozen by then.
+    // The agent exits after the drain, so the members are frozen before its next check.
     let agents = bed.agents().unwrap();
     agents.failpoint("after-drain", None).await.unwrap();
     agents.wait_ready(1, SOON).await.unwrap();
@@ -527,7 +527,7 @@ async fn leader(bed: &Bed) -> String {
         .name
 }
 
-/// Frozen members are waited for; the permit must not go stale meanwhile, nor etcd notice.
+/// Shortens the wait for frozen members, so that the permit stays valid and etcd does not notice.
 fn quick(mut options: BedOptions) -> BedOptions {
     options
         .agent_args
@@ -537,7 +537,7 @@ fn quick(mut options: BedOptions) -> BedOptions {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_member_frozen_before_the_last_check_stops_the_removal_and_the_api_lives() {
+fn member_frozen_before_the_final_check_blocks_the_removal() {
     on_bed(quick(options(5, 1)), async |bed| {
         assert!(
             frozen_before_the_last_check(bed).await,

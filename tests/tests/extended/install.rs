@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
-/// A person at a terminal, in the folder with what `make package` makes.
+/// A user's shell in a directory with the output of `make package`.
 struct Person {
     folder: TempDir,
     path: std::ffi::OsString,
@@ -27,7 +27,7 @@ impl Person {
         let own = std::env::current_exe().unwrap();
         let programs = ControlPlanePrograms::find(|line| println!("{line}")).await;
         let path = std::env::var_os("PATH").unwrap();
-        // Beside this test's folder: `kubectl ichor` finds the plugin there.
+        // The plugin is in the parent of the test binary's directory.
         let folders = [own.ancestors().nth(2).unwrap(), programs.unwrap().dir()].map(PathBuf::from);
         let folders = folders.into_iter().chain(std::env::split_paths(&path));
         let person = Self {
@@ -40,7 +40,7 @@ impl Person {
         person
     }
 
-    /// Runs lines of the shell; what they print.
+    /// Runs shell commands and returns their stdout.
     fn types(&self, lines: &str) -> String {
         let output = Command::new("bash")
             .args(["-euo", "pipefail", "-c", lines])
@@ -55,7 +55,7 @@ impl Person {
         printed
     }
 
-    /// A new cluster, where `line` installs Ichor.
+    /// Starts a new cluster and installs Ichor with `line`.
     async fn install(&mut self, line: &str, options: BedOptions) -> Bed {
         let install = Some(format!("cd {}; {line}", self.folder.path().display()));
         let bed = Bed::start(BedOptions { install, ..options }).await.unwrap();
@@ -67,7 +67,7 @@ impl Person {
         std::fs::write(self.folder.path().join(name), text).unwrap();
     }
 
-    /// Unpacks the image; a program that runs the one in it as a kubelet does.
+    /// Unpacks the image and returns a wrapper that runs its entrypoint as a kubelet would.
     fn unpacks(&self, image: &Path) -> PathBuf {
         self.types(&format!(
             "mkdir -p image/files; tar -xf {} -C image",
@@ -96,10 +96,10 @@ impl Person {
     }
 }
 
-/// Where the cluster's DNS answers.
+/// The address of the cluster DNS server.
 const DNS: &str = "127.0.53.10";
 
-/// The cluster's DNS, which knows one name.
+/// Starts a cluster DNS server that resolves only the `kubernetes` Service.
 fn serve_names() {
     const NAME: &[u8] = b"\x0akubernetes\x07default\x03svc\x07cluster\x05local\0";
     let socket = UdpSocket::bind((DNS, 53)).unwrap();
@@ -119,7 +119,7 @@ fn serve_names() {
     });
 }
 
-/// What a page says to type under a heading, with the release's files in this folder.
+/// The commands under `heading` in `page`, with release URLs replaced by local files.
 fn documented(page: &str, heading: &str) -> Vec<String> {
     const RELEASE: &str = "https://github.com/maesh-dev/ichor/releases/latest/download/";
     let commands = docs::section(page, heading).unwrap();
@@ -129,7 +129,7 @@ fn documented(page: &str, heading: &str) -> Vec<String> {
 
 #[test]
 #[ignore = "make proof: builds the image, and needs root"]
-fn the_image_and_one_file_install_ichor_and_it_goes_again_in_order() {
+fn image_and_manifest_install_and_uninstall_ichor() {
     assert!(
         rustix::process::geteuid().is_root(),
         "running the image requires root"
@@ -161,7 +161,7 @@ fn the_image_and_one_file_install_ichor_and_it_goes_again_in_order() {
             declare: false,
             ..BedOptions::default()
         };
-        // The cluster is declared in the same breath, while no agent answers.
+        // Create the TalosCluster immediately, before any agent is running.
         let [install, _plugin, _init, _doctor, _context, _status] = &documented("README.md", "Install")[..] else {
             panic!("the README installs in another way");
         };
@@ -189,7 +189,7 @@ fn the_image_and_one_file_install_ichor_and_it_goes_again_in_order() {
     });
 }
 
-/// The folder with Helm, cert-manager's definitions, krew and actionlint.
+/// The directory with Helm, the cert-manager CRDs, krew and actionlint.
 fn tools() -> String {
     let script = workspace_root().join("tests/go/build-tools.sh");
     let output = Command::new(script)
@@ -201,7 +201,7 @@ fn tools() -> String {
         .to_owned()
 }
 
-/// The objects of a manifest, by what tells them apart.
+/// The objects of a manifest, keyed by kind, namespace and name.
 fn objects(manifest: &str) -> BTreeMap<String, Value> {
     let mut all: Vec<Value> = serde_saphyr::from_multiple(manifest).unwrap();
     all.retain(|object| !object.is_null());
@@ -216,7 +216,7 @@ fn objects(manifest: &str) -> BTreeMap<String, Value> {
 
 #[test]
 #[ignore = "make proof: builds Helm"]
-fn the_chart_gives_the_very_objects_of_the_manifests() {
+fn chart_renders_the_same_objects_as_the_manifests() {
     let person = Runtime::new().unwrap().block_on(Person::new());
     let helm = tools();
     let template = |values: &str| {
@@ -232,7 +232,7 @@ fn the_chart_gives_the_very_objects_of_the_manifests() {
         objects(&with_cert_manager)
     );
 
-    // Each other value changes what it names, and nothing else.
+    // Each remaining value changes only its own setting.
     let mut changed = template(
         "--set image=here/agent:v9,replicas=3,clusterNamespaces={mine},gitopsAccounts={system:serviceaccount:a:b} --set 'extraArgs={--observe=10s,--argocd-namespace=a: b}'",
     );
@@ -261,12 +261,12 @@ fn the_chart_gives_the_very_objects_of_the_manifests() {
     );
 }
 
-/// What is upgraded from, until there is a release: the first chart that there was.
+/// The commit to upgrade from. Until there is a release, this is the first chart.
 const BEFORE: &str = "dd2b3b4";
 
 #[test]
 #[ignore = "make proof: builds Helm"]
-fn the_chart_installs_upgrades_its_definitions_and_leaves_what_lives() {
+fn chart_upgrades_its_crds_and_keeps_resources_on_uninstall() {
     let helm = tools();
     Runtime::new().unwrap().block_on(async {
         let mut person = Person::new().await;
@@ -293,7 +293,7 @@ fn the_chart_installs_upgrades_its_definitions_and_leaves_what_lives() {
              kubectl apply --server-side --force-conflicts --dry-run=server --validate=strict -f install-cert-manager.yaml"
         ));
 
-        // Nothing that lives is touched, and nothing waits for an agent that is gone.
+        // Uninstalling keeps existing resources and does not wait for the deleted agent.
         let living = "kubectl get tcl,tm -o 'jsonpath={.items[*].metadata.name} {.items[*].metadata.deletionTimestamp}'";
         let before = person.types(living);
         let secret = "secret/ichor-records -n ichor-system";
@@ -312,7 +312,7 @@ fn the_chart_installs_upgrades_its_definitions_and_leaves_what_lives() {
 fn krew_installs_upgrades_and_removes_the_plugin() {
     Runtime::new().unwrap().block_on(async {
         let person = Person::new().await;
-        // Where the archives would be published.
+        // A local server in place of the release downloads.
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let releases = format!("http://{}", listener.local_addr().unwrap());
         let folder = person.folder.path().to_owned();
@@ -335,7 +335,7 @@ fn krew_installs_upgrades_and_removes_the_plugin() {
 
 #[test]
 #[ignore = "make proof: builds actionlint"]
-fn the_workflows_are_sound() {
+fn workflows_pass_actionlint() {
     let lint = Command::new(format!("{}/actionlint", tools()))
         .current_dir(workspace_root())
         .output()

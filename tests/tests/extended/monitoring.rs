@@ -18,7 +18,7 @@ static BED: SharedBed = SharedBed::new(|| BedOptions {
     ..common::options()
 });
 
-/// A file that ships; JSON is YAML too.
+/// Parses a YAML or JSON file in `deploy/monitoring`.
 fn shipped(name: &str) -> Value {
     let path = workspace_root().join("deploy/monitoring").join(name);
     serde_saphyr::from_str(&std::fs::read_to_string(path).unwrap()).unwrap()
@@ -26,7 +26,7 @@ fn shipped(name: &str) -> Value {
 
 #[tokio::test]
 #[ignore = "make proof: builds promtool"]
-async fn the_alerts_go_off_when_they_should_and_say_what_to_do() {
+async fn alerts_fire_as_expected_and_suggest_a_command() {
     let promtool = build_script("promtool", |line| eprintln!("{line}"))
         .await
         .unwrap();
@@ -45,10 +45,10 @@ async fn the_alerts_go_off_when_they_should_and_say_what_to_do() {
     assert!(ran.status.success(), "{told}");
 }
 
-/// With `UPDATE=1` it draws the picture in the docs.
+/// With `UPDATE=1`, regenerates the dashboard image in the docs.
 #[test]
 #[ignore = "make proof: builds Prometheus"]
-fn the_dashboard_shows_a_removal_that_stands_still() {
+fn dashboard_shows_a_blocked_removal() {
     on_stage(&BED, async |stage| {
         let prometheus = Prometheus::start(stage).await;
         stage.blocked_pod("worker-1").await;
@@ -60,7 +60,7 @@ fn the_dashboard_shows_a_removal_that_stands_still() {
 
         let alert = prometheus.alert(stage, "firing").await;
         assert_eq!(alert["labels"]["machine"], "worker-1", "{alert}");
-        // Who types what it says reads which budget is in the way.
+        // The command in the alert names the blocking PodDisruptionBudget.
         let text = alert["annotations"]["description"].as_str().unwrap();
         let (_, command) = text.split_once("kubectl ").unwrap();
         let typed = stage.kubectl(&command.split(' ').collect::<Vec<_>>()).await;

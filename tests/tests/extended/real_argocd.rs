@@ -14,10 +14,10 @@ mod stage;
 use ichor_tests::gitops::Manager;
 use ichor_tests::shared::SharedBed;
 
-/// As refusals and notices name it.
+/// The manager as it appears in denials and notices.
 const MANAGER: &str = "Argo CD (Application argocd/infra)";
 
-/// As the tally of Gitea's own flow names it.
+/// The name of the Gitea flow in the test summary.
 const BESIDE: &str = "Gitea, with Argo CD syncing from it";
 
 static BED: SharedBed = SharedBed::new(|| stage::options(Manager::ArgoCd));

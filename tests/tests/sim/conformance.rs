@@ -28,7 +28,7 @@ pub async fn program(arguments: &[&str]) -> Command {
     command
 }
 
-/// Runs the program and reads its one JSON document.
+/// Runs the conformance program and parses its JSON output.
 pub async fn conformance<T: DeserializeOwned>(arguments: &[&str]) -> T {
     let output = program(arguments).await.output().await.unwrap();
     assert!(
@@ -66,7 +66,7 @@ struct Method {
     server_streaming: bool,
 }
 
-/// What Talos calls the messages and enums that only travel inside a resource.
+/// Maps our name for a message or enum that is embedded in a resource to Talos' name.
 fn talos_name(ours: &str) -> String {
     let Some(name) = ours.strip_prefix("specs.") else {
         return ours.to_owned();
@@ -105,7 +105,7 @@ fn talos_name(ours: &str) -> String {
     }
 }
 
-/// Holds one of our messages, and those inside it, against Talos'. Returns how many fields it saw.
+/// Compares one of our messages and its nested messages with Talos'. Returns the field count.
 fn check_message(prefix: &str, message: &DescriptorProto, talos: &Schema) -> usize {
     let ours = format!("{prefix}.{}", message.name());
     let name = talos_name(&ours);
@@ -176,7 +176,7 @@ fn check_enum(prefix: &str, kind: &EnumDescriptorProto, talos: &Schema) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_field_and_method_that_we_speak_is_talos_own() {
+async fn our_protobuf_fields_and_methods_match_talos() {
     let talos: Schema = conformance(&["descriptors"]).await;
     let ours = FileDescriptorSet::decode(ichor_talos::proto::DESCRIPTORS).unwrap();
     let (mut fields, mut methods) = (0, 0);
@@ -216,7 +216,7 @@ async fn every_field_and_method_that_we_speak_is_talos_own() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn talos_own_client_reads_a_simulated_machine_and_resets_it() {
+async fn official_talos_client_reads_and_resets_a_simulated_machine() {
     let sim = Sim::start(|_| {}).await;
     sim.until_removals_pass().await;
     let before = sim.client("cp-3").snapshot().await.unwrap();
@@ -277,10 +277,10 @@ async fn talos_own_client_reads_a_simulated_machine_and_resets_it() {
         (&json!(member_id), &json!(leader.to_string()), &json!(false))
     );
     assert_eq!(report["alarms"], 0);
-    // A database with its hash: a whole number of sectors and 32 bytes.
+    // A snapshot is a whole number of sectors plus a 32-byte hash.
     assert_eq!(report["snapshotBytes"].as_u64().unwrap() % 512, 32);
 
-    // Resources, through Talos' own types for them.
+    // Resources, decoded with Talos' own types.
     let resources = json!({
         "hardwareUUID": before.hardware_uuid,
         "stage": "running ready=true",
@@ -306,7 +306,7 @@ async fn talos_own_client_reads_a_simulated_machine_and_resets_it() {
         json!({"phase": "ready", "type": "directory", "location": "", "parentID": ""})
     );
 
-    // Refusals, by the codes that Talos' tools tell them by.
+    // Errors, by the codes that Talos' tools use to distinguish them.
     assert_eq!(report["missingIs"], "resource not found");
     assert_eq!(report["unknownTypeIs"], "PermissionDenied");
     assert_eq!(report["goneMemberIs"], "NotFound");
@@ -346,14 +346,14 @@ async fn talos_own_client_reads_a_simulated_machine_and_resets_it() {
     };
     let stage = at(("MachineStatusEvent", "RESETTING", ""));
     let start = at(("SequenceEvent", "reset START", actor));
-    // The API goes before it tells that all services are stopped.
+    // The API shuts down before it can report that all services have stopped.
     let last = at(("PhaseEvent", "volumeFinalize STOP", actor));
     assert!(
         stage < start && start < last && last == events.len() - 1,
         "{events:?}"
     );
 
-    // What its requests looked like to us.
+    // The client's requests as the simulator recorded them.
     let resets = sim.calls("Reset");
     let partition = |label: &str| json!({"label": label, "wipe": true});
     let request = json!({
@@ -373,7 +373,7 @@ async fn talos_own_client_reads_a_simulated_machine_and_resets_it() {
         json!({"member_id": 0xfeed_beef_cafe_u64.to_string()})
     );
 
-    // Afterwards, without credentials.
+    // Maintenance mode, without credentials.
     assert_eq!(
         report["maintenance"],
         json!({"hardwareUUID": before.hardware_uuid, "stage": "maintenance", "version": "v1.14.1"})
@@ -387,7 +387,7 @@ async fn talos_own_client_reads_a_simulated_machine_and_resets_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make proof: a call of a minute"]
-async fn a_leave_that_is_quiet_for_a_minute_is_answered_over_grpc_gos_defaults() {
+async fn leave_survives_a_minute_of_idleness_with_grpc_go_defaults() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("talosconfig");
     let arguments = ["quiet", "-talosconfig", file.to_str().unwrap()];

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-/// Crates that may not come in, by any way.
+/// Crates that must not be direct or transitive dependencies.
 const BANNED: &[&str] = &[
     "aws-lc-rs",
     "aws-lc-sys",
@@ -16,7 +16,7 @@ const BANNED: &[&str] = &[
     "serde_yaml",
 ];
 
-/// Who may depend on what can do harm.
+/// Crates that can disrupt machines, each with the crates that may depend on it.
 const WRAPPERS: &[(&str, &[&str])] = &[
     ("ichor-talos", &["ichor-agent", "ichor-tests"]),
     ("ichor-lock", &["ichor-agent", "ichor-talos", "ichor-tests"]),
@@ -42,8 +42,8 @@ fn metadata() -> Value {
     serde_json::from_slice(&output.stdout).expect("cargo metadata prints JSON")
 }
 
-/// Crates of the resolved graph: those of other platforms and of features that nobody
-/// turns on are in the lock file only.
+/// The crates in the resolved graph. Crates for other platforms or disabled features appear only in
+/// the lock file.
 fn resolved(metadata: &Value) -> BTreeMap<String, &Value> {
     let nodes: BTreeSet<&str> = metadata["resolve"]["nodes"]
         .as_array()
@@ -75,8 +75,7 @@ fn allowed_licences() -> BTreeSet<String> {
         .collect()
 }
 
-/// Whether an SPDX expression can be met by `allowed`: any side of an OR, every side of
-/// an AND.
+/// Whether `allowed` satisfies an SPDX expression: any operand of an OR and all of an AND.
 fn met(expression: &str, allowed: &BTreeSet<String>) -> bool {
     let flat = expression.replace(['(', ')'], " ").replace('/', " OR ");
     flat.split(" AND ").all(|all| {
@@ -119,7 +118,7 @@ fn every_licence_is_one_that_deny_toml_allows() {
 }
 
 #[test]
-fn only_the_agent_and_the_tests_reach_what_can_do_harm() {
+fn only_the_agent_and_tests_depend_on_disruptive_crates() {
     let metadata = metadata();
     for (guarded, wrappers) in WRAPPERS {
         let users: Vec<&str> = metadata["packages"]
@@ -144,7 +143,7 @@ fn only_the_agent_and_the_tests_reach_what_can_do_harm() {
 }
 
 #[test]
-fn arrows_go_one_way() {
+fn crate_dependencies_follow_the_layering() {
     let metadata = metadata();
     let uses = |who: &str, whom: &str| {
         metadata["packages"].as_array().is_some_and(|all| {
@@ -179,7 +178,7 @@ fn arrows_go_one_way() {
     assert!(uses("ichor-agent", "ichor-rules"));
 }
 
-/// Every crate of the programs, or of programs and tests, with its features.
+/// Every crate reachable through the dependency kinds in `edges`, with its features.
 fn built(edges: &str) -> BTreeSet<String> {
     let output = Command::new(env!("CARGO"))
         .args([
@@ -209,7 +208,7 @@ fn tests_and_programs_are_built_from_the_same_crates() {
 }
 
 #[test]
-fn an_expression_is_met_by_one_side_of_or_and_both_of_and() {
+fn spdx_or_needs_one_license_and_spdx_and_needs_both() {
     let allowed = BTreeSet::from(["MIT".to_owned()]);
     assert!(met("MIT OR Apache-2.0", &allowed));
     assert!(met("Apache-2.0/MIT", &allowed));

@@ -9,13 +9,13 @@ use ichor_tests::wait::until;
 use crate::support::{CALL, SOON, Sim};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn etcd_refuses_to_lose_a_healthy_member_while_another_is_down() {
+async fn etcd_refuses_to_remove_a_healthy_member_while_another_is_down() {
     let mut sim = Sim::start(|_| {}).await;
     sim.until_removals_pass().await;
     let (healthy, down) = (sim.member_id("cp-2").await, sim.member_id("cp-3").await);
     sim.node("cp-3").etcd_stop();
     let client = sim.client("cp-1");
-    // The loss is noticed by the next heartbeat, not before.
+    // etcd detects the failure only at the next heartbeat.
     tokio::time::sleep(Duration::from_secs(3)).await;
     let refused = client
         .remove_member(sim.gate.permit().await, healthy, CALL)
@@ -41,7 +41,7 @@ async fn etcd_refuses_to_lose_a_healthy_member_while_another_is_down() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_frozen_member_is_not_healthy_and_comes_back_when_thawed() {
+async fn frozen_member_is_unhealthy_until_thawed() {
     let sim = Sim::start(|_| {}).await;
     let client = sim.client("cp-3");
     assert!(client.etcd_member_id_local().await.unwrap().is_some());
@@ -67,7 +67,7 @@ async fn a_frozen_member_is_not_healthy_and_comes_back_when_thawed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_whose_etcd_is_down_answers_all_but_etcds_own_calls() {
+async fn only_etcd_calls_fail_while_etcd_is_down() {
     let sim = Sim::start(|_| {}).await;
     sim.node("cp-3").etcd_stop();
     let client = sim.client("cp-3");
@@ -96,7 +96,7 @@ async fn a_node_whose_etcd_is_down_answers_all_but_etcds_own_calls() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_a_leader_no_members_are_listed_and_a_leave_fails_at_once() {
+async fn member_list_and_leave_fail_immediately_without_a_leader() {
     let mut sim = Sim::start(|options| options.control_planes = 2).await;
     let client = sim.client("cp-1");
     sim.node("cp-2").etcd_stop();
@@ -125,7 +125,7 @@ async fn without_a_leader_no_members_are_listed_and_a_leave_fails_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_learner_stays_one_until_it_is_promoted() {
+async fn learner_stays_a_learner_until_promoted() {
     let sim = Sim::start(|options| {
         options.control_planes = 1;
         options.spare = true;
@@ -160,7 +160,7 @@ async fn a_learner_stays_one_until_it_is_promoted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn etcd_waits_for_a_bootstrap_and_the_others_join_the_one_that_had_it() {
+async fn etcd_waits_for_a_bootstrap_and_other_nodes_then_join() {
     let mut sim = Sim::start(|options| {
         options.control_planes = 2;
         options.bootstrapped = false;

@@ -22,7 +22,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::support::{CALL, SOON, Sim, keep_os};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_answer_after_the_deadline_is_an_unknown_outcome_of_something_done() {
+async fn late_response_is_an_unknown_outcome_although_the_call_succeeded() {
     let mut sim = Sim::start(|_| {}).await;
     sim.until_removals_pass().await;
     sim.node("cp-3").answer_after_deadline("EtcdLeaveCluster");
@@ -43,9 +43,9 @@ async fn an_answer_after_the_deadline_is_an_unknown_outcome_of_something_done() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_call_is_sent_to_the_machine_that_was_looked_at_or_to_none() {
+async fn call_reaches_only_the_verified_machine() {
     let mut sim = Sim::start(|options| options.workers = 2).await;
-    // As a load balancer does, or somebody who wants another machine wiped.
+    // Reroute connections, as a load balancer or an attacker could.
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let way = listener.local_addr().unwrap().to_string();
     let machines = ["worker-1", "worker-2"].map(|name| (sim.node(name).address(), TALOS_PORT));
@@ -81,7 +81,7 @@ async fn a_call_is_sent_to_the_machine_that_was_looked_at_or_to_none() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_call_that_was_given_up_may_be_carried_out_later() {
+async fn timed_out_call_may_still_execute() {
     let mut sim = Sim::start(|options| options.workers = 1).await;
     let client = sim.client("worker-1");
     let late = Fault::ActLate(Duration::from_secs(3));
@@ -116,7 +116,7 @@ async fn a_lock_lost_during_a_call_makes_its_outcome_unknown() {
     sim.node("cp-3").fault("EtcdLeaveCluster", late);
     let store = Arc::clone(&sim.gate.store);
     let (cluster, gate) = (&sim.cluster, &mut sim.gate);
-    // Somebody takes the Lease away while the node is at it; its answer is an OK.
+    // Delete the Lease while the node handles the call, which then returns OK.
     let take = until(SOON, "the call to arrive", async || {
         let arrived = cluster
             .calls()
@@ -139,7 +139,7 @@ async fn a_lock_lost_during_a_call_makes_its_outcome_unknown() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_call_that_names_another_node_is_handed_on() {
+async fn call_for_another_node_is_proxied() {
     let sim = Sim::start(|options| options.workers = 1).await;
     let name = async |via: &str, target: &str| {
         let mut request = tonic::Request::new(());
@@ -168,7 +168,7 @@ async fn a_call_that_names_another_node_is_handed_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_quiet_connection_is_kept_without_the_pings_that_talos_punishes() {
+async fn idle_connection_stays_open_without_pings_that_talos_rejects() {
     let sim = Sim::start(|options| (options.control_planes, options.workers) = (0, 1)).await;
     let node = sim.node("worker-1");
     let events = sim.client("worker-1").events().await.unwrap();
@@ -188,7 +188,7 @@ async fn a_quiet_connection_is_kept_without_the_pings_that_talos_punishes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_is_sent_into_a_cut_line() {
+async fn call_to_a_partitioned_machine_is_known_to_be_unsent() {
     let mut sim = Sim::start(|options| options.workers = 1).await;
     let client = sim.client("worker-1");
     client.version().await.unwrap();
@@ -220,7 +220,7 @@ async fn nothing_is_sent_into_a_cut_line() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_machine_without_power_was_sent_nothing() {
+async fn call_to_a_powered_off_machine_is_known_to_be_unsent() {
     let mut sim = Sim::start(|options| options.workers = 1).await;
     let client = sim.client("worker-1");
     client.version().await.unwrap();
@@ -245,7 +245,7 @@ async fn a_machine_without_power_was_sent_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn credentials_that_do_not_fit_are_told_from_a_silent_machine() {
+async fn invalid_credentials_are_distinguished_from_an_unreachable_machine() {
     let mut sim = Sim::start(|options| {
         options.control_planes = 1;
         options.workers = 1;
@@ -270,7 +270,7 @@ async fn credentials_that_do_not_fit_are_told_from_a_silent_machine() {
         TalosConfig::parse(&text, now),
         Err(ConfigError::Expired(_))
     ));
-    // Its clock says otherwise: the node's does not.
+    // The certificate is valid by the client's clock but expired by the node's.
     let believed = TalosConfig::parse(&text, ended - SignedDuration::from_hours(1)).unwrap();
     let refused = TalosClient::connect(&believed, &address)
         .unwrap()
@@ -310,7 +310,7 @@ async fn credentials_that_do_not_fit_are_told_from_a_silent_machine() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_machine_that_moved_answers_at_its_new_address_only() {
+async fn moved_machine_responds_only_at_its_new_address() {
     let sim = Sim::start(|options| options.workers = 1).await;
     let node = sim.node("worker-1");
     let (old, new) = (node.address(), sim.cluster.spare_address());
@@ -328,7 +328,7 @@ async fn a_machine_that_moved_answers_at_its_new_address_only() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lying_member_list_is_told_by_the_node_that_lies_only() {
+async fn fake_member_list_affects_only_one_node() {
     let sim = Sim::start(|_| {}).await;
     let truth = sim.members().await;
     sim.node("cp-1").lie_member_list(Some(truth[..1].to_vec()));
@@ -348,7 +348,7 @@ async fn a_lying_member_list_is_told_by_the_node_that_lies_only() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_gone_disk_cannot_be_wiped_and_does_not_boot() {
+async fn missing_disk_cannot_be_wiped_and_does_not_boot() {
     let mut sim = Sim::start(|options| options.workers = 1).await;
     let client = sim.client("worker-1");
     sim.node("worker-1").disk_gone();
@@ -395,7 +395,7 @@ async fn no_etcd_outlives_its_simulation() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_talosconfig_that_cannot_be_used_says_why() {
+async fn invalid_talosconfig_reports_the_cause() {
     let sim = Sim::start(|options| options.control_planes = 0).await;
     let (good, now) = (sim.cluster.talosconfig().unwrap(), Timestamp::now());
     let other = sim.cluster.talosconfig().unwrap();

@@ -9,7 +9,7 @@ use ichor_tests::wait::until;
 use crate::support::{CALL, SOON, Sim, keep_os};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn left_then_reset_a_control_plane_waits_in_maintenance_and_can_join_again() {
+async fn control_plane_can_rejoin_after_leave_and_reset() {
     let mut sim = Sim::start(|options| options.spare = true).await;
     sim.until_removals_pass().await;
     sim.node("cp-4").join().await.unwrap();
@@ -58,7 +58,8 @@ async fn left_then_reset_a_control_plane_waits_in_maintenance_and_can_join_again
         (before.hardware_uuid, Stage::Maintenance)
     );
     assert_eq!(found.talos_version, "v1.14.1");
-    // It is nobody's any more: our certificate is not asked for, and its own is not of our authority.
+    // In maintenance mode, the node requests no client certificate, and our CA did not sign its
+    // own.
     let stranger = sim.client("cp-1").version().await.unwrap_err();
     assert!(
         matches!(stranger, CallError::Credentials(_)),
@@ -74,7 +75,7 @@ async fn left_then_reset_a_control_plane_waits_in_maintenance_and_can_join_again
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn data_of_etcd_on_a_partition_of_its_own_survives_unless_that_is_named() {
+async fn dedicated_etcd_partition_survives_a_reset_unless_listed() {
     let sim = Sim::start(|options| {
         options.control_planes = 1;
         options.etcd_partition = true;
@@ -105,7 +106,7 @@ async fn data_of_etcd_on_a_partition_of_its_own_survives_unless_that_is_named() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_machine_whose_platform_configures_it_is_back_as_another_installation() {
+async fn platform_configured_machine_returns_as_a_new_installation() {
     let mut sim = Sim::start(|options| options.workers = 1).await;
     let client = sim.client("worker-1");
     assert_eq!(

@@ -11,7 +11,7 @@ use tokio::io::AsyncReadExt as _;
 
 use crate::support::Sim;
 
-/// Asks everybody for a certificate, and takes whatever comes.
+/// Requests a client certificate and accepts any.
 #[derive(Debug)]
 struct Greedy;
 
@@ -59,7 +59,7 @@ impl ClientCertVerifier for Greedy {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stranger_at_a_machines_address_gets_neither_certificate_nor_content() {
+async fn impostor_at_a_machine_address_receives_no_certificate_or_data() {
     let sim = Sim::start(|options| options.control_planes = 0).await;
     let key = rcgen::KeyPair::generate().unwrap();
     let own = rcgen::CertificateParams::new(vec!["127.0.0.1".to_owned()])
@@ -99,7 +99,7 @@ async fn a_stranger_at_a_machines_address_gets_neither_certificate_nor_content()
     assert!(matches!(refused, CallError::Credentials(_)), "{refused:?}");
     assert_eq!(told.recv().await, Some(None), "the handshake ended");
 
-    // Whoever answers a machine in maintenance is not known yet: it is shown and sent nothing.
+    // The maintenance probe cannot verify the server, so it sends no certificate or secret.
     assert!(maintenance::probe(&address).await.is_err());
     while let Some(heard) = told.recv().await {
         let Some((shown, sent)) = heard else { continue };

@@ -24,7 +24,7 @@ use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity
 pub const SOON: Duration = Duration::from_mins(1);
 pub const CALL: Duration = Duration::from_secs(30);
 
-/// A simulated cluster in a folder of its own.
+/// A simulated cluster in a temporary directory.
 pub struct Sim {
     pub cluster: SimCluster,
     pub config: TalosConfig,
@@ -62,7 +62,7 @@ impl Sim {
         TalosClient::connect(&self.config, &self.node(name).address().to_string()).unwrap()
     }
 
-    /// Talos' calls without our client's care.
+    /// A raw Talos gRPC client without the safeguards of `TalosClient`.
     pub async fn raw(&self, name: &str) -> MachineServiceClient<Channel> {
         MachineServiceClient::new(self.endpoint(name).connect().await.unwrap())
     }
@@ -79,7 +79,7 @@ impl Sim {
         endpoint.tls_config(tls).unwrap()
     }
 
-    /// What a member list with a leader says.
+    /// The etcd members, once there is a leader.
     pub async fn members(&self) -> Vec<Member> {
         until(SOON, "a member list", async || {
             self.cluster.etcd_members().await.map_err(|e| e.to_string())
@@ -148,7 +148,7 @@ impl Sim {
     }
 }
 
-/// Permits without a cluster around them.
+/// Issues permits without a Kubernetes cluster.
 pub struct Gate {
     pub lock: DisruptiveLock,
     pub store: Arc<MemoryStore>,
@@ -182,7 +182,7 @@ impl Gate {
             uid: "1".to_owned(),
             purpose: "removal".to_owned(),
         };
-        // Looks after its Lease often, so that a loss is noticed at once.
+        // Renew the Lease often, so that its loss is detected quickly.
         let durations = Durations {
             renew: Duration::from_millis(300),
             ..Durations::default()

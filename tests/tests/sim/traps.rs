@@ -56,7 +56,7 @@ async fn a_graceful_reset_after_removal_by_id_reboots_the_node_unwiped() {
         "{progress:?}"
     );
 
-    // It is back with the configuration it had, and no member of etcd.
+    // The node returns with its old configuration and is not an etcd member.
     until(SOON, "cp-3 to be back", async || {
         match sim.client("cp-3").boot_id().await {
             Ok(boot) if boot != before.boot_id => Ok(()),
@@ -73,7 +73,7 @@ async fn a_graceful_reset_after_removal_by_id_reboots_the_node_unwiped() {
     );
     assert_eq!(sim.members().await.len(), 2);
 
-    // The recipe that works: without grace.
+    // A non-graceful reset works.
     let request = ResetRequest {
         partitions: keep_os(),
         reboot: true,
@@ -106,7 +106,7 @@ async fn an_empty_partition_list_leaves_nothing_to_boot() {
         watch.services_stopping(&actor, CALL).await,
         ResetProgress::ServicesStopping
     );
-    // Powered, and nobody there.
+    // The machine is powered on but does not respond.
     let before = sim.node("worker-1").now().boot_id;
     let node = sim.node("worker-1");
     until(SOON, "worker-1 to restart", async || {
@@ -161,7 +161,7 @@ async fn partitions_named_without_wipe_wipe_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_accepted_reset_may_be_locked_out_and_only_the_watch_tells() {
+async fn locked_out_reset_is_visible_only_in_the_event_stream() {
     let mut sim = Sim::start(|options| options.workers = 1).await;
     let client = sim.client("worker-1");
     let before = client.snapshot().await.unwrap();
@@ -267,7 +267,7 @@ async fn a_reboot_after_the_leave_rejoins_under_a_new_member_id() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_etcd_whose_member_was_removed_is_started_for_ever_and_its_service_never_fails() {
+async fn etcd_of_a_removed_member_crash_loops_without_failing_its_service() {
     let mut sim = Sim::start(|_| {}).await;
     sim.until_removals_pass().await;
     let id = sim.member_id("cp-3").await;
@@ -288,7 +288,7 @@ async fn an_etcd_whose_member_was_removed_is_started_for_ever_and_its_service_ne
     })
     .await
     .unwrap();
-    // Nor does another boot help: its data keeps it from joining again.
+    // A reboot does not help, because the old data prevents rejoining.
     let boot = client.snapshot().await.unwrap().boot_id;
     client.reboot(sim.gate.permit().await, CALL).await.unwrap();
     until(SOON, "cp-3 to boot", async || {

@@ -6,7 +6,7 @@ use ichor_tests::sim::TalosVersion;
 use crate::support::Sim;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_running_control_plane_tells_who_it_is() {
+async fn running_control_plane_reports_its_identity() {
     for (version, tag) in [
         (TalosVersion::V1_13, "v1.13.9"),
         (TalosVersion::V1_14, "v1.14.1"),

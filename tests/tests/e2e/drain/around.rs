@@ -15,7 +15,7 @@ use std::time::Duration;
 use super::{BED, Drain, blocked};
 
 #[test]
-fn a_cordon_that_somebody_else_made_stays() {
+fn external_cordon_is_preserved() {
     BED.run(async |bed| {
         let workload = Workload::new(bed, "foreign-cordon").await.unwrap();
         let nodes: Api<Node> = Api::all(workload.client().clone());
@@ -77,7 +77,7 @@ fn the_agents_own_pod_is_left_to_the_end_and_deleted_by_uid() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn the_event_of_a_drain_of_200_blocked_pods_is_accepted_once() {
+fn blocked_drain_event_is_truncated_and_created_once() {
     BED.run(async |bed| {
         let workload = Workload::new(bed, "telling").await.unwrap();
         let long = "x".repeat(200);

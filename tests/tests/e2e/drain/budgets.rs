@@ -42,10 +42,10 @@ fn two_hundred_pods_under_one_budget_are_each_evicted_once() {
                 others += 1;
             }
         }
-        // The answer to one or the other may be lost.
+        // A few responses may be lost.
         assert!(admitted.len() > 190, "{}", admitted.len());
         assert!(admitted.values().all(|n| *n == 1), "{admitted:?}");
-        // Node, cordon and a pair of pod lists for each pass that was needed: mostly one.
+        // The Node, the cordon and two pod lists for each pass. One pass is usually enough.
         assert!(others <= 40, "{others} other calls");
     });
 }
@@ -63,7 +63,7 @@ fn a_blocked_pod_is_named_with_its_budget_and_goes_when_that_is_relaxed() {
         workload.budget("web", "web", 2, 2).await.unwrap();
         let mut drain = Drain::of(bed, &workload).await;
 
-        // The very first round evicts what may go, whatever stands before it.
+        // The first pass evicts every evictable pod, even those listed after a blocked one.
         let first = drain.pass().await;
         assert_eq!(
             reasons(&first),
@@ -146,7 +146,7 @@ fn two_budgets_on_one_pod_are_named_and_the_other_pods_go() {
 }
 
 #[test]
-fn an_unready_pod_goes_while_its_workload_is_healthy() {
+fn unready_pod_is_evicted_while_its_workload_is_healthy() {
     BED.run(async |bed| {
         let workload = Workload::new(bed, "unready").await.unwrap();
         let pods = [
@@ -237,7 +237,7 @@ fn a_budget_that_can_never_allow_says_so_and_time_is_no_way_past_it() {
     BED.run(async |bed| {
         let workload = Workload::new(bed, "never").await.unwrap();
         workload.run([workload.pod("web", "web")]).await.unwrap();
-        // maxUnavailable needs a controller that can be scaled; these pods have none.
+        // maxUnavailable requires a scalable controller, which these pods do not have.
         let budgets = workload.api::<PodDisruptionBudget>();
         let budget = serde_json::from_value(json!({
             "metadata": { "name": "web" },
@@ -307,7 +307,7 @@ fn pods_of_a_dead_node_that_are_marked_deleted_count_as_gone_and_budgets_hold() 
         let message = blocked(&pass);
         assert!(message.contains("0 healthy, 1 required"), "{message}");
         assert!(message.contains("unhealthyPodEvictionPolicy"), "{message}");
-        // The way out that the message names.
+        // Apply the fix that the message suggests.
         let budgets = workload.api::<PodDisruptionBudget>();
         let always =
             Patch::Merge(json!({ "spec": { "unhealthyPodEvictionPolicy": "AlwaysAllow" } }));

@@ -132,7 +132,7 @@ fn daemon_set_and_mirror_pods_stay_and_nobody_waits_for_them() {
 }
 
 #[test]
-fn a_pod_in_a_long_grace_period_is_waited_for_and_not_called_blocked() {
+fn pod_in_a_long_grace_period_is_not_reported_as_blocked() {
     BED.run(async |bed| {
         let workload = Workload::new(bed, "long-grace").await.unwrap();
         let slow = set(
@@ -151,7 +151,7 @@ fn a_pod_in_a_long_grace_period_is_waited_for_and_not_called_blocked() {
         assert_eq!(pass.outcome, DrainOutcome::Progressing);
         assert_eq!(reasons(&pass), BTreeMap::from([("slow", "GracePeriod")]));
         assert!(pass.status.pods[0].message.contains("600 s"));
-        // The wait ends when it goes, not by a poll.
+        // The pod's deletion ends the wait, without polling.
         drain.limits.retry = Duration::from_secs(3600);
         let (client, limits) = (drain.client.clone(), drain.limits.clone());
         let settled = drain::settle(&client, "long-grace", &pass, &limits);
@@ -167,7 +167,7 @@ fn a_pod_in_a_long_grace_period_is_waited_for_and_not_called_blocked() {
 }
 
 #[test]
-fn an_evicted_pod_with_a_finalizer_is_named_with_it() {
+fn evicted_pod_is_reported_with_its_finalizer() {
     BED.run(async |bed| {
         let workload = Workload::new(bed, "finalizer").await.unwrap();
         let pod = set(
@@ -190,7 +190,7 @@ fn an_evicted_pod_with_a_finalizer_is_named_with_it() {
 }
 
 #[test]
-fn a_pod_of_a_namespace_on_its_way_out_goes_with_it() {
+fn pods_in_a_terminating_namespace_are_deleted_with_it() {
     BED.run(async |bed| {
         let workload = Workload::new(bed, "leaving").await.unwrap();
         let slow = |i| {

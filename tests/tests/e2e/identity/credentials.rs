@@ -13,7 +13,7 @@ use serde_json::json;
 use super::BED;
 use crate::common::{SOON, Stage, on_stage};
 
-/// Replaces the Secret, and the agent's memory of it.
+/// Replaces the Secret and restarts the agent to clear its cache.
 async fn put(stage: &Stage, data: Option<serde_json::Value>, purpose: &str) {
     let secrets: Api<Secret> = Api::default_namespaced(stage.admin.clone());
     let _ = secrets.delete(TALOSCONFIG, &DeleteParams::default()).await;
@@ -30,7 +30,7 @@ async fn put(stage: &Stage, data: Option<serde_json::Value>, purpose: &str) {
             .await
             .unwrap();
     }
-    // It is read once a minute; a fresh agent reads it at once.
+    // The agent rereads the Secret only once a minute, or on startup.
     let agents = stage.bed.agents().unwrap();
     agents.kill(None).await.unwrap();
     agents.start_again(None).await.unwrap();
@@ -39,7 +39,7 @@ async fn put(stage: &Stage, data: Option<serde_json::Value>, purpose: &str) {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn credentials_that_do_not_fit_are_told_with_their_cause_and_nothing_is_done() {
+fn invalid_credentials_block_a_removal_and_report_the_cause() {
     on_stage(&BED, async |stage| {
         let sim = stage.bed.sim();
         let yesterday = Timestamp::now() - SignedDuration::from_hours(24);
@@ -96,13 +96,13 @@ fn credentials_that_do_not_fit_are_told_with_their_cause_and_nothing_is_done() {
             assert_eq!(stage.changing_calls(), [""; 0]);
             stage.until_unlocked().await;
         }
-        // Right, but not said to be for this.
+        // Valid credentials, labeled for another purpose.
         put(stage, Some(json!({"talosconfig": good})), "git").await;
         let command = "kubectl label secret -n default demo-talosconfig ichor.maesh.dev/credentials=talos --overwrite";
         stage
             .stands_saying("worker-1", "CredentialsInvalid", command)
             .await;
-        // With that label it goes on by itself.
+        // With the correct label, the removal resumes automatically.
         let command: Vec<&str> = command.split(' ').skip(1).collect();
         assert_eq!(stage.kubectl(&command).await.code, 0);
         stage.gone("worker-1").await;

@@ -7,7 +7,7 @@ use serde_json::json;
 use super::BED;
 use crate::common::{Stage, on_stage};
 
-/// Every node lists `members` from now on.
+/// Makes every control plane report `members` as the etcd member list.
 fn all_list(stage: &Stage, members: &[Member]) {
     for name in stage.voters.iter().chain([&stage.spare]) {
         stage
@@ -30,7 +30,7 @@ fn invented(name: &str, started: bool) -> Member {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn where_two_members_have_one_name_neither_is_removed() {
+fn duplicate_member_name_blocks_the_removal() {
     on_stage(&BED, async |stage| {
         stage.join_spare().await;
         let name = stage.voters[0].as_str();
@@ -43,7 +43,7 @@ fn where_two_members_have_one_name_neither_is_removed() {
         assert!(message.contains(name), "{message}");
         stage.until_unlocked().await;
         assert_eq!(stage.changing_calls(), [""; 0]);
-        // Gone from the list, nothing is in the way any more.
+        // The removal resumes once the duplicate is gone.
         for name in stage.voters.iter().chain([&stage.spare]) {
             stage.machine_of(name).lie_member_list(None);
         }
@@ -53,7 +53,7 @@ fn where_two_members_have_one_name_neither_is_removed() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn while_an_unstarted_member_is_listed_no_voter_goes() {
+fn unstarted_member_blocks_the_removal_of_a_voter() {
     on_stage(&BED, async |stage| {
         let mut members = stage.bed.etcd_members().await.unwrap();
         members.push(invented("", false));
@@ -62,7 +62,7 @@ fn while_an_unstarted_member_is_listed_no_voter_goes() {
         stage.delete(name).await;
         let message = stage.stands(name, "UnknownMember").await;
         assert!(message.contains("unstarted"), "{message}");
-        // Somebody says whose it is: then it is one that has not started, and comes first.
+        // Once an annotation identifies the member, it blocks the removal as an unstarted learner.
         stage
             .annotate(&stage.spare, names::ETCD_MEMBER_ID, Some("aa"))
             .await;
@@ -80,7 +80,7 @@ fn while_an_unstarted_member_is_listed_no_voter_goes() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn where_nodes_list_different_members_nothing_is_removed() {
+fn inconsistent_member_lists_block_the_removal() {
     on_stage(&BED, async |stage| {
         stage.join_spare().await;
         let name = stage.voters[0].as_str();
@@ -112,7 +112,7 @@ async fn taken_on(stage: &Stage, name: &str) {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_member_that_is_healthy_stays_when_a_machine_that_never_answered_is_given_it() {
+fn healthy_member_is_not_removed_for_a_machine_that_never_responded() {
     on_stage(&BED, async |stage| {
         stage.join(&stage.spare).await;
         let members = stage.bed.etcd_members().await.unwrap();
@@ -137,7 +137,7 @@ fn a_member_that_is_healthy_stays_when_a_machine_that_never_answered_is_given_it
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_member_that_a_second_machine_is_given_by_mistake_stays() {
+fn member_assigned_to_a_second_machine_by_mistake_is_not_removed() {
     on_stage(&BED, async |stage| {
         stage.join_spare().await;
         let victim = stage.voters[1].as_str();

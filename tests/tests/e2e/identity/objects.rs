@@ -39,9 +39,9 @@ fn worker(name: &str, cluster: &str, address: &str) -> Value {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_machine_without_its_cluster_stands_and_is_let_go_when_that_is_cancelled() {
+fn removal_without_a_cluster_is_blocked_until_canceled() {
     on_stage(&BED, async |stage| {
-        // Both names as long as names can be.
+        // Both names have the maximum length.
         let (name, cluster) = ("m".repeat(253), "c".repeat(253));
         stage.create(worker(&name, &cluster, "127.0.2.1")).await;
         let message = stage
@@ -59,8 +59,8 @@ fn a_machine_without_its_cluster_stands_and_is_let_go_when_that_is_cancelled() {
     });
 }
 
-/// What the API server answers to an object that is sent past our own types, as any client
-/// may send it: the text of its refusal.
+/// Creates an invalid object without Ichor's types, as any client could, and returns the API
+/// server's error message.
 async fn invalid<K>(stage: &Stage, good: &Value, pointer: &str, value: Value) -> String
 where
     K: Resource<DynamicType = (), Scope = NamespaceResourceScope>,
@@ -78,7 +78,7 @@ where
 }
 
 #[test]
-fn what_no_machine_can_be_is_refused_by_the_api_server() {
+fn api_server_rejects_invalid_machines() {
     on_stage(&BED, async |stage| {
         let good = worker("odd", "demo", "127.0.2.1");
         let cases = [
@@ -110,7 +110,7 @@ fn what_no_machine_can_be_is_refused_by_the_api_server() {
 }
 
 #[test]
-fn what_no_cluster_can_be_is_refused_by_the_api_server() {
+fn api_server_rejects_invalid_clusters() {
     on_stage(&BED, async |stage| {
         let good = cluster("odd", "none");
         let cases = [
@@ -182,7 +182,7 @@ fn what_no_cluster_can_be_is_refused_by_the_api_server() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn objects_with_every_field_at_its_limit_are_told_what_is_wrong_and_let_go() {
+fn objects_with_maximum_field_values_report_errors_and_can_be_deleted() {
     on_stage(&BED, async |stage| {
         let (name, of) = ("m".repeat(253), "c".repeat(253));
         let secret = "s".repeat(253);
@@ -215,7 +215,7 @@ fn objects_with_every_field_at_its_limit_are_told_what_is_wrong_and_let_go() {
             .until_condition(&name, READY, ConditionStatus::False, "CredentialsInvalid")
             .await;
         assert!(message.contains(&secret), "{message}");
-        // Nothing was ever seen of it, so nothing is to be undone.
+        // The machine was never reached, so there is nothing to clean up.
         stage.delete(&name).await;
         stage.gone(&name).await;
         stage
@@ -228,7 +228,8 @@ fn objects_with_every_field_at_its_limit_are_told_what_is_wrong_and_let_go() {
             .delete(&of, &DeleteParams::default())
             .await
             .unwrap();
-        // It cannot be reset without that kubeconfig, and says so until it need not be.
+        // The reset requires the missing kubeconfig, so deletion is blocked until the policy
+        // changes.
         stage
             .wait("the cluster to say why it stays", async || {
                 let status = clusters.get(&of).await.unwrap().status.unwrap_or_default();
@@ -258,7 +259,7 @@ fn objects_with_every_field_at_its_limit_are_told_what_is_wrong_and_let_go() {
 }
 
 #[test]
-fn an_address_that_another_machine_has_is_refused() {
+fn duplicate_address_is_denied() {
     on_stage(&BED, async |stage| {
         let taken = stage.machine_of("worker-1").address().to_string();
         let refused = denied(stage.try_create(worker("twin", "demo", &taken)).await);
@@ -268,7 +269,7 @@ fn an_address_that_another_machine_has_is_refused() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_status_that_somebody_else_wrote_moves_no_step_of_a_removal() {
+fn forged_status_skips_no_removal_step() {
     on_stage(&BED, async |stage| {
         let editor: Api<TalosMachine> =
             Api::default_namespaced(stage.bed.client("editor").await.unwrap());
@@ -291,7 +292,7 @@ fn a_status_that_somebody_else_wrote_moves_no_step_of_a_removal() {
             .unwrap();
         stage.delete("worker-1").await;
         stage.gone("worker-1").await;
-        // All of it was done.
+        // No step was skipped.
         assert_eq!(stage.changing_calls(), ["Reset of worker-1"]);
         assert_eq!(
             stage.machine_of("worker-1").now().stage,
@@ -302,7 +303,7 @@ fn a_status_that_somebody_else_wrote_moves_no_step_of_a_removal() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn steps_that_somebody_wrote_before_the_removal_began_are_all_done_by_it() {
+fn steps_forged_before_a_removal_are_discarded() {
     on_stage(&BED, async |stage| {
         let then = "2001-01-01T00:00:00Z";
         let step = |name| json!({"name": name, "startedAt": then, "finishedAt": then});
@@ -319,7 +320,7 @@ fn steps_that_somebody_wrote_before_the_removal_began_are_all_done_by_it() {
         stage
             .until_machine("worker-1", "have no record of a removal", |m| {
                 let removal = m.status.clone().and_then(|s| s.removal).unwrap_or_default();
-                // That much another may write, and long before.
+                // This field is legitimately written by another component before the removal.
                 assert_eq!(removal.last_worker_waived_by.as_deref(), Some("somebody"));
                 if removal.step.is_none() && removal.steps.is_empty() && removal.wiped.is_empty() {
                     Ok(())
@@ -336,7 +337,7 @@ fn steps_that_somebody_wrote_before_the_removal_began_are_all_done_by_it() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn an_intent_that_nobody_of_ours_wrote_holds_the_removal_until_it_is_settled() {
+fn forged_intent_delays_the_removal_until_it_is_resolved() {
     on_stage(&BED, async |stage| {
         let forged = Patch::Merge(json!({"status": {"intent": {
             "step": "Reset",
@@ -353,7 +354,7 @@ fn an_intent_that_nobody_of_ours_wrote_holds_the_removal_until_it_is_settled() {
             .await
             .unwrap();
         stage.delete("worker-1").await;
-        // A reset may be under way: none is sent until it is known that it did not start.
+        // A reset may be in progress, so the agent sends none until it has ruled that out.
         stage.moves("worker-1", "Confirm").await;
         assert_eq!(stage.changing_calls(), [""; 0]);
         stage.gone("worker-1").await;

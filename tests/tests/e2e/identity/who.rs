@@ -19,7 +19,7 @@ use super::BED;
 use crate::common::{Stage, denied, on_stage};
 
 #[test]
-fn an_address_that_answers_as_another_machine_stops_the_removal_until_it_is_corrected() {
+fn identity_mismatch_blocks_the_removal_until_the_address_is_corrected() {
     on_stage(&BED, async |stage| {
         // DHCP gave worker-1 another address, and its old one to worker-2.
         let (one, two) = (stage.machine_of("worker-1"), stage.machine_of("worker-2"));
@@ -47,11 +47,11 @@ fn an_address_that_answers_as_another_machine_stops_the_removal_until_it_is_corr
         stage.until_cordoned("worker-1", false).await;
         assert_eq!(stage.changing_calls(), [""; 0]);
 
-        // Nothing was written over: the record is still the machine that was adopted.
+        // The recorded identity is still that of the adopted machine.
         let recorded = stage.machine("worker-1").await.identity().hardware_uuid;
         assert_eq!(recorded.as_ref(), Some(&one.hardware_uuid));
 
-        // Corrected, even while it is being deleted, it goes on with the right machine.
+        // The address can be corrected during deletion, and the right machine is then removed.
         let moved = one.address().to_string();
         stage
             .patch("worker-1", json!({"spec": {"address": moved}}))
@@ -69,9 +69,9 @@ fn an_address_that_answers_as_another_machine_stops_the_removal_until_it_is_corr
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_machine_of_another_role_than_declared_is_never_adopted_and_let_go_untouched() {
+fn machine_with_the_wrong_role_is_neither_adopted_nor_wiped() {
     on_stage(&BED, async |stage| {
-        // The object goes, its machine stays as it is.
+        // Delete the object without changing the machine.
         stage.unmanage("worker-2").await;
         let mut object = stage.object("worker-2", true);
         object["spec"]["role"] = json!("controlplane");
@@ -90,7 +90,7 @@ fn a_machine_of_another_role_than_declared_is_never_adopted_and_let_go_untouched
     });
 }
 
-/// A second TalosCluster over the same machines, as an administrator makes by mistake.
+/// Runs `test` with a second TalosCluster for the same machines, a plausible user mistake.
 async fn with_another_cluster(stage: &Stage, test: impl AsyncFnOnce()) {
     let mut other = stage.cluster().await;
     other.metadata = ObjectMeta {
@@ -117,7 +117,7 @@ async fn with_another_cluster(stage: &Stage, test: impl AsyncFnOnce()) {
         .await;
 }
 
-/// A TalosMachine of that cluster, with the address of `name`.
+/// A TalosMachine in the second cluster with the address of `name`.
 fn ghost(stage: &Stage, name: &str) -> Value {
     let mut object = stage.object(name, true);
     object["metadata"]["name"] = json!(format!("ghost-of-{name}"));
@@ -127,7 +127,7 @@ fn ghost(stage: &Stage, name: &str) -> Value {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn what_a_machine_of_another_cluster_has_recorded_is_sent_nothing_for_a_second_one() {
+fn duplicate_in_another_cluster_does_not_change_the_machine() {
     on_stage(&BED, async |stage| {
         with_another_cluster(stage, async || {
             for name in ["worker-1", &stage.voters[0]] {
@@ -150,7 +150,7 @@ fn what_a_machine_of_another_cluster_has_recorded_is_sent_nothing_for_a_second_o
     });
 }
 
-/// An address of its own that leads to `name`.
+/// Starts a TCP forwarder to `name` and returns its address.
 async fn another_way(stage: &Stage, name: &str) -> (String, AbortOnDropHandle<()>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let way = listener.local_addr().unwrap().to_string();
@@ -168,7 +168,7 @@ async fn another_way(stage: &Stage, name: &str) -> (String, AbortOnDropHandle<()
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_machine_that_nobody_approved_is_not_had_by_another_way_to_it() {
+fn unapproved_machine_cannot_be_claimed_through_another_address() {
     on_stage(&BED, async |stage| {
         stage.join(&stage.spare).await;
         let (way, _forwarder) = another_way(stage, &stage.spare).await;
@@ -179,7 +179,7 @@ fn a_machine_that_nobody_approved_is_not_had_by_another_way_to_it() {
             object
         };
         let refused = async |owner: &str, address: &Value| {
-            // An age is in whole seconds.
+            // Creation timestamps have a resolution of one second.
             tokio::time::sleep(Duration::from_secs(1)).await;
             stage.create(object("thief", true, address)).await;
             let claimed = stage
@@ -190,7 +190,7 @@ fn a_machine_that_nobody_approved_is_not_had_by_another_way_to_it() {
             stage.gone("thief").await;
         };
         refused(&stage.spare, &json!(way)).await;
-        // The other way round: its own TalosMachine names it by a way that is not its Node's.
+        // The reverse case: the legitimate TalosMachine uses an address that is not its Node's.
         let own = stage.object(&stage.spare, false)["spec"]["address"].clone();
         stage.delete(&stage.spare).await;
         stage.gone(&stage.spare).await;
@@ -214,7 +214,7 @@ fn gits(stage: &Stage, approved: bool) -> Value {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_machine_of_gits_is_given_up_by_whoever_had_it_before() {
+fn git_managed_object_takes_over_an_already_claimed_machine() {
     on_stage(&BED, async |stage| {
         stage.join(&stage.spare).await;
         stage.delete(&stage.spare).await;
@@ -230,7 +230,7 @@ fn a_machine_of_gits_is_given_up_by_whoever_had_it_before() {
         };
         healthy(&other).await;
 
-        // An age is in whole seconds.
+        // Creation timestamps have a resolution of one second.
         tokio::time::sleep(Duration::from_secs(1)).await;
         stage.create(gits(stage, true)).await;
         stage
@@ -246,7 +246,7 @@ fn a_machine_of_gits_is_given_up_by_whoever_had_it_before() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn what_git_names_by_another_way_is_neither_drained_nor_wiped_for_another_object() {
+fn machine_declared_in_git_is_not_drained_or_wiped_for_a_duplicate() {
     on_stage(&BED, async |stage| {
         stage.join(&stage.spare).await;
         stage.delete(&stage.spare).await;
@@ -294,7 +294,7 @@ fn what_git_names_by_another_way_is_neither_drained_nor_wiped_for_another_object
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_reset_reaches_the_machine_that_was_looked_at_wherever_its_address_leads_by_then() {
+fn reset_reaches_the_verified_machine_even_if_its_address_is_rerouted() {
     on_stage(&BED, async |stage| {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let way = listener.local_addr().unwrap().to_string();
@@ -302,7 +302,7 @@ fn a_reset_reaches_the_machine_that_was_looked_at_wherever_its_address_leads_by_
             .map(|name| SocketAddr::from((stage.machine_of(name).address(), TALOS_PORT)));
         let (machines, sim) = (stage.machines(), stage.bed.sim());
         let before = sim.calls().len();
-        // The last look, the first one after the intent, is the last to reach the machine itself.
+        // After the intent is recorded, only the first connection reaches the right machine.
         let _balancer = AbortOnDropHandle::new(tokio::spawn(async move {
             let mut looks = 0;
             while let Ok((mut client, _)) = listener.accept().await {
@@ -328,7 +328,7 @@ fn a_reset_reaches_the_machine_that_was_looked_at_wherever_its_address_leads_by_
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn of_two_that_adopt_a_machine_at_the_same_moment_one_has_it() {
+fn concurrent_adoption_has_one_winner() {
     on_stage(&BED, async |stage| {
         stage.join(&stage.spare).await;
         with_another_cluster(stage, async || {
@@ -363,7 +363,7 @@ fn of_two_that_adopt_a_machine_at_the_same_moment_one_has_it() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn two_machines_with_one_hardware_uuid_are_two_once_both_have_answered() {
+fn machines_sharing_a_hardware_uuid_are_distinct_once_both_respond() {
     on_stage(&BED, async |stage| {
         let (one, two) = (stage.machine_of("worker-1"), stage.machine_of("worker-2"));
         one.power_off().await;
@@ -371,7 +371,7 @@ fn two_machines_with_one_hardware_uuid_are_two_once_both_have_answered() {
         stage
             .annotate("worker-2", names::ACCEPT_HARDWARE, Some(&one.hardware_uuid))
             .await;
-        // It could be worker-1, wiped and installed anew.
+        // worker-2 could be worker-1 after a wipe and reinstall.
         let message = stage
             .until_condition(
                 "worker-2",
@@ -398,11 +398,11 @@ fn two_machines_with_one_hardware_uuid_are_two_once_both_have_answered() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_machine_that_tells_no_hardware_uuid_says_so_and_is_removed_once_it_has_one() {
+fn missing_hardware_uuid_is_reported_and_blocks_the_removal() {
     on_stage(&BED, async |stage| {
         let node = stage.machine_of("worker-1");
         node.tell_hardware_uuid(Some("00000000-0000-0000-0000-000000000000"));
-        // As it was adopted.
+        // As if the machine had been adopted without a UUID.
         let unrecorded = Patch::Merge(json!({"status": {"identity": {"hardwareUUID": null}}}));
         stage
             .machines()
@@ -418,7 +418,7 @@ fn a_machine_that_tells_no_hardware_uuid_says_so_and_is_removed_once_it_has_one(
         assert!(message.contains("meta write 0x0f"), "{message}");
         stage.until_cordoned("worker-1", false).await;
         assert_eq!(stage.changing_calls(), [""; 0]);
-        // What `talosctl meta write` does.
+        // Simulate `talosctl meta write`.
         node.tell_hardware_uuid(Some("11111111-2222-3333-4444-555555555555"));
         stage.gone("worker-1").await;
         assert_eq!(stage.changing_calls(), ["Reset of worker-1"]);
@@ -427,7 +427,7 @@ fn a_machine_that_tells_no_hardware_uuid_says_so_and_is_removed_once_it_has_one(
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_node_name_that_is_another_machines_or_nobodys_is_found_out() {
+fn wrong_node_name_is_detected() {
     on_stage(&BED, async |stage| {
         let to = |node: Option<&str>| json!({"spec": {"nodeName": node}});
         let refused = denied(stage.try_patch("worker-1", to(Some("worker-2"))).await);
@@ -436,7 +436,7 @@ fn a_node_name_that_is_another_machines_or_nobodys_is_found_out() {
             "{refused}"
         );
 
-        // A Node of no machine's: only Talos can tell that it is another one.
+        // No TalosMachine claims this Node, so only the Talos API reveals the mismatch.
         stage.patch("worker-1", to(Some(AGENT_NODE))).await;
         let message = stage
             .until_condition(

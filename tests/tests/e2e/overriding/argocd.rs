@@ -10,8 +10,8 @@ use serde_json::json;
 use super::hands::json_of;
 use super::stage::{Stage, on_stage};
 
-/// `argocd-cm` cannot be read for `cause`: nobody else writes, the holder and the exempt
-/// account do.
+/// Asserts that while `argocd-cm` is unreadable for `cause`, only users with `override` and exempt
+/// accounts can write.
 async fn cannot_tell(stage: &Stage, cause: &str) {
     let editor = stage.bed.client("editor").await.unwrap();
     let refused = stage.until_answered(&editor, 503).await;
@@ -46,7 +46,7 @@ async fn label(client: &Client, value: &str) -> kube::Result<TalosMachine> {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn without_the_right_to_read_argocd_cm_all_but_holders_and_the_exempt_get_503_and_the_cause() {
+fn forbidden_argocd_cm_returns_503_except_to_override_holders_and_exempt_accounts() {
     on_stage(async |stage| {
         let roles: Api<ClusterRole> = Api::all(stage.admin.clone());
         let mut role = roles.get("ichor-agent").await.unwrap();
@@ -61,7 +61,7 @@ fn without_the_right_to_read_argocd_cm_all_but_holders_and_the_exempt_get_503_an
 }
 
 #[test]
-fn where_the_api_answers_500_for_argocd_cm_all_but_holders_and_the_exempt_get_503_and_the_cause() {
+fn argocd_cm_error_returns_503_except_to_override_holders_and_exempt_accounts() {
     on_stage(async |stage| {
         let matcher = Matcher::parse("GET /configmaps/argocd-cm").unwrap();
         let fault = Fault::Status {
@@ -75,7 +75,7 @@ fn where_the_api_answers_500_for_argocd_cm_all_but_holders_and_the_exempt_get_50
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn with_the_application_unreadable_to_the_person_the_override_works_and_the_forecast_is_not_told() {
+fn override_works_without_a_forecast_if_the_application_is_unreadable() {
     on_stage(async |stage| {
         let bindings: Api<RoleBinding> = Api::namespaced(stage.admin.clone(), "argocd");
         let shipped = bindings.get("ichor-gitops-reader").await.unwrap();
@@ -83,7 +83,7 @@ fn with_the_application_unreadable_to_the_person_the_override_works_and_the_fore
             .delete("ichor-gitops-reader", &DeleteParams::default())
             .await
             .unwrap();
-        // The ConfigMap stays readable: that Argo CD tracks it is known.
+        // Keep the ConfigMap readable, so that ownership is still known.
         let make = [
             "-n",
             "argocd",
@@ -142,7 +142,7 @@ fn with_the_application_unreadable_to_the_person_the_override_works_and_the_fore
         assert!(notice.contains(super::MANAGER), "{notice}");
         assert_eq!(stage.written("m2").await["spec"]["approved"], true);
         stage.new_overrides(before, 1).await;
-        // spec.gitops stands in for what the Application would have said.
+        // `spec.gitops` supplies the repository instead of the Application.
         assert_eq!(
             record["pullRequest"]["url"],
             json!(stage.git().pulls()[0].url)
@@ -165,7 +165,7 @@ fn with_the_application_unreadable_to_the_person_the_override_works_and_the_fore
 }
 
 #[test]
-fn the_notice_follows_what_the_application_says_of_itself() {
+fn notice_reflects_the_application_sync_policy() {
     on_stage(async |stage| {
         stage.grant().await;
         let cases = [
@@ -198,7 +198,7 @@ fn the_notice_follows_what_the_application_says_of_itself() {
                 .lines()
                 .next()
                 .unwrap();
-            // kubectl alone says the same, of the write that it has just made.
+            // A plain kubectl write gets the same notice.
             let label = format!("x=told-{n}");
             let write = ["label", "tm", "m2", "--overwrite", &label];
             let ran = stage.kubectl("editor", &write).await;
@@ -220,7 +220,7 @@ fn the_notice_follows_what_the_application_says_of_itself() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_tracking_id_that_was_copied_from_another_machine_makes_nobody_an_owner() {
+fn copied_tracking_id_does_not_imply_ownership() {
     on_stage(async |stage| {
         let id = "argocd.argoproj.io/tracking-id=infra:ichor.maesh.dev/TalosMachine:default/m1";
         for copied in [true, false] {

@@ -10,8 +10,7 @@ use crate::common::SOON;
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn where_the_api_answers_500_for_the_kustomization_all_but_holders_and_the_exempt_get_503_and_the_cause()
- {
+fn kustomization_error_returns_503_except_to_override_holders_and_exempt_accounts() {
     on_stage(async |stage| {
         let matcher = Matcher::parse("GET /kustomizations/infra").unwrap();
         let fault = Fault::Status {
@@ -24,7 +23,7 @@ fn where_the_api_answers_500_for_the_kustomization_all_but_holders_and_the_exemp
         for part in ["TalosMachine m1", "Kustomization flux-system/infra", "500"] {
             assert!(refused.contains(part), "{part}: {refused}");
         }
-        // The controller needs no read to be let through.
+        // The controller is admitted without any read.
         stage.git().sync().await.unwrap();
         stage.grant().await;
         let before = stage.overrides().await.len();
@@ -37,7 +36,7 @@ fn where_the_api_answers_500_for_the_kustomization_all_but_holders_and_the_exemp
 }
 
 #[test]
-fn the_notice_follows_what_the_kustomization_says_of_itself() {
+fn notice_reflects_the_kustomization_spec() {
     on_stage(async |stage| {
         stage.grant().await;
         for (suspend, field, expected) in [
@@ -70,7 +69,7 @@ fn the_notice_follows_what_the_kustomization_says_of_itself() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn owner_labels_without_an_entry_in_the_inventory_make_nobody_an_owner() {
+fn owner_labels_without_an_inventory_entry_do_not_imply_ownership() {
     on_stage(async |stage| {
         let labels = [
             "kustomize.toolkit.fluxcd.io/name=infra",

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use super::stage::Stage;
 use crate::common::{Ran, SOON};
 
-/// Label of every binding that a test makes.
+/// The label on every binding that a test creates.
 pub const MADE_HERE: &str = "made-by=test";
 
 impl Stage {
@@ -23,17 +23,17 @@ impl Stage {
         Api::namespaced(self.admin.clone(), NAMESPACE)
     }
 
-    /// kubectl in context `context`.
+    /// Runs kubectl in `context`.
     pub async fn kubectl(&self, context: &str, args: &[&str]) -> Ran {
         self.run(&["--context", context], args, None).await
     }
 
-    /// The same with a text on its standard input.
+    /// Runs kubectl in `context` with `input` on stdin.
     pub async fn kubectl_with(&self, context: &str, args: &[&str], input: &str) -> Ran {
         self.run(&["--context", context], args, Some(input)).await
     }
 
-    /// kubectl with the token of one of [`USERS`].
+    /// Runs kubectl with the token of one of [`USERS`].
     pub async fn as_user(&self, name: &str, args: &[&str]) -> Ran {
         self.run(
             &["--context", "editor", "--token", &self.token(name)],
@@ -48,7 +48,7 @@ impl Stage {
         users.iter().find(|u| u.name == name).unwrap().token.clone()
     }
 
-    /// The plugin, in a context.
+    /// Runs the plugin in `context` and asserts that it does not print the Git token.
     pub async fn ichor(&self, context: &str, args: &[&str]) -> Ran {
         let mut all = vec!["ichor"];
         all.extend(args);
@@ -64,8 +64,8 @@ impl Stage {
         let mut command = self.bed.kubectl();
         let path = crate::common::path(self.bed);
         command.env("PATH", path).current_dir(self.bed.state());
-        // For `kubectl edit`: a person who sets the label. What it keeps of an edit that was
-        // refused goes with the bed.
+        // For `kubectl edit`: the editor adds a label, and the copy of a denied edit is saved in
+        // the bed's directory.
         command.env("TMPDIR", self.bed.state());
         command.env("KUBE_EDITOR", r"sed -i 's/^  labels:$/&\n    x: edit/'");
         let mut child = tokio::process::Command::from(command)
@@ -78,7 +78,7 @@ impl Stage {
             .spawn()
             .unwrap();
         let mut stdin = child.stdin.take().unwrap();
-        // One that does not read it may have ended.
+        // A command that does not read stdin may already have exited.
         let _ = stdin.write_all(input.unwrap_or_default().as_bytes()).await;
         drop(stdin);
         let output = child.wait_with_output().await.unwrap();
@@ -89,8 +89,7 @@ impl Stage {
         }
     }
 
-    /// Binds a ClusterRole as the administrator would with kubectl: in a namespace, or
-    /// everywhere. `whom`: `--user=…` or `--group=…`.
+    /// Binds a ClusterRole in a namespace or cluster-wide. `whom` is `--user=…` or `--group=…`.
     pub async fn bind(&self, role: &str, whom: &str, namespace: Option<&str>) {
         let name = format!("{role}-{:08x}", rand::random::<u32>());
         let role = format!("--clusterrole={role}");
@@ -108,14 +107,14 @@ impl Stage {
         assert_eq!(ran.code, 0, "{ran:?}");
     }
 
-    /// Gives `editor` the verb in the machines' namespace, and waits until it holds.
+    /// Grants `override` to `editor` in the machines' namespace and waits until it takes effect.
     pub async fn grant(&self) {
         let role = "ichor-override-role";
         self.bind(role, "--user=editor", Some(NAMESPACE)).await;
         self.until_holds("editor", &[], NAMESPACE, true).await;
     }
 
-    /// Waits until the API server's authorizer knows whether somebody holds the verb.
+    /// Waits until the authorizer's decision on the user's `override` permission equals `holds`.
     pub async fn until_holds(&self, user: &str, groups: &[&str], namespace: &str, holds: bool) {
         let api: Api<SubjectAccessReview> = Api::all(self.admin.clone());
         let question: SubjectAccessReview = serde_json::from_value(json!({"spec": {
@@ -137,7 +136,7 @@ impl Stage {
         .unwrap();
     }
 
-    /// What a person could have changed of a machine.
+    /// The user-editable fields of a TalosMachine.
     pub async fn written(&self, name: &str) -> Value {
         let machine = self.machines().get(name).await.unwrap();
         json!({
@@ -147,14 +146,14 @@ impl Stage {
         })
     }
 
-    /// The overrides that the cluster remembers.
+    /// The overrides recorded in the cluster's status.
     pub async fn overrides(&self) -> Vec<OverrideRecord> {
         let api: Api<TalosCluster> = Api::namespaced(self.admin.clone(), NAMESPACE);
         let status = api.get(CLUSTER).await.unwrap().status.unwrap_or_default();
         status.overrides
     }
 
-    /// Those after the first `before`, once there are `count`.
+    /// Waits for at least `count` overrides after the first `before` and returns them.
     pub async fn new_overrides(&self, before: usize, count: usize) -> Vec<OverrideRecord> {
         until(SOON, "the overrides to be recorded", async || {
             let new = self.overrides().await.split_off(before);
@@ -184,7 +183,7 @@ impl Stage {
     }
 }
 
-/// Reads what a command printed as JSON.
+/// Parses a command's stdout as JSON.
 pub fn json_of(ran: &Ran) -> Value {
     serde_json::from_str(&ran.stdout).unwrap_or_else(|e| panic!("{e}: {ran:?}"))
 }

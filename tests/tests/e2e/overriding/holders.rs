@@ -58,7 +58,7 @@ fn a_group_holds_the_verb_for_its_members() {
 }
 
 #[test]
-fn an_account_whose_name_is_nearly_an_exempt_one_is_not_exempt() {
+fn account_with_a_similar_name_is_not_exempt() {
     on_stage(async |stage| {
         let group = "--group=system:serviceaccounts";
         stage.bind("ichor-editor", group, Some("default")).await;
@@ -71,7 +71,7 @@ fn an_account_whose_name_is_nearly_an_exempt_one_is_not_exempt() {
         ] {
             let whom = format!("--as=system:serviceaccount:{name}");
             let args = ["label", "tm", "m1", "--overwrite", "x=near", &whom];
-            // Known a moment after the binding; until then it is RBAC that refuses.
+            // RBAC denies the request until the new binding takes effect.
             let refused = ichor_tests::wait::until(SOON, "the binding to hold", async || {
                 let ran = stage.kubectl("admin", &args).await;
                 if ran.stderr.contains("cannot patch resource")
@@ -100,7 +100,7 @@ fn a_role_binding_holds_in_its_own_namespace_only() {
             .create(&PostParams::default(), &other)
             .await
             .unwrap();
-        // The same machine there, deployed from the same repository.
+        // Deploy the same machine to that namespace from the same repository.
         let git = stage.git();
         let text = git
             .host()

@@ -25,12 +25,12 @@ fn with_every_agent_dead_git_syncs_a_holder_writes_others_are_refused_and_deleti
             refused.code == 1 && refused.stderr.contains(nobody_answers),
             "{refused:?}"
         );
-        // What changes nothing is asked of nobody.
+        // A no-op write does not call the webhook.
         let nothing = ["patch", "tm", "m1", "--type=merge", "-p", "{}"];
         let ran = stage.kubectl("editor", &nothing).await;
         assert_eq!(ran.code, 0, "{ran:?}");
 
-        // The manifest as it is, and a new one. The controller holds no verb.
+        // Sync the existing manifest and a new one. The controller does not have `override`.
         stage.git().sync().await.unwrap();
         let patch = json!({"apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosConfigPatch",
             "metadata": {"name": "by-git", "namespace": "default"},

@@ -65,7 +65,7 @@ fn approve_answers_with_a_pull_request_and_override_writes_beside_it() {
         let notice = record["notice"].as_str().unwrap();
         assert!(notice.contains(MANAGER), "{notice}");
         assert_eq!(stage.written("m2").await["spec"]["approved"], true);
-        // The request of the first command is found, and says now what was done.
+        // The first command's pull request is reused and updated to mention the override.
         let pulls = stage.git().pulls();
         assert_eq!(pulls.len(), 1, "{pulls:?}");
         assert_eq!(record["pullRequest"]["url"], json!(pulls[0].url));
@@ -112,7 +112,7 @@ fn an_override_that_git_does_not_follow_is_taken_back_by_the_next_sync() {
         assert_eq!(ran.code, 0, "{ran:?}");
         assert_eq!(stage.written("m2").await["spec"]["approved"], true);
         stage.new_overrides(before, 1).await;
-        // The controller holds no verb: its name alone lets it through.
+        // The controller does not have `override`. It is exempt by name.
         let name = match stage.git().manager() {
             Manager::Flux => "system:serviceaccount:flux-system:kustomize-controller",
             _ => "system:serviceaccount:argocd:argocd-application-controller",

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::stage::{Stage, on_stage};
 
-/// Writes every kind, and does not hold `override`.
+/// Allows the user `local` to write clusters, patches and machines, without `override`.
 async fn writer(stage: &Stage) {
     let make = [
         "create",
@@ -74,7 +74,7 @@ fn the_api_server_itself_judges_what_needs_no_other_object() {
         let collector = "system:serviceaccount:kube-system:generic-garbage-collector";
         let mut collects = delete("tm/worker-1");
         collects.extend(["--as", collector]);
-        // Who, does what, and the words of the refusal; none: it passes.
+        // The user, the command and the expected parts of the denial. An empty list means admitted.
         let cases: [(&str, Vec<&str>, &[&str]); 24] = [
             (
                 "admin",
@@ -247,7 +247,7 @@ fn the_api_server_itself_judges_what_needs_no_other_object() {
             let ran = stage.kubectl_with("editor", &args, &new).await;
             assert_eq!(ran.code == 0, policy == "Orphan", "{ran:?}");
         }
-        // One answer to whoever deletes what Git manages, and it helps.
+        // Deleting a Git-managed object always gives the same actionable denial.
         for _ in 0..10 {
             let ran = stage.kubectl("editor", &["delete", "tm", "m1"]).await;
             assert!(
@@ -296,9 +296,9 @@ fn the_api_server_itself_judges_what_needs_no_other_object() {
     });
 }
 
-/// The example in the overlay, as somebody takes its comment signs off.
+/// Uncomments and builds the example in the overlay.
 #[test]
-fn the_accounts_that_write_for_git_are_changed_in_one_place() {
+fn exempt_accounts_are_configured_in_one_place() {
     on_stage(async |stage| {
         let folder = tempfile::tempdir().unwrap();
         let copy = ["-r", "deploy", folder.path().to_str().unwrap()];
@@ -319,7 +319,7 @@ fn the_accounts_that_write_for_git_are_changed_in_one_place() {
             .await;
         assert_eq!(ran.code, 0, "{ran:?}");
         let named = "openshift-gitops-argocd-application-controller";
-        // The agent's own variable, and both entries of the webhook.
+        // The agent's environment variable and both webhook entries.
         assert_eq!(ran.stdout.matches(named).count(), 3);
         assert!(!ran.stdout.contains("kustomize-controller"));
     });

@@ -18,10 +18,10 @@ use super::BED;
 use super::hands::MADE_HERE;
 use crate::common::SOON;
 
-/// Users besides the bed's own, with a group each.
+/// Additional users, each with one group.
 pub const USERS: [(&str, &str); 3] = [("root", "nobody"), ("sre", "oncall"), ("local", "nobody")];
 
-/// One control plane, a worker, and what Git has.
+/// Options for one control plane, one worker and the machines in Git.
 pub fn options(gitops: Manager) -> BedOptions {
     BedOptions {
         control_planes: 1,
@@ -39,7 +39,7 @@ pub struct Stage {
     pub admin: Client,
 }
 
-/// Runs a test on it.
+/// Runs a test on a freshly reset stage.
 pub fn on_stage(test: impl AsyncFnOnce(&Stage)) {
     BED.run(async |bed| {
         let admin = bed.client("admin").await.unwrap();
@@ -54,7 +54,7 @@ impl Stage {
         self.bed.gitops().unwrap()
     }
 
-    /// What no command may print.
+    /// The Git token, which no command may print.
     pub fn git_token(&self) -> &str {
         self.git().token()
     }
@@ -79,7 +79,7 @@ impl Stage {
         }
         self.git().reset();
         self.git().sync().await.unwrap();
-        // By the exempt account, which leaves no trail.
+        // Use the exempt account, whose writes are not recorded as overrides.
         let exempt = self.git().controller().await.unwrap();
         let machines: Api<TalosMachine> = Api::namespaced(exempt, NAMESPACE);
         for name in ["m1", "m2"] {
@@ -93,7 +93,7 @@ impl Stage {
         }
     }
 
-    /// Gives the agent back what its ClusterRole had at the beginning.
+    /// Restores the original rules of the agent's ClusterRole.
     async fn agents_rules(&self) {
         static RULES: OnceLock<Option<Vec<PolicyRule>>> = OnceLock::new();
         let api: Api<ClusterRole> = Api::all(self.admin.clone());
@@ -107,8 +107,8 @@ impl Stage {
         }
     }
 
-    /// Tries a write as `client` until it is answered with `code` (rights are known a
-    /// moment later); the last answer's text.
+    /// Retries a write as `client` until it fails with `code`, and returns the message. RBAC
+    /// changes take a moment to propagate.
     pub async fn until_answered(&self, client: &Client, code: u16) -> String {
         let api: Api<TalosMachine> = Api::namespaced(client.clone(), NAMESPACE);
         let patch = Patch::Merge(json!({"metadata": {"labels": {"x": "tried"}}}));

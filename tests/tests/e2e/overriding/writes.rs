@@ -12,7 +12,7 @@ use crate::common::Ran;
 
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
-/// `m1` as somebody has it in a file of their own, with one label set.
+/// A manifest of `m1` with one label set, as a user might have it in a local file.
 async fn document(stage: &Stage, key: &str, value: &str) -> String {
     let machine = stage.machines().get("m1").await.unwrap();
     let mut labels = machine.metadata.labels.unwrap_or_default();
@@ -28,7 +28,7 @@ async fn document(stage: &Stage, key: &str, value: &str) -> String {
     .to_string()
 }
 
-/// One write of each kind, by a way of kubectl's, each with another value.
+/// The kubectl commands that write an object. Each sets a different value.
 const WAYS: [(&str, &[&str]); 7] = [
     ("label", &["label", "tm", "m1", "--overwrite", "x=label"]),
     (
@@ -65,7 +65,7 @@ const WAYS: [(&str, &[&str]); 7] = [
 async fn write(stage: &Stage, way: &str, args: &[&str], more: &[&str]) -> Ran {
     let mut all = args.to_vec();
     all.extend(more);
-    // Without force only what is nobody else's can be applied.
+    // Without force, server-side apply can set only fields that no other manager owns.
     let key = if way == "server-side apply" {
         "own"
     } else {
@@ -91,7 +91,7 @@ fn whoever_lacks_the_verb_is_told_the_manager_and_the_verb_whichever_way_they_wr
                 assert_needs_override(&ran, "editor", "m1");
             }
         }
-        // A file without the finalizer is first of all that: the rule of all machines.
+        // The finalizer rule, which applies to all machines, denies this file first.
         let bare = document(stage, "x", "bare").await;
         let mut bare: serde_json::Value = serde_json::from_str(&bare).unwrap();
         bare["metadata"]["finalizers"] = json!([]);
@@ -103,7 +103,7 @@ fn whoever_lacks_the_verb_is_told_the_manager_and_the_verb_whichever_way_they_wr
             "{ran:?}"
         );
         assert_eq!(stage.written("m1").await, before);
-        // What Git does not have is anybody's who may edit.
+        // Any editor can change an object that is not in Git.
         let ran = stage
             .kubectl("editor", &["label", "tm", "worker-1", "--overwrite", "x=y"])
             .await;
@@ -147,7 +147,7 @@ fn after_a_rolebinding_each_of_them_passes_and_leaves_an_event_with_the_users_na
             assert_eq!(new.len(), count + 1, "{way}: {new:?}");
         }
         assert_eq!(events().await, noted + WAYS.len());
-        // What never came to be stored crossed nothing.
+        // A write that is never stored is not recorded as an override.
         let theirs = document(stage, "x", "conflict").await;
         let apply = ["apply", "--server-side", "--field-manager=other", "-f", "-"];
         let ran = stage.kubectl_with("editor", &apply, &theirs).await;
@@ -161,9 +161,9 @@ fn after_a_rolebinding_each_of_them_passes_and_leaves_an_event_with_the_users_na
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn kubectl_edit_is_judged_and_recorded_like_any_other_way() {
+fn kubectl_edit_is_gated_and_recorded() {
     on_stage(async |stage| {
-        // The editor that these tests set adds a label below `labels:`.
+        // The tests' editor adds a label below `labels:`, so that key must exist.
         let exempt = stage.git().controller().await.unwrap();
         let machines: Api<TalosMachine> = Api::namespaced(exempt, "default");
         let some = Patch::Merge(json!({"metadata": {"labels": {"own": "some"}}}));
@@ -183,7 +183,7 @@ fn kubectl_edit_is_judged_and_recorded_like_any_other_way() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_dry_run_leaves_no_trail() {
+fn dry_run_is_not_recorded() {
     on_stage(async |stage| {
         stage.grant().await;
         let before = stage.overrides().await.len();
@@ -193,8 +193,8 @@ fn a_dry_run_leaves_no_trail() {
             assert_eq!(ran.code, 0, "{way}: {ran:?}");
         }
         assert_eq!(stage.written("m1").await, stood);
-        // Nor where the very same is written for real soon afterwards, on another version
-        // of the object: that is one override, and each later write one more.
+        // A dry run is not recorded even if the same change is soon made to a newer version of the
+        // object. Each real write counts once.
         let same = ["annotate", "tm", "m1", "--overwrite", "x=0"];
         let mut dry = same.to_vec();
         dry.push("--dry-run=server");
@@ -205,7 +205,7 @@ fn a_dry_run_leaves_no_trail() {
         let params = PatchParams::default();
         machines.patch("m1", &params, &other).await.unwrap();
         for count in 0..10 {
-            // The annotation stays, so that whoever still looks for it finds it.
+            // Keep the annotation, so that a pending check for the dry run would still find it.
             let value = format!("x={count}");
             let what = if count == 0 { "annotate" } else { "label" };
             let write = [what, "tm", "m1", "--overwrite", &value];
@@ -217,9 +217,9 @@ fn a_dry_run_leaves_no_trail() {
 }
 
 #[test]
-fn a_holder_deletes_what_git_manages_and_nobody_else_does() {
+fn deleting_a_git_managed_machine_requires_override() {
     on_stage(async |stage| {
-        // A machine that was never approved: nothing is drained or wiped for it.
+        // The machine was never approved, so it is not drained or wiped.
         let git = stage.git();
         let text = git
             .host()
@@ -256,7 +256,7 @@ fn a_holder_deletes_what_git_manages_and_nobody_else_does() {
         );
         assert!(stage.machines().get_opt("m3").await.unwrap().is_none());
 
-        // Git has it still: the controller makes it again, and lets go of what Git drops.
+        // The controller recreates the object while it is in Git, and prunes it afterwards.
         git.sync().await.unwrap();
         assert!(stage.machines().get_opt("m3").await.unwrap().is_some());
         git.host().repository(|r| r.write("main", file, None));
@@ -270,7 +270,7 @@ fn a_holder_deletes_what_git_manages_and_nobody_else_does() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn the_status_is_a_matter_of_rbac_alone_and_no_way_round() {
+fn status_writes_need_only_rbac_and_cannot_bypass_the_gate() {
     on_stage(async |stage| {
         let editor = stage.bed.client("editor").await.unwrap();
         let api: Api<TalosMachine> = Api::namespaced(editor, "default");
@@ -287,7 +287,7 @@ fn the_status_is_a_matter_of_rbac_alone_and_no_way_round() {
         assert_eq!(status.code, 403);
         assert!(!status.message.contains("webhook"), "{}", status.message);
 
-        // Whom RBAC lets write it the webhook is not asked about.
+        // The webhook is not called for status writes that RBAC allows.
         let roles: Api<ClusterRole> = Api::all(stage.admin.clone());
         let rule = PolicyRule {
             api_groups: Some(vec!["ichor.maesh.dev".to_owned()]),
@@ -321,7 +321,7 @@ fn the_status_is_a_matter_of_rbac_alone_and_no_way_round() {
         )
         .await
         .unwrap();
-        // Nothing but the status went in by that door.
+        // The status subresource changed nothing but the status.
         assert_eq!(stage.written("m1").await, before);
         assert_eq!(stage.overrides().await.len(), recorded);
         roles

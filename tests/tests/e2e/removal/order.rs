@@ -23,7 +23,7 @@ fn drain_comes_before_leave_and_leave_before_reset() {
         stage.delete(target).await;
         stage.gone(target).await;
 
-        // One leave, then one reset, and nothing else that changes anything.
+        // The only mutating calls are one leave and then one reset.
         let mut calls = stage.changing_calls();
         calls.retain(|call| !call.starts_with("EtcdForfeitLeadership"));
         let leave = format!("EtcdLeaveCluster of {target}");
@@ -39,7 +39,7 @@ fn drain_comes_before_leave_and_leave_before_reset() {
         assert!(evicted.time < leave.time, "{evicted:?} {leave:?}");
         assert_eq!(stage.pods().get_opt("web").await.unwrap(), None);
 
-        // The reset is not graceful, names what it wipes, and wipes it.
+        // The reset is not graceful and lists the partitions to wipe.
         let reset = stage.calls_of("Reset").remove(0);
         assert_eq!(reset.code, "OK");
         assert_eq!(reset.request["graceful"], false, "{}", reset.request);
@@ -57,7 +57,7 @@ fn drain_comes_before_leave_and_leave_before_reset() {
         labels.sort_unstable();
         assert_eq!(labels, ["EPHEMERAL", "STATE"]);
 
-        // What is left: a wiped machine, no Node, three voters, no lock.
+        // The end state: a wiped machine, no Node, three voters and a free lock.
         assert_eq!(stage.machine_of(target).now().stage, At::Maintenance);
         let left = stage.nodes().get_opt(target).await.unwrap();
         assert_ne!(
@@ -82,7 +82,7 @@ fn drain_comes_before_leave_and_leave_before_reset() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_leader_gives_up_its_leadership_before_it_leaves() {
+fn leader_forfeits_leadership_before_leaving() {
     on_stage(&BED, async |stage| {
         stage.join_spare().await;
         let leader = stage.leader().await;
@@ -125,7 +125,7 @@ fn a_worker_is_drained_and_reset_and_never_asked_to_leave() {
 #[ignore = "make proof: additional scenario"]
 fn each_step_is_recorded_with_its_times_and_the_wipe_is_confirmed() {
     on_stage(&BED, async |stage| {
-        // A finalizer of somebody else keeps the object readable to its end.
+        // A second finalizer keeps the object readable after the removal.
         let target = "worker-1";
         stage
             .patch(
@@ -160,7 +160,7 @@ fn each_step_is_recorded_with_its_times_and_the_wipe_is_confirmed() {
         assert!(!removal.not_wiped);
         assert_eq!(removal.requested_by.as_deref(), Some("admin"));
 
-        // What outlives the object.
+        // The cluster status and the Events outlive the object.
         let cluster = stage.cluster().await.status.unwrap();
         let ended = cluster.removals.last().unwrap();
         assert_eq!(ended.machine, target);
@@ -210,7 +210,7 @@ fn the_agents_own_writes_pass_with_the_webhook_down() {
         stage.blocked_pod("worker-1").await;
         stage.delete("worker-1").await;
         stage.stands("worker-1", "DrainFailed").await;
-        // Nothing serves at this port, and the webhook fails closed for whoever lacks the verb.
+        // Nothing listens on this port, and the webhook fails closed for users without `override`.
         webhook_port(stage, 444).await;
         let editor: Api<TalosMachine> =
             Api::default_namespaced(stage.bed.client("editor").await.unwrap());

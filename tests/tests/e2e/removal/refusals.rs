@@ -15,7 +15,7 @@ use serde_json::json;
 use super::BED;
 use crate::common::{Stage, denied, on_stage};
 
-/// It stands still without having touched anything.
+/// Asserts that the blocked removal holds no lock and has changed nothing.
 async fn nothing_is_begun(stage: &Stage, name: &str) {
     stage.until_unlocked().await;
     stage.until_cordoned(name, false).await;
@@ -53,7 +53,7 @@ fn three_to_two_stands_at_the_declared_count_and_goes_on_when_a_fourth_is_approv
         );
         nothing_is_begun(stage, name).await;
 
-        // A second one at the same time is refused at once: it would leave one of three.
+        // A second concurrent deletion is denied, because it would leave one of three.
         stage.allow_delete(&stage.voters[1]).await;
         let refused = stage.refused_delete(&stage.voters[1]).await;
         assert!(refused.contains("1 of 2"), "{refused}");
@@ -68,9 +68,9 @@ fn three_to_two_stands_at_the_declared_count_and_goes_on_when_a_fourth_is_approv
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn four_approved_with_three_voters_is_three_to_two() {
+fn approved_non_voter_does_not_count_toward_the_declared_count() {
     on_stage(&BED, async |stage| {
-        // Approved, and still in maintenance: that is its own affair, not the credentials'.
+        // An approved machine in maintenance mode does not indicate invalid cluster credentials.
         stage
             .patch(&stage.spare, json!({"spec": {"approved": true}}))
             .await;
@@ -102,7 +102,7 @@ fn four_approved_with_three_voters_is_three_to_two() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_healthy_control_plane_stands_until_the_dead_one_has_gone() {
+fn healthy_control_plane_removal_waits_for_the_dead_one() {
     on_stage(&BED, async |stage| {
         stage.join_spare().await;
         let [healthy, dead, _] = &stage.voters;
@@ -120,7 +120,7 @@ fn a_healthy_control_plane_stands_until_the_dead_one_has_gone() {
         assert_eq!(stage.calls_of("EtcdLeaveCluster").len(), 0);
         assert_eq!(stage.calls_of("EtcdRemoveMemberByID").len(), 1);
 
-        // Now three are left, and the healthy one would be the third.
+        // Three remain, so removing the healthy one would go below the declared count.
         stage.stands(healthy, "BelowDeclaredCount").await;
         let before = stage.machine(healthy).await;
         stage
@@ -133,14 +133,14 @@ fn a_healthy_control_plane_stands_until_the_dead_one_has_gone() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn with_two_of_four_dead_it_says_restore_and_removes_nothing() {
+fn lost_quorum_blocks_removal_and_suggests_a_restore() {
     on_stage(&BED, async |stage| {
         stage.join_spare().await;
         let [one, two, three] = &stage.voters;
         stage.machine_of(one).etcd_stop();
         stage.machine_of(two).etcd_stop();
         stage.delete(one).await;
-        // First only that no list can be had, naming who was asked and what it said.
+        // At first, the message only lists the machines that were queried and their errors.
         let message = stage.stands(one, "EtcdUnreachable").await;
         for name in [three, &stage.spare] {
             let address = stage.machine_of(name).address().to_string();
@@ -150,7 +150,7 @@ fn with_two_of_four_dead_it_says_restore_and_removes_nothing() {
         assert!(message.contains("snapshot"), "{message}");
         nothing_is_begun(stage, one).await;
 
-        // They come back: the removal goes on by itself.
+        // The removal resumes automatically when they return.
         stage.machine_of(one).etcd_start();
         stage.machine_of(two).etcd_start();
         stage.gone(one).await;
@@ -159,7 +159,7 @@ fn with_two_of_four_dead_it_says_restore_and_removes_nothing() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn while_etcd_is_full_nothing_is_removed_and_the_commands_that_help_are_said() {
+fn full_etcd_blocks_removal_and_suggests_commands() {
     on_stage(&BED, async |stage| {
         stage.join_spare().await;
         let [going, full, _] = &stage.voters;
@@ -184,7 +184,7 @@ fn while_etcd_is_full_nothing_is_removed_and_the_commands_that_help_are_said() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn where_the_api_is_too_slow_for_a_last_look_nothing_is_sent_and_that_is_said() {
+fn slow_final_check_blocks_the_removal() {
     on_stage(&BED, async |stage| {
         stage.delete("worker-1").await;
         let slow = Fault::Delay(Duration::from_secs(6));
@@ -240,7 +240,7 @@ fn while_a_learner_is_listed_no_voter_goes() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn while_a_member_belongs_to_no_machine_no_control_plane_goes_and_it_can_be_assigned() {
+fn unknown_member_blocks_control_plane_removal_until_assigned() {
     on_stage(&BED, async |stage| {
         stage.join(&stage.spare).await;
         let name = stage.voters[0].as_str();
@@ -259,7 +259,7 @@ fn while_a_member_belongs_to_no_machine_no_control_plane_goes_and_it_can_be_assi
         }
         nothing_is_begun(stage, name).await;
 
-        // Assigned to a machine that is not approved: known, and still no fourth.
+        // The member is now known, but an unapproved machine does not count as a fourth.
         stage
             .annotate(&stage.spare, names::ETCD_MEMBER_ID, Some(&unknown.id))
             .await;
@@ -271,7 +271,7 @@ fn while_a_member_belongs_to_no_machine_no_control_plane_goes_and_it_can_be_assi
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn the_last_worker_goes_only_under_override() {
+fn deleting_the_last_worker_requires_override() {
     on_stage(&BED, async |stage| {
         stage.delete("worker-1").await;
         stage.gone("worker-1").await;
@@ -284,7 +284,7 @@ fn the_last_worker_goes_only_under_override() {
         let refused = denied(editor.delete("worker-2", &DeleteParams::default()).await);
         assert!(refused.contains("[rule: last-worker]"), "{refused}");
 
-        // A holder of the verb simply deletes it, and that is on record.
+        // A user with `override` can delete it, and the override is recorded.
         stage.try_delete("worker-2").await.unwrap();
         stage.gone("worker-2").await;
         let overrides = stage.cluster().await.status.unwrap().overrides;
@@ -299,7 +299,7 @@ fn the_last_worker_goes_only_under_override() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_last_worker_under_removal_stands_until_a_holder_of_override_waives_the_rule() {
+fn last_worker_removal_is_blocked_until_waived_with_override() {
     on_stage(&BED, async |stage| {
         // Under `auto`, the tainted control planes would already protect the last worker.
         stage
@@ -310,7 +310,7 @@ fn a_last_worker_under_removal_stands_until_a_holder_of_override_waives_the_rule
         stage.blocked_pod("worker-2").await;
         stage.delete("worker-2").await;
         stage.stands("worker-2", "DrainFailed").await;
-        // From now on control planes take no workloads.
+        // Make the control planes unschedulable.
         stage
             .patch_cluster(json!({"spec": {"schedulable": "false"}}))
             .await;
@@ -419,7 +419,7 @@ fn the_last_control_plane_is_not_deleted_nor_a_second_one_approved_where_one_is_
         let refused = denied(machines.delete("first", &DeleteParams::default()).await);
         assert!(refused.contains("1 now, 0 after"), "{refused}");
 
-        // The whole cluster may go, for nothing was ever seen of it.
+        // The cluster itself can be deleted, because none of its machines was ever reached.
         let allow =
             Patch::Merge(json!({"metadata": {"annotations": {names::ALLOW_DELETE: "true"}}}));
         clusters
@@ -446,7 +446,7 @@ fn the_last_control_plane_is_not_deleted_nor_a_second_one_approved_where_one_is_
 }
 
 #[test]
-fn the_declared_count_does_not_go_to_one_and_an_approval_is_not_taken_back() {
+fn reducing_the_count_to_one_and_revoking_approval_are_denied() {
     on_stage(&BED, async |stage| {
         let count = Patch::Merge(json!({"spec": {"controlPlane": {"count": 1}}}));
         let answer = stage

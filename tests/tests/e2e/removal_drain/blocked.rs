@@ -10,7 +10,7 @@ use serde_json::json;
 use super::BED;
 use crate::common::{Stage, WORK, on_stage};
 
-/// Warnings on this very object.
+/// The Warning Events for the object with this UID.
 async fn warnings(stage: &Stage, uid: &str) -> Vec<Event> {
     let api: Api<Event> = Api::namespaced(stage.admin.clone(), "default");
     let all = api.list(&ListParams::default()).await.unwrap();
@@ -33,7 +33,8 @@ fn while_a_budget_blocks_nothing_is_sent_to_talos() {
         for word in [WORK, &format!("on-{name}"), &budget] {
             assert!(message.contains(word), "{word}: {message}");
         }
-        // The pod that may go does; the other one is named with the numbers.
+        // The evictable pod is evicted. The other is reported with its PodDisruptionBudget's
+        // counts.
         let drain = stage
             .until_machine(name, "have one pod left", |machine| {
                 let drain = machine.status.clone().unwrap().drain.unwrap_or_default();
@@ -82,7 +83,7 @@ fn while_a_budget_blocks_nothing_is_sent_to_talos() {
         assert_eq!(told.len(), 1, "{told:?}");
         assert!(told[0].note.as_ref().unwrap().contains(&budget), "{told:?}");
 
-        // The plugin says the same, from status alone.
+        // The plugin reports the same, using only the status.
         let status = stage.kubectl(&["ichor", "drain", "status", name]).await;
         assert_eq!(status.code, 0, "{status:?}");
         for word in [&format!("{WORK}/on-{name}"), &budget] {
@@ -97,7 +98,7 @@ fn while_a_budget_blocks_nothing_is_sent_to_talos() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn at_the_drains_time_limit_the_lock_goes_the_cordon_stays_and_a_freed_budget_wakes_it() {
+fn drain_timeout_releases_the_lock_keeps_the_cordon_and_resumes_when_unblocked() {
     on_stage(&BED, async |stage| {
         stage
             .patch_cluster(json!({"spec": {"drain": {"timeout": 1}}}))
@@ -137,7 +138,7 @@ fn at_the_drains_time_limit_the_lock_goes_the_cordon_stays_and_a_freed_budget_wa
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_bare_pod_stops_a_removal_until_it_is_taken_away() {
+fn bare_pod_blocks_a_removal_until_deleted() {
     on_stage(&BED, async |stage| {
         let mut bare = stage.pod("bare", "bare", "worker-1").await;
         bare["metadata"]["ownerReferences"] = json!([]);
@@ -146,7 +147,7 @@ fn a_bare_pod_stops_a_removal_until_it_is_taken_away() {
         stage.delete("worker-1").await;
         let message = stage.stands("worker-1", "DrainFailed").await;
         assert!(message.contains("work/bare"), "{message}");
-        // Refused is refused as a whole: the other pod stays too.
+        // A refused drain evicts nothing, so the other pod stays too.
         assert!(stage.pods().get_opt("web").await.unwrap().is_some());
         stage
             .pods()
@@ -160,7 +161,7 @@ fn a_bare_pod_stops_a_removal_until_it_is_taken_away() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_workload_that_names_the_node_itself_is_said_to_come_back() {
+fn workload_pinned_to_the_node_is_reported_as_returning() {
     on_stage(&BED, async |stage| {
         let pinned: ReplicaSet = serde_json::from_value(json!({
             "metadata": {"name": "pinned"},
@@ -171,7 +172,7 @@ fn a_workload_that_names_the_node_itself_is_said_to_come_back() {
                     "metadata": {"labels": {"app": "pinned"}},
                     "spec": {
                         "nodeName": "worker-1",
-                        // The next one is made while this one ends.
+                        // The replacement pod is created while this one terminates.
                         "terminationGracePeriodSeconds": 2,
                         "containers": [{"name": "main", "image": "none"}],
                     },
@@ -196,7 +197,7 @@ fn a_workload_that_names_the_node_itself_is_said_to_come_back() {
             assert!(message.contains(word), "{word}: {message}");
         }
         assert_eq!(stage.changing_calls(), [""; 0]);
-        // As it advises.
+        // Follow the advice in the message.
         let down = Patch::Merge(json!({"spec": {"replicas": 0}}));
         sets.patch("pinned", &PatchParams::default(), &down)
             .await
@@ -210,7 +211,7 @@ fn a_workload_that_names_the_node_itself_is_said_to_come_back() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_blocked_drain_makes_way_for_a_control_plane_that_died_meanwhile() {
+fn blocked_drain_yields_to_a_dead_control_plane() {
     on_stage(&BED, async |stage| {
         stage.join_spare().await;
         let [alive, dead, _] = &stage.voters;
@@ -219,7 +220,7 @@ fn a_blocked_drain_makes_way_for_a_control_plane_that_died_meanwhile() {
         stage.stands(alive, "DrainFailed").await;
         stage.machine_of(dead).etcd_stop();
         stage.delete(dead).await;
-        // The dead one goes first, and the blocked one says that it made way.
+        // The blocked removal yields, so the dead machine is removed first.
         stage.gone(dead).await;
         assert_eq!(
             stage.changing_calls(),
@@ -228,7 +229,7 @@ fn a_blocked_drain_makes_way_for_a_control_plane_that_died_meanwhile() {
                 format!("Reset of {dead}")
             ]
         );
-        // Three are left: the healthy one would be a third.
+        // Three remain, so removing the healthy one would go below the declared count.
         stage.stands(alive, "BelowDeclaredCount").await;
         stage.until_unlocked().await;
         stage.until_cordoned(alive, false).await;
@@ -242,14 +243,14 @@ fn removed_through(stage: &Stage) -> String {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_workers_blocked_drain_makes_way_for_a_control_plane_and_goes_on_afterwards() {
+fn blocked_worker_drain_yields_to_a_control_plane_and_resumes() {
     on_stage(&BED, async |stage| {
         stage.blocked_pod("worker-1").await;
         stage.delete("worker-1").await;
         stage.stands("worker-1", "DrainFailed").await;
         stage.join_spare().await;
         let name = stage.voters[0].as_str();
-        // Blocked too, so that the worker can be seen to stand back.
+        // Block this drain too, so that the test can observe the worker yielding.
         stage.blocked_pod(name).await;
         stage.delete(name).await;
         stage.stands(name, "DrainFailed").await;
@@ -301,7 +302,7 @@ fn a_second_removal_says_who_holds_the_lock() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_budget_holds_though_somebody_deletes_the_node_object() {
+fn pdb_still_blocks_after_the_node_is_deleted() {
     on_stage(&BED, async |stage| {
         stage.blocked_pod("worker-1").await;
         stage.delete("worker-1").await;

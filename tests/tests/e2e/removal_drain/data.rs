@@ -70,7 +70,7 @@ async fn until_on(stage: &Stage, node: Option<&str>) {
 }
 
 #[test]
-fn the_only_copy_of_data_is_named_and_wiped_only_once_its_loss_is_accepted() {
+fn local_data_is_reported_and_wiped_only_once_its_loss_is_accepted() {
     on_stage(&BED, async |stage| {
         database(stage).await;
         let plan = stage
@@ -98,7 +98,7 @@ fn the_only_copy_of_data_is_named_and_wiped_only_once_its_loss_is_accepted() {
             .patch_status("worker-1", &PatchParams::default(), &long_ago)
             .await
             .unwrap();
-        // Another claim's name is no consent to this one.
+        // Accepting the loss of another claim does not cover this one.
         stage
             .annotate("worker-1", names::ACCEPT_DATA_LOSS, Some("work/other"))
             .await;
@@ -125,7 +125,7 @@ fn the_only_copy_of_data_is_named_and_wiped_only_once_its_loss_is_accepted() {
         assert_eq!(accepted.code, 0, "{accepted:?}");
         stage.gone("worker-1").await;
         assert_eq!(stage.changing_calls(), ["Reset of worker-1"]);
-        // It can run nowhere else.
+        // The pod cannot be scheduled on another Node.
         until_on(stage, None).await;
     });
 }

@@ -19,7 +19,7 @@ fn leases(stage: &Stage) -> Api<Lease> {
 }
 
 #[test]
-fn a_lease_deleted_while_held_is_there_again_before_anything_is_sent() {
+fn deleted_lease_is_recreated_before_any_talos_call() {
     on_stage(&BED, async |stage| {
         stage.blocked_pod("worker-1").await;
         stage.delete("worker-1").await;
@@ -54,9 +54,9 @@ fn a_lease_deleted_while_held_is_there_again_before_anything_is_sent() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_lease_that_a_person_wrote_is_waited_out_whatever_its_times_say() {
+fn external_lease_is_waited_out_regardless_of_its_timestamps() {
     on_stage(&BED, async |stage| {
-        // One has expired by the wall clock, the other never will: both are watched alike.
+        // By wall clock, one Lease has expired and the other never will. Both are treated alike.
         for (target, ahead) in [("worker-1", -1), ("worker-2", 24 * 365 * 900)] {
             let then = Timestamp::now() + SignedDuration::from_hours(ahead);
             let lease = json!({
@@ -86,7 +86,7 @@ fn a_lease_that_a_person_wrote_is_waited_out_whatever_its_times_say() {
     });
 }
 
-/// Every write of the cluster's Lease is answered with 500 from here on; reads go through.
+/// Makes every write to the cluster's Lease fail with 500. Reads still succeed.
 fn no_lease_can_be_written(stage: &Stage) {
     let matcher = format!("PATCH /leases/{}", names::lease_name(CLUSTER));
     let fault = Fault::Status {
@@ -99,7 +99,7 @@ fn no_lease_can_be_written(stage: &Stage) {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_lease_that_cannot_be_renewed_lets_nothing_be_sent_and_leaves_no_trace_of_it() {
+fn failed_lease_renewal_prevents_talos_calls_and_records_no_intent() {
     on_stage(&BED, async |stage| {
         stage.blocked_pod("worker-1").await;
         stage.delete("worker-1").await;
@@ -110,8 +110,8 @@ fn a_lease_that_cannot_be_renewed_lets_nothing_be_sent_and_leaves_no_trace_of_it
         assert!(message.contains(&names::lease_name(CLUSTER)), "{message}");
         assert!(message.contains("500"), "{message}");
 
-        // It stands: nothing is written over and over, and nothing says that it was told to wipe.
-        // Polled, because the watch history reports only changes.
+        // While blocked, the status is not rewritten and records no reset. Polled, because the
+        // watch history reports only changes.
         let seen = std::cell::RefCell::new((String::new(), 0));
         let is_unchanged = async || {
             let machine = stage.machine("worker-1").await;
@@ -134,7 +134,7 @@ fn a_lease_that_cannot_be_renewed_lets_nothing_be_sent_and_leaves_no_trace_of_it
         );
         assert_eq!(stage.changing_calls(), [""; 0]);
 
-        // Nothing was sent, so there is a way back still.
+        // Nothing was sent, so the removal can still be canceled.
         let cancelled = stage
             .kubectl(&["ichor", "remove", "worker-1", "--cancel"])
             .await;
@@ -149,7 +149,7 @@ fn a_lease_that_cannot_be_renewed_lets_nothing_be_sent_and_leaves_no_trace_of_it
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_removal_is_taken_back_once_its_lock_can_be_given_back_and_is_not_called_abandoned() {
+fn cancellation_waits_for_the_lock_release_and_is_not_reported_as_abandoned() {
     on_stage(&BED, async |stage| {
         let before = stage.machine("worker-1").await;
         stage.blocked_pod("worker-1").await;
@@ -196,14 +196,14 @@ async fn finish_without_lease_writes(stage: &Stage) {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_removal_that_cannot_give_its_lock_back_at_its_end_has_ended_all_the_same() {
+fn removal_completes_even_if_the_lock_cannot_be_released() {
     on_stage(&BED, async |stage| {
         hold_before_finishing(stage);
         stage.delete("worker-1").await;
         finish_without_lease_writes(stage).await;
         stage.gone("worker-1").await;
         assert!(stage.lock_holder().await.is_some());
-        // Everything that looks at the cluster now finds a Lease of an object that is gone.
+        // The Lease is now held for an object that no longer exists.
         stage
             .until_cluster(HEALTHY, ConditionStatus::True, "AllHealthy")
             .await;
@@ -216,7 +216,7 @@ fn a_removal_that_cannot_give_its_lock_back_at_its_end_has_ended_all_the_same() 
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn nor_is_one_called_abandoned_whose_machine_is_not_there_to_be_asked() {
+fn unreleased_lock_of_an_unreachable_machine_is_not_reported_as_abandoned() {
     on_stage(&BED, async |stage| {
         let node = stage.machine_of("worker-1");
         node.power_off().await;
@@ -239,7 +239,7 @@ fn nor_is_one_called_abandoned_whose_machine_is_not_there_to_be_asked() {
                     .ok_or("not yet".to_owned())
             })
             .await;
-        // A look at the cluster after the end, and then the Lease goes.
+        // Trigger a cluster reconcile before the Lease can be released.
         stage
             .patch_cluster(json!({"metadata": {"annotations": {"look": "again"}}}))
             .await;

@@ -49,7 +49,7 @@ fn cancelled_before_the_leave_the_node_is_as_it_was() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_removal_that_is_taken_back_ends_managed_wherever_the_agent_dies() {
+fn canceled_removal_restores_the_machine_despite_a_crash_at_any_failpoint() {
     on_stage(&BED, async |stage| {
         let name = stage.voters[0].as_str();
         let (agents, faults) = (stage.bed.agents().unwrap(), stage.bed.proxy().faults());
@@ -77,7 +77,7 @@ fn a_removal_that_is_taken_back_ends_managed_wherever_the_agent_dies() {
             }
             agents.start_again(None).await.unwrap();
             if point == "taken-back-gone" {
-                // Its member is alive: nobody is told to take it out of etcd.
+                // The member is healthy, so the status must not suggest removing it from etcd.
                 let first = stage.observed_after(Timestamp::now()).await;
                 for seen in [first, stage.observed_after(Timestamp::now()).await] {
                     let healthy = find_condition(&seen.conditions, HEALTHY).unwrap();
@@ -96,7 +96,7 @@ fn a_removal_that_is_taken_back_ends_managed_wherever_the_agent_dies() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_cordon_of_somebody_else_stays_when_a_removal_is_taken_back() {
+fn canceled_removal_preserves_an_external_cordon() {
     on_stage(&BED, async |stage| {
         let before = stage.machine("worker-1").await;
         stage.blocked_pod("worker-1").await;
@@ -119,15 +119,15 @@ fn a_cordon_of_somebody_else_stays_when_a_removal_is_taken_back() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn once_the_machine_is_out_of_etcd_a_cancellation_comes_too_late() {
+fn removal_cannot_be_canceled_after_the_etcd_leave() {
     on_stage(&BED, async |stage| {
         stage.join_spare().await;
         let name = stage.voters[0].as_str();
         stage.stop_at("after-leave-confirmed", name).await;
         let refused = stage.kubectl(&["ichor", "remove", name, "--cancel"]).await;
         assert_eq!(refused.code, 3, "{refused:?}");
-        // The annotation itself is nobody's to refuse: the agent goes on all the same. The
-        // webhook went with the agent, so it is written when that is back.
+        // Admission allows the annotation, but the agent ignores it. The webhook is down with the
+        // agent, so write the annotation after the restart.
         let agents = stage.bed.agents().unwrap();
         stage.machine_of(name).lock_next_reset();
         agents.start_again(None).await.unwrap();
@@ -152,7 +152,7 @@ fn once_the_machine_is_out_of_etcd_a_cancellation_comes_too_late() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn allow_delete_taken_off_in_the_middle_holds_the_removal_and_put_back_lets_it_go_on() {
+fn removing_allow_delete_holds_the_removal_until_it_is_restored() {
     on_stage(&BED, async |stage| {
         stage.blocked_pod("worker-1").await;
         stage.delete("worker-1").await;
@@ -181,14 +181,14 @@ fn allow_delete_taken_off_in_the_middle_holds_the_removal_and_put_back_lets_it_g
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_removal_that_was_refused_for_an_hour_goes_on_only_when_it_is_asked_for_again() {
+fn removal_blocked_for_an_hour_must_be_requested_again() {
     on_stage(&BED, async |stage| {
         let name = stage.voters[0].as_str();
         stage.delete(name).await;
         stage.stood(name, "BelowDeclaredCount").await;
         let message = stage.stands(name, "Held").await;
         assert!(message.contains("--cancel"), "{message}");
-        // Somebody adds a sibling: that alone wipes nothing.
+        // Adding a control plane must not trigger the wipe.
         stage.join_spare().await;
         stage
             .stays("it is held", async || {
@@ -198,7 +198,7 @@ fn a_removal_that_was_refused_for_an_hour_goes_on_only_when_it_is_asked_for_agai
                 }
             })
             .await;
-        // Any other token is none.
+        // A wrong token is ignored.
         stage
             .annotate(name, names::CONTINUE_REMOVAL, Some("true"))
             .await;
@@ -211,14 +211,14 @@ fn a_removal_that_was_refused_for_an_hour_goes_on_only_when_it_is_asked_for_agai
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn the_plugin_writes_nothing_where_a_removal_would_wait_unless_told_to() {
+fn plugin_writes_nothing_for_a_blocked_removal_without_wait() {
     on_stage(&BED, async |stage| {
         let name = stage.voters[0].as_str();
         let untouched = async || {
             let machine = stage.machine(name).await;
             assert!(!machine.is_being_deleted() && !machine.consents(names::ALLOW_DELETE));
         };
-        // No terminal to ask on.
+        // There is no terminal to prompt on.
         let asked = stage.kubectl(&["ichor", "remove", name]).await;
         assert_eq!(asked.code, 2, "{asked:?}");
         untouched().await;
@@ -258,7 +258,7 @@ fn the_plugin_writes_nothing_where_a_removal_would_wait_unless_told_to() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn ctrl_c_at_the_question_for_the_second_machine_leaves_that_one_alone() {
+fn ctrl_c_at_the_second_prompt_keeps_the_second_machine() {
     on_stage(&BED, async |stage| {
         let line = "kubectl ichor remove worker-1 worker-2 -w";
         let mut terminal = tokio::process::Command::from(stage.terminal(line));

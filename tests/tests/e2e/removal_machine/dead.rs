@@ -34,14 +34,14 @@ fn a_dead_node_whose_packets_are_dropped_leaves_through_a_peer_and_waits_for_ski
         assert_eq!(calls.len(), 1, "{calls:?}");
         assert_ne!(calls[0].node, name);
         assert_eq!(stage.changing_calls().len(), 1);
-        // Its pod is marked deleted: nobody is there to finish it, and nobody waits for it.
+        // The pod stays terminating because it has no kubelet, and the drain does not wait for it.
         let pod = stage.pods().get_opt("web").await.unwrap();
         assert!(pod.is_none_or(|p| p.metadata.deletion_timestamp.is_some()));
         stage
             .until_voters(&[&stage.voters[1], &stage.voters[2], &stage.spare])
             .await;
 
-        // By consent it is let go, and stays on record.
+        // With skip-reset, the machine is released and recorded as not wiped.
         stage.annotate(name, names::SKIP_RESET, Some("true")).await;
         stage.gone(name).await;
         assert_eq!(stage.calls_of("Reset").len(), 0);
@@ -51,7 +51,7 @@ fn a_dead_node_whose_packets_are_dropped_leaves_through_a_peer_and_waits_for_ski
         assert_eq!(left[0].machine, name);
         assert_eq!(left[0].hardware_uuid, node.hardware_uuid);
 
-        // Seen again it is an alarm, until somebody says that it is dealt with.
+        // If the machine reappears, the cluster is unhealthy until a user clears the record.
         node.power_on().await;
         let message = stage
             .until_cluster(HEALTHY, ConditionStatus::False, "NotWipedSeenAgain")
@@ -78,9 +78,9 @@ fn a_dead_node_whose_packets_are_dropped_leaves_through_a_peer_and_waits_for_ski
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_node_that_dies_while_its_pods_take_their_time_to_end_is_found_dead() {
+fn node_that_dies_during_a_long_grace_period_is_detected() {
     on_stage(&BED, async |stage| {
-        // Ending in good order, for longer than any look at the rest should wait.
+        // The grace period is far longer than the agent should wait between probes.
         let mut pod = stage.pod("slow", "slow", "worker-1").await;
         pod["spec"]["terminationGracePeriodSeconds"] = json!(3600);
         pod["metadata"]["annotations"] = json!({ENDS: "never"});
@@ -102,7 +102,7 @@ fn a_node_that_dies_while_its_pods_take_their_time_to_end_is_found_dead() {
         assert!(message.contains(names::SKIP_RESET), "{message}");
         stage.until_unlocked().await;
         assert_eq!(stage.changing_calls(), [""; 0]);
-        // A living Node would be drained in good order again.
+        // Force-delete the pod, because the drain waits for it again once the Node is back.
         let force = DeleteParams {
             grace_period_seconds: Some(0),
             ..DeleteParams::default()
@@ -115,11 +115,11 @@ fn a_node_that_dies_while_its_pods_take_their_time_to_end_is_found_dead() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_dead_worker_that_comes_back_is_wiped_after_all() {
+fn dead_worker_is_wiped_when_it_returns() {
     on_stage(&BED, async |stage| {
         let node = stage.machine_of("worker-1");
         node.vanish().await.unwrap();
-        // While it goes off its address still refuses.
+        // While it powers off, connections are refused instead of timing out.
         stage
             .until_machine("worker-1", "be silent", |machine| {
                 let ready = machine.condition(READY).ok_or("nothing yet")?;
@@ -139,7 +139,7 @@ fn a_dead_worker_that_comes_back_is_wiped_after_all() {
                     .ok_or(node.reason.clone())
             })
             .await;
-        // For longer than it takes to be called dead; that it is silent is written once.
+        // Wait past the dead threshold. The unreachable status must not be rewritten.
         let before = stage.requests().len();
         tokio::time::sleep(Duration::from_secs(15)).await;
         let path = "/talosmachines/worker-1/status";
@@ -166,7 +166,7 @@ fn a_dead_worker_that_comes_back_is_wiped_after_all() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_machine_that_answers_again_during_its_removal_is_ready_again() {
+fn machine_that_recovers_during_its_removal_is_ready_again() {
     on_stage(&BED, async |stage| {
         stage.blocked_pod("worker-1").await;
         stage.delete("worker-1").await;
@@ -187,7 +187,7 @@ fn a_machine_that_answers_again_during_its_removal_is_ready_again() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn skip_reset_is_ignored_while_the_machine_answers() {
+fn skip_reset_is_ignored_while_the_machine_is_reachable() {
     on_stage(&BED, async |stage| {
         stage
             .annotate("worker-1", names::SKIP_RESET, Some("true"))
@@ -206,8 +206,8 @@ fn a_target_whose_etcd_is_down_leaves_by_id_through_a_survivor() {
         stage.join_spare().await;
         let name = stage.voters[1].as_str();
         stage.machine_of(name).etcd_stop();
-        // What etcd was asked for comes about although it seems to refuse: it is looked for,
-        // and not asked for again.
+        // The call takes effect although it returns an error. The agent must check the result
+        // instead of retrying.
         for other in [&stage.voters[0], &stage.voters[2], &stage.spare] {
             let stopped = CallFault::ServerStopped;
             stage
@@ -268,7 +268,7 @@ fn a_leave_that_etcd_refuses_three_times_goes_on_and_no_reset_comes_before_it() 
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_silent_talos_api_of_a_ready_node_stops_the_removal_and_holds_no_lock() {
+fn unreachable_talos_api_on_a_ready_node_blocks_without_the_lock() {
     on_stage(&BED, async |stage| {
         stage.join_spare().await;
         let name = stage.voters[2].as_str();

@@ -8,7 +8,7 @@ use serde_json::json;
 use super::BED;
 use crate::common::{Stage, leave_by_hand, on_stage, reset_by_hand};
 
-/// Waits until the machine has been told to reset `times` in all.
+/// Waits until the machine has responded to `times` Reset calls in total.
 async fn told_to_reset(stage: &Stage, name: &str, times: usize) {
     stage
         .wait(&format!("reset {times} of {name}"), async || {
@@ -27,14 +27,14 @@ async fn told_to_reset(stage: &Stage, name: &str, times: usize) {
 }
 
 #[test]
-fn a_reset_answered_locked_is_sent_again_since_it_is_known_not_to_have_started() {
+fn locked_reset_is_retried_because_it_never_started() {
     on_stage(&BED, async |stage| {
         let node = stage.machine_of("worker-1");
         let boot = node.now().boot_id;
         node.lock_next_reset();
         stage.delete("worker-1").await;
         told_to_reset(stage, "worker-1", 1).await;
-        // Accepted by the call's answer, and nothing came of it.
+        // The call succeeded, but the reset did not start.
         assert_eq!(stage.calls_of("Reset")[0].code, "OK");
         assert_eq!(node.now().boot_id, boot);
         stage.gone("worker-1").await;
@@ -44,9 +44,9 @@ fn a_reset_answered_locked_is_sent_again_since_it_is_known_not_to_have_started()
 }
 
 #[test]
-fn an_accepted_reset_is_never_repeated_while_it_may_still_be_running() {
+fn accepted_reset_is_not_repeated_while_it_may_be_running() {
     on_stage(&BED, async |stage| {
-        // The agent that sent it is gone, and the one that goes on knows only the intent.
+        // The agent exits after the call, so the restarted agent has only the recorded intent.
         stage.stop_at("reset-after-call", "worker-1").await;
         let agents = stage.bed.agents().unwrap();
         agents.start_again(None).await.unwrap();
@@ -71,7 +71,7 @@ fn a_wiped_node_that_its_platform_configures_again_is_rejoined_and_not_done() {
         assert!(node.now().node_id.is_some());
         assert_ne!(node.now().node_id, installed);
         stage.until_unlocked().await;
-        // While etcd lists a member of it, no consent ends this.
+        // accept-rejoin has no effect while the machine is an etcd member.
         stage
             .wait("it to be a member again", async || {
                 let members = stage.bed.etcd_members().await.map_err(|e| e.to_string())?;
@@ -94,7 +94,7 @@ fn a_wiped_node_that_its_platform_configures_again_is_rejoined_and_not_done() {
             .await;
         stage.stands(name, "Rejoined").await;
 
-        // Reset by hand it is found in maintenance, its second member taken out.
+        // After a manual reset, the agent finds it in maintenance mode and removes its new member.
         node.set_platform_config(false);
         reset_by_hand(stage.bed, name).await;
         stage.gone(name).await;
@@ -107,7 +107,7 @@ fn a_wiped_node_that_its_platform_configures_again_is_rejoined_and_not_done() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_rejoined_worker_is_left_to_a_new_object_by_consent() {
+fn accept_rejoin_releases_a_rejoined_worker_for_adoption() {
     on_stage(&BED, async |stage| {
         let node = stage.machine_of("worker-1");
         stage.delete("worker-1").await;
@@ -118,7 +118,7 @@ fn a_rejoined_worker_is_left_to_a_new_object_by_consent() {
             .annotate("worker-1", names::ACCEPT_REJOIN, Some("true"))
             .await;
         stage.gone("worker-1").await;
-        // The machine lives on under its name, and may take pods.
+        // The machine keeps running under its name and is schedulable.
         stage.until_cordoned("worker-1", false).await;
         let installed = node.now().node_id;
         stage.create(stage.object("worker-1", true)).await;
@@ -134,16 +134,16 @@ fn a_rejoined_worker_is_left_to_a_new_object_by_consent() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_machine_whose_platform_configures_it_is_reset_without_a_reboot() {
+fn platform_configured_machine_is_reset_without_a_reboot() {
     on_stage(&BED, async |stage| {
         let node = stage.machine_of("worker-1");
         node.set_platform_config(true);
-        // Somebody else's finalizer keeps the record readable.
+        // A second finalizer keeps the status readable.
         let finalizers = json!([names::MACHINE_FINALIZER, "example.org/reader"]);
         stage
             .patch("worker-1", json!({"metadata": {"finalizers": finalizers}}))
             .await;
-        // The agent that saw it stop is gone before it has been off for long enough.
+        // The agent that saw the services stop exits before the machine has been off long enough.
         stage
             .stop_at("reset-after-services-stopped", "worker-1")
             .await;
@@ -173,7 +173,7 @@ fn a_machine_whose_platform_configures_it_is_reset_without_a_reboot() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_machine_whose_static_address_was_wiped_is_found_where_it_is_now() {
+fn wipe_is_confirmed_at_the_new_address_after_a_static_one_is_lost() {
     on_stage(&BED, async |stage| {
         let elsewhere = stage.bed.sim().spare_address();
         let node = stage.machine_of("worker-1");
@@ -198,7 +198,7 @@ fn a_machine_whose_static_address_was_wiped_is_found_where_it_is_now() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_machine_that_was_seen_to_reset_and_never_comes_back_counts_as_wiped() {
+fn machine_that_never_returns_from_an_observed_reset_counts_as_wiped() {
     on_stage(&BED, async |stage| {
         stage.machine_of("worker-1").set_after_wipe(AfterWipe::Lost);
         stage.delete("worker-1").await;
@@ -209,7 +209,7 @@ fn a_machine_that_was_seen_to_reset_and_never_comes_back_counts_as_wiped() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_machine_with_a_broken_disk_is_let_go_by_the_way_that_it_names() {
+fn machine_with_a_broken_disk_is_released_as_the_message_suggests() {
     on_stage(&BED, async |stage| {
         let node = stage.machine_of("worker-1");
         node.disk_gone();
@@ -232,14 +232,14 @@ fn a_machine_with_a_broken_disk_is_let_go_by_the_way_that_it_names() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_node_that_rebooted_between_leave_and_reset_leaves_again_under_its_new_member_id() {
+fn node_that_reboots_between_leave_and_reset_leaves_again() {
     on_stage(&BED, async |stage| {
         stage.join_spare().await;
         let name = stage.voters[0].as_str();
         let node = stage.machine_of(name);
         let first = stage.machine(name).await.identity().etcd_member_id;
         stage.stop_at("after-leave-confirmed", name).await;
-        // It boots, and its etcd does not come up yet.
+        // The machine boots, but etcd does not start yet.
         node.etcd_stop();
         node.power_cycle().await;
         stage
@@ -256,7 +256,7 @@ fn a_node_that_rebooted_between_leave_and_reset_leaves_again_under_its_new_membe
         stage.until_unlocked().await;
         assert_eq!(stage.calls_of("Reset").len(), 0);
 
-        // Its etcd joins again: it leaves once more, then it is wiped.
+        // The machine rejoins etcd, leaves again and is then wiped.
         node.etcd_start();
         stage.gone(name).await;
         let left: Vec<String> = stage
@@ -278,7 +278,7 @@ fn a_node_that_rebooted_between_leave_and_reset_leaves_again_under_its_new_membe
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_machine_that_joined_again_can_be_taken_back_until_it_leaves_again() {
+fn removal_of_a_rejoined_machine_can_be_canceled_until_it_leaves_again() {
     on_stage(&BED, async |stage| {
         stage.join_spare().await;
         let name = stage.voters[0].as_str();
@@ -311,7 +311,7 @@ fn a_machine_that_joined_again_can_be_taken_back_until_it_leaves_again() {
         stage.until_unlocked().await;
         stage.until_cordoned(name, false).await;
         let mut calls = stage.changing_calls();
-        // It may have led.
+        // The machine may have been the etcd leader.
         calls.retain(|call| !call.starts_with("EtcdForfeitLeadership"));
         assert_eq!(
             calls,
@@ -324,21 +324,21 @@ fn a_machine_that_joined_again_can_be_taken_back_until_it_leaves_again() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_machine_that_rebooted_after_its_removal_by_id_can_join_no_more_and_is_wiped() {
+fn member_removed_by_id_cannot_rejoin_after_a_reboot_and_is_wiped() {
     on_stage(&BED, async |stage| {
         stage.join_spare().await;
         let name = stage.voters[0].as_str();
         let node = stage.machine_of(name);
         node.etcd_stop();
         stage.stop_at("after-leave-confirmed", name).await;
-        // etcd refuses a removal for some seconds after a member connected: it is asked
-        // again then, and takes it once.
+        // etcd rejects removals for a few seconds after a member connects. The agent retries, so
+        // count only successful calls.
         let removed = || {
             let calls = stage.calls_of("EtcdRemoveMemberByID");
             calls.iter().filter(|c| c.code == "OK").count()
         };
         assert_eq!(removed(), 1);
-        // Its data stayed, so its etcd ends at every start, in every boot.
+        // The machine still has its old etcd data, so etcd exits on every start.
         node.etcd_start();
         node.power_cycle().await;
         stage.bed.agents().unwrap().start_again(None).await.unwrap();
@@ -363,7 +363,7 @@ fn two_machines_that_vanish_in_the_middle_do_not_wait_for_each_other() {
             assert!(message.contains(names::SKIP_RESET), "{message}");
             stage.until_unlocked().await;
         }
-        // Out of etcd, the control plane holds up nobody: the cluster is three.
+        // The control plane has left etcd, so the cluster is stable with three.
         stage
             .until_cluster(
                 "Transitioning",
@@ -371,7 +371,7 @@ fn two_machines_that_vanish_in_the_middle_do_not_wait_for_each_other() {
                 "StableControlPlaneCount",
             )
             .await;
-        // One comes back and is wiped; the other is let go by consent.
+        // One returns and is wiped. The other is released with skip-reset.
         stage.machine_of("worker-1").power_on().await;
         stage.gone("worker-1").await;
         stage.annotate(name, names::SKIP_RESET, Some("true")).await;
@@ -384,7 +384,7 @@ fn two_machines_that_vanish_in_the_middle_do_not_wait_for_each_other() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_machine_found_in_maintenance_is_sent_nothing() {
+fn machine_in_maintenance_mode_is_removed_without_talos_calls() {
     on_stage(&BED, async |stage| {
         stage.join_spare().await;
         let name = stage.voters[0].as_str();
@@ -410,14 +410,14 @@ fn a_machine_found_in_maintenance_is_sent_nothing() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_machine_that_never_joined_is_let_go_and_sent_nothing() {
+fn machine_that_never_joined_is_released_without_talos_calls() {
     on_stage(&BED, async |stage| {
         let name = stage.spare.as_str();
         stage.patch(name, json!({"spec": {"approved": true}})).await;
         stage
             .until_condition(name, "Ready", ConditionStatus::False, "Maintenance")
             .await;
-        // It is no reason to call the cluster ill.
+        // The machine must not make the cluster unready.
         let well = async || {
             let status = stage.cluster().await.status.unwrap_or_default();
             let ready = status.conditions.into_iter().find(|c| c.type_ == "Ready");

@@ -13,7 +13,7 @@ use crate::common::Stage;
 
 #[test]
 #[ignore = "make proof: it takes two minutes"]
-fn clusters_that_are_too_many_or_go() {
+fn why_resolves_duplicate_and_terminating_clusters() {
     play(Act::Cluster, async |play| {
         let stage = play.stage;
         play.delete_blocked("worker-1").await;
@@ -49,7 +49,7 @@ async fn create(stage: &Stage, name: &str, spec: &Value) {
     stage.clusters().create(&params, &cluster).await.unwrap();
 }
 
-/// One machine more for the machine `name`, in another cluster.
+/// Creates a second TalosMachine for `name`, in another cluster.
 async fn declare(stage: &Stage, cluster: &str, name: &str, approved: bool) {
     let mut object = stage.object(name, approved);
     object["metadata"]["name"] = json!(format!("{cluster}-{name}"));
@@ -72,7 +72,7 @@ async fn kubeconfig(stage: &Stage, url: &str) {
     secrets.patch("own", &params, &secret).await.unwrap();
 }
 
-/// A cluster that goes with another object, though nobody has said that it may.
+/// A cluster that is garbage collected with its owner but lacks allow-delete.
 async fn owned(play: &Play<'_>, spec: &Value) {
     let (stage, name) = (play.stage, "owned");
     create(stage, name, spec).await;
@@ -90,7 +90,7 @@ async fn owned(play: &Play<'_>, spec: &Value) {
     ] {
         patch(stage, name, json!({"metadata": metadata})).await;
     }
-    // Somebody else is not done with its machine.
+    // Another controller's finalizer holds the machine.
     let machine = format!("{name}-{}", stage.spare);
     let finalizers = [names::MACHINE_FINALIZER, "example.org/reader"];
     let held = json!({"metadata": {"finalizers": finalizers}});
@@ -105,14 +105,14 @@ async fn owned(play: &Play<'_>, spec: &Value) {
     play.ended(name, tearing).await;
 }
 
-/// A cluster whose machines are to be wiped, and that turns out to be the agent's own.
+/// A cluster with the Reset policy that turns out to be the agent's own.
 async fn own(play: &Play<'_>, mut spec: Value) {
     let (stage, name) = (play.stage, "own");
     kubeconfig(stage, "https://127.0.0.1:1").await;
     spec["kubernetes"] = json!({"credentialsSecretRef": {"name": "own"}});
     spec["deletionPolicy"] = json!("Reset");
     create(stage, name, &spec).await;
-    // Deleted before the agent has taken it on, it would be gone at once.
+    // Wait for the agent to adopt the cluster. Otherwise it would be deleted immediately.
     play.told(name, Why::Cluster(Cluster::NoMachines)).await;
     let allow = json!({"metadata": {"annotations": {names::ALLOW_DELETE: "true"}}});
     patch(stage, name, allow).await;

@@ -13,7 +13,7 @@ use crate::common::leave_by_hand;
 
 #[test]
 #[ignore = "make proof: it takes two minutes"]
-fn a_control_plane_and_the_etcd_around_it() {
+fn why_resolves_control_plane_and_etcd_blocks() {
     play(Act::Etcd, async |play| {
         let (stage, spare) = (play.stage, play.stage.spare.as_str());
         let [going, sick, other] = stage.voters.each_ref().map(String::as_str);
@@ -21,7 +21,7 @@ fn a_control_plane_and_the_etcd_around_it() {
         stage.blocked_pod(going).await;
         stage.delete(going).await;
 
-        // A fourth is needed, and one is there.
+        // The removal needs a fourth control plane, and the spare is available.
         let count = Why::Removal(Removal::BelowDeclaredCount);
         let said = play.told(going, count).await;
         let pending = Why::Machine(Machine::NotApproved);
@@ -35,7 +35,7 @@ fn a_control_plane_and_the_etcd_around_it() {
         tokio::join!(
             play.mend(spare, Why::Machine(Machine::Maintenance)),
             async {
-                // A control plane that joins comes before the worker, whose drain stands still.
+                // A joining control plane takes priority over the worker's blocked drain.
                 play.told("worker-1", yielded).await;
                 play.told(going, learner).await;
                 stage.machine_of(spare).hold_learner(false);
@@ -90,7 +90,7 @@ fn a_control_plane_and_the_etcd_around_it() {
             play.ended(name, why).await;
         }
 
-        // The sick one goes first: what it is refused on its way is tried again.
+        // The unhealthy machine is removed first, and its rejected calls are retried.
         let survivors = [going, other, spare].map(|name| stage.machine_of(name));
         for node in survivors {
             node.fault("EtcdRemoveMemberByID", Fault::UnhealthyCluster);
@@ -126,14 +126,14 @@ fn a_control_plane_and_the_etcd_around_it() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn control_planes_that_somebody_took_out_of_etcd_by_hand() {
+fn why_resolves_members_removed_from_etcd_manually() {
     play(Act::Shrunk, async |play| {
         let stage = play.stage;
         let [going, one, two] = stage.voters.each_ref().map(String::as_str);
         stage.unmanage(&stage.spare).await;
         stage.delete(going).await;
         for name in [one, two] {
-            // Not while etcd elects.
+            // Retry, because the leave fails during an etcd election.
             let leave = async || {
                 let left = leave_by_hand(stage.bed, name).await;
                 left.map_err(|refused| refused.to_string())
@@ -151,7 +151,7 @@ fn control_planes_that_somebody_took_out_of_etcd_by_hand() {
             leader.map(drop).ok_or_else(String::new)
         };
         stage.wait("the agent to see a leader", leads).await;
-        // Each boots and joins again.
+        // Each machine reboots and rejoins.
         let out = Why::Machine(Machine::EtcdUnhealthy);
         play.told(one, out).await;
         let last = Why::Removal(Removal::LastControlPlane);
@@ -160,16 +160,16 @@ fn control_planes_that_somebody_took_out_of_etcd_by_hand() {
         let few = Why::Removal(Removal::QuorumWouldBreak);
         play.mend(going, few).await;
 
-        // A fourth that nobody has declared yet.
+        // A fourth control plane that has no TalosMachine yet.
         let node = stage.machine_of(going);
         node.fault("Reset", Fault::UnhealthyCluster);
         stage.join(&stage.spare).await;
-        // `init` declares what has a Node.
+        // `init` creates TalosMachines only for existing Nodes.
         let kubelets = stage.bed.kubelets();
         let registered = kubelets.wait_ready(&stage.spare, "True", stage.patience);
         registered.await.unwrap();
 
-        // It reboots between its leave and its reset, and its etcd does not come up yet.
+        // The machine reboots between its leave and its reset, and etcd does not start yet.
         let rejoining = Why::Removal(Removal::Rejoining);
         let reboots = async {
             stage.stands(going, "ResetFailed").await;

@@ -17,11 +17,11 @@ use crate::common::{Stage, WORK};
 
 #[test]
 #[ignore = "make proof: it takes two minutes"]
-fn workers_that_go_one_after_the_other() {
+fn why_resolves_worker_wipe_blocks() {
     play(Act::Wipe, async |play| {
         let stage = play.stage;
 
-        // Off, and let go with its data: until it is there again.
+        // A powered-off machine is released without a wipe and later reappears.
         let dead = stage.machine_of("worker-4");
         dead.vanish().await.unwrap();
         let down = ichor_api::ConditionStatus::False;
@@ -38,7 +38,7 @@ fn workers_that_go_one_after_the_other() {
         let again = Why::Cluster(Cluster::NotWipedSeenAgain);
         play.mend("worker-4", again).await;
 
-        // Silent, then without a disk.
+        // A machine is unreachable, then loses its disk.
         let broken = stage.machine_of("worker-3");
         broken.slow(Duration::from_mins(5));
         stage.delete("worker-3").await;
@@ -54,7 +54,7 @@ fn workers_that_go_one_after_the_other() {
         play.ended("worker-3", empty).await;
         stage.gone("worker-3").await;
 
-        // Its static address is wiped with the rest.
+        // The wipe also erases this machine's static address.
         let (old, new) = (
             stage.machine_of("worker-2").address(),
             stage.bed.sim().spare_address(),
@@ -74,8 +74,8 @@ fn workers_that_go_one_after_the_other() {
         let awaited = Why::Removal(Removal::AwaitingWipe);
         play.edit("worker-2", awaited, &editor).await;
 
-        // The last one. Its platform configures it anew.
-        // Under `auto`, the deletion itself would waive the last-worker rule.
+        // The last worker, which its platform reconfigures after the wipe. Under `auto`, the
+        // deletion itself would waive the last-worker rule.
         let schedulable = json!({"spec": {"schedulable": "true"}});
         stage.patch_cluster(schedulable).await;
         web(stage).await;
@@ -90,7 +90,7 @@ fn workers_that_go_one_after_the_other() {
             Some(call) if call.node == "worker-1" => Ok(()),
             other => Err(format!("{other:?}")),
         };
-        // Before the reset the agent would see that, and power it off.
+        // If this were set before the reset, the agent would detect it and power the machine off.
         let configured = async {
             stage.wait("its reset", reset).await;
             stage.machine_of("worker-1").set_platform_config(true);
@@ -107,7 +107,7 @@ fn workers_that_go_one_after_the_other() {
     });
 }
 
-/// Two pods, one of them on worker-1, and a budget that lets neither go.
+/// Runs two pods, one on worker-1, with a PodDisruptionBudget that allows no eviction.
 async fn web(stage: &Stage) {
     for node in ["worker-1", &stage.voters[0]] {
         let labelled = Patch::Merge(json!({"metadata": {"labels": {"group": "why"}}}));

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use super::{Act, Play, Why, command, play};
 use crate::common::{SOON, Stage, WORK};
 
-/// Does what admission refuses while it is served.
+/// Makes a write that admission would deny, by temporarily deleting the webhook.
 async fn unguarded(stage: &Stage, write: impl AsyncFn() -> kube::Result<()>) {
     let webhooks: Api<ValidatingWebhookConfiguration> = Api::all(stage.admin.clone());
     let mut webhook = webhooks.get("ichor").await.unwrap();
@@ -34,9 +34,9 @@ async fn unguarded(stage: &Stage, write: impl AsyncFn() -> kube::Result<()>) {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_worker_and_what_is_wrong_with_its_object() {
+fn why_resolves_problems_with_a_worker_object() {
     play(Act::Worker, async |play| {
-        // Older than the others will be when they have been taken back.
+        // Create this first, so that it is older than the objects that cancellations recreate.
         let mut ghost = play.stage.object("worker-4", true);
         ghost["metadata"]["name"] = json!("ghost");
         ghost["spec"]["clusterRef"]["name"] = json!("elsewhere");
@@ -72,7 +72,7 @@ async fn objects(play: &Play<'_>) {
     let why = Why::Machine(Machine::DuplicateAddress);
     play.edit("twin", why, &editor).await;
 
-    // The wrong role, seen before and after the object was taken for the machine's.
+    // A wrong role, detected both before and after the machine is adopted.
     let identity = stage.machine("worker-4").await.identity();
     stage.unmanage("worker-4").await;
     let mut object = stage.object("worker-4", true);
@@ -89,7 +89,7 @@ async fn objects(play: &Play<'_>) {
     play.mend("worker-4", why).await;
 }
 
-/// One removal, whose drain is held up so that it does not end.
+/// One removal, with a blocked drain to keep it from finishing.
 async fn removal(play: &Play<'_>) {
     let (stage, name) = (play.stage, "worker-1");
     let node_name = json!({"spec": {"nodeName": AGENT_NODE}});
@@ -141,7 +141,7 @@ async fn removal(play: &Play<'_>) {
     stage.stands(name, "DrainFailed").await;
 }
 
-/// A claim, bound to a volume that can be reached from this Node alone.
+/// A claim bound to a volume that only this Node can access.
 async fn local_volume(stage: &Stage, node: &str) {
     let volumes: Api<PersistentVolume> = Api::all(stage.admin.clone());
     let claims: Api<PersistentVolumeClaim> = Api::namespaced(stage.admin.clone(), WORK);
@@ -172,7 +172,7 @@ async fn local_volume(stage: &Stage, node: &str) {
     claims.create(&params, &claim).await.unwrap();
 }
 
-/// The Secret is missing: `why` leads to `doctor`, and that to the commands.
+/// With the Secret missing, `why` suggests `doctor`, which prints the commands that fix it.
 async fn credentials(play: &Play<'_>) {
     let stage = play.stage;
     let secret = json!({"spec": {"talos": {"credentialsSecretRef": {"name": "renewed"}}}});

@@ -54,7 +54,7 @@ fn a_stripped_finalizer_leaves_a_record_that_names_the_node() {
         stage.until_cordoned("worker-1", true).await;
         assert_eq!(stage.changing_calls(), [""; 0]);
 
-        // A new object that adopts the machine ends it.
+        // Adopting the machine with a new object clears the record.
         stage.create(stage.object("worker-1", true)).await;
         stage
             .until_cluster(HEALTHY, ConditionStatus::True, "AllHealthy")
@@ -66,7 +66,7 @@ fn a_stripped_finalizer_leaves_a_record_that_names_the_node() {
 #[test]
 fn a_cascade_without_the_annotation_is_held() {
     on_stage(&BED, async |stage| {
-        // An owner can be added only where a deletion would be allowed.
+        // Adding an owner reference requires allow-delete.
         let owners: Api<ConfigMap> = Api::default_namespaced(stage.admin.clone());
         let owner = json!({"metadata": {"name": "owner"}});
         let owner = owners
@@ -88,7 +88,7 @@ fn a_cascade_without_the_annotation_is_held() {
         stage.patch("worker-1", owned).await;
         stage.annotate("worker-1", names::ALLOW_DELETE, None).await;
 
-        // The garbage collector is let through, and the agent holds what it began.
+        // Admission allows the garbage collector's deletion, and the agent holds the removal.
         owners
             .delete("owner", &DeleteParams::default())
             .await

@@ -1,4 +1,4 @@
-//! The TalosCluster is deleted.
+//! Tests of TalosCluster deletion.
 
 use ichor_api::common::find_condition;
 use ichor_api::conditions::READY;
@@ -14,7 +14,7 @@ use serde_json::json;
 use super::BED;
 use crate::common::{Stage, denied, on_stage};
 
-/// Deletes the cluster, with the annotation.
+/// Sets allow-delete and deletes the cluster.
 async fn delete_cluster(stage: &Stage) {
     stage
         .patch_cluster(json!({"metadata": {"annotations": {names::ALLOW_DELETE: "true"}}}))
@@ -84,7 +84,7 @@ fn a_cluster_deleted_during_a_removal_is_torn_down() {
         stage.until_cordoned("worker-1", true).await;
         delete_cluster(stage).await;
         all_gone(stage).await;
-        // The removal goes no further, and leaves nothing behind.
+        // The removal stops and its cordon is reverted.
         stage.until_cordoned("worker-1", false).await;
         assert_eq!(stage.changing_calls(), [""; 0]);
         assert!(stage.pods().get_opt("on-worker-1").await.unwrap().is_some());
@@ -93,12 +93,12 @@ fn a_cluster_deleted_during_a_removal_is_torn_down() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_removal_past_its_leave_is_finished_before_the_cluster_goes() {
+fn removal_past_its_leave_finishes_before_the_cluster_is_deleted() {
     on_stage(&BED, async |stage| {
         stage.join_spare().await;
         let name = stage.voters[0].as_str();
         stage.stop_at("after-leave-confirmed", name).await;
-        // The machine answers too slowly to be reset yet.
+        // The machine responds too slowly to be reset yet.
         stage
             .machine_of(name)
             .slow(std::time::Duration::from_mins(5));
@@ -107,7 +107,8 @@ fn a_removal_past_its_leave_is_finished_before_the_cluster_goes() {
         agents.wait_ready(1, crate::common::SOON).await.unwrap();
         stage.stands(name, "NodeUnreachable").await;
         delete_cluster(stage).await;
-        // Workers go at once; the survivors stay to be asked about the member that left.
+        // Workers are released immediately. The control planes stay to confirm that the member
+        // left.
         stage.gone("worker-1").await;
         stage.gone("worker-2").await;
         stage
@@ -137,9 +138,9 @@ async fn put(secrets: &Api<Secret>, key: &str, text: &str) {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn the_agents_own_cluster_is_never_reset_and_a_kubeconfig_gets_nothing_of_the_agent() {
+fn own_cluster_is_never_reset_and_kubeconfigs_cannot_use_agent_resources() {
     on_stage(&BED, async |stage| {
-        // Without a kubeconfig of its own the policy is not even taken.
+        // The Reset policy is rejected without a kubeconfig Secret.
         let reset = kube::api::Patch::Merge(json!({"spec": {"deletionPolicy": "Reset"}}));
         let params = kube::api::PatchParams::default();
         let answer = stage.clusters().patch("demo", &params, &reset).await;
@@ -164,7 +165,7 @@ fn the_agents_own_cluster_is_never_reset_and_a_kubeconfig_gets_nothing_of_the_ag
             }}))
             .await;
         delete_cluster(stage).await;
-        // Whoever writes the Secret gets no program run, no file sent, and nothing quoted.
+        // The Secret must not make the agent run a program, send a file or quote its contents.
         let plane = stage.bed.control_plane();
         let good = plane
             .kubeconfig(&[Context::new(MARK, "admin", plane.url())])
@@ -214,7 +215,7 @@ fn the_agents_own_cluster_is_never_reset_and_a_kubeconfig_gets_nothing_of_the_ag
                 }
             })
             .await;
-        // The way out that it names.
+        // Apply the fix that the message suggests.
         stage
             .patch_cluster(json!({"spec": {"deletionPolicy": "Orphan"}}))
             .await;

@@ -1,4 +1,4 @@
-//! The namespace of a cluster is deleted.
+//! Tests that delete a cluster's namespace.
 
 use ichor_api::{TalosCluster, TalosMachine, names};
 use k8s_openapi::api::core::v1::Namespace;
@@ -10,7 +10,7 @@ use serde_json::json;
 use super::BED;
 use crate::common::{Stage, denied, on_stage};
 
-/// A namespace with a cluster of three whose machines were never seen.
+/// Creates a namespace with a cluster of three machines that the agent never reached.
 async fn doomed(stage: &Stage, name: &str, guarded: bool) {
     let namespaces: Api<Namespace> = Api::all(stage.admin.clone());
     let labels = if guarded {
@@ -106,7 +106,7 @@ fn in_a_terminating_namespace_all_machines_are_let_go() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_guarded_namespace_goes_only_when_its_guard_is_taken_off() {
+fn guarded_namespace_is_deleted_only_after_removing_the_label() {
     on_stage(&BED, async |stage| {
         doomed(stage, "guarded", true).await;
         let namespaces: Api<Namespace> = Api::all(stage.admin.clone());

@@ -12,10 +12,10 @@ use crate::common::on_stage;
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_cluster_made_again_is_known_by_its_etcd_and_what_has_none_waits_to_be_told() {
+fn recreated_cluster_readopts_etcd_members_and_other_machines_need_consent() {
     on_stage(&BED, async |stage| {
         let first = stage.cluster().await.metadata.uid.unwrap();
-        // The object goes by force, its machines stay: no machine can be deleted meanwhile.
+        // Force-delete the TalosCluster. Failing machine deletions keeps its TalosMachines.
         stage.bed.proxy().faults().set(
             Fault::Status {
                 code: 500,
@@ -47,10 +47,10 @@ fn a_cluster_made_again_is_known_by_its_etcd_and_what_has_none_waits_to_be_told(
             })
             .await;
 
-        // Missing: nothing is done to a node, and cancel is the way out.
+        // Without the cluster, no machine is changed and the removal can only be canceled.
         stage.delete("worker-2").await;
         let message = stage.stands("worker-2", "ClusterMissing").await;
-        // Only now: a pass over the cluster's own teardown may have been under way until here.
+        // Clear the fault only now, because a teardown reconcile may still have been running.
         stage.bed.proxy().faults().clear();
         assert!(message.contains("--cancel"), "{message}");
         stage
@@ -58,7 +58,7 @@ fn a_cluster_made_again_is_known_by_its_etcd_and_what_has_none_waits_to_be_told(
             .await;
         stage.gone("worker-2").await;
 
-        // Another object of that name.
+        // Create a new TalosCluster with the same name.
         create_cluster(&stage.admin, 3, None, &[]).await.unwrap();
         // worker-1 is now the last worker.
         stage
@@ -98,7 +98,7 @@ fn a_cluster_made_again_is_known_by_its_etcd_and_what_has_none_waits_to_be_told(
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn under_a_second_cluster_of_the_same_etcd_nothing_disruptive_runs() {
+fn duplicate_cluster_runs_no_disruptive_operation() {
     on_stage(&BED, async |stage| {
         let twin: TalosCluster = serde_json::from_value(json!({
             "metadata": {"name": "twin", "annotations": {names::ALLOW_DELETE: "true"}},

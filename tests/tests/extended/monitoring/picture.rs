@@ -9,7 +9,7 @@ const ROW: f64 = 28.0;
 const GAP: f64 = 8.0;
 const LINES: [&str; 4] = ["#73bf69", "#f2cc0c", "#5794f2", "#ff9830"];
 
-/// A line of a panel.
+/// One time series in a panel.
 pub struct Series {
     pub name: String,
     /// Time and value.
@@ -17,7 +17,7 @@ pub struct Series {
 }
 
 impl Series {
-    /// One result of a range query, named as the panel wants it.
+    /// Builds a series from a range query result, named by the target's `legendFormat`.
     pub fn new(target: &Value, result: &Value) -> Self {
         let mut name = target["legendFormat"].as_str().unwrap().to_owned();
         for (label, value) in result["metric"].as_object().unwrap() {
@@ -69,7 +69,7 @@ pub fn draw(dashboard: &Value, data: &[Vec<Series>]) -> String {
     )
 }
 
-/// A coloured tile for each last value.
+/// Draws a colored tile for the last value of each series.
 fn tiles(field: &Value, series: &[Series], w: f64, h: f64) -> String {
     let mut text = String::new();
     let width = (w - 12.0) / f64::from(u32::try_from(series.len()).unwrap());
@@ -99,7 +99,7 @@ fn tiles(field: &Value, series: &[Series], w: f64, h: f64) -> String {
     text
 }
 
-/// A line for each series, over the time that all panels share.
+/// Draws a line for each series over the time range that all panels share.
 fn graph(field: &Value, series: &[Series], data: &[Vec<Series>], w: f64, h: f64) -> String {
     let times = || data.iter().flatten().flat_map(|s| &s.points).map(|p| p.0);
     let (from, to) = (
@@ -134,7 +134,7 @@ fn graph(field: &Value, series: &[Series], data: &[Vec<Series>], w: f64, h: f64)
         let points: Vec<_> = points
             .map(|p| format!("{:.1},{:.1}", x(p.0), y(p.1)))
             .collect();
-        // One that lies on another stays to be seen.
+        // Dashes keep overlapping lines visible.
         let dashes = if n == 0 {
             ""
         } else {

@@ -20,7 +20,7 @@ impl Prometheus {
     pub async fn start(stage: &Stage) -> Self {
         let program = build_script("prometheus", |line| eprintln!("{line}")).await;
         let folder = tempfile::tempdir().unwrap();
-        // The test does not wait for half an hour.
+        // Lower the alert's threshold from 30 minutes.
         let rules = shipped("rules.yaml")["spec"].to_string();
         let sooner = rules.replace("> 1800", "> 20");
         assert_ne!(rules, sooner);
@@ -32,7 +32,7 @@ impl Prometheus {
             "scrape_configs": [{
                 "job_name": "ichor-metrics",
                 "honor_labels": shipped("service-monitor.yaml")["spec"]["endpoints"][0]["honorLabels"],
-                // The operator labels what it finds in this way.
+                // The same target labels that the Prometheus Operator adds.
                 "static_configs": [{
                     "targets": [agent.http],
                     "labels": {"namespace": "ichor-system", "pod": agent.pod},
@@ -66,7 +66,7 @@ impl Prometheus {
         prometheus
     }
 
-    /// The `data` of an answer of its API.
+    /// Queries the Prometheus API and returns the response's `data`.
     pub async fn ask(&self, path: &str, query: &[(&str, &str)]) -> Result<Value, String> {
         let url = format!("http://{}/api/v1/{path}", self.address);
         let url = reqwest::Url::parse_with_params(&url, query).unwrap();
@@ -78,7 +78,7 @@ impl Prometheus {
         }
     }
 
-    /// The first alert that gets into this state.
+    /// Waits for an alert in `state` and returns it.
     pub async fn alert(&self, stage: &Stage, state: &str) -> Value {
         let what = format!("an alert to be {state}");
         stage
@@ -91,7 +91,7 @@ impl Prometheus {
             .await
     }
 
-    /// The values of the dashboard's variables, all of them chosen.
+    /// The values of the dashboard's variables with "All" selected.
     pub async fn choose_all(&self, dashboard: &Value) -> Vec<(String, String)> {
         let mut chosen = Vec::new();
         for variable in dashboard["templating"]["list"].as_array().unwrap() {
@@ -110,7 +110,7 @@ impl Prometheus {
         chosen
     }
 
-    /// What a panel's query gives since the start.
+    /// The results of a panel's query since Prometheus started.
     pub async fn series(&self, target: &Value, chosen: &[(String, String)]) -> Vec<Series> {
         let query = fill(target["expr"].as_str().unwrap(), chosen);
         let [start, end] = [self.since, Timestamp::now()].map(|time| time.as_second().to_string());

@@ -18,9 +18,9 @@ const SKIP_RECONCILE: &str = "argocd.argoproj.io/skip-reconcile";
 const REFRESH: &str = "argocd.argoproj.io/refresh";
 const GENERATE_PATHS: &str = "argocd.argoproj.io/manifest-generate-paths";
 
-/// "Within seconds", on a machine that has other work.
+/// The limit for a forecast of an immediate revert, allowing for a busy host.
 const SECONDS: Duration = Duration::from_secs(30);
-/// "Found within 3 minutes".
+/// The forecast's limit for Argo CD to detect a commit.
 const MINUTES: Duration = Duration::from_mins(3);
 
 fn applications(stage: &Stage) -> Api<DynamicObject> {
@@ -53,7 +53,7 @@ async fn annotate(stage: &Stage, name: &str, key: &str, value: Option<&str>) {
     .await;
 }
 
-/// The sync windows of the project.
+/// Sets the project's sync windows.
 async fn windows(stage: &Stage, windows: Value) {
     let spec = json!({"spec": {"syncWindows": windows}});
     stage
@@ -63,7 +63,7 @@ async fn windows(stage: &Stage, windows: Value) {
         .unwrap();
 }
 
-/// Has an Application compared with Git anew, and waits until that was done.
+/// Refreshes an Application, waits for the refresh and returns the Application.
 async fn refreshed(stage: &Stage, name: &str) -> Value {
     annotate(stage, name, REFRESH, Some("normal")).await;
     until(SOON, "the refresh to be done", async || {
@@ -79,7 +79,7 @@ async fn refreshed(stage: &Stage, name: &str) -> Value {
     .unwrap()
 }
 
-/// Waits until what Git has at `revision` was synced, all of it.
+/// Waits until the Application is fully synced at `revision`.
 async fn until_synced(stage: &Stage, name: &str, revision: &str) {
     let what = format!("{name} to be synced at {revision}");
     until(MINUTES, &what, async || {
@@ -112,14 +112,13 @@ pub async fn set(stage: &Stage) {
     patch(stage, NAME, spec).await;
     let head = stage.git().gitea().head().await.unwrap();
     until_synced(stage, NAME, &head).await;
-    // The last sync is to be one of this commit, with nothing that selfHeal counts: Argo CD
-    // itself leaves the count of earlier scenarios on it.
+    // Make this commit the last synced one, and reset the self-heal count, which Argo CD would
+    // carry over from earlier scenarios.
     patch(stage, NAME, json!({"status": {"operationState": null}})).await;
     sync_by_hand(stage, &head).await;
 }
 
-/// Waits for the end of the sync that runs, which goes on for a moment after it has
-/// written; what it came to.
+/// Waits for the running sync, which ends shortly after its writes, and returns its state.
 async fn ended(stage: &Stage) -> Value {
     until(SOON, "the sync to end", async || {
         let now = application(stage, NAME).await;
@@ -134,11 +133,11 @@ async fn ended(stage: &Stage) -> Value {
     .unwrap()
 }
 
-/// Has the Application synced, as a person would, and waits until that was done.
+/// Triggers a manual sync and waits for it to finish.
 async fn sync_by_hand(stage: &Stage, revision: &str) {
     let now = application(stage, NAME).await;
     let before = now["status"]["operationState"].clone();
-    // `argocd app sync` hands the Application's options on.
+    // `argocd app sync` passes on the Application's sync options.
     let by_hand = json!({"operation": {"initiatedBy": {"username": "somebody"},
         "sync": {"revision": revision, "syncOptions": now["spec"]["syncPolicy"]["syncOptions"]}}});
     patch(stage, NAME, by_hand).await;
@@ -157,12 +156,12 @@ async fn sync_by_hand(stage: &Stage, revision: &str) {
     .unwrap();
 }
 
-/// Automated sync off, as the notice says.
+/// Disables automated sync, as the notice suggests.
 pub async fn hold(stage: &Stage) {
     automated(stage, json!({"enabled": false})).await;
 }
 
-/// And on again once Argo CD has seen `revision`; waits until that is synced.
+/// Enables automated sync once Argo CD has seen `revision`, and waits for the sync.
 pub async fn resume(stage: &Stage, revision: &str) {
     until(SOON, "the merge to be seen", async || {
         let seen = refreshed(stage, NAME).await["status"]["sync"]["revision"].clone();
@@ -178,8 +177,8 @@ pub async fn resume(stage: &Stage, revision: &str) {
     until_synced(stage, NAME, revision).await;
 }
 
-/// Waits until a commit that has nothing to do with the machines was synced by the
-/// witness, which the same controller and the same settings of time drive.
+/// Pushes an unrelated commit and waits until the witness Application has synced it. The witness
+/// has the same controller and timing settings.
 async fn witnessed_commit(stage: &Stage) -> String {
     let commit = stage.git().unrelated_commit().await.unwrap();
     until_synced(stage, WITNESS, &commit).await;
@@ -195,7 +194,7 @@ async fn self_heal(stage: &Stage) {
     let approved = stage.approve_expecting("/when", "revertedNow").await;
     assert_eq!(approved.forecast_time("notBefore"), None);
     stage.until_reverted(&approved, SECONDS).await;
-    // The holder's write is on record, and the controller's is none.
+    // The user's write is recorded as an override, and the controller's is not.
     stage.new_overrides(before, 1).await;
     let operation = &ended(stage).await["operation"];
     assert_eq!(operation["initiatedBy"]["automated"], true, "{operation}");
@@ -205,7 +204,7 @@ async fn self_heal(stage: &Stage) {
 
 async fn self_heal_backs_off(stage: &Stage) {
     stage.grant().await;
-    // 0, 2, 6 and 18 s: by the fourth the pause is longer than a command takes.
+    // The back-off is 0, 2, 6 and 18 seconds. The fourth is longer than a command takes.
     let mut told = None;
     for _ in 0..4 {
         let approved = stage.approve().await;
@@ -217,7 +216,7 @@ async fn self_heal_backs_off(stage: &Stage) {
             let early = not_before - Timestamp::now();
             assert!(early.get_seconds() <= 1, "{early} before {not_before}");
         }
-        // The next forecast is to see this sync's end.
+        // The next forecast needs this sync's end time.
         ended(stage).await;
     }
     assert!(told.is_some(), "no forecast told a time");
@@ -237,8 +236,8 @@ async fn without_self_heal_any_commit(stage: &Stage) {
     assert_eq!(ended(stage).await["syncResult"]["revision"], json!(commit));
 }
 
-/// The same where the latest commit changed nothing of the Application: it was seen, and
-/// there was nothing to sync, so that to Argo CD it is one that was not tried yet.
+/// The latest commit did not change the Application. Argo CD saw it but had nothing to sync, so it
+/// treats that revision as not yet attempted.
 async fn without_self_heal_a_commit_that_was_not_synced(stage: &Stage) {
     automated(stage, json!({"selfHeal": false})).await;
     let commit = stage.git().unrelated_commit().await.unwrap();
@@ -308,7 +307,7 @@ async fn without_automation(stage: &Stage) {
 
 async fn skip_reconcile(stage: &Stage, value: &str) {
     annotate(stage, NAME, SKIP_RECONCILE, Some(value)).await;
-    // What was in its queue by then is still done.
+    // Argo CD still processes work that was already queued.
     until(SOON, "the Application to be left alone", async || {
         annotate(stage, NAME, REFRESH, Some("normal")).await;
         refreshed(stage, WITNESS).await;
@@ -326,7 +325,7 @@ async fn skip_reconcile(stage: &Stage, value: &str) {
         .approve_expecting("/hold/cause", "skipReconcile")
         .await;
     let as_of = stage.approved_as_of().await;
-    // A refresh was asked for and is not done, while the witness follows two commits more.
+    // The requested refresh stays pending while the witness syncs two more commits.
     witnessed_commit(stage).await;
     witnessed_commit(stage).await;
     let seen = application(stage, NAME).await;
@@ -338,7 +337,7 @@ async fn skip_reconcile(stage: &Stage, value: &str) {
 }
 
 async fn sync_window(stage: &Stage) {
-    // One that began two minutes ago and lasts an hour.
+    // A deny window that began two minutes ago and lasts an hour.
     let began = Timestamp::now() - jiff::SignedDuration::from_mins(2);
     let schedule = began
         .to_zoned(jiff::tz::TimeZone::UTC)
@@ -372,7 +371,7 @@ async fn ignored_differences(stage: &Stage) {
     let as_of = stage.approved_as_of().await;
     let commit = witnessed_commit(stage).await;
     until_synced(stage, NAME, &commit).await;
-    // Not even a sync of everything writes them.
+    // Even a full sync does not overwrite the ignored fields.
     sync_by_hand(stage, &commit).await;
     assert_eq!(stage.approved_as_of().await, as_of);
 
@@ -381,7 +380,7 @@ async fn ignored_differences(stage: &Stage) {
     stage.until_reverted(&approved, MINUTES).await;
 }
 
-/// Git holds something that is refused, so that the sync of this commit has failed.
+/// Git contains a manifest that is rejected, so the sync of this commit fails.
 async fn failed_sync(stage: &Stage) {
     patch(
         stage,
@@ -426,7 +425,7 @@ async fn merged_before_the_next_commit(stage: &Stage) {
     let merged = stage.merge().await;
     until_synced(stage, NAME, &merged).await;
     assert_eq!(stage.approved_as_of().await, as_of);
-    // And what would have taken it back no longer does.
+    // A later commit no longer reverts the change.
     let commit = stage.git().unrelated_commit().await.unwrap();
     until_synced(stage, NAME, &commit).await;
     assert_eq!(stage.approved_as_of().await, as_of);
@@ -434,7 +433,7 @@ async fn merged_before_the_next_commit(stage: &Stage) {
 }
 
 async fn held_by_hand_and_merged(stage: &Stage) {
-    // As the notice advises, with selfHeal on.
+    // Follow the notice's advice, with selfHeal on.
     hold(stage).await;
     stage.grant().await;
     stage.approve().await;
@@ -473,7 +472,7 @@ fn argocd_does_with_an_override_what_was_forecast() {
             .await;
         all.play("skip-reconcile", skip_reconcile(stage, "true"))
             .await;
-        // What Argo CD reads as true is more than that word.
+        // Argo CD accepts other spellings of true.
         all.play("skip-reconcile: 1", skip_reconcile(stage, "1"))
             .await;
         all.play("sync window", sync_window(stage)).await;

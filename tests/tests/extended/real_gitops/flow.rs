@@ -11,7 +11,7 @@ use super::{BESIDE, MANAGER, manager};
 const BEFORE: &str = "  approved: false # waits for its second power supply";
 const AFTER: &str = "  approved: true # waits for its second power supply";
 
-/// Lines that go and lines that come, in a unified diff.
+/// The removed and added lines of a unified diff.
 fn changed(diff: &str) -> Vec<&str> {
     diff.lines()
         .filter(|l| l.starts_with(['-', '+']) && !l.starts_with("---") && !l.starts_with("+++"))
@@ -19,7 +19,7 @@ fn changed(diff: &str) -> Vec<&str> {
 }
 
 async fn request_override_merge(stage: &Stage) {
-    // What follows takes longer than the manager does.
+    // Pause the manager, which would otherwise revert the override during the test.
     manager::hold(stage).await;
     let gitea = stage.git().gitea();
     let original = gitea.text(FILE).await.unwrap();
@@ -48,7 +48,7 @@ async fn request_override_merge(stage: &Stage) {
     let as_of = stage.approved_as_of().await;
     stage.new_overrides(before, 1).await;
 
-    // The request of the first command, which says now what was done.
+    // The first command's pull request is updated to mention the override.
     let pull = stage.proposal().await;
     assert_eq!(pull.number, first.number);
     assert_eq!(approved.pull_request, pull.html_url);

@@ -19,7 +19,7 @@ const RECONCILE: &str = "kustomize.toolkit.fluxcd.io/reconcile";
 
 /// `spec.interval` of the Kustomization.
 const INTERVAL: Duration = Duration::from_secs(20);
-/// What a round may take beyond its interval: a twentieth of jitter, and the work.
+/// The allowance beyond the interval for 5% jitter and the reconciliation itself.
 const SLACK: Duration = Duration::from_secs(15);
 
 fn kustomizations(stage: &Stage) -> Api<DynamicObject> {
@@ -44,8 +44,8 @@ async fn status(api: &Api<DynamicObject>, name: &str) -> Value {
     api.get(name).await.unwrap().data["status"].clone()
 }
 
-/// Asks for a round, as `flux reconcile` does; the mark that the status carries once it
-/// was run.
+/// Requests a reconciliation, as `flux reconcile` does. Returns the token that appears in the
+/// status once the request is handled.
 async fn request(api: &Api<DynamicObject>, name: &str) -> String {
     let mark = Timestamp::now().to_string();
     patch(
@@ -57,7 +57,7 @@ async fn request(api: &Api<DynamicObject>, name: &str) -> String {
     mark
 }
 
-/// Has it run a round now, and waits until that was done; its status.
+/// Requests a reconciliation, waits for it and returns the status.
 async fn reconciled(stage: &Stage, api: &Api<DynamicObject>, name: &str) -> Value {
     let mark = request(api, name).await;
     until(SOON, "the round that was asked for", async || {
@@ -73,7 +73,7 @@ async fn reconciled(stage: &Stage, api: &Api<DynamicObject>, name: &str) -> Valu
     .unwrap()
 }
 
-/// The status of its condition Ready.
+/// The status of the Ready condition.
 fn ready(status: &Value) -> &str {
     let mut conditions = status["conditions"].as_array().into_iter().flatten();
     let ready = conditions.find(|c| c["type"] == "Ready");
@@ -84,7 +84,7 @@ fn of_branch(commit: &str) -> Value {
     json!(format!("main@sha1:{commit}"))
 }
 
-/// Has the source fetched anew until it is at `commit`.
+/// Reconciles the source until it is at `commit`.
 async fn fetched(stage: &Stage, commit: &str) {
     until(SOON, "the commit to be fetched", async || {
         let status = reconciled(stage, &sources(stage), NAME).await;
@@ -114,8 +114,8 @@ async fn until_applied(stage: &Stage, name: &str, commit: &str) {
     .unwrap();
 }
 
-/// Waits until the witness, which the same controller drives, has applied a commit that
-/// has nothing to do with the machines.
+/// Pushes an unrelated commit and waits until the witness Kustomization, which has the same
+/// controller, has applied it.
 async fn witnessed_commit(stage: &Stage) -> String {
     let commit = stage.git().unrelated_commit().await.unwrap();
     until_applied(stage, WITNESS, &commit).await;
@@ -139,12 +139,12 @@ pub async fn set(stage: &Stage) {
     reconciled(stage, &kustomizations(stage), NAME).await;
 }
 
-/// Suspended, as the notice says.
+/// Suspends the Kustomization, as the notice suggests.
 pub async fn hold(stage: &Stage) {
     spec(stage, json!({"suspend": true})).await;
 }
 
-/// And resumed once `commit` is fetched; waits until that is applied.
+/// Resumes the Kustomization once `commit` is fetched, and waits until it is applied.
 pub async fn resume(stage: &Stage, commit: &str) {
     fetched(stage, commit).await;
     spec(stage, json!({"suspend": null})).await;
@@ -157,7 +157,7 @@ async fn interval(stage: &Stage) {
     stage.until_holds(controller, &[], "default", false).await;
     stage.grant().await;
     let before = stage.overrides().await.len();
-    // Just after a round: the whole interval is ahead.
+    // Start just after a reconciliation, so that a full interval remains.
     reconciled(stage, &kustomizations(stage), NAME).await;
     let approved = stage.approve_expecting("/within", "20s").await;
     let told = approved.forecast_time("at").unwrap();
@@ -168,7 +168,7 @@ async fn interval(stage: &Stage) {
         (early_by..=late_by).contains(&late.get_seconds()),
         "told for {told}, {late} off"
     );
-    // The holder's write is on record, and the controller's is none.
+    // The user's write is recorded as an override, and the controller's is not.
     stage.new_overrides(before, 1).await;
     assert_eq!(stage.listed().await["git"], "open");
     assert_eq!(stage.overrides().await.len(), before + 1);
@@ -182,7 +182,7 @@ async fn long_interval_and_a_commit(stage: &Stage) {
     let ahead = approved.forecast_time("at").unwrap() - approved.at;
     assert!(ahead.get_seconds() > 3000, "{}", approved.notice);
     let as_of = stage.approved_as_of().await;
-    // A fetch that brings nothing new is no reason for a round.
+    // A fetch with no new commit does not trigger a reconciliation.
     reconciled(stage, &sources(stage), NAME).await;
     assert_eq!(stage.approved_as_of().await, as_of);
 
@@ -196,8 +196,8 @@ async fn suspended(stage: &Stage) {
     stage.grant().await;
     let approved = stage.approve_expecting("/hold/cause", "suspended").await;
     let as_of = stage.approved_as_of().await;
-    // While the witness applies a commit, this one answers a request for a round and
-    // applies nothing.
+    // While the witness applies a commit, the suspended Kustomization acknowledges a reconcile
+    // request but applies nothing.
     let commit = witnessed_commit(stage).await;
     let seen = reconciled(stage, &kustomizations(stage), NAME).await;
     assert_ne!(seen["lastAppliedRevision"], of_branch(&commit));
@@ -232,7 +232,7 @@ async fn disabled_on_the_object(stage: &Stage) {
     stage.until_reverted(&approved, INTERVAL + SLACK).await;
 }
 
-/// Git holds something that cannot be applied: nothing is, and so nothing is taken back.
+/// Git contains an invalid manifest, so Flux applies nothing and reverts nothing.
 async fn not_ready(stage: &Stage) {
     let gitea = stage.git().gitea();
     let text = gitea.text(FILE).await.unwrap();
@@ -272,7 +272,7 @@ async fn merged_before_the_next_round(stage: &Stage) {
     let merged = stage.merge().await;
     until_applied(stage, NAME, &merged).await;
     assert_eq!(stage.approved_as_of().await, as_of);
-    // And a round that would have taken it back no longer does.
+    // A later reconciliation no longer reverts the change.
     reconciled(stage, &kustomizations(stage), NAME).await;
     assert_eq!(stage.approved_as_of().await, as_of);
     assert_eq!(stage.listed().await["git"], "merged");
@@ -281,7 +281,7 @@ async fn merged_before_the_next_round(stage: &Stage) {
 }
 
 async fn suspended_and_merged(stage: &Stage) {
-    // As the notice advises.
+    // Follow the notice's advice.
     hold(stage).await;
     stage.grant().await;
     stage.approve().await;
@@ -292,7 +292,7 @@ async fn suspended_and_merged(stage: &Stage) {
     assert_eq!(stage.approved_as_of().await, as_of);
 }
 
-/// Why the notice says to resume only once the source has fetched the merge.
+/// Shows why the notice advises resuming only after the source has fetched the merge.
 async fn resumed_before_the_merge_was_fetched(stage: &Stage) {
     hold(stage).await;
     stage.grant().await;

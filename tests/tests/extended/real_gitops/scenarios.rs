@@ -24,7 +24,7 @@ impl<'a> Scenarios<'a> {
         }
     }
 
-    /// Sets the stage and plays one.
+    /// Resets the stage and runs one scenario.
     pub async fn play(&mut self, name: &'static str, scenario: impl Future<Output = ()>) {
         println!("  {}: {name}", self.of);
         let began = Instant::now();
@@ -44,7 +44,7 @@ impl<'a> Scenarios<'a> {
         );
     }
 
-    /// Says how many there were, and fails where one has.
+    /// Prints the number of scenarios and panics if any failed.
     pub fn end(self) {
         println!(
             "proof: {} {} of {}: {} failed",

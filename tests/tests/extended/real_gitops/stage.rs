@@ -21,14 +21,14 @@ use super::hands::{MADE_HERE, json_of};
 use super::{BED, manager};
 use crate::common::SOON;
 
-/// One control plane, and what Git has.
+/// Options for one control plane and the machines in Git.
 pub fn options(gitops: Manager) -> BedOptions {
     BedOptions {
         control_planes: 1,
         workers: 0,
         gitops,
         gitops_parts: Parts::Real,
-        // A build of minutes, or what is missing for it, is to be seen.
+        // Show the progress of the long build and any missing prerequisites.
         progress: Arc::new(|line| eprintln!("{line}")),
         ..crate::common::options()
     }
@@ -39,7 +39,7 @@ pub struct Stage {
     pub admin: Client,
 }
 
-/// Runs a test on it.
+/// Runs a test on the stage.
 pub fn on_stage(test: impl AsyncFnOnce(&Stage)) {
     BED.run(async |bed| {
         let admin = bed.client("admin").await.unwrap();
@@ -47,15 +47,15 @@ pub fn on_stage(test: impl AsyncFnOnce(&Stage)) {
     });
 }
 
-/// What the holder's `approve --override` came to.
+/// The result of `approve --override`.
 pub struct Approved {
-    /// When it was done, to the second.
+    /// The time of the approval, to the second.
     pub at: Timestamp,
-    /// The forecast, as it was printed.
+    /// The forecast as printed.
     pub notice: String,
     /// The same forecast as fields.
     pub revert: Value,
-    /// The page of its pull request.
+    /// The URL of the pull request.
     pub pull_request: String,
 }
 
@@ -82,7 +82,7 @@ impl Stage {
         self.bed.real_gitops().unwrap()
     }
 
-    /// What no command may print.
+    /// The Git token, which no command may print.
     pub fn git_token(&self) -> &str {
         self.git().gitea().token()
     }
@@ -102,34 +102,34 @@ impl Stage {
         assert!(!self.machine().await.spec.approved);
     }
 
-    /// The machine that waits for its approval.
+    /// The machine that is pending approval.
     pub async fn machine(&self) -> TalosMachine {
         self.machines().get(PENDING).await.unwrap()
     }
 
-    /// How often the machine's spec has been written; an approval that is still the same
-    /// write was never taken back in between.
+    /// The generation of the approved machine. An unchanged generation shows that the approval was
+    /// never reverted in between.
     pub async fn approved_as_of(&self) -> i64 {
         let machine = self.machine().await;
         assert!(machine.spec.approved, "it was taken back");
         machine.metadata.generation.unwrap()
     }
 
-    /// One of the manager's own objects, in its namespace.
+    /// An API for one of the GitOps controller's kinds, in its namespace.
     pub fn api(&self, group: &str, version: &str, kind: &str) -> Api<DynamicObject> {
         let namespace = self.git().manager().namespace();
         let resource = ApiResource::from_gvk(&GroupVersionKind::gvk(group, version, kind));
         Api::namespaced_with(self.admin.clone(), namespace, &resource)
     }
 
-    /// The holder approves the machine past Git.
+    /// Approves the machine with an override.
     pub async fn approve(&self) -> Approved {
         self.approve_with_exit_code(0).await
     }
 
     /// As [`Self::approve`]. The exit code is 1 if the source does not build.
     pub async fn approve_with_exit_code(&self, code: i32) -> Approved {
-        // The agent or the manager may have written in between, which the plugin says.
+        // Retry on a conflict with a write by the agent or the GitOps controller.
         let ran = until(SOON, "the machine to be left alone", async || {
             let args = ["approve", PENDING, "--override", "-o", "json"];
             let ran = self.ichor("editor", &args).await;
@@ -168,7 +168,7 @@ impl Stage {
         approved
     }
 
-    /// Waits until the approval is taken back; how long that took.
+    /// Waits until the approval is reverted and returns the elapsed time.
     pub async fn until_reverted(&self, approved: &Approved, limit: Duration) -> Duration {
         until(limit, "the write to be taken back", async || {
             self.git().check().map_err(|e| e.to_string())?;
@@ -185,7 +185,7 @@ impl Stage {
         took
     }
 
-    /// The open request that proposes the approval.
+    /// The open pull request that proposes the approval.
     pub async fn proposal(&self) -> PullRequest {
         let pulls = self.git().gitea().pulls().await.unwrap();
         let ours: Vec<_> = pulls
@@ -196,7 +196,7 @@ impl Stage {
         ours.into_iter().next().unwrap()
     }
 
-    /// Merges it; the commit that the deployed branch is at then.
+    /// Merges the pull request and returns the new head of the deployed branch.
     pub async fn merge(&self) -> String {
         let pull = self.proposal().await;
         let gitea = self.git().gitea();
@@ -204,7 +204,7 @@ impl Stage {
         gitea.head().await.unwrap()
     }
 
-    /// What `override list` says of the latest override.
+    /// The latest entry of `override list`.
     pub async fn listed(&self) -> Value {
         let ran = self
             .ichor("editor", &["override", "list", "-o", "json"])
@@ -213,7 +213,7 @@ impl Stage {
         json_of(&ran)[0].clone()
     }
 
-    /// An account with the controller's rights and another name.
+    /// A service account with the controller's permissions but a different name.
     async fn impostor(&self) -> String {
         let manager = self.git().manager();
         let namespace = manager.namespace();
@@ -233,8 +233,8 @@ impl Stage {
         name
     }
 
-    /// Nobody but holders and the exempt writes: neither a person without the verb, nor an
-    /// account that has all the rights of the controller and another name.
+    /// Asserts that admission denies both a user without `override` and an account that has the
+    /// controller's permissions but a different name.
     pub async fn others_are_refused(&self) {
         let ran = self
             .kubectl("editor", &["label", "tm", PENDING, "--overwrite", "x=y"])

@@ -17,7 +17,7 @@ use crate::support::{Gate, SOON};
 
 #[test]
 #[ignore = "make proof: needs root, and builds Talos"]
-fn the_agent_removes_a_real_control_plane_as_far_as_a_container_goes() {
+fn agent_removes_a_containerized_control_plane_up_to_the_wipe() {
     real_talos::isolated_test(play).unwrap();
 }
 
@@ -27,7 +27,7 @@ async fn play() {
     for node in 1..=3 {
         declared.push(real.info(node, real.with_uuid(node).await.unwrap()));
     }
-    // As in production, but for how long it takes to count as dead.
+    // Production durations, except for those set below.
     let options = BedOptions {
         control_planes: 0,
         workers: 0,
@@ -57,7 +57,7 @@ async fn play() {
     );
 
     patched(&stage, &real).await;
-    // A container's own link would be deleted with its configuration, so it is a route alone.
+    // Use only routes, because removing a link's configuration would delete the container's link.
     let route = "apiVersion: v1alpha1\nkind: BlackholeRouteConfig\nname: ";
     tried(&stage, "cp-2", &format!("{route}10.77.0.1/32"), "Refused").await;
     tried(&stage, "cp-2", &format!("{route}192.0.2.0/24"), "Applied").await;
@@ -83,7 +83,7 @@ async fn play() {
     real.etcd_start(3);
     healthy().await;
 
-    // One more, which tells no hardware UUID. The agent lets it in.
+    // The agent joins a fourth node, which reports no hardware UUID.
     real.power_on(4).await.unwrap();
     stage.declare_real(4, true).await;
     real.voters(4).await.unwrap();
@@ -108,7 +108,7 @@ async fn play() {
         .kubectl(&["ichor", "remove", "cp-4", "--cancel"])
         .await;
     assert_eq!(ran.code, 0, "{ran:?}");
-    // Until it has its new object it does not count.
+    // The machine does not count as a voter until its object is recreated.
     let voter = |machine: &TalosMachine| {
         let joined = machine.condition(JOINED).ok_or("new")?;
         let back = !machine.is_being_deleted() && joined.status == ConditionStatus::True;
@@ -117,7 +117,7 @@ async fn play() {
     stage.until_machine("cp-4", "be managed again", voter).await;
 
     stage.run(stage.pod("web", "web", "cp-2").await).await;
-    // Its wipe is refused in a container, and Talos shows no partitions there: so far, and no further.
+    // In a container, Talos shows no partitions and refuses a wipe, so the removal stops there.
     let ran = stage.kubectl(&["ichor", "remove", "cp-2", "--yes"]).await;
     assert_eq!(ran.code, 0, "{ran:?}");
     real.voters(3).await.unwrap();
@@ -140,7 +140,7 @@ async fn play() {
         .unwrap();
     assert_eq!(etcd.state, "Finished");
 
-    // A dead one is out of etcd before the next one joins.
+    // A dead machine is removed from etcd before its replacement joins.
     real.power_off(3).await.unwrap();
     real.power_on(5).await.unwrap();
     stage.declare_real(5, false).await;
@@ -155,7 +155,7 @@ async fn play() {
     println!("proof: the agent against 4 real Talos nodes: passed");
 }
 
-/// A patch reaches the machines' own configuration, now and for the next boot, and leaves nothing behind.
+/// Checks that a patch reaches the active and persistent configurations and is fully reverted.
 async fn patched(stage: &Stage, real: &RealTalos) {
     let settle = json!({"spec": {"configuration": {"settle": "1s"}}});
     stage.patch_cluster(settle).await;
@@ -171,7 +171,7 @@ async fn patched(stage: &Stage, real: &RealTalos) {
         .create(&PostParams::default(), &patch)
         .await
         .unwrap();
-    // How many of the three have it now, and how many will when they have booted.
+    // Counts the nodes that have `part` in their active and in their persistent configuration.
     let has = async |part: &str| {
         let (mut now, mut booted) = (0, 0);
         for node in 1..=3 {
@@ -208,7 +208,7 @@ async fn patched(stage: &Stage, real: &RealTalos) {
     .await;
     let (_, persistent) = real.client(2).unwrap().configurations().await.unwrap();
     let is_canary = usize::from(persistent.unwrap().contains("heartbeat-interval"));
-    // What somebody else changes of it stays until a person has it overwritten.
+    // An external change to a patched field stays until a user requests an overwrite.
     write_by_hand(real, 2, "swappiness: \"10\"", "swappiness: \"30\"").await;
     let theirs = |machine: &TalosMachine| {
         let conflict = machine.conflict().map(drop);
@@ -219,13 +219,13 @@ async fn patched(stage: &Stage, real: &RealTalos) {
     println!("cp-2 is in conflict");
     let ran = stage.kubectl(&["ichor", "config", "apply", "cp-2"]).await;
     assert_eq!(ran.code, 0, "{ran:?}");
-    // What somebody applies at once takes on what was staged there.
+    // The immediate external apply also activated the change that was staged on that node.
     until("ours again", [(3, 3), (3, 3), (is_canary, 1), (3, 3)]).await;
     println!("ours is back");
 
     let deleted = patches.delete("real", &DeleteParams::default()).await;
     deleted.unwrap();
-    // While the agent writes to one after the other, somebody else does too.
+    // Make an external change while the agent updates the machines in sequence.
     let certain = "machine:\n    env:\n        THEIRS: \"1\"\n";
     write_by_hand(real, 3, "machine:\n", certain).await;
     // No machine has booted with the etcd argument, so it is removed without a reboot.
@@ -247,7 +247,7 @@ async fn write_by_hand(real: &RealTalos, node: usize, old: &str, new: &str) {
     written.await.unwrap();
 }
 
-/// Gives a machine a document, sees what becomes of that, and takes it back.
+/// Applies a document to a machine, waits for `reason` and then removes the patch.
 pub async fn tried(stage: &Stage, machine: &str, document: &str, reason: &str) {
     let patches: Api<TalosConfigPatch> = Api::namespaced(stage.admin.clone(), NAMESPACE);
     let patch = json!({

@@ -14,13 +14,13 @@ use regex::Regex;
 use super::sides::Side;
 use crate::support::{Gate, SOON};
 
-/// By call.
+/// Responses, keyed by call.
 type Answers = BTreeMap<&'static str, String>;
 
-/// What Talos tells on metal and not in a container.
+/// The calls for which Talos returns data on bare metal but not in a container.
 const NOT_IN_A_CONTAINER: [&str; 2] = ["hardware_uuid", "platform"];
 
-/// An answer without what differs between any two clusters: numbers, IDs, addresses.
+/// Formats a response with cluster-specific numbers, IDs and addresses masked.
 fn told<T: Debug>(answer: &Result<T, CallError>) -> String {
     static OWN: LazyLock<[(Regex, &str); 4]> = LazyLock::new(|| {
         [
@@ -36,7 +36,7 @@ fn told<T: Debug>(answer: &Result<T, CallError>) -> String {
     })
 }
 
-/// Everything that can be asked without changing anything.
+/// The responses to all read-only calls.
 async fn reads(client: &TalosClient) -> Answers {
     let sorted = async |local| {
         let mut members = client.etcd_members(local).await?;
@@ -45,14 +45,15 @@ async fn reads(client: &TalosClient) -> Answers {
     };
     let services = async {
         let mut services = client.services().await?;
-        // A container has no devices, and no kernel of its own whose log could be read.
+        // A container has no devices and no kernel log of its own.
         services.retain(|s| !["udevd", "syslogd", "auditd"].contains(&s.id.as_str()));
         services.sort_by(|a, b| a.id.cmp(&b.id));
         Ok(services)
     };
     let volumes = async {
         let volumes = client.volume_statuses().await?;
-        // Nor partitions, and a simulated machine has only the folders that a reset may name.
+        // A container has no partitions, and the simulator has only the directories that a reset
+        // can name.
         let mut named: Vec<_> = volumes
             .into_iter()
             .filter(|v| ["ETCD", "CRI", "KUBELET", "LOG"].contains(&v.id.as_str()))
@@ -66,12 +67,12 @@ async fn reads(client: &TalosClient) -> Answers {
         while let Some(chunk) = chunks.next().await {
             size += chunk?.len();
         }
-        // Whole sectors and a hash.
+        // A snapshot is a whole number of sectors plus a hash.
         Ok(format!("{} bytes over", size % 512))
     };
     let machine_status = async {
         let mut status = client.machine_status().await?;
-        // The real ones are in no Kubernetes here.
+        // The real nodes are not part of a Kubernetes cluster in this test.
         status.unmet.retain(|(name, _)| name != "nodeReady");
         status.ready = status.unmet.is_empty();
         Ok(status)
@@ -131,7 +132,7 @@ impl Tally {
         }
     }
 
-    /// Asks both until they agree: a state takes a while to be noticed everywhere.
+    /// Polls both sides until they agree, because a state change takes time to propagate.
     async fn reads(&mut self, state: &str, sides: &[Side; 2], node: usize) {
         let begun = Instant::now();
         loop {
@@ -152,7 +153,7 @@ impl Tally {
         }
     }
 
-    /// One call on both sides, at the same time.
+    /// Makes one call on both sides concurrently.
     async fn once<T: Debug>(
         &mut self,
         state: &str,
@@ -168,7 +169,7 @@ impl Tally {
 
 #[test]
 #[ignore = "make proof: needs root, and builds Talos"]
-fn the_simulator_answers_as_real_nodes_do() {
+fn simulator_responses_match_real_nodes() {
     real_talos::isolated_test(hold_them).unwrap();
 }
 
@@ -258,7 +259,7 @@ async fn hold_them() {
         })
         .await;
     tally.reads(left, &sides, 4).await;
-    // Talos looks for its member's ID for three minutes, and says nothing meanwhile.
+    // Talos looks up its member ID for three minutes and sends nothing during that time.
     let again = async {
         let begun = Instant::now();
         let real = leave(&sides[0], 4).await;

@@ -18,16 +18,16 @@ use serde_json::json;
 use super::agent::tried;
 use crate::common::Stage;
 
-/// With emulated processors everything takes minutes.
+/// Every step takes minutes with emulated CPUs.
 const LATE: Duration = Duration::from_mins(20);
 
 #[test]
 #[ignore = "by hand: make real-talos-metal"]
-fn a_real_machine_is_removed_whole_and_so_it_is_where_the_agent_dies_meanwhile() {
+fn real_machine_is_fully_removed_even_if_the_agent_crashes() {
     real_talos::isolated_test(play).unwrap();
 }
 
-/// A machine in the emulator, and so many control planes in containers that are looked after already.
+/// Starts one emulated machine and `containers` control planes that the agent already manages.
 async fn beside(containers: usize) -> (Arc<RealTalos>, Stage) {
     let real = RealTalos::start(containers).await.unwrap();
     real.power_on_machine(4).await.unwrap();
@@ -58,7 +58,7 @@ async fn managing(real: &Arc<RealTalos>, containers: usize) -> Stage {
 
 #[test]
 #[ignore = "by hand: make real-talos-metal"]
-fn a_real_machine_goes_back_from_a_network_that_cuts_it_off() {
+fn real_machine_reverts_a_network_change_that_disconnects_it() {
     real_talos::isolated_test(lose_and_find).unwrap();
 }
 

@@ -1,4 +1,4 @@
-//! Four real nodes and four simulated ones, to be brought into the same states.
+//! Four real nodes and four simulated nodes that tests put into the same states.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use rustix::process::Signal;
 
 use crate::support::Sim;
 
-/// `cp-1` to `cp-3` vote, `cp-4` is in maintenance.
+/// `cp-1` to `cp-3` are voters, and `cp-4` is in maintenance mode.
 pub enum Side {
     Real(Arc<RealTalos>),
     Simulated(Box<Sim>),
@@ -41,7 +41,7 @@ impl Side {
         }
     }
 
-    /// Gives a node in maintenance its configuration, and waits until `voters` vote.
+    /// Configures a node in maintenance mode and waits until there are `voters` voters.
     pub async fn join(&self, node: usize, voters: usize) {
         match self {
             Self::Real(real) => {
