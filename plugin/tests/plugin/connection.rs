@@ -44,7 +44,7 @@ fn header(server: &Server, name: &str) -> Vec<String> {
 }
 
 #[test]
-fn every_request_goes_to_the_chosen_context_and_its_namespace() {
+fn requests_use_the_selected_context_and_its_namespace() {
     let (one, other) = (Server::start(), Server::start());
     let files = Files::new();
     let file = files.write("config", &two(&one, &other));
@@ -85,7 +85,7 @@ fn every_request_goes_to_the_chosen_context_and_its_namespace() {
 }
 
 #[test]
-fn a_list_in_kubeconfig_is_merged_and_the_first_file_wins() {
+fn kubeconfig_files_are_merged_and_the_first_wins() {
     let (one, other) = (Server::start(), Server::start());
     let files = Files::new();
     let first = files.write(
@@ -194,7 +194,7 @@ fn proxy() -> (String, std::sync::mpsc::Receiver<String>) {
 }
 
 #[test]
-fn the_kubeconfigs_proxy_is_used_whatever_the_environment_says() {
+fn kubeconfig_proxy_overrides_the_environment() {
     let (url, told) = proxy();
     let files = Files::new();
     let file = files.write(
@@ -236,7 +236,7 @@ fn exec_config(files: &Files, server: &Server, script: &str, more: &str) -> Stri
 
 #[cfg(unix)]
 #[test]
-fn credential_plugins_are_run_and_told_about_the_cluster() {
+fn credential_plugins_receive_cluster_info() {
     let server = Server::start();
     let files = Files::new();
     let script = r#"case "$KUBERNETES_EXEC_INFO" in *'"server"'*) token=knows-the-cluster;; *) token=does-not;; esac
@@ -252,7 +252,7 @@ echo "{\"apiVersion\":\"client.authentication.k8s.io/v1\",\"kind\":\"ExecCredent
 
 #[cfg(unix)]
 #[test]
-fn a_token_spares_the_credential_plugin() {
+fn static_token_skips_the_credential_plugin() {
     let server = Server::start();
     let files = Files::new();
     let file = exec_config(&files, &server, "exit 1", "    token: static\n");
@@ -263,7 +263,7 @@ fn a_token_spares_the_credential_plugin() {
 
 #[cfg(unix)]
 #[test]
-fn a_plugin_that_must_talk_to_a_person_is_not_started_without_one() {
+fn interactive_credential_plugin_requires_a_terminal() {
     let server = Server::start();
     let files = Files::new();
     let file = exec_config(&files, &server, "read answer; exit 1", "");

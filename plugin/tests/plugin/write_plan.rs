@@ -489,7 +489,7 @@ fn every_combination_matches_the_oracle() {
 // Properties that the table does not cover.
 
 #[test]
-fn under_override_the_review_asks_for_the_very_object_and_deletions_consent_live() {
+fn override_reviews_the_exact_object_and_deletions_set_allow_delete() {
     for row in every_row().into_iter().filter(|row| row.flag) {
         let WritePlan::Override {
             review,
@@ -638,7 +638,7 @@ fn plans_omit_credentials_from_repository_urls() {
 }
 
 #[test]
-fn actions_are_named_in_records_as_the_specification_names_them() {
+fn audit_action_names_match_the_specification() {
     let names: Vec<(String, String)> = Action::ALL
         .iter()
         .map(|action| (action.audit(false), action.audit(true)))

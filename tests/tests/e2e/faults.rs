@@ -295,7 +295,7 @@ fn possible(fault: Crossed, role: Role, point: &str) -> Crossed {
 /// case is resumed by the same pod.
 #[test]
 #[ignore = "make proof: long sweep"]
-fn killed_at_every_named_point_and_crossed_with_a_fault_it_resumes_to_the_same_end() {
+fn removal_resumes_after_a_crash_and_a_fault_at_any_failpoint() {
     let of_workers = points(Role::Worker);
     for (index, point) in points(Role::ControlPlane).into_iter().enumerate() {
         let role = if index % 2 == 1 && of_workers.contains(&point) {

@@ -119,7 +119,7 @@ async fn until_works(stage: &Stage, agent: &AgentStatus, name: &str) {
 }
 
 #[test]
-fn an_agent_that_lost_its_leadership_leads_again() {
+fn agent_can_regain_lost_leadership() {
     on_stage(&BED, async |stage| {
         let (first, second) = leader_and_other(stage).await;
         stage.blocked_pod("worker-1").await;
@@ -160,7 +160,7 @@ fn an_agent_that_lost_its_leadership_leads_again() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_leader_whose_renewal_is_never_answered_stops_and_leads_again() {
+fn leader_steps_down_when_renewal_hangs_and_leadership_recovers() {
     on_stage(&BED, async |stage| {
         let (first, second) = leader_and_other(stage).await;
         // Delay Lease renewals for longer than the test runs.
@@ -182,7 +182,7 @@ fn a_leader_whose_renewal_is_never_answered_stops_and_leads_again() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn agents_cut_off_for_longer_than_their_lease_stop_and_one_leads_again() {
+fn leadership_recovers_after_an_outage_longer_than_the_lease() {
     on_stage(&BED, async |stage| {
         let (first, second) = leader_and_other(stage).await;
         stage.bed.proxy().faults().outage(Duration::from_mins(10));

@@ -265,7 +265,7 @@ fn two_concurrent_removals_are_serialized_without_api_downtime() {
 }
 
 #[test]
-fn three_removals_at_once_with_two_agents_that_both_lead_keep_quorum() {
+fn three_concurrent_removals_with_two_leaders_keep_quorum() {
     on_bed(options(5, 2), async |bed| {
         let client = bed.client("admin").await.unwrap();
         let cluster: Api<ichor_api::TalosCluster> = Api::namespaced(client.clone(), NAMESPACE);
@@ -557,7 +557,7 @@ fn member_frozen_before_the_final_check_blocks_the_removal() {
 
 #[test]
 #[ignore = "make proof: it shows that the test above can fail"]
-fn with_the_live_etcd_rule_answering_yes_the_same_scenario_loses_the_api() {
+fn frozen_members_take_down_the_api_without_the_live_etcd_rule() {
     let mut options = quick(options(5, 1));
     options.agent_features = vec!["lying-etcd-rule".to_owned()];
     on_bed(options, async |bed| {

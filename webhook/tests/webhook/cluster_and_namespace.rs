@@ -39,7 +39,7 @@ async fn deleting_a_cluster_with_the_reset_policy_warns() {
 }
 
 #[tokio::test]
-async fn control_planes_are_not_closed_to_workloads_with_no_worker_to_take_them() {
+async fn unschedulable_control_planes_require_a_worker() {
     let api = FakeApi::demo();
     let (auto, no) = (schedulable("auto"), schedulable("false"));
     assert_allowed(
@@ -102,7 +102,7 @@ async fn control_planes_are_not_closed_to_workloads_with_no_worker_to_take_them(
 }
 
 #[tokio::test]
-async fn deleting_a_cluster_with_machines_that_git_manages_is_judged_like_deleting_those() {
+async fn cluster_deletion_checks_its_gitops_managed_machines() {
     let api = FakeApi::demo();
     api.argocd(&json!({}));
     let plain = cluster("demo");
@@ -140,7 +140,7 @@ fn namespace(guard: Option<&str>) -> Value {
 }
 
 #[tokio::test]
-async fn a_guarded_namespace_that_holds_machines_is_not_deleted() {
+async fn guarded_namespace_with_machines_cannot_be_deleted() {
     let api = FakeApi::demo();
     let delete = |object: Value, user: &str| {
         let (api, request) = (
@@ -194,7 +194,7 @@ async fn a_guarded_namespace_that_holds_machines_is_not_deleted() {
 }
 
 #[tokio::test]
-async fn an_empty_guarded_namespace_is_deleted() {
+async fn empty_guarded_namespace_can_be_deleted() {
     let api = FakeApi::default();
     let request = review(
         "DELETE",

@@ -179,7 +179,7 @@ fn image_tag_matches_the_crate_version() {
 }
 
 #[test]
-fn the_webhook_matches_nothing_that_a_cluster_needs_to_come_back() {
+fn webhook_matches_nothing_needed_for_cluster_recovery() {
     for webhook in webhooks() {
         let name = webhook["name"].as_str().expect("a name");
         assert!(name.ends_with(".ichor.maesh.dev"), "{name}");
@@ -395,7 +395,7 @@ fn only_admins_can_write_clusters_and_patches() {
 }
 
 #[test]
-fn roles_for_people_are_bound_to_nobody_and_only_reading_is_aggregated() {
+fn user_roles_are_unbound_and_only_read_access_is_aggregated() {
     for kind in ["ClusterRoleBinding", "RoleBinding"] {
         for binding in of_kind(kind) {
             let role = binding["roleRef"]["name"].as_str().expect("a name");
@@ -474,7 +474,7 @@ const GITOPS: [(&str, &str); 6] = [
 ];
 
 #[test]
-fn what_argo_cd_and_flux_keep_is_got_by_those_who_must_tell_and_never_listed_or_written() {
+fn gitops_resources_allow_only_get() {
     for role in ["ichor-agent", "ichor-gitops-reader"] {
         let mut reached = BTreeSet::new();
         for (_, rule) in rules("ClusterRole").iter().filter(|(name, _)| name == role) {
@@ -514,7 +514,7 @@ fn what_argo_cd_and_flux_keep_is_got_by_those_who_must_tell_and_never_listed_or_
 }
 
 #[test]
-fn the_agent_asks_for_access_reviews_and_reviews_nothing_else() {
+fn agent_creates_only_subject_access_reviews() {
     let asked: Vec<Value> = rules("ClusterRole")
         .into_iter()
         .filter(|(name, rule)| {

@@ -421,7 +421,7 @@ fn not_joined(reason: &str) -> Value {
 }
 
 #[tokio::test]
-async fn a_deletion_is_judged_by_who_asks_and_how_the_cluster_stands() {
+async fn deletion_depends_on_the_user_and_cluster_state() {
     for case in cases() {
         let api = FakeApi::demo();
         (case.setup)(&api);
@@ -439,7 +439,7 @@ async fn a_deletion_is_judged_by_who_asks_and_how_the_cluster_stands() {
 }
 
 #[tokio::test]
-async fn the_agent_passes_without_a_read() {
+async fn agent_is_admitted_without_reads() {
     let api = FakeApi::demo();
     assert_allowed("agent", &delete(&api, AGENT, &unannotated()).await);
     assert_eq!(api.calls(), []);
@@ -487,7 +487,7 @@ async fn a_failing_access_review_waives_nothing() {
 }
 
 #[tokio::test]
-async fn deleting_a_collection_judges_each_by_its_own_name() {
+async fn collection_deletion_uses_each_objects_name() {
     let api = FakeApi::demo();
     only_two(&api);
     let mut request = review("DELETE", "talosmachines", EVE, Some(&cp1()), None);

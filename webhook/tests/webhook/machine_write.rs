@@ -193,7 +193,7 @@ async fn single_control_plane_cluster_denies_a_second_approval() {
 }
 
 #[tokio::test]
-async fn the_last_worker_is_not_unapproved_except_under_override() {
+async fn unapproving_the_last_worker_requires_override() {
     let old = worker("worker-1", 21);
     let new = with(old.clone(), "/spec/approved", json!(false));
     let api = FakeApi::demo();
@@ -238,7 +238,7 @@ async fn the_last_worker_is_not_unapproved_except_under_override() {
 }
 
 #[tokio::test]
-async fn gaining_an_owner_asks_what_a_deletion_would() {
+async fn adding_an_owner_is_checked_like_a_deletion() {
     let api = FakeApi::demo();
     let plain = control_plane("cp-1", 1);
     let gain = async |api: &FakeApi| update(api, EVE, &plain, &owned(plain.clone())).await;

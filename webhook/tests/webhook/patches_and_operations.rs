@@ -197,7 +197,7 @@ fn restore() -> Value {
 }
 
 #[tokio::test]
-async fn what_needs_the_verb_needs_it_on_the_very_object() {
+async fn override_must_be_granted_on_the_target_object() {
     let cases: [(&str, Value, &str, &str, &str); 10] = [
         (
             "override",
@@ -336,7 +336,7 @@ async fn ordinary_operations_need_no_access_review() {
 }
 
 #[tokio::test]
-async fn nothing_resets_a_control_plane_past_quorum() {
+async fn override_cannot_reset_a_control_plane_below_quorum() {
     let api = FakeApi::demo();
     let reset = node("Reset", "cp-1", &json!({"override": true}));
     assert_allowed("three", &create(&api, OPERATION, OTTO, &reset).await);

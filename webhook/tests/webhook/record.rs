@@ -37,7 +37,7 @@ fn delete_in_store(api: &FakeApi) {
 }
 
 #[tokio::test]
-async fn a_waived_deletion_is_recorded_for_the_agent_and_for_people() {
+async fn waived_deletion_is_recorded_in_status_and_an_event() {
     let (api, worker) = last_worker();
     let judge = patient(&api);
     let request = review("DELETE", "talosmachines", OTTO, Some(&worker), None);
@@ -98,7 +98,7 @@ async fn first_deleter_is_recorded_as_the_requester() {
 }
 
 #[tokio::test]
-async fn a_dry_run_is_judged_and_leaves_no_event() {
+async fn dry_run_is_validated_but_not_recorded() {
     let (api, worker) = last_worker();
     let judge = patient(&api);
     let mut request = review("DELETE", "talosmachines", OTTO, Some(&worker), None);
@@ -220,7 +220,7 @@ async fn created_object_is_recorded_with_its_assigned_uid() {
 }
 
 #[tokio::test]
-async fn one_write_that_two_replicas_are_asked_about_is_one_event() {
+async fn write_reviewed_twice_produces_one_event() {
     let (api, _) = last_worker();
     let judge = patient(&api);
     let old = api.get_machine("worker-1");
@@ -265,7 +265,7 @@ async fn cluster_status_keeps_the_last_fifty_overrides() {
 }
 
 #[tokio::test]
-async fn a_failing_event_still_leaves_the_agent_its_waiver() {
+async fn waiver_is_recorded_even_if_the_event_fails() {
     let (api, worker) = last_worker();
     let judge = patient(&api);
     api.fault("/events", Fault::Status(403));
@@ -330,7 +330,7 @@ async fn override_of_a_managed_object_is_recorded_once_persisted() {
 }
 
 #[tokio::test]
-async fn what_crossed_no_gate_or_changed_nothing_leaves_no_event() {
+async fn writes_without_an_override_or_a_change_leave_no_event() {
     let (api, old) = tracked();
     let judge = patient(&api);
     let untracked = {

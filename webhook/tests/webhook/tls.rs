@@ -119,7 +119,7 @@ async fn leaf_is_renewed_at_half_its_lifetime() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_authority_is_renewed_early_and_published_before_anything_is_signed_by_it() {
+async fn successor_ca_is_published_before_it_signs() {
     let (api, clock, mut ca, mut replica) = started().await;
     let first = signs(&api);
     // Two thirds of the CA's lifetime have passed.

@@ -102,7 +102,7 @@ fn ways() -> [Way; 7] {
 }
 
 #[tokio::test]
-async fn what_git_manages_is_refused_with_the_manager_and_the_missing_verb() {
+async fn denial_names_the_gitops_owner_and_the_missing_verb() {
     for (way, world, mark, manager) in ways() {
         let api = FakeApi::demo();
         world(&api);
@@ -143,7 +143,7 @@ async fn what_git_manages_is_refused_with_the_manager_and_the_missing_verb() {
 }
 
 #[tokio::test]
-async fn it_is_judged_by_what_is_stored() {
+async fn tracking_metadata_cannot_be_removed_or_forged() {
     let api = FakeApi::demo();
     api.argocd(&json!({}));
     for (resource, object) in kinds() {
@@ -172,7 +172,7 @@ async fn it_is_judged_by_what_is_stored() {
 }
 
 #[tokio::test]
-async fn near_misses_are_tracked_by_nobody() {
+async fn near_misses_are_not_tracked() {
     let api = FakeApi::demo();
     api.argocd(&json!({"application.resourceTrackingMethod": "annotation"}));
     api.kustomization(
@@ -205,7 +205,7 @@ async fn near_misses_are_tracked_by_nobody() {
 }
 
 #[tokio::test]
-async fn what_another_clusters_argo_cd_or_flux_applies_is_theirs() {
+async fn objects_managed_from_another_cluster_are_tracked() {
     let api = FakeApi::demo();
     for (old, manager) in [
         (
@@ -242,7 +242,7 @@ async fn operations_are_never_tracked() {
 }
 
 #[tokio::test]
-async fn exempt_names_pass_and_names_near_them_do_not() {
+async fn exemptions_require_an_exact_user_name() {
     let api = FakeApi::demo();
     api.argocd(&json!({}));
     let old = tracked_by_argocd(worker("m1", 31), "infra");
@@ -295,7 +295,7 @@ async fn exempt_names_pass_and_names_near_them_do_not() {
 }
 
 #[tokio::test]
-async fn the_review_speaks_of_the_very_user_and_object() {
+async fn access_review_names_the_user_and_object() {
     let api = FakeApi::demo();
     let old = config_patch("p1");
     assert_allowed(
@@ -324,7 +324,7 @@ async fn the_review_speaks_of_the_very_user_and_object() {
 }
 
 #[tokio::test]
-async fn each_lookup_that_fails_refuses_with_503_and_is_named_and_a_holder_still_passes() {
+async fn failed_lookups_deny_with_503_except_with_override() {
     let marked = |mark: Mark| mark(worker("m1", 31));
     let flux = |o| tracked_by_flux(o, "fleet");
     let helm = |o| {
@@ -412,7 +412,7 @@ async fn invalid_argocd_cm_denies_with_503() {
 }
 
 #[tokio::test]
-async fn a_holder_waits_for_nothing_that_hangs() {
+async fn override_does_not_wait_for_a_hanging_lookup() {
     let api = FakeApi::demo();
     let judge = api.judge_within(Limits {
         lookup: Duration::from_secs(600),
@@ -436,7 +436,7 @@ async fn a_holder_waits_for_nothing_that_hangs() {
 }
 
 #[tokio::test]
-async fn consent_on_what_is_being_deleted_is_anybodys_who_may_edit() {
+async fn consent_during_deletion_needs_no_override() {
     let api = FakeApi::demo();
     api.argocd(&json!({}));
     let old = being_deleted(tracked_by_argocd(control_plane("m1", 31), "infra"));
@@ -551,7 +551,7 @@ async fn override_warns_of_the_owner_and_its_reaction() {
 /// The request that each kubectl verb produces on a tracked object, and the result for a user
 /// without the verb `override`.
 #[tokio::test]
-async fn every_verb_on_the_object_and_on_its_status() {
+async fn every_verb_is_denied_on_the_object_but_not_its_status() {
     let api = FakeApi::demo();
     api.argocd(&json!({}));
     let named = |mut request: Value, name: &str| {

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::forecasts::*;
 
 #[test]
-fn self_heal_reverts_at_once_and_the_notice_says_how_to_hold_it() {
+fn self_heal_reverts_immediately_and_the_notice_suggests_a_pause() {
     let forecast = argocd(&[(SELF_HEAL, json!(true))]);
     assert_eq!(forecast.outcome, AT_ONCE);
     says(
@@ -49,7 +49,7 @@ fn self_heal_backs_off_between_attempts() {
 }
 
 #[test]
-fn without_self_heal_any_next_commit_reverts_also_an_unrelated_one() {
+fn without_self_heal_any_commit_reverts() {
     // Field report R1.
     let forecast = argocd(&[]);
     assert_eq!(forecast.outcome, next_commit());
@@ -102,7 +102,7 @@ fn generate_paths_limit_which_commits_revert() {
 }
 
 #[test]
-fn after_a_failed_sync_self_heal_waits_for_another_commit_and_that_is_said() {
+fn self_heal_waits_for_a_commit_after_a_failed_sync() {
     // Field report R10.
     for phase in ["Failed", "Error"] {
         let forecast = argocd(&[
@@ -115,7 +115,7 @@ fn after_a_failed_sync_self_heal_waits_for_another_commit_and_that_is_said() {
 }
 
 #[test]
-fn automation_that_is_switched_off_holds_even_with_self_heal() {
+fn disabled_automation_overrides_self_heal() {
     // Field report R11.
     let forecast = argocd(&[
         (SELF_HEAL, json!(true)),
@@ -334,7 +334,7 @@ fn credentials_in_a_source_do_not_reach_the_notice() {
 }
 
 #[test]
-fn an_owner_that_cannot_be_read_is_a_forecast_that_cannot_be_told() {
+fn unreadable_owner_makes_the_outcome_unknown() {
     for answer in [Answer::Absent, Answer::Failed("no (403 Forbidden)".into())] {
         let owner = argocd_owner(answer.clone(), Answer::Absent);
         let forecast = forecast(&machine(), &approved(InGit::Unknown), &owner, now());
@@ -354,7 +354,7 @@ fn an_owner_that_cannot_be_read_is_a_forecast_that_cannot_be_told() {
 }
 
 #[test]
-fn what_nothing_tracks_stays() {
+fn changes_to_untracked_objects_persist() {
     let told = forecast(&machine(), &approved(InGit::Unknown), &Owner::Nobody, now());
     assert_eq!(told.outcome, stays(StaysUntil::NothingTracks));
     assert!(!told.ends_with_command);

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::forecasts::*;
 
 #[test]
-fn flux_reverts_within_its_interval_or_at_the_time_that_its_history_tells() {
+fn flux_revert_time_follows_the_interval_and_history() {
     let forecast = kustomization(&[]);
     let within = Duration::from_secs(600);
     assert_eq!(
@@ -130,7 +130,7 @@ fn object_annotations_preserve_edits_but_not_deletions() {
 }
 
 #[test]
-fn fields_that_git_does_not_set_stay_under_flux() {
+fn flux_keeps_fields_absent_from_git() {
     let forecast = flux_with(
         FluxKind::Kustomization,
         &machine(),

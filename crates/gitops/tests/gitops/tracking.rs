@@ -197,7 +197,7 @@ fn doubt(decision: &TrackingDecision, words: &[&str]) {
 }
 
 #[tokio::test]
-async fn an_object_without_marks_costs_argocd_cm_and_nothing_else() {
+async fn unmarked_object_reads_only_argocd_cm() {
     for served in [vec![], vec![(CONFIG, config(json!({})))]] {
         let (decision, calls) = tracked(&machine(), &served).await;
         not_tracked(&decision);
@@ -217,7 +217,7 @@ async fn annotated_object_needs_one_read() {
 }
 
 #[tokio::test]
-async fn an_annotation_that_was_copied_from_another_object_tracks_nothing() {
+async fn copied_annotation_is_ignored() {
     // Field reports R2 and R9.
     for id in [
         "infra:ichor.maesh.dev/TalosMachine:default/m2",
@@ -252,7 +252,7 @@ async fn without_argocd_cm_only_the_annotation_counts() {
 }
 
 #[tokio::test]
-async fn the_method_says_which_mark_counts_and_is_read_anew_each_time() {
+async fn tracking_method_selects_the_mark_and_is_not_cached() {
     // Field reports R3 and R7.
     let label = labelled(&[(INSTANCE, "infra")]);
     let both = {
@@ -291,7 +291,7 @@ async fn the_method_says_which_mark_counts_and_is_read_anew_each_time() {
 }
 
 #[tokio::test]
-async fn without_a_method_a_label_counts_where_its_application_exists() {
+async fn without_a_method_a_label_counts_if_its_application_exists() {
     let label = labelled(&[(INSTANCE, "infra")]);
     let none = [(CONFIG, config(json!({})))];
     let (decision, calls) = tracked(&label, &none).await;
@@ -337,7 +337,7 @@ async fn application_can_be_outside_the_argocd_namespace() {
 }
 
 #[tokio::test]
-async fn what_an_argo_cd_with_another_installation_id_tracks_is_managed_by_that_one() {
+async fn different_installation_id_means_another_argocd() {
     let served = [(CONFIG, config(json!({"installationID": "blue"})))];
     for (id, mark) in [
         (None, ArgoCdMark::Elsewhere),

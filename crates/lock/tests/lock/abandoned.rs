@@ -11,7 +11,7 @@ async fn clear(agent: &Agent, view: &ScriptedView, gone: &Operation) -> Result<(
 }
 
 #[tokio::test(start_paused = true)]
-async fn any_leader_clears_the_lock_of_an_operation_that_is_gone() {
+async fn any_leader_clears_the_lock_of_a_deleted_operation() {
     let store = MemoryStore::new();
     let (a, b) = (Agent::new("pod-a", &store), Agent::new("pod-b", &store));
     drop(a.acquire(&removal("cp-1")).await.unwrap());
@@ -43,7 +43,7 @@ async fn other_and_unknown_holders_are_not_cleared() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_unsettled_intent_of_it_keeps_its_lock() {
+async fn unsettled_intent_prevents_clearing() {
     let store = MemoryStore::new();
     let a = Agent::new("pod-a", &store);
     drop(a.acquire(&removal("cp-1")).await.unwrap());

@@ -102,7 +102,7 @@ async fn one_of_two_racing_agents_acquires_the_lock() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restarted_container_of_the_same_pod_resumes_its_operation_at_once() {
+async fn restarted_container_resumes_its_operation_immediately() {
     let store = MemoryStore::new();
     let a = Agent::new("pod-a", &store);
     let lock = a.acquire(&removal("cp-1")).await.unwrap();
@@ -131,7 +131,7 @@ async fn another_agent_cannot_resume_a_held_operation() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_handed_over_is_resumed_at_once_and_only_by_its_operation() {
+async fn only_the_same_operation_resumes_a_handed_over_lock() {
     let store = MemoryStore::new();
     let (a, b) = (Agent::new("pod-a", &store), Agent::new("pod-b", &store));
     let mut lock = a.acquire(&removal("cp-1")).await.unwrap();
@@ -160,7 +160,7 @@ async fn a_lock_handed_over_is_resumed_at_once_and_only_by_its_operation() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dead_holder_is_overtaken_after_its_full_duration_and_not_before() {
+async fn dead_holder_is_replaced_only_after_the_full_duration() {
     let store = MemoryStore::new();
     let (a, b) = (Agent::new("pod-a", &store), Agent::new("pod-b", &store));
     let mut lock = a.acquire(&removal("cp-1")).await.unwrap();
@@ -194,7 +194,7 @@ async fn a_dead_holder_is_overtaken_after_its_full_duration_and_not_before() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_fresh_process_watches_the_full_duration_itself() {
+async fn restarted_process_waits_the_full_duration() {
     let store = MemoryStore::new();
     let a = Agent::new("pod-a", &store);
     drop(a.acquire(&removal("cp-1")).await.unwrap());
@@ -240,7 +240,7 @@ async fn watch_observations_count_toward_expiry() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn wall_clocks_decide_nothing() {
+async fn wall_clocks_do_not_affect_expiry() {
     for renewed in [
         "2025-12-31T23:00:00.000000Z",
         "2026-01-01T01:00:00.000000Z",
@@ -273,7 +273,7 @@ async fn wall_clocks_decide_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_wait_is_the_leases_own_duration_and_300_s_where_that_says_nothing() {
+async fn expiry_uses_the_lease_duration_up_to_300_s() {
     for (written, wait) in [
         (Some(secs(15)), 15),
         (Some(secs(300)), 300),
@@ -336,7 +336,7 @@ async fn lease_without_a_holder_is_always_free() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_transition_refuses_before_the_lease_is_touched_and_again_under_it() {
+async fn transition_is_checked_before_and_under_the_lock() {
     let store = MemoryStore::new();
     let agent = Agent::new("pod-a", &store);
     let view = ScriptedView::watching(&store).transitioning([Ok(Some("4 control planes".into()))]);
@@ -398,7 +398,7 @@ async fn operation_that_completes_a_transition_skips_the_check() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn anothers_unsettled_intent_gives_the_lock_back_unless_it_can_be_settled() {
+async fn unsettled_intent_of_another_operation_blocks_acquisition() {
     let store = MemoryStore::new();
     let agent = Agent::new("pod-a", &store);
     let other = removal("cp-9").to_string();

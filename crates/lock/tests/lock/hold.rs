@@ -15,7 +15,7 @@ fn me(machine: &str, instance: &str) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_lease_is_renewed_every_minute_on_the_version_last_seen() {
+async fn lease_is_renewed_every_minute_without_reads() {
     let store = MemoryStore::new();
     let lock = Agent::new("pod-a", &store)
         .acquire(&removal("cp-1"))
@@ -170,7 +170,7 @@ async fn renewal_detects_a_lost_lease() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_permit_finds_out_by_itself_that_the_lease_was_stolen() {
+async fn permit_detects_a_stolen_lease() {
     let store = MemoryStore::new();
     let mut lock = Agent::new("pod-a", &store)
         .acquire(&removal("cp-1"))
@@ -273,7 +273,7 @@ async fn lock_survives_lost_renewal_responses() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_holder_frozen_for_longer_than_its_lease_is_refused_when_it_thaws() {
+async fn holder_frozen_past_its_lease_cannot_send() {
     let store = MemoryStore::new();
     let (a, b) = (Agent::new("pod-a", &store), Agent::new("pod-b", &store));
     let mut lock = a.acquire(&removal("cp-1")).await.unwrap();
@@ -402,7 +402,7 @@ async fn intent_older_than_a_minute_gets_no_permit() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_intent_of_an_earlier_hold_gives_no_permit() {
+async fn intent_from_an_earlier_hold_gets_no_permit() {
     let store = MemoryStore::new();
     let agent = Agent::new("pod-a", &store);
     let lock = agent.acquire(&removal("cp-1")).await.unwrap();
@@ -420,7 +420,7 @@ async fn an_intent_of_an_earlier_hold_gives_no_permit() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_permit_needs_its_own_renewal_to_succeed() {
+async fn permit_requires_a_successful_renewal() {
     let store = MemoryStore::new();
     let mut lock = Agent::new("pod-a", &store)
         .acquire(&removal("cp-1"))

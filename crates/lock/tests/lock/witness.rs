@@ -35,7 +35,7 @@ fn words(source: &str) -> Vec<&str> {
 
 #[test]
 #[ignore = "make proof: trybuild compiles the dependencies again"]
-fn no_way_round_the_lock_compiles_and_its_twin_does() {
+fn lock_bypasses_fail_to_compile() {
     let build = trybuild::TestCases::new();
     for case in cases() {
         let twin = case.with_extension("twin.rs");

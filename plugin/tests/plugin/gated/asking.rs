@@ -5,7 +5,7 @@ use super::bed::{Bed, PAUSE};
 const QUESTION: &str = "[y/N]";
 
 #[test]
-fn after_a_request_a_person_may_have_it_written_at_once() {
+fn override_is_offered_after_opening_a_pull_request() {
     let bed = Bed::new().declares().argocd();
     let ran = bed.asked("approve m1", "y");
     assert_eq!(ran.code, 0, "{ran:?}");
@@ -34,7 +34,7 @@ fn only_yes_accepts_the_override() {
 }
 
 #[test]
-fn who_may_not_override_is_not_asked() {
+fn override_is_not_offered_without_permission() {
     let bed = Bed::new().declares().argocd();
     bed.with(|world| world.may = false);
     let ran = bed.asked("approve m1", "y");

@@ -19,7 +19,7 @@ fn patches_sent(bed: &Bed) -> usize {
 }
 
 #[test]
-fn who_may_not_override_gets_nothing_written_and_the_line_that_grants_it() {
+fn denied_override_writes_nothing_and_suggests_a_grant() {
     let bed = Bed::new().declares().argocd();
     bed.with(|world| world.may = false);
     let ran = bed.ichor("approve m1 --override");
@@ -58,7 +58,7 @@ fn failed_access_review_does_not_allow_an_override() {
 }
 
 #[test]
-fn a_write_that_fails_is_not_repeated_and_nothing_is_proposed() {
+fn failed_write_is_not_retried_or_proposed() {
     for (code, reason, message, exit, said) in [
         (500, "InternalError", "etcd is away", 1, "etcd is away"),
         (
@@ -174,7 +174,7 @@ fn grant_is_suggested_only_when_the_override_permission_is_missing() {
 }
 
 #[test]
-fn a_request_that_cannot_be_opened_after_the_write_leaves_a_patch_and_succeeds() {
+fn failed_pull_request_after_an_override_saves_a_patch_and_succeeds() {
     let bed = Bed::new().declares().argocd();
     bed.git_writes_answer(403, "no write access");
     let ran = bed.ichor("approve m1 --override -o json");

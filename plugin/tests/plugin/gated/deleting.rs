@@ -65,7 +65,7 @@ fn deleting_a_tracked_patch_only_opens_a_pull_request() {
 }
 
 #[test]
-fn under_override_it_is_reviewed_then_deleted_then_proposed() {
+fn override_checks_access_then_deletes_then_proposes() {
     for bed in [Bed::new().declares().argocd(), Bed::new().declares().flux()] {
         let ran = bed.ichor("override delete-patch p1 -o json");
         assert_eq!(ran.code, 0, "{ran:?}");

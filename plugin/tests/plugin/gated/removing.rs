@@ -89,7 +89,7 @@ fn sent(bed: &Bed) -> Vec<String> {
 }
 
 #[test]
-fn it_takes_two_merges_and_the_one_that_is_due_is_opened() {
+fn removal_opens_two_pull_requests_in_sequence() {
     for bed in [tracked(), adopted(Bed::new().declares().flux())] {
         let ran = bed.ichor("remove m1 --yes");
         assert_eq!(ran.code, 0, "{ran:?}");
@@ -253,7 +253,7 @@ fn unknown_ownership_requires_an_override_which_saves_a_patch() {
 }
 
 #[test]
-fn a_request_that_could_not_be_opened_is_opened_by_the_same_command_again() {
+fn rerun_opens_a_pull_request_that_failed_earlier() {
     let bed = tracked();
     bed.git_writes_answer(403, "no write access");
     let ran = bed.ichor("remove m1 --yes --override");

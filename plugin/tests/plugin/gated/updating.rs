@@ -47,7 +47,7 @@ fn updating_a_tracked_patch_only_opens_a_minimal_pull_request() {
 }
 
 #[test]
-fn under_override_it_is_reviewed_then_written_then_proposed() {
+fn override_checks_access_then_writes_then_proposes() {
     for bed in [Bed::new().declares().argocd(), Bed::new().declares().flux()] {
         let words = update(&bed, &new_text());
         let ran = bed.ichor(&format!("override {words} -o json"));

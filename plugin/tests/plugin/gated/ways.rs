@@ -13,7 +13,7 @@ fn record(out: &str) -> Value {
 }
 
 #[test]
-fn what_nobody_tracks_is_written_and_the_flag_is_ignored() {
+fn untracked_machine_is_written_and_override_is_ignored() {
     for words in ["approve m1", "approve m1 --override", "override approve m1"] {
         let bed = Bed::new().declares();
         bed.with(|world| world.may = false);
@@ -81,7 +81,7 @@ fn approving_a_tracked_machine_only_opens_a_one_line_pull_request() {
 }
 
 #[test]
-fn an_override_is_reviewed_then_written_then_proposed() {
+fn override_checks_access_then_writes_then_proposes() {
     for bed in [Bed::new().declares().argocd(), Bed::new().declares().flux()] {
         let ran = bed.ichor("override approve m1 -o json");
         assert_eq!(ran.code, 0, "{ran:?}");
@@ -116,7 +116,7 @@ fn an_override_is_reviewed_then_written_then_proposed() {
 }
 
 #[test]
-fn where_no_request_is_possible_it_is_refused_and_under_override_written_with_a_patch_left() {
+fn impossible_pull_request_requires_an_override_which_saves_a_patch() {
     let chart = json!({"repoURL": "https://bob:hunter2@charts.example.com", "chart": "machines", "targetRevision": "1.0.0"});
     let range =
         json!({"repoURL": "https://git.example.com/a/b", "path": "x", "targetRevision": ">=1.2"});
@@ -307,7 +307,7 @@ fn all_names_are_processed_and_the_first_failure_sets_the_exit_code() {
 }
 
 #[test]
-fn with_as_every_question_and_the_write_are_the_other_persons() {
+fn impersonation_applies_to_every_request() {
     let bed = Bed::new().declares().argocd();
     let ran = bed.ichor("approve m1 --override --as bob");
     assert_eq!(ran.code, 0, "{ran:?}");

@@ -42,7 +42,7 @@ fn external_cordon_is_preserved() {
 }
 
 #[test]
-fn the_agents_own_pod_is_left_to_the_end_and_deleted_by_uid() {
+fn agent_pod_is_deleted_last_and_by_uid() {
     BED.run(async |bed| {
         let workload = Workload::new(bed, "own-pod").await.unwrap();
         workload.run([workload.pod("web", "web")]).await.unwrap();
@@ -123,7 +123,7 @@ fn blocked_drain_event_is_truncated_and_created_once() {
 }
 
 #[test]
-fn volumes_are_looked_for_with_the_shipped_rights() {
+fn shipped_rbac_allows_listing_volume_attachments() {
     BED.run(async |bed| {
         let workload = Workload::new(bed, "volumes").await.unwrap();
         let attachments: Api<k8s_openapi::api::storage::v1::VolumeAttachment> =

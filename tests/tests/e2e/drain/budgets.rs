@@ -17,7 +17,7 @@ use super::{BED, Drain, SOON, blocked, delete, is_blocked, reasons, relax};
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn two_hundred_pods_under_one_budget_are_each_evicted_once() {
+fn two_hundred_pods_under_one_pdb_are_each_evicted_once() {
     BED.run(async |bed| {
         let workload = Workload::new(bed, "two-hundred").await.unwrap();
         let pods = (0..200).map(|i| workload.pod(&format!("web-{i:03}"), "web"));
@@ -51,7 +51,7 @@ fn two_hundred_pods_under_one_budget_are_each_evicted_once() {
 }
 
 #[test]
-fn a_blocked_pod_is_named_with_its_budget_and_goes_when_that_is_relaxed() {
+fn blocked_pod_is_reported_and_evicted_once_its_pdb_allows() {
     BED.run(async |bed| {
         let workload = Workload::new(bed, "one-blocked").await.unwrap();
         let pods = [
@@ -121,7 +121,7 @@ fn a_blocked_pod_is_named_with_its_budget_and_goes_when_that_is_relaxed() {
 }
 
 #[test]
-fn two_budgets_on_one_pod_are_named_and_the_other_pods_go() {
+fn overlapping_pdbs_are_reported_and_other_pods_are_evicted() {
     BED.run(async |bed| {
         let workload = Workload::new(bed, "two-budgets").await.unwrap();
         let pods = [workload.pod("web", "web"), workload.pod("x", "x")];
@@ -233,7 +233,7 @@ fn a_deployment_moves_to_another_node_a_few_pods_at_a_time() {
 }
 
 #[test]
-fn a_budget_that_can_never_allow_says_so_and_time_is_no_way_past_it() {
+fn unsatisfiable_pdb_is_reported_and_a_timeout_does_not_bypass_it() {
     BED.run(async |bed| {
         let workload = Workload::new(bed, "never").await.unwrap();
         workload.run([workload.pod("web", "web")]).await.unwrap();
@@ -281,7 +281,7 @@ fn a_budget_that_can_never_allow_says_so_and_time_is_no_way_past_it() {
 }
 
 #[test]
-fn pods_of_a_dead_node_that_are_marked_deleted_count_as_gone_and_budgets_hold() {
+fn dead_node_drain_skips_terminating_pods_and_respects_pdbs() {
     BED.run(async |bed| {
         let workload = Workload::new(bed, "dead").await.unwrap();
         let pods = [

@@ -15,7 +15,7 @@ use std::time::Duration;
 use super::{BED, Drain, SOON, blocked, delete, reasons};
 
 #[test]
-fn a_bare_pod_stops_the_drain_and_a_finished_one_does_not() {
+fn bare_pod_stops_the_drain_unless_it_has_finished() {
     BED.run(async |bed| {
         let workload = Workload::new(bed, "bare").await.unwrap();
         let bare = |name| {
@@ -55,7 +55,7 @@ fn a_bare_pod_stops_the_drain_and_a_finished_one_does_not() {
 }
 
 #[test]
-fn an_empty_dir_is_evicted_by_default_and_refused_where_the_option_says_so() {
+fn empty_dir_pod_is_evicted_unless_configured_to_refuse() {
     BED.run(async |bed| {
         let workload = Workload::new(bed, "empty-dir").await.unwrap();
         let volumes = json!([{ "name": "tmp", "emptyDir": {} }]);
@@ -72,7 +72,7 @@ fn an_empty_dir_is_evicted_by_default_and_refused_where_the_option_says_so() {
 }
 
 #[test]
-fn daemon_set_and_mirror_pods_stay_and_nobody_waits_for_them() {
+fn daemon_set_and_mirror_pods_are_skipped() {
     BED.run(async |bed| {
         let workload = Workload::with_role(bed, "skips", NodeRole::Worker)
             .await

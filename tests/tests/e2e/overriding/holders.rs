@@ -21,7 +21,7 @@ async fn label(stage: &Stage, user: &str, namespace: &str) -> crate::common::Ran
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_cluster_role_of_wildcards_holds_the_verb() {
+fn wildcard_cluster_role_grants_override() {
     on_stage(async |stage| {
         stage
             .bind("ichor-editor", "--user=root", Some("default"))
@@ -39,7 +39,7 @@ fn a_cluster_role_of_wildcards_holds_the_verb() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_group_holds_the_verb_for_its_members() {
+fn group_binding_grants_override_to_members() {
     on_stage(async |stage| {
         for role in ["ichor-editor", "ichor-override-role"] {
             stage.bind(role, "--group=oncall", Some("default")).await;
@@ -91,7 +91,7 @@ fn account_with_a_similar_name_is_not_exempt() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_role_binding_holds_in_its_own_namespace_only() {
+fn role_binding_grants_override_only_in_its_namespace() {
     on_stage(async |stage| {
         let namespaces: Api<Namespace> = Api::all(stage.admin.clone());
         let other: Namespace =

@@ -8,7 +8,7 @@ use super::hands::json_of;
 use super::stage::on_stage;
 
 #[test]
-fn with_every_agent_dead_git_syncs_a_holder_writes_others_are_refused_and_deletions_wait() {
+fn agent_outage_admits_gitops_and_overrides_and_blocks_other_writes_and_deletions() {
     on_stage(async |stage| {
         let agents = stage.bed.agents().unwrap();
         let minute = Duration::from_mins(1);

@@ -14,7 +14,7 @@ const LINES: [&str; 2] = [
 ];
 
 #[test]
-fn approve_answers_with_a_pull_request_and_override_writes_beside_it() {
+fn approve_opens_a_pull_request_and_override_also_writes() {
     on_stage(async |stage| {
         let ran = stage
             .ichor("editor", &["approve", "m2", "-o", "json"])
@@ -102,7 +102,7 @@ fn approve_answers_with_a_pull_request_and_override_writes_beside_it() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn an_override_that_git_does_not_follow_is_taken_back_by_the_next_sync() {
+fn unmerged_override_is_reverted_by_the_next_sync() {
     on_stage(async |stage| {
         stage.grant().await;
         let before = stage.overrides().await.len();

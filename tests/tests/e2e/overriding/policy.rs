@@ -33,7 +33,7 @@ async fn writer(stage: &Stage) {
 }
 
 #[test]
-fn the_api_server_itself_judges_what_needs_no_other_object() {
+fn api_server_enforces_single_object_rules() {
     on_stage(async |stage| {
         writer(stage).await;
         let patch = json!({"apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosConfigPatch",

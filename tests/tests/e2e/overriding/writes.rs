@@ -80,7 +80,7 @@ fn value_of(way: &str) -> String {
 }
 
 #[test]
-fn whoever_lacks_the_verb_is_told_the_manager_and_the_verb_whichever_way_they_write() {
+fn every_write_without_override_is_denied_and_names_the_manager_and_verb() {
     on_stage(async |stage| {
         let before = stage.written("m1").await;
         let recorded = stage.overrides().await.len();
@@ -114,7 +114,7 @@ fn whoever_lacks_the_verb_is_told_the_manager_and_the_verb_whichever_way_they_wr
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn after_a_rolebinding_each_of_them_passes_and_leaves_an_event_with_the_users_name() {
+fn every_write_with_override_is_admitted_and_records_the_user() {
     on_stage(async |stage| {
         stage.grant().await;
         let before = stage.overrides().await.len();

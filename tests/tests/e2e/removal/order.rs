@@ -101,7 +101,7 @@ fn leader_forfeits_leadership_before_leaving() {
 }
 
 #[test]
-fn a_worker_is_drained_and_reset_and_never_asked_to_leave() {
+fn worker_is_drained_and_reset_without_an_etcd_leave() {
     on_stage(&BED, async |stage| {
         stage.run(stage.pod("web", "web", "worker-2").await).await;
         stage.delete("worker-2").await;
@@ -205,7 +205,7 @@ async fn webhook_port(stage: &Stage, port: i32) {
 }
 
 #[test]
-fn the_agents_own_writes_pass_with_the_webhook_down() {
+fn agent_writes_succeed_with_the_webhook_down() {
     on_stage(&BED, async |stage| {
         stage.blocked_pod("worker-1").await;
         stage.delete("worker-1").await;

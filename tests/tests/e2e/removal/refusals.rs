@@ -23,7 +23,7 @@ async fn nothing_is_begun(stage: &Stage, name: &str) {
 }
 
 #[test]
-fn without_the_annotation_no_machine_is_deleted_by_anybody() {
+fn deletion_requires_the_allow_delete_annotation() {
     on_stage(&BED, async |stage| {
         let name = stage.voters[0].as_str();
         let editor: Api<TalosMachine> =
@@ -42,7 +42,7 @@ fn without_the_annotation_no_machine_is_deleted_by_anybody() {
 }
 
 #[test]
-fn three_to_two_stands_at_the_declared_count_and_goes_on_when_a_fourth_is_approved() {
+fn removal_below_the_declared_count_waits_for_a_fourth_control_plane() {
     on_stage(&BED, async |stage| {
         let name = stage.voters[0].as_str();
         stage.delete(name).await;
@@ -201,7 +201,7 @@ fn slow_final_check_blocks_the_removal() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn while_a_learner_is_listed_no_voter_goes() {
+fn learner_blocks_the_removal_of_a_voter() {
     on_stage(&BED, async |stage| {
         let spare = stage.machine_of(&stage.spare);
         spare.hold_learner(true);
@@ -336,7 +336,7 @@ fn last_worker_removal_is_blocked_until_waived_with_override() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_worker_waits_for_the_end_of_a_transition_and_a_control_plane_ends_it() {
+fn worker_removal_waits_for_a_control_plane_transition() {
     on_stage(&BED, async |stage| {
         stage.join_spare().await;
         stage.delete("worker-1").await;
@@ -350,7 +350,7 @@ fn a_worker_waits_for_the_end_of_a_transition_and_a_control_plane_ends_it() {
 }
 
 #[test]
-fn the_last_control_plane_is_not_deleted_nor_a_second_one_approved_where_one_is_declared() {
+fn single_control_plane_cluster_denies_its_deletion_and_a_second_approval() {
     on_stage(&BED, async |stage| {
         let namespace = "single";
         let namespaces: Api<Namespace> = Api::all(stage.admin.clone());

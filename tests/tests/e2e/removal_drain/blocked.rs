@@ -21,7 +21,7 @@ async fn warnings(stage: &Stage, uid: &str) -> Vec<Event> {
 }
 
 #[test]
-fn while_a_budget_blocks_nothing_is_sent_to_talos() {
+fn nothing_is_sent_to_talos_while_a_pdb_blocks() {
     on_stage(&BED, async |stage| {
         stage.join_spare().await;
         let name = stage.voters[0].as_str();
@@ -273,7 +273,7 @@ fn blocked_worker_drain_yields_to_a_control_plane_and_resumes() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_second_removal_says_who_holds_the_lock() {
+fn second_removal_reports_the_lock_holder() {
     on_stage(&BED, async |stage| {
         // Under `auto`, the tainted control planes would already protect the last worker.
         stage

@@ -15,7 +15,7 @@ use super::BED;
 use crate::common::{SOON, on_stage};
 
 #[test]
-fn cancelled_before_the_leave_the_node_is_as_it_was() {
+fn cancel_before_the_leave_restores_the_node() {
     on_stage(&BED, async |stage| {
         let name = stage.voters[0].as_str();
         stage.join_spare().await;

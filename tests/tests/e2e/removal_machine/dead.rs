@@ -14,7 +14,7 @@ use super::BED;
 use crate::common::on_stage;
 
 #[test]
-fn a_dead_node_whose_packets_are_dropped_leaves_through_a_peer_and_waits_for_skip_reset() {
+fn unreachable_node_is_removed_through_a_peer_and_waits_for_skip_reset() {
     on_stage(&BED, async |stage| {
         stage.join_spare().await;
         let name = stage.voters[0].as_str();
@@ -201,7 +201,7 @@ fn skip_reset_is_ignored_while_the_machine_is_reachable() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_target_whose_etcd_is_down_leaves_by_id_through_a_survivor() {
+fn member_with_etcd_down_is_removed_by_id_through_a_peer() {
     on_stage(&BED, async |stage| {
         stage.join_spare().await;
         let name = stage.voters[1].as_str();
@@ -228,7 +228,7 @@ fn a_target_whose_etcd_is_down_leaves_by_id_through_a_survivor() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_leave_that_etcd_refuses_three_times_goes_on_and_no_reset_comes_before_it() {
+fn rejected_member_removal_is_retried_before_any_reset() {
     on_stage(&BED, async |stage| {
         stage.join_spare().await;
         let name = stage.voters[1].as_str();

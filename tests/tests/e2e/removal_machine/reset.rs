@@ -57,7 +57,7 @@ fn accepted_reset_is_not_repeated_while_it_may_be_running() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn a_wiped_node_that_its_platform_configures_again_is_rejoined_and_not_done() {
+fn machine_reconfigured_by_its_platform_blocks_the_removal_as_rejoined() {
     on_stage(&BED, async |stage| {
         stage.join_spare().await;
         let name = stage.voters[0].as_str();
@@ -351,7 +351,7 @@ fn member_removed_by_id_cannot_rejoin_after_a_reboot_and_is_wiped() {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn two_machines_that_vanish_in_the_middle_do_not_wait_for_each_other() {
+fn two_machines_that_vanish_during_removal_do_not_block_each_other() {
     on_stage(&BED, async |stage| {
         stage.join_spare().await;
         let name = stage.voters[0].as_str();

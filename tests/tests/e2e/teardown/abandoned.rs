@@ -64,7 +64,7 @@ fn a_stripped_finalizer_leaves_a_record_that_names_the_node() {
 }
 
 #[test]
-fn a_cascade_without_the_annotation_is_held() {
+fn cascading_deletion_without_allow_delete_is_held() {
     on_stage(&BED, async |stage| {
         // Adding an owner reference requires allow-delete.
         let owners: Api<ConfigMap> = Api::default_namespaced(stage.admin.clone());

@@ -43,7 +43,7 @@ async fn all_gone(stage: &Stage) {
 }
 
 #[test]
-fn a_cluster_that_is_deleted_lets_all_its_machines_go() {
+fn deleted_cluster_releases_all_its_machines() {
     on_stage(&BED, async |stage| {
         let refused = denied(
             stage

@@ -77,7 +77,7 @@ async fn gone(stage: &Stage, name: &str) {
 
 #[test]
 #[ignore = "make proof: additional scenario"]
-fn in_a_terminating_namespace_all_machines_are_let_go() {
+fn terminating_namespace_releases_all_machines() {
     on_stage(&BED, async |stage| {
         doomed(stage, "doomed", false).await;
         let namespaces: Api<Namespace> = Api::all(stage.admin.clone());

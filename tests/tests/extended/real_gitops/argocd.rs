@@ -446,7 +446,7 @@ async fn held_by_hand_and_merged(stage: &Stage) {
 
 #[test]
 #[ignore = "make proof: Argo CD itself"]
-fn argocd_does_with_an_override_what_was_forecast() {
+fn argocd_handles_overrides_as_forecast() {
     on_stage(async |stage| {
         let mut all = Scenarios::new(stage, "Argo CD");
         all.play("selfHeal", self_heal(stage)).await;

@@ -82,7 +82,7 @@ async fn request_override_merge(stage: &Stage) {
 
 #[test]
 #[ignore = "make proof: Gitea and the manager themselves"]
-fn a_request_of_one_line_an_override_beside_it_and_a_merge() {
+fn one_line_pull_request_then_override_then_merge() {
     on_stage(async |stage| {
         let mut scenarios = Scenarios::new(stage, BESIDE);
         scenarios

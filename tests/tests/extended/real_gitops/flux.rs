@@ -308,7 +308,7 @@ async fn resumed_before_the_merge_was_fetched(stage: &Stage) {
 
 #[test]
 #[ignore = "make proof: Flux itself"]
-fn flux_does_with_an_override_what_was_forecast() {
+fn flux_handles_overrides_as_forecast() {
     on_stage(async |stage| {
         let mut all = Scenarios::new(stage, "Flux");
         all.play("the interval", interval(stage)).await;
