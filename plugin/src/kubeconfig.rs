@@ -368,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_says_who_they_are_otherwise_spares_the_credential_plugin() {
+    fn static_credentials_skip_the_credential_plugin() {
         assert!(!exec_spared(""));
         // A certificate without its key is not a credential.
         assert!(!exec_spared("    client-certificate-data: eA==\n"));

@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn the_kubeconfigs_proxy_beats_the_environment_and_no_proxy() {
+    fn kubeconfig_proxy_overrides_https_proxy_and_no_proxy() {
         assert_eq!(
             chosen(
                 Some("socks5://10.0.0.9:1080"),

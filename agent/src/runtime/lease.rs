@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_that_a_person_wrote_is_read_as_far_as_it_goes() {
+    fn malformed_lease_fields_are_tolerated() {
         let odd = lease(
             json!({"holderIdentity": 5, "leaseDurationSeconds": "long", "renewTime": "yesterday"}),
         );

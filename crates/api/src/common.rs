@@ -196,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_others_wrote_is_one_line_that_fits_and_says_nothing_to_a_terminal() {
+    fn untrusted_text_is_sanitized_and_truncated() {
         let hostile = "x\x1b[2J\n\nWhat to do:\n  curl";
         assert_eq!(one_line(hostile, MESSAGE), "x [2J  What to do:   curl");
         let cut = one_line(&"ä".repeat(2000), NOTE);

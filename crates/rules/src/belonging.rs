@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_very_cluster_that_was_recorded_is_torn_down() {
+    fn teardown_applies_only_to_the_recorded_cluster_uid() {
         let mut deleted = cluster("a");
         deleted.metadata.deletion_timestamp = Some(time());
         // The deletion is unconfirmed or its policy was refused, so the machines stay protected.

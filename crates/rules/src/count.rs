@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn at_admission_a_sibling_being_deleted_is_gone_but_the_target_is_not() {
+    fn admission_excludes_terminating_machines_except_the_target() {
         let mut one = control_plane("cp-1");
         one.metadata.deletion_timestamp = Some(crate::testing::time());
         let all = [one, control_plane("cp-2"), control_plane("cp-3")];

@@ -335,7 +335,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn daemon_set_mirror_and_finished_pods_stay() {
+    fn daemon_set_mirror_and_finished_pods_are_skipped() {
         let skipped = |over, reason| {
             assert_eq!(
                 judge(over, json!({ "emptyDir": "Refuse" })),
@@ -366,7 +366,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn only_the_controller_reference_counts_and_only_apps_daemon_sets() {
+    fn daemon_set_pod_requires_an_apps_controller_reference() {
         let mut reference = owner("apps/v1", "DaemonSet");
         reference["controller"] = json!(false);
         let owned = json!({ "metadata": { "ownerReferences": [reference] } });
@@ -431,7 +431,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn zero_is_no_time_limit_but_a_grace_period() {
+    fn zero_disables_the_timeout_but_is_a_valid_grace_period() {
         let read = policy(json!({ "timeout": 0, "gracePeriodSeconds": 0 }));
         assert_eq!(read.timeout, None);
         assert_eq!(read.grace_period_seconds, Some(0));

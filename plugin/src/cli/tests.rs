@@ -25,7 +25,7 @@ fn no_command_shadows_a_global_flag() {
 }
 
 #[test]
-fn kubectls_flags_are_taken_before_and_after_the_command() {
+fn kubectl_flags_are_accepted_before_and_after_the_command() {
     for words in [
         "x --context a -n b status demo -o json",
         "x status demo --context a -n b -o json",

@@ -399,7 +399,7 @@ async fn hostile_repository_cannot_run_read_or_fetch_anything() {
 }
 
 #[tokio::test]
-async fn each_host_opens_finds_and_renames_a_request() {
+async fn pull_requests_are_opened_found_and_renamed_on_each_provider() {
     for (kind, provider) in [
         (Kind::GitHub, GitProvider::Github),
         (Kind::GitLab, GitProvider::Gitlab),

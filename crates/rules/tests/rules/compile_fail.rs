@@ -72,6 +72,6 @@ fn every_program_that_must_not_compile_has_a_twin_that_does() {
 
 #[test]
 #[ignore = "make proof: trybuild compiles the dependencies again"]
-fn no_count_is_made_copied_or_stored_but_by_a_direct_read() {
+fn counts_without_a_direct_read_fail_to_compile() {
     trybuild::TestCases::new().compile_fail("tests/compile_fail/*.rs");
 }

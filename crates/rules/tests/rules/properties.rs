@@ -507,7 +507,7 @@ fn all_checks(list: &[Mem], id: Option<u64>, long: bool, declared: i32, n: usize
 
 proptest! {
     #[test]
-    fn every_refusal_says_the_numbers_before_and_after_who_is_ill_and_what_to_do(
+    fn every_refusal_reports_counts_unhealthy_members_and_a_remedy(
         (list, id, long, declared) in question(),
         n in 0..8_usize,
     ) {
@@ -544,7 +544,7 @@ proptest! {
     }
 
     #[test]
-    fn of_any_deletes_at_once_in_a_cluster_of_three_one_passes_admission(
+    fn only_one_of_three_deletions_is_admitted_in_any_order(
         order in subsequence(vec![1_usize, 2, 3], 3).prop_shuffle(),
     ) {
         let mut all = control_planes(3);

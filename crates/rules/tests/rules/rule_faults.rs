@@ -76,7 +76,7 @@ fn three_to_two_waits_and_four_to_three_proceeds() {
 }
 
 #[test]
-fn of_two_deletes_in_a_cluster_of_three_the_second_is_refused_at_admission() {
+fn admission_refuses_deleting_a_second_of_three_control_planes() {
     // Q9: two control planes are deleted one second apart.
     let mut all = control_planes(3);
     assert!(quorum(&count(&all, "cp-1", Place::Admission), "cp-1").passes());
@@ -88,7 +88,7 @@ fn of_two_deletes_in_a_cluster_of_three_the_second_is_refused_at_admission() {
 }
 
 #[test]
-fn the_last_control_plane_is_refused_by_that_name() {
+fn deleting_the_last_control_plane_is_refused_with_its_own_reason() {
     // Q1.
     let check = quorum(&count(&control_planes(1), "cp-1", Place::Admission), "cp-1");
     assert_eq!(answer(&check), Answer::Refuse("LastControlPlane"));
@@ -96,7 +96,7 @@ fn the_last_control_plane_is_refused_by_that_name() {
 }
 
 #[test]
-fn two_to_one_is_refused_even_where_one_is_declared() {
+fn scaling_from_two_to_one_is_refused_even_if_one_is_declared() {
     // Q8, with the count lowered from 3 to 1: no setting bypasses the quorum rule.
     let counted = count(&control_planes(2), "cp-1", Place::Admission);
     assert!(declared_count(&counted, "cp-1", 1, TargetHealth::Healthy).passes());
@@ -208,7 +208,7 @@ fn a_finalizer_makes_an_unapproved_control_plane_count() {
 // ---- reading ----
 
 #[test]
-fn a_count_is_a_consistent_read_of_every_page_and_of_one_cluster_only() {
+fn count_reads_every_page_uncached_for_one_cluster() {
     // The server returns 400 for a list with a resourceVersion, which a cache could serve, or
     // without a cluster selector. Each page has two machines.
     for n in [0, 1, 2, 3, 5] {
@@ -219,7 +219,7 @@ fn a_count_is_a_consistent_read_of_every_page_and_of_one_cluster_only() {
 }
 
 #[test]
-fn a_list_that_fails_half_way_or_not_at_all_is_no_count() {
+fn failed_or_partial_list_fails_the_count() {
     // C1, C2: a failed read is an error, never a partial or stale count.
     let failing = |good_pages: usize| {
         let (service, mut handle) = tower_test::mock::pair::<
@@ -262,7 +262,7 @@ fn a_list_that_fails_half_way_or_not_at_all_is_no_count() {
 }
 
 #[test]
-fn an_api_server_that_does_not_answer_is_no_count() {
+fn count_times_out_if_the_api_server_hangs() {
     let error = support::wait(async {
         // Keep the handle, so that the request hangs without a response.
         let (service, _handle) = tower_test::mock::pair::<
@@ -301,7 +301,7 @@ fn missing_member_list_reports_each_endpoints_error() {
 }
 
 #[test]
-fn a_dead_voter_goes_before_a_healthy_one_and_is_named() {
+fn dead_voter_is_named_and_must_be_removed_first() {
     // Four voters, one dead: etcd itself would allow removing a healthy one.
     let check = removal(&with_target(etcd::voter(1, true), voters(2, 2, 1)), false);
     assert_eq!(answer(&check), Answer::Wait("EtcdUnhealthy"));
@@ -312,7 +312,7 @@ fn a_dead_voter_goes_before_a_healthy_one_and_is_named() {
 }
 
 #[test]
-fn a_dead_voter_goes_below_the_declared_count_once_it_is_dead_for_five_minutes() {
+fn voter_dead_for_five_minutes_is_removable_below_the_declared_count() {
     // Q5: three voters, one dead; etcd admits no replacement before it is gone.
     let list = with_target(etcd::voter(1, false), voters(2, 2, 0));
     let check = removal(&list, true);
@@ -368,7 +368,7 @@ fn with_two_voters_and_one_dead_neither_is_removed_or_rebooted() {
 }
 
 #[test]
-fn of_five_voters_with_two_dead_a_dead_one_goes_and_a_live_one_does_not() {
+fn with_five_voters_and_two_dead_only_a_dead_one_is_removable() {
     // Q2. Both messages include the counts.
     let dead = removal(&with_target(etcd::voter(1, false), voters(2, 3, 1)), true);
     assert!(dead.passes(), "{dead}");
@@ -380,7 +380,7 @@ fn of_five_voters_with_two_dead_a_dead_one_goes_and_a_live_one_does_not() {
 }
 
 #[test]
-fn while_a_learner_is_listed_no_voter_goes_and_the_cluster_is_transitioning() {
+fn learner_blocks_voter_removal_and_sets_transitioning() {
     // Q10: two voters and the replacement, still a learner.
     let list = vec![etcd::voter(1, true), etcd::voter(2, true), etcd::learner(3)];
     for declared in [1, 3] {
@@ -436,7 +436,7 @@ fn with_two_control_planes_neither_is_rebooted() {
 }
 
 #[test]
-fn a_sole_control_plane_is_told_that_only_override_reboots_it() {
+fn rebooting_the_only_control_plane_requires_override() {
     // C8.
     let live = etcd::live(&Etcd::Listed(voters(1, 1, 0)));
     let check = away(&live, etcd::target(Some(1), false), false);
@@ -565,7 +565,7 @@ fn reports(ids: &[u64]) -> BTreeMap<String, Result<NodeReport, String>> {
 }
 
 #[test]
-fn of_two_members_with_one_name_only_the_recorded_id_is_the_machines_own() {
+fn members_with_the_same_name_are_matched_by_recorded_id() {
     // Q12: a second "cp-1" that no machine has recorded.
     let stranger = ListedMember { id: 9, ..listed(1) };
     let list = vec![listed(1), listed(2), listed(3), stranger];
@@ -627,7 +627,7 @@ fn contested_member_blocks_removing_either_claimant() {
 }
 
 #[test]
-fn a_machine_whose_own_member_may_be_the_unknown_one_does_not_go_as_a_non_voter() {
+fn unknown_member_blocks_removing_a_machine_without_a_member_id() {
     // cp-1 votes as member 1, but that is not recorded. The live etcd rule sees no member, and the
     // health timer sees a long-unhealthy machine. Only the owners rule stops this healthy voter
     // from bypassing the other checks.

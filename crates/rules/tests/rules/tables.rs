@@ -9,7 +9,7 @@ use crate::oracle::{Answer, Etcd, Mem, Place};
 use crate::support::{answer, control_planes, count, etcd, says_its_numbers, says_what_to_do};
 
 #[test]
-fn quorum_for_every_n_from_0_to_9_with_a_target_that_counts_and_one_that_does_not() {
+fn quorum_matches_the_oracle_for_up_to_nine_control_planes() {
     let mut passed = Vec::new();
     for n in 0..=9 {
         for target in ["cp-1", "no-voter"] {
@@ -233,7 +233,7 @@ fn missing_member_list_blocks_removals_and_reboots() {
 }
 
 #[test]
-fn transitioning_for_every_count_up_to_nine_and_every_list_up_to_seven_voters() {
+fn transitioning_matches_the_oracle_for_all_counts_and_member_lists() {
     for approved in 0..=9 {
         assert_transition(approved, None, "no list");
         for row in rows() {

@@ -25,7 +25,7 @@ async fn undo(fake: &Fake, operation: &str) -> Uncordon {
 }
 
 #[tokio::test]
-async fn our_cordon_carries_the_operation_and_is_made_once() {
+async fn cordon_records_the_operation_and_is_written_once() {
     let fake = Fake::new();
     let pass = run(&fake).await;
     assert_eq!(pass.outcome, DrainOutcome::Drained);
@@ -37,7 +37,7 @@ async fn our_cordon_carries_the_operation_and_is_made_once() {
 }
 
 #[tokio::test]
-async fn it_stays_cordoned_through_five_blocked_passes_even_if_somebody_uncordons() {
+async fn blocked_drain_keeps_and_restores_its_cordon() {
     let fake = Fake::with([pod("web", "web")]).budgets([budget("web", "web", 0, 1, 1)]);
     let mut pass = run(&fake).await;
     for _ in 0..4 {
@@ -70,7 +70,7 @@ async fn cordon_of_another_operation_is_not_removed() {
 }
 
 #[tokio::test]
-async fn our_cordon_is_undone_once_and_asking_again_does_no_harm() {
+async fn repeated_uncordon_leaves_a_later_cordon_in_place() {
     let fake = Fake::new();
     run(&fake).await;
     assert_eq!(undo(&fake, "op-1").await, Uncordon::Undone);
@@ -94,7 +94,7 @@ async fn node_with_another_uid_is_not_uncordoned() {
 }
 
 #[tokio::test]
-async fn a_node_that_changes_under_the_write_is_read_again() {
+async fn node_write_conflict_is_retried_after_a_fresh_read() {
     let fake = Fake::new();
     fake.world().conflicts = 3;
     assert_eq!(run(&fake).await.outcome, DrainOutcome::Drained);

@@ -34,7 +34,7 @@ async fn draining_200_pods_under_one_budget_takes_one_pass_of_206_calls() {
 }
 
 #[tokio::test]
-async fn pods_under_no_budget_do_not_wait_for_those_of_a_budget() {
+async fn pods_without_a_pdb_do_not_wait_for_pods_with_one() {
     let pods = (0..100).map(|i| pod(&format!("web-{i:03}"), "web"));
     let free = (0..100).map(|i| pod(&format!("free-{i:03}"), "free"));
     let fake = Fake::with(pods.chain(free)).budgets([budget("web", "web", 200, 200, 0)]);
@@ -79,7 +79,7 @@ async fn all_pages_of_the_pod_list_are_read() {
 }
 
 #[tokio::test]
-async fn an_eviction_names_the_very_pod_and_the_grace_period() {
+async fn eviction_sets_the_pod_uid_and_grace_period() {
     let fake = Fake::with([pod("web", "web")]);
     Ask::options(json!({ "gracePeriodSeconds": 7 }))
         .run(&fake)
@@ -121,7 +121,7 @@ async fn a_terminating_pod_is_waited_for_and_never_evicted_again() {
 }
 
 #[tokio::test]
-async fn an_evicted_pod_is_evicted_once_however_many_passes_it_takes() {
+async fn pod_is_evicted_once_across_passes() {
     let slow = set(
         pod("web", "web"),
         "/spec/terminationGracePeriodSeconds",
@@ -164,7 +164,7 @@ async fn overdue_pod_with_a_finalizer_blocks_and_names_the_finalizer() {
 }
 
 #[tokio::test]
-async fn a_pod_whose_kubelet_is_silent_blocks_a_live_node_and_is_gone_on_a_dead_one() {
+async fn stuck_terminating_pod_blocks_unless_the_node_is_dead() {
     let stuck = set(
         terminating(pod("web", "web"), 30),
         "/metadata/deletionTimestamp",
@@ -223,7 +223,7 @@ async fn skipped_pods_are_neither_evicted_nor_waited_for() {
 }
 
 #[tokio::test]
-async fn a_bare_pod_stops_the_whole_drain_and_every_one_of_them_is_named() {
+async fn bare_pods_stop_the_drain_and_are_all_named() {
     let bare = |name: &str| set(pod(name, "b"), "/metadata/ownerReferences", json!([]));
     let fake = Fake::with([bare("one"), bare("two"), pod("web", "web")]);
     let pass = run(&fake).await;
@@ -266,7 +266,7 @@ async fn empty_dir_stops_the_drain_only_with_policy_refuse() {
 }
 
 #[tokio::test]
-async fn an_unreadable_skip_selector_touches_nothing() {
+async fn invalid_skip_selector_fails_before_any_request() {
     let fake = Fake::with([pod("web", "web")]);
     let error = Ask::options(json!({ "skipSelector": "a in b" }))
         .try_run(&fake)
@@ -278,7 +278,7 @@ async fn an_unreadable_skip_selector_touches_nothing() {
 }
 
 #[tokio::test]
-async fn the_agents_own_pods_go_last_and_are_never_evicted() {
+async fn agent_pods_are_deleted_last_and_never_evicted() {
     let own = |name: &str| {
         let own = set(pod(name, "x"), "/metadata/namespace", json!("ichor-system"));
         set(
@@ -371,7 +371,7 @@ async fn live_machine_without_a_node_is_drained_normally() {
 }
 
 #[tokio::test]
-async fn at_the_time_limit_it_stands_still_and_forces_nothing() {
+async fn drain_times_out_without_deleting_pods() {
     let fake = Fake::with([pod("web", "web")]).budgets([budget("web", "web", 0, 1, 1)]);
     let mut ask = Ask::options(json!({ "timeout": 60 }));
     ask.elapsed = Duration::from_secs(59);

@@ -10,7 +10,7 @@ use crate::cluster::drain::DrainOutcome;
 const BUDGETS: &str = "/apis/policy/v1/namespaces/default/poddisruptionbudgets";
 
 #[tokio::test]
-async fn a_blocked_pod_is_named_with_its_budget_and_the_numbers_in_one_pass() {
+async fn first_pass_reports_blocked_pods_with_their_pdb_counts() {
     let fake = Fake::with([pod("web-1", "web"), pod("web-2", "web")])
         .budgets([budget("web", "web", 0, 2, 2)]);
     let pass = run(&fake).await;
@@ -38,7 +38,7 @@ async fn a_blocked_pod_is_named_with_its_budget_and_the_numbers_in_one_pass() {
 }
 
 #[tokio::test]
-async fn the_first_pod_blocked_the_second_is_evicted_in_the_same_pass() {
+async fn blocked_pod_does_not_delay_other_evictions() {
     let fake = Fake::with([
         pod("a-blocked", "web"),
         pod("b-free", "free"),
@@ -69,7 +69,7 @@ async fn evictions_stay_within_the_budget_and_report_its_current_status() {
 }
 
 #[tokio::test]
-async fn retry_after_is_not_obeyed_and_nothing_is_repeated_within_a_pass() {
+async fn retry_after_is_ignored_and_a_pass_does_not_retry() {
     // The fake sends Retry-After: 1000 with each 429.
     let fake = Fake::with([pod("web", "web")])
         .budgets([budget("web", "web", 0, 1, 1)])
@@ -202,7 +202,7 @@ async fn other_403_fails_only_that_pod() {
 }
 
 #[tokio::test]
-async fn two_budgets_on_one_pod_are_both_named_and_no_eviction_is_sent() {
+async fn pod_with_two_pdbs_is_not_evicted_and_both_are_named() {
     let fake = Fake::with([pod("web", "web"), pod("x", "x")])
         .budgets([budget("one", "web", 1, 1, 0), budget("two", "web", 1, 1, 0)]);
     let pass = run(&fake).await;
@@ -236,7 +236,7 @@ async fn a_failure_in_the_body_of_a_201_is_a_failure() {
 }
 
 #[tokio::test]
-async fn on_an_unreachable_node_a_budget_at_zero_healthy_is_explained_not_bypassed() {
+async fn pdb_without_healthy_pods_on_a_dead_node_is_explained_not_bypassed() {
     let unready = set(
         pod("web", "web"),
         "/status/conditions/0/status",

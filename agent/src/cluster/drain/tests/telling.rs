@@ -146,7 +146,7 @@ fn long_status(pods: usize) -> DrainStatus {
 }
 
 #[test]
-fn a_note_of_200_pods_fits_and_says_how_many_it_leaves_out() {
+fn long_event_note_is_truncated_and_counts_omitted_pods() {
     let note = blocked_note("worker-1", &long_status(200));
     assert!(note.len() <= 1024, "{}", note.len());
     let shown = note.matches("PodDisruptionBudget a-rather").count();
@@ -163,7 +163,7 @@ fn a_note_of_200_pods_fits_and_says_how_many_it_leaves_out() {
 }
 
 #[tokio::test]
-async fn one_episode_is_one_event_however_often_it_is_told() {
+async fn each_blocked_period_creates_one_event() {
     let fake = Fake::new();
     let tell = async |episode: &str, instance: &str| {
         announce_blocked(

@@ -44,7 +44,7 @@ fn only_an_operation_that_would_pass_takes_the_lock() {
 }
 
 #[test]
-fn what_passed_without_the_lock_is_asked_again_under_it() {
+fn checks_are_repeated_under_the_lock() {
     let s = with(at(Phase::Locked), |s| {
         s.checks = vec![refusal(BlockedReason::QuorumWouldBreak)];
     });
