@@ -11,7 +11,7 @@ use crate::real_talos::RealTalos;
 
 use super::NodeInfo;
 
-/// Where the API server stores.
+/// Where the API server stores its objects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum EtcdMode {
     /// In a separate etcd, so the API stays available if the simulated cluster loses quorum.
@@ -21,7 +21,7 @@ pub enum EtcdMode {
     Shared,
 }
 
-/// On which nodes the agent's pods are.
+/// Where the agent's pods run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum AgentPlacement {
     /// On an extra Node that Ichor does not manage.

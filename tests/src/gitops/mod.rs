@@ -36,16 +36,16 @@ const FOLDER: &str = "clusters/demo";
 /// The branch that is deployed.
 pub const BRANCH: &str = "main";
 
-/// What deploys the tracked objects.
+/// The GitOps controller that deploys the tracked objects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum Manager {
-    /// Nothing: every object is only the cluster's.
+    /// No controller. Objects exist only in the cluster.
     #[default]
     None,
-    /// Argo CD, by annotation; it syncs by itself, without selfHeal.
+    /// Argo CD, with annotation tracking and an automated sync policy without selfHeal.
     #[value(name = "argocd")]
     ArgoCd,
-    /// Flux, by owner labels and inventory.
+    /// Flux, which tracks objects with owner labels and an inventory.
     Flux,
 }
 

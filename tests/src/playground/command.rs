@@ -15,13 +15,13 @@ pub enum Command {
     Node {
         /// Name of the node, such as cp-1.
         name: String,
-        /// What to do to it.
+        /// The action to perform.
         #[command(subcommand)]
         action: NodeAction,
     },
     /// Inject faults between the API server and the agent (or the context `proxied`).
     Api {
-        /// What is to happen to requests.
+        /// The action to perform.
         #[command(subcommand)]
         action: ApiAction,
     },
@@ -30,7 +30,7 @@ pub enum Command {
         /// The agent pod to act on. Defaults to all pods, or to the leader for `failpoint`.
         #[arg(long, global = true)]
         pod: Option<String>,
-        /// What to do to it.
+        /// The action to perform.
         #[command(subcommand)]
         action: AgentAction,
     },
@@ -39,7 +39,7 @@ pub enum Command {
         /// List only the calls to this machine.
         #[arg(long)]
         node: Option<String>,
-        /// How to print it.
+        /// Output options.
         #[command(flatten)]
         output: Output,
     },
@@ -51,7 +51,7 @@ pub enum Command {
         #[arg(long, num_args = 2, value_names = ["OLD", "NEW"])]
         replace: Vec<String>,
     },
-    /// Give images a fault, or clear it.
+    /// Inject or clear an image fault.
     Image {
         /// Affect the images whose name contains this text, such as v1.14.1.
         part: String,
@@ -66,19 +66,19 @@ pub enum Command {
     },
     /// List or merge pull requests, or sync the cluster from Git.
     Git {
-        /// What to do.
+        /// The action to perform.
         #[command(subcommand)]
         action: GitAction,
     },
     /// List etcd's members, or save or restore a snapshot.
     Etcd {
-        /// What to ask.
+        /// The action to perform.
         #[command(subcommand)]
         action: EtcdAction,
     },
 }
 
-/// Imitations of common software.
+/// Workloads that simulate common software.
 #[derive(Clone, Debug, Subcommand, Serialize, Deserialize)]
 pub enum Workload {
     /// A DaemonSet that tolerates everything, like a pod network.
@@ -117,7 +117,7 @@ pub enum OutputFormat {
     Json,
 }
 
-/// What can happen to a node.
+/// Actions on a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Subcommand, Serialize, Deserialize)]
 pub enum NodeAction {
     /// Power the machine off abruptly.
@@ -191,7 +191,7 @@ pub enum EtcdAlarm {
     Corrupt,
 }
 
-/// What firmware tells as a hardware UUID.
+/// The hardware UUID that the firmware reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 pub enum Uuid {
     /// The machine's original UUID.
@@ -204,7 +204,7 @@ pub enum Uuid {
     Common,
 }
 
-/// Where a machine answers after a wipe.
+/// A machine's address after a wipe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 pub enum Place {
     /// The same address.
@@ -215,20 +215,20 @@ pub enum Place {
     Lost,
 }
 
-/// What can happen to requests.
+/// Actions on API requests.
 #[derive(Clone, Debug, Subcommand, Serialize, Deserialize)]
 pub enum ApiAction {
     /// Delay requests. They reach the API server even if the client has timed out.
     Delay {
         /// The delay in milliseconds.
         ms: u64,
-        /// Which requests.
+        /// The requests to affect.
         #[command(flatten)]
         which: Which,
     },
     /// Apply requests, then close the connection without a response.
     DropAnswer {
-        /// Which requests.
+        /// The requests to affect.
         #[command(flatten)]
         which: Which,
     },
@@ -240,7 +240,7 @@ pub enum ApiAction {
         /// Apply the requests before failing them.
         #[arg(long)]
         after: bool,
-        /// Which requests.
+        /// The requests to affect.
         #[command(flatten)]
         which: Which,
     },
@@ -257,13 +257,13 @@ pub enum ApiAction {
     Clear,
     /// Count the proxied requests, or list them with -o json.
     Requests {
-        /// How to print it.
+        /// Output options.
         #[command(flatten)]
         output: Output,
     },
 }
 
-/// Which requests.
+/// The requests to affect.
 #[derive(Clone, Debug, Args, Serialize, Deserialize)]
 pub struct Which {
     /// Affect only requests with this HTTP method and a path that matches the expression.
@@ -274,7 +274,7 @@ pub struct Which {
     pub times: Option<u64>,
 }
 
-/// What can happen to the agent.
+/// Actions on the agent.
 #[derive(Clone, Debug, PartialEq, Eq, Subcommand, Serialize, Deserialize)]
 pub enum AgentAction {
     /// Stop the agent gracefully (SIGTERM) and wait for it to exit.
@@ -298,18 +298,18 @@ pub enum AgentAction {
     },
     /// Show the state of each agent pod.
     Status {
-        /// How to print it.
+        /// Output options.
         #[command(flatten)]
         output: Output,
     },
 }
 
-/// What can happen in Git.
+/// Actions on the Git repository.
 #[derive(Clone, Debug, Subcommand, Serialize, Deserialize)]
 pub enum GitAction {
     /// List the pull requests, each with its diff.
     Pulls {
-        /// How to print it.
+        /// Output options.
         #[command(flatten)]
         output: Output,
     },
@@ -322,12 +322,12 @@ pub enum GitAction {
     Sync,
 }
 
-/// What can be asked of etcd.
+/// Actions on etcd.
 #[derive(Clone, Debug, Subcommand, Serialize, Deserialize)]
 pub enum EtcdAction {
     /// List the members.
     Members {
-        /// How to print it.
+        /// Output options.
         #[command(flatten)]
         output: Output,
     },

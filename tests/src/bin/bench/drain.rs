@@ -23,28 +23,28 @@ use k8s_openapi::jiff::Timestamp;
 use crate::command::kubectl_drain;
 use crate::table::Row;
 
-/// What is drained, and how.
+/// Options of the drain benchmark.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Options {
     /// Pods on the node.
     #[arg(long, default_value_t = 200)]
     pods: usize,
-    /// Budgets over them, each over as many: a list.
+    /// PodDisruptionBudget counts to measure, comma-separated. The pods are split evenly.
     #[arg(long, value_delimiter = ',', default_values_t = [1, 10, 0])]
     budgets: Vec<usize>,
-    /// Evictions in flight under one budget; the agent's own number without it.
+    /// Concurrent evictions per PodDisruptionBudget. Defaults to the agent's limit.
     #[arg(long)]
     per_budget: Option<usize>,
-    /// Milliseconds between two evictions under one budget; the agent's own without it.
+    /// Milliseconds between evictions per PodDisruptionBudget. Defaults to the agent's interval.
     #[arg(long)]
     pace: Option<u64>,
-    /// Evictions in flight under no budget; the agent's own number without it.
+    /// Concurrent evictions of pods without a PodDisruptionBudget. Defaults to the agent's limit.
     #[arg(long)]
     unbudgeted: Option<usize>,
-    /// Leave kubectl out.
+    /// Skip the comparison with kubectl.
     #[arg(long)]
     no_peer: bool,
-    /// Runs of each; the fastest counts.
+    /// Runs per measurement. The fastest is reported.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=20))]
     runs: u8,
 }
