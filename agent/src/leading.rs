@@ -1,24 +1,20 @@
 //! Starts the controllers when this replica becomes the leader, and stops them safely when it no
 //! longer is.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use ichor_lock::clock::Clock;
-use kube::Client;
 use tokio::sync::mpsc;
-use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::controllers::{self, Wakes};
 use crate::engine::lock::hand_over;
-use crate::run::{RunArgs, RunError};
+use crate::run::RunError;
 use crate::runtime::context::Context;
 use crate::runtime::election::{self, Election};
 use crate::runtime::lease::KubeLease;
-use crate::runtime::metrics::Metrics;
-use crate::runtime::settings::Settings;
+use crate::runtime::replica::Replica;
 
 /// How long running reconciles may take to finish after the term ends. Canceled work resumes from
 /// its stored state, as after a crash.
@@ -28,35 +24,36 @@ const PASSES_END_WITHIN: Duration = Duration::from_secs(30);
 ///
 /// Fails if a term cannot be ended.
 pub async fn lead(
-    args: &RunArgs,
-    settings: &Settings,
-    client: &Client,
-    clock: &Arc<dyn Clock>,
-    metrics: &Arc<Metrics>,
+    replica: &Replica,
+    elects: bool,
     stop: &CancellationToken,
 ) -> Result<(), RunError> {
+    let Replica {
+        instance,
+        settings,
+        client,
+        clock,
+        metrics,
+        ..
+    } = replica;
     while !stop.is_cancelled() {
-        let lease = KubeLease::election(
-            client.clone(),
-            &args.instance.pod_namespace,
-            election::LEASE,
-        );
+        let lease = KubeLease::election(client.clone(), &instance.pod_namespace, election::LEASE);
         let mut election = Election::new(
             lease,
-            &args.instance.pod_uid,
+            &instance.pod_uid,
             settings.election_duration,
             settings.election_renew,
             clock.clone(),
         );
-        if !args.no_election && !election.campaign(stop).await {
+        if elects && !election.campaign(stop).await {
             break;
         }
         tracing::info!("leading");
         metrics.leader.set(1);
-        let ended = term(args, settings, client, clock, metrics, &mut election, stop).await;
+        let ended = term(replica, elects, &mut election, stop).await;
         metrics.leader.set(0);
         let makes_way = ended?;
-        if !args.no_election {
+        if elects {
             election.resign().await;
         }
         if makes_way {
@@ -72,32 +69,24 @@ pub async fn lead(
 
 /// Runs one term and returns whether this replica is stepping down for another.
 async fn term(
-    args: &RunArgs,
-    settings: &Settings,
-    client: &Client,
-    clock: &Arc<dyn Clock>,
-    metrics: &Arc<Metrics>,
+    replica: &Replica,
+    elects: bool,
     election: &mut Election,
     stop: &CancellationToken,
 ) -> Result<bool, RunError> {
     let (wake_machines, machines) = mpsc::unbounded_channel();
     let (wake_clusters, clusters) = mpsc::unbounded_channel();
-    let ctx = Context::new(
-        client.clone(),
-        args.instance.clone(),
-        settings.clone(),
-        clock.clone(),
-        metrics.clone(),
-        wake_machines,
-        wake_clusters,
-    );
-    let mut work = tokio::spawn(controllers::run(ctx.clone(), Wakes { machines, clusters }));
+    let ctx = Context::new(replica.clone(), wake_machines, wake_clusters);
+    let mut work = AbortOnDropHandle::new(tokio::spawn(controllers::run(
+        ctx.clone(),
+        Wakes { machines, clusters },
+    )));
     let for_ever = CancellationToken::new();
     let mut hold = async || {
-        if args.no_election {
-            for_ever.cancelled().await;
-        } else {
+        if elects {
             election.hold(&for_ever).await;
+        } else {
+            for_ever.cancelled().await;
         }
     };
     let makes_way = tokio::select! {
@@ -118,7 +107,7 @@ async fn term(
 /// no other replica could continue with that machine.
 async fn end(
     ctx: &Context,
-    work: &mut JoinHandle<()>,
+    work: &mut AbortOnDropHandle<()>,
     mut hold: impl AsyncFnMut(),
 ) -> Result<(), RunError> {
     ctx.stopping.cancel();

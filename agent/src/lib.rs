@@ -14,9 +14,13 @@ pub mod run;
 mod runtime;
 
 pub use cluster::drain;
+pub use leading::lead;
 pub use procedures::remove;
 pub use rollout::schedule;
-pub use runtime::{election, errors, failpoint};
+pub use runtime::instance::Instance;
+pub use runtime::replica::Replica;
+pub use runtime::settings::Settings;
+pub use runtime::{election, errors, failpoint, time};
 
 /// The decisions of a reboot, for the model checker.
 pub mod reboot {

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use clap::Parser;
 use ichor_lock::BootClock;
-use ichor_lock::clock::Clock;
 use ichor_webhook::tls::Lifetimes;
 use ichor_webhook::tls::publish::Publisher;
 use ichor_webhook::{TlsSource, Users, Webhook, WebhookConfig};
@@ -21,6 +20,7 @@ use crate::leading::lead;
 use crate::runtime::http::{self, Health};
 use crate::runtime::instance::Instance;
 use crate::runtime::metrics::Metrics;
+use crate::runtime::replica::Replica;
 use crate::runtime::settings::Settings;
 
 /// How long shutdown waits for the audit records of the last admitted writes.
@@ -172,12 +172,10 @@ async fn publish(
 }
 
 /// Runs the agent until a termination signal arrives.
-pub async fn run(mut args: RunArgs) -> Result<(), RunError> {
+pub async fn run(args: RunArgs) -> Result<(), RunError> {
     let settings = args.settings.clone().divided();
     settings.lock().validate()?;
     let (client, api) = client(args.kubeconfig.as_ref()).await?;
-    args.instance.api = Some(Arc::new(api));
-    let clock: Arc<dyn Clock> = Arc::new(BootClock);
     let metrics = Arc::new(Metrics::default());
     let stop = CancellationToken::new();
     let serving = CancellationToken::new();
@@ -216,7 +214,17 @@ pub async fn run(mut args: RunArgs) -> Result<(), RunError> {
         "agent started"
     );
 
-    let lead = lead(&args, &settings, &client, &clock, &metrics, &stop);
+    let replica = Replica {
+        instance: args.instance.clone(),
+        settings,
+        client,
+        api: Arc::new(api),
+        connect: Arc::new(ichor_rules::connect::client),
+        network: ichor_talos::Network::default(),
+        clock: Arc::new(BootClock),
+        metrics,
+    };
+    let lead = lead(&replica, !args.no_election, &stop);
     tokio::pin!(lead);
     // Exit if a server stops unexpectedly, or this replica would reject every write.
     let served = async {

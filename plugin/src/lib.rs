@@ -144,10 +144,20 @@ fn execute(cli: &Cli, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
 }
 
 async fn connected(cli: &Cli, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
-    let output = cli.output.output;
     let resolved = kubeconfig::resolve(&cli.connection, env, io.in_is_terminal).await?;
     let timeout = cli.connection.request_timeout.unwrap_or_default();
-    let mut session = Session::connect(resolved, timeout, cli.output.verbosity)?;
+    let session = Session::connect(resolved, timeout, cli.output.verbosity)?;
+    dispatch(cli, session, env, io).await
+}
+
+/// Runs a command that uses the cluster, and returns its exit code.
+pub async fn dispatch(
+    cli: &Cli,
+    mut session: Session,
+    env: &Env,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
+    let output = cli.output.output;
     session.given = Given::new(&cli.connection, &session.namespace);
     let outcome = match &cli.command {
         Command::Init(args) => {

@@ -76,22 +76,38 @@ struct Page<T> {
 impl Session {
     /// Creates a client from a resolved kubeconfig. Runs any credential plugin; sends no request.
     pub fn connect(resolved: Resolved, timeout: Timeout, verbosity: u8) -> Result<Self, Error> {
-        let (namespace, place) = (resolved.namespace, resolved.place);
         let inner = ichor_rules::connect::client(resolved.config)?;
+        Ok(Self::over(
+            inner,
+            resolved.namespace,
+            resolved.place,
+            timeout,
+            verbosity,
+        ))
+    }
+
+    /// A session over an existing client.
+    pub fn over(
+        inner: Client,
+        namespace: String,
+        place: String,
+        timeout: Timeout,
+        verbosity: u8,
+    ) -> Self {
         let journal = Arc::new(Mutex::new(Journal::default()));
         let observer = Observer {
             inner,
             journal: Arc::clone(&journal),
             show: verbosity >= SHOW_REQUESTS,
         };
-        Ok(Self {
+        Self {
             client: Client::new(observer, namespace.clone()),
             given: Given::new(&ConnectionFlags::default(), &namespace),
             place,
             namespace,
             limit: timeout.0,
             journal,
-        })
+        }
     }
 
     /// The client, for typed calls; wrap them in [`Session::bounded`].

@@ -15,6 +15,7 @@ use super::error::PassError;
 use super::key::Key;
 use crate::cluster::status::write;
 use crate::runtime::context::Context;
+use crate::runtime::time;
 
 /// What one reconcile of the cluster observed about abandoned machines.
 pub struct Abandoned<'f> {
@@ -139,8 +140,8 @@ pub async fn machines_left(
 
 /// The hardware UUID of the machine in maintenance mode at `address`; empty if it reports none.
 async fn in_maintenance(ctx: &Context, address: &str) -> Option<String> {
-    let probe = ichor_talos::maintenance::probe_within(address, ctx.settings.etcd_deadline);
-    let found = probe.await.ok()?;
+    let probe = ichor_talos::maintenance::meet(&ctx.network, address, ctx.settings.etcd_deadline);
+    let (found, _) = probe.await.ok()?;
     Some(found.hardware_uuid.unwrap_or_default())
 }
 
@@ -218,7 +219,7 @@ pub async fn sweep(
         hardware_uuid,
         address,
         step: at,
-        since: Some(Time(Timestamp::now())),
+        since: Some(Time(time::now())),
         message,
     }]
 }
@@ -314,7 +315,7 @@ pub async fn record_not_wiped(
         machine: machine.metadata.name.clone().unwrap_or_default(),
         hardware_uuid: uuid.clone(),
         address: machine.spec.address.clone(),
-        since: Some(Time(Timestamp::now())),
+        since: Some(Time(time::now())),
         seen_again_at: None,
     };
     write(&ctx.client, cluster, |status| {
@@ -345,7 +346,7 @@ pub async fn record_unseen(
         hardware_uuid: shown.and_then(|intent| intent.hardware_uuid.clone()),
         address: Some(machine.spec.address.clone()),
         step: "Join".to_owned(),
-        since: Some(Time(Timestamp::now())),
+        since: Some(Time(time::now())),
         message: format!(
             "{} was removed after its configuration was applied but before it responded at {}, so the machine may still be running in the cluster. Check its console and reset it, then dismiss this warning: {}",
             key.name,

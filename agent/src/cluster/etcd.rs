@@ -178,6 +178,7 @@ pub async fn observe(
         let name = machine.metadata.name.clone().unwrap_or_default();
         let list_too = not_from != Some(name.as_str());
         asks.push(ask(
+            &ctx.network,
             config.clone(),
             name,
             machine.spec.address.clone(),
@@ -212,7 +213,16 @@ pub async fn observe(
         let is_owner = |m: &&TalosMachine| m.metadata.name.as_ref() == Some(owner);
         let elsewhere = !listens_at(member, machines.iter().find(is_owner)?);
         let at = host(member.peer_urls.first()?).to_owned();
-        let asked = || ask(config.clone(), owner.clone(), at, false, deadline / 3);
+        let asked = || {
+            ask(
+                &ctx.network,
+                config.clone(),
+                owner.clone(),
+                at,
+                false,
+                deadline / 3,
+            )
+        };
         (elsewhere && reports.get(owner)?.is_err()).then(asked)
     });
     for answer in join_all(unheard).await {
@@ -304,13 +314,15 @@ fn listed(list: &[EtcdMember]) -> Vec<ListedMember> {
 }
 
 async fn ask(
+    network: &ichor_talos::Network,
     config: Arc<TalosConfig>,
     machine: String,
     address: String,
     list_too: bool,
     deadline: Duration,
 ) -> NodeAnswer {
-    let client = match TalosClient::connect_with(&config, &address, talos_options(deadline)) {
+    let client = match TalosClient::connect_via(network, &config, &address, talos_options(deadline))
+    {
         Ok(client) => client,
         Err(error) => {
             return NodeAnswer {
@@ -381,14 +393,14 @@ async fn report(
             learner: status.learner,
             alarms: alarms.unwrap_or_default().into_iter().map(alarm).collect(),
         }),
-        Err(CallError::Credentials(why)) => {
-            Err(match maintenance::probe_within(address, deadline).await {
+        Err(CallError::Credentials(why)) => Err(
+            match maintenance::meet(client.network(), address, deadline).await {
                 Ok(_) => NoReport::Nobody(
                     "the machine is in maintenance mode and has no configuration".into(),
                 ),
                 Err(_) => NoReport::Credentials(why),
-            })
-        }
+            },
+        ),
         Err(error) => Err(NoReport::Nobody(error.to_string())),
     }
 }

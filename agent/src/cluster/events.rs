@@ -4,7 +4,6 @@ use ichor_api::common::{NOTE, find_condition, one_line};
 use ichor_api::conditions::{REMOVAL, RESTORED, RemovalStep};
 use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::api::events::v1::Event;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
@@ -14,6 +13,7 @@ use kube::api::{Api, ObjectMeta, PostParams};
 use super::key::Key;
 use crate::cluster::history;
 use crate::runtime::context::Context;
+use crate::runtime::time;
 
 /// Records one Warning Event about the Namespace. It is stored in `default`, because a terminating
 /// namespace deletes its own Events.
@@ -137,7 +137,7 @@ pub async fn configuration_warning(
         name: format!(
             "ichor-{}.{uid}.{}",
             reason.to_lowercase(),
-            Timestamp::now().as_second()
+            time::now().as_second()
         ),
         type_: "Warning",
         action: "Configure",
@@ -169,7 +169,7 @@ pub async fn api_downtime(
 pub async fn backup_warning(ctx: &Context, cluster: &TalosCluster, reason: &str, note: &str) {
     let uid = cluster.metadata.uid.as_deref().unwrap_or_default();
     let event = NewEvent {
-        name: format!("ichor-backup.{uid}.{}", Timestamp::now().as_microsecond()),
+        name: format!("ichor-backup.{uid}.{}", time::now().as_microsecond()),
         type_: "Warning",
         action: "Backup",
         reason,
@@ -324,7 +324,7 @@ async fn record(ctx: &Context, regarding: ObjectReference, event: NewEvent<'_>) 
             namespace: Some(namespace.clone()),
             ..ObjectMeta::default()
         },
-        event_time: Some(MicroTime(Timestamp::now())),
+        event_time: Some(MicroTime(time::now())),
         reporting_controller: Some("ichor.maesh.dev/agent".into()),
         reporting_instance: Some(ctx.instance.pod_name.clone()),
         type_: Some(event.type_.into()),

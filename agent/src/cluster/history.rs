@@ -1,8 +1,9 @@
 //! Records finished removals in the TalosCluster's status.
 
+use crate::runtime::time;
 use ichor_api::TalosMachine;
 use ichor_api::cluster::{RemovalOutcome, RemovalRecord, TalosClusterStatus};
-use jiff::{SignedDuration, Timestamp};
+use jiff::SignedDuration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 /// The number of records to keep: about 10 kB of the 1.5 MB that an object can hold.
@@ -29,7 +30,7 @@ pub fn add(status: &mut TalosClusterStatus, machine: &TalosMachine, outcome: Rem
     }
     // Replace the record of a cancellation if the removal continued after all.
     list.retain(|r| r.uid != uid);
-    let now = Time(Timestamp::now());
+    let now = Time(time::now());
     let removal = machine.status.as_ref().and_then(|s| s.removal.as_ref());
     list.push(RemovalRecord {
         machine: meta.name.clone().unwrap_or_default(),

@@ -71,13 +71,10 @@ impl Admin {
         talos: &TalosClient,
     ) -> Result<Self, ManifestError> {
         let remote = ctx.credentials.kubernetes_config(cluster).await?;
-        let mut config = remote
-            .or_else(|| ctx.instance.api.as_deref().cloned())
-            .ok_or(KubeconfigError::Server)?;
+        let mut config = remote.unwrap_or_else(|| ctx.api.as_ref().clone());
         config.auth_info = kubeconfig::parse(&talos.admin_kubeconfig().await?)?.auth_info;
         config.read_timeout = Some(Duration::from_secs(30));
-        let client =
-            ichor_rules::connect::client(config).map_err(|_| KubeconfigError::Malformed)?;
+        let client = (ctx.connect)(config).map_err(|_| KubeconfigError::Malformed)?;
         let maps: Api<ConfigMap> = Api::namespaced(client.clone(), "kube-system");
         let inventory = maps.get_opt(INVENTORY).await.map_err(failed(INVENTORY))?;
         let inventory = inventory.and_then(|map| map.data).unwrap_or_default();

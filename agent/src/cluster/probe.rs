@@ -75,7 +75,7 @@ pub async fn who(
 ) -> Result<Answer, NoAnswer> {
     let soon = deadline / 5;
     let address = client.address().to_string();
-    let probe = maintenance::meet(&address, deadline.saturating_sub(soon));
+    let probe = maintenance::meet(client.network(), &address, deadline.saturating_sub(soon));
     let mut asked = pin!(answer(client, in_depth));
     let (answered, probed) = match timeout(soon, &mut asked).await {
         Ok(Ok(answer)) => return Ok(answer),

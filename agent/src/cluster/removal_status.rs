@@ -1,11 +1,11 @@
 //! Edits the `Removal` condition and the steps in `status.removal`.
 
+use crate::runtime::time;
 use ichor_api::ConditionStatus::{False, True};
 use ichor_api::common::{find_condition, set_condition};
 use ichor_api::conditions::{REMOVAL, RemovalStep};
 use ichor_api::machine::{RemovalStepStatus, TalosMachineStatus};
 use ichor_api::names;
-use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 /// Sets `Removal=True`.
@@ -15,7 +15,7 @@ pub fn set_progressing(
     step: RemovalStep,
     message: &str,
 ) {
-    let (all, reason, now) = (&mut status.conditions, step.as_str(), Timestamp::now());
+    let (all, reason, now) = (&mut status.conditions, step.as_str(), time::now());
     set_condition(all, REMOVAL, True, reason, message, generation, now);
 }
 
@@ -28,7 +28,7 @@ pub fn set_blocked(
 ) {
     let all = &mut status.conditions;
     let blocked = find_condition(all, REMOVAL).filter(|c| c.status == False);
-    let since = blocked.map_or_else(Timestamp::now, |c| c.last_transition_time.0);
+    let since = blocked.map_or_else(time::now, |c| c.last_transition_time.0);
     set_condition(all, REMOVAL, False, reason, message, generation, since);
 }
 
@@ -40,7 +40,7 @@ pub fn begin(status: &mut TalosMachineStatus, step: RemovalStep) {
     if !removal.steps.iter().any(|s| s.name == step.as_str()) {
         removal.steps.push(RemovalStepStatus {
             name: step.as_str().to_owned(),
-            started_at: Time(Timestamp::now()),
+            started_at: Time(time::now()),
             finished_at: None,
         });
     }
@@ -51,7 +51,7 @@ pub fn finish(status: &mut TalosMachineStatus, step: RemovalStep) {
     let removal = status.removal.get_or_insert_default();
     for found in &mut removal.steps {
         if found.name == step.as_str() && found.finished_at.is_none() {
-            found.finished_at = Some(Time(Timestamp::now()));
+            found.finished_at = Some(Time(time::now()));
         }
     }
 }

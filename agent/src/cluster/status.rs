@@ -1,11 +1,11 @@
 //! Writes an object's status, conditional on the resourceVersion that was read.
 
+use crate::runtime::time;
 use ichor_api::common::set_condition;
 use ichor_api::config_patch::TalosConfigPatchStatus;
 use ichor_api::machine::TalosMachineStatus;
 use ichor_api::operation::TalosOperationStatus;
 use ichor_api::{Condition, ConditionStatus, TalosClusterStatus, TalosMachine};
-use jiff::Timestamp;
 use kube::api::{Api, PostParams};
 use kube::core::NamespaceResourceScope;
 use kube::core::object::HasStatus;
@@ -86,7 +86,7 @@ pub struct Conditions<'a>(pub &'a mut Vec<Condition>, pub Option<i64>);
 
 impl Conditions<'_> {
     pub fn set(&mut self, type_: &str, value: ConditionStatus, reason: &str, message: &str) {
-        let now = Timestamp::now();
+        let now = time::now();
         set_condition(self.0, type_, value, reason, message, self.1, now);
     }
 }

@@ -14,7 +14,6 @@ use std::time::Duration;
 
 use ichor_api::TalosCluster;
 use ichor_api::backup::BackupTrigger;
-use jiff::Timestamp;
 use kube::ResourceExt as _;
 use kube::runtime::controller::Controller;
 
@@ -25,6 +24,7 @@ use super::{changed, drive, on_error, pass, watched};
 use crate::cluster::error::PassError;
 use crate::runtime::context::{Context, ObjectState};
 use crate::runtime::settings::Settings;
+use crate::runtime::time;
 
 /// How often the bucket is listed while no backup is due.
 const REFRESH: Duration = Duration::from_hours(1);
@@ -136,7 +136,7 @@ async fn back_up_if_due(ctx: &Context, cluster: &TalosCluster) -> Result<Outcome
 }
 
 fn time_until_due(cluster: &TalosCluster, outcome: &Outcome) -> Duration {
-    let now = Timestamp::now();
+    let now = time::now();
     let due = status::after(cluster, outcome, now).and_then(|status| status.due_at);
     due.map_or(REFRESH, |due| {
         Duration::try_from(now.duration_until(due.0))

@@ -35,6 +35,7 @@ use crate::cluster::{activity, finalizers, overrides};
 use crate::engine::orphans::clear_vanished;
 use crate::rollout;
 use crate::runtime::context::Context;
+use crate::runtime::time;
 
 /// Reconciles a cluster and returns the requeue delay.
 pub async fn reconcile(ctx: &Context, seen: &TalosCluster) -> Result<Option<Duration>, PassError> {
@@ -171,7 +172,7 @@ fn count(n: usize) -> i32 {
 
 fn fill(status: &mut TalosClusterStatus, facts: &Facts<'_>) {
     let generation = facts.cluster.metadata.generation;
-    let now = Timestamp::now();
+    let now = time::now();
     let control_planes: Vec<_> = facts
         .machines
         .iter()

@@ -301,7 +301,11 @@ async fn look(ctx: &Context, key: &Key, machine: &TalosMachine) -> Result<Found,
     if !machine.spec.approved && !machine.has_finalizer() {
         let mut found =
             Found::not_ready(Reason::NotApproved, "the machine is waiting for approval");
-        let met = meet(&machine.spec.address, ctx.settings.etcd_deadline);
+        let met = meet(
+            &ctx.network,
+            &machine.spec.address,
+            ctx.settings.etcd_deadline,
+        );
         if let Ok((seen, client)) = met.await {
             found.maintenance = Some(shown(seen, &client).await);
         }

@@ -7,7 +7,6 @@ use ichor_api::common::find_condition;
 use ichor_api::conditions::{NOT_ACTED_ON, PROGRESSING};
 use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosOperation, names};
-use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::Api;
 use kube::runtime::controller::Controller;
@@ -20,6 +19,7 @@ use crate::engine::Outcome;
 use crate::rollout;
 use crate::runtime::context::Context;
 use crate::runtime::errors::is_not_found;
+use crate::runtime::time;
 use crate::runtime::time::elapsed;
 
 /// Why the operation must never start, if it must not.
@@ -62,7 +62,7 @@ async fn decline(
             message,
         );
         status.operation = operation.spec.operation().map(str::to_owned);
-        status.finished_at = Some(Time(Timestamp::now()));
+        status.finished_at = Some(Time(time::now()));
     });
     match written.await {
         Err(error) if !is_not_found(&error) => Err(error.into()),

@@ -5,7 +5,6 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use ichor_api::common::DrainOptions;
 use ichor_api::machine::DrainStatus;
-use jiff::Timestamp;
 use kube::Client;
 
 use super::Outcome;
@@ -16,6 +15,7 @@ use crate::cluster::error::PassError;
 use crate::cluster::facts::DrainFact;
 use crate::runtime::context::Context;
 use crate::runtime::failpoint;
+use crate::runtime::time;
 
 /// The in-memory state of one machine's drain.
 #[derive(Default)]
@@ -98,7 +98,7 @@ impl Drain<'_> {
                 agent_namespace: self.agent_namespace,
                 previous: self.previous.as_ref(),
                 elapsed: ctx.clock.now().saturating_sub(started),
-                now: Timestamp::now(),
+                now: time::now(),
                 limits: limits(ctx),
             };
             let pass = drain::pass(held, client, request).boxed().await?;

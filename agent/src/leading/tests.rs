@@ -10,7 +10,11 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::*;
+use crate::run::RunArgs;
 use crate::run::{Args, Command};
+use ichor_lock::Clock;
+use kube::Client;
+use std::sync::Arc;
 
 /// How the API server responds to list requests for TalosMachines.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -129,28 +133,29 @@ impl ApiServer {
         Client::new(service, "default")
     }
 
+    fn replica(self: &Arc<Self>) -> Replica {
+        let args = arguments();
+        Replica {
+            instance: args.instance,
+            settings: args.settings,
+            client: self.client(),
+            api: Arc::new(kube::Config::new(http::Uri::default())),
+            connect: Arc::new(ichor_rules::connect::client),
+            network: ichor_talos::Network::default(),
+            clock: self.clone(),
+            metrics: Arc::default(),
+        }
+    }
+
     fn context(self: &Arc<Self>) -> Context {
         let (machines, clusters) = (mpsc::unbounded_channel().0, mpsc::unbounded_channel().0);
-        let clock: Arc<dyn Clock> = self.clone();
-        let args = arguments();
-        Context::new(
-            self.client(),
-            args.instance,
-            args.settings,
-            clock,
-            Arc::default(),
-            machines,
-            clusters,
-        )
+        Context::new(self.replica(), machines, clusters)
     }
 
     /// Leads until `story` finishes, then stops.
     async fn lead(self: &Arc<Self>, story: impl Future<Output = ()>) -> Result<(), RunError> {
-        let args = arguments();
-        let stop = CancellationToken::new();
-        let clock: Arc<dyn Clock> = self.clone();
-        let (client, metrics) = (self.client(), Arc::default());
-        let lead = lead(&args, &args.settings, &client, &clock, &metrics, &stop);
+        let (replica, stop) = (self.replica(), CancellationToken::new());
+        let lead = lead(&replica, true, &stop);
         let story = async {
             story.await;
             stop.cancel();
@@ -205,7 +210,7 @@ async fn leader_steps_down_if_the_initial_lists_time_out() {
 /// held.
 async fn ended(ctx: &Context, work: impl Future<Output = ()> + Send + 'static) -> (bool, u64) {
     let (begun, held) = (Instant::now(), Mutex::new(Duration::ZERO));
-    let mut work = tokio::spawn(work);
+    let mut work = AbortOnDropHandle::new(tokio::spawn(work));
     let result = end(ctx, &mut work, async || {
         loop {
             tokio::time::sleep(Duration::from_secs(1)).await;

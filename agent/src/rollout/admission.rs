@@ -8,7 +8,6 @@ use ichor_api::machine::ConfigurationEntry;
 use ichor_api::operation::NodeAction;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_machine_config::{boot, on_record};
-use jiff::Timestamp;
 use kube::{Client, ResourceExt as _};
 
 use super::gates::{self, Closed};
@@ -18,6 +17,7 @@ use super::survey::{Survey, unreadable};
 use crate::cluster::activity::{operations, waits_for_lock};
 use crate::procedures::reboot::Refusal;
 use crate::runtime::context::Context;
+use crate::runtime::time;
 
 /// The reason of a machine that waits for another machine of its rollout.
 const QUEUED: &str = "Queued";
@@ -90,7 +90,7 @@ impl<'a> Admission<'a> {
             return Ok(Start::Repair);
         }
         if super::requests::obeys_schedule(operation) {
-            gates::schedule(self.cluster, Timestamp::now())?;
+            gates::schedule(self.cluster, time::now())?;
         }
         start.map_err(|wait| refusal(operation, &wait))?;
         self.survey

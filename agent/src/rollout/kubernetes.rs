@@ -14,7 +14,6 @@ use ichor_api::rollout::natural_order;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_upgrade::Version;
 use ichor_upgrade::running::is_member;
-use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
@@ -28,6 +27,7 @@ use crate::engine::Outcome;
 use crate::procedures::kubernetes::Block;
 use crate::runtime::context::Context;
 use crate::runtime::failpoint;
+use crate::runtime::time;
 use crate::runtime::time::{elapsed, minutes};
 
 /// An upgrade while none of its machines is in flight.
@@ -122,7 +122,7 @@ fn end(
     phase: OperationPhase,
     message: &str,
 ) {
-    status.finished_at = Some(Time(Timestamp::now()));
+    status.finished_at = Some(Time(time::now()));
     describe(
         status,
         operation.metadata.generation,
@@ -254,7 +254,7 @@ impl Upgrade<'_> {
     /// The gates of the steps that start no machine.
     async fn pass_gates(&self) -> Result<(), Block> {
         if requests::obeys_schedule(&self.operation) {
-            gates::schedule(self.cluster, Timestamp::now())
+            gates::schedule(self.cluster, time::now())
                 .map_err(|closed| Block::new(closed.reason.as_str(), closed.message))?;
         }
         let namespace = self.cluster.namespace().unwrap_or_default();

@@ -7,7 +7,6 @@ use ichor_api::kubernetes::KubernetesReason;
 use ichor_api::operation::OperationPhase::Running;
 use ichor_api::operation::{MachineReference, NodeAction, NodeOperation, TalosOperationStatus};
 use ichor_api::{TalosMachine, TalosOperation};
-use jiff::Timestamp;
 use kube::ResourceExt as _;
 use tokio::sync::{Notify, OwnedMutexGuard};
 
@@ -23,6 +22,7 @@ use crate::procedures::reboot::{
 };
 use crate::runtime::context::{Context, ObjectState, part_key};
 use crate::runtime::settings::Settings;
+use crate::runtime::time;
 use crate::runtime::timers::Timers;
 
 /// Tells the runner that a machine has taken its slot, so that the next one can be considered.
@@ -257,7 +257,7 @@ fn apply(status: &mut TalosOperationStatus, subject: Subject<'_>, new: Progress<
     progress::record(status, subject.operation, new);
     if !requests::obeys_schedule(subject.operation)
         && let Some(cluster) = subject.cluster
-        && let Err(closed) = gates::schedule(cluster, Timestamp::now())
+        && let Err(closed) = gates::schedule(cluster, time::now())
     {
         let ignored = match closed.reason {
             RolloutReason::RolloutPaused => "spec.rollout.paused",

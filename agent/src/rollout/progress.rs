@@ -11,12 +11,12 @@ use ichor_api::{ConditionStatus, TalosOperation};
 use ichor_rules::deletion::list;
 use ichor_rules::shell::Command;
 use ichor_rules::text::count;
-use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
 use crate::cluster::status::Conditions;
 use crate::procedures::reboot::{AWAITING_DAEMON_SETS, Progress, Refusal, SKIPPED, STAGING};
+use crate::runtime::time;
 use crate::runtime::time::{deadline, elapsed, minutes};
 
 pub fn pending(name: String) -> OperationMachine {
@@ -75,7 +75,7 @@ pub fn record(status: &mut TalosOperationStatus, operation: &TalosOperation, new
         .conditions
         .iter()
         .any(|c| RolloutReason::parse(&c.reason).is_some());
-    let now = Time(Timestamp::now());
+    let now = Time(time::now());
     status.operation = operation.spec.operation().map(str::to_owned);
     let machines = &mut status.machines;
     let at = machines.iter().position(|machine| machine.name == name);
@@ -319,7 +319,7 @@ pub fn finish(
     for machine in &mut status.machines {
         machine.workloads.clear();
     }
-    status.finished_at = Some(Time(Timestamp::now()));
+    status.finished_at = Some(Time(time::now()));
     describe(
         status,
         operation.metadata.generation,
@@ -360,7 +360,7 @@ pub(crate) fn describe(
     reason: &str,
     message: &str,
 ) {
-    let now = Timestamp::now();
+    let now = time::now();
     status.hold = match phase {
         // Each pause has its own token, so one resume releases only one pause.
         OperationPhase::Paused => Some(now.to_string()),

@@ -3,7 +3,6 @@
 use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason};
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_machine_config::on_record;
-use jiff::Timestamp;
 use kube::ResourceExt as _;
 
 use super::gates;
@@ -12,6 +11,7 @@ use super::survey::{Survey, is_delaying};
 use crate::procedures::configure::{is_disruptive, reported_reason};
 use crate::procedures::reboot::Refusal;
 use crate::runtime::context::Context;
+use crate::runtime::time;
 use crate::runtime::time::elapsed;
 
 /// Checks that the healthy `machine` may receive such a change now. `all` must be a direct read.
@@ -21,7 +21,7 @@ pub async fn check(
     machine: &TalosMachine,
     all: &[&TalosMachine],
 ) -> Result<(), Refusal> {
-    gates::schedule(cluster, Timestamp::now())?;
+    gates::schedule(cluster, time::now())?;
     let mut survey = Survey::watched(
         ctx,
         &cluster.namespace().unwrap_or_default(),
@@ -97,6 +97,7 @@ fn state(machine: &TalosMachine, cluster: &TalosCluster) -> State {
 
 #[cfg(test)]
 mod tests {
+    use jiff::Timestamp;
     use serde_json::{from_value, json};
 
     use super::*;

@@ -9,7 +9,6 @@ use ichor_api::conditions::{BlockedReason, RolloutReason};
 use ichor_api::operation::OperationPhase::{Complete, Pending, Running};
 use ichor_api::{TalosCluster, TalosOperation};
 use ichor_lock::Operation;
-use jiff::Timestamp;
 use kube::{Client, ResourceExt as _};
 use tokio::task::{Id, JoinError, JoinSet};
 
@@ -30,6 +29,7 @@ use crate::procedures::reboot::{self, Reboot, Refusal, SKIPPED, Subject};
 use crate::runtime::context::{Context, ObjectState};
 use crate::runtime::errors::{chain, is_conflict};
 use crate::runtime::settings::Settings;
+use crate::runtime::time;
 
 /// The most machines that are skipped or failed in one round.
 const BATCH: usize = 8;
@@ -409,7 +409,7 @@ async fn await_workloads(
         if machine.phase != Complete || machine.workloads.is_empty() {
             continue;
         }
-        match gates::replacements(managed, machine, Timestamp::now()).await {
+        match gates::replacements(managed, machine, time::now()).await {
             Replacements::Ready => {}
             Replacements::Waiting(closed) => return Err(closed.into()),
             Replacements::TimedOut(note) => {

@@ -5,7 +5,6 @@ use ichor_api::rollout::natural_order;
 use ichor_api::target::MachineTarget;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_upgrade::running::is_member;
-use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
@@ -16,6 +15,7 @@ use crate::engine::Outcome;
 use crate::procedures::reboot::has_work;
 use crate::runtime::context::Context;
 use crate::runtime::errors::is_conflict;
+use crate::runtime::time;
 
 fn target(operation: &TalosOperation) -> Option<&MachineTarget> {
     match (&operation.spec.reboot, &operation.spec.rollback) {
@@ -71,7 +71,7 @@ pub async fn select(ctx: &Context, operation: &TalosOperation) -> Result<Outcome
     let names = named.unwrap_or_else(|| selected.iter().map(|m| m.name_any()).collect());
     let written = write(&ctx.client, operation, |status| {
         let (phase, message) = if names.is_empty() {
-            status.finished_at = Some(Time(Timestamp::now()));
+            status.finished_at = Some(Time(time::now()));
             match (has_matches, &operation.spec.rollback) {
                 (false, _) => (
                     OperationPhase::Failed,

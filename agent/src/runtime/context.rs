@@ -13,7 +13,6 @@ use ichor_rules::{DirectReader, unique};
 use ichor_talos::client::ClientOptions;
 use ichor_talos::config::TalosConfig;
 use ichor_talos::{CallError, TalosClient};
-use kube::Client;
 use kube::runtime::reflector::{ObjectRef, Store};
 use tokio::sync::{Mutex, mpsc};
 use tokio_util::task::TaskTracker;
@@ -21,8 +20,7 @@ use tokio_util::task::TaskTracker;
 use super::lease::KubeLease;
 use super::seal::KeyError;
 use crate::runtime::credentials::Credentials;
-use crate::runtime::instance::Instance;
-use crate::runtime::metrics::Metrics;
+use crate::runtime::replica::Replica;
 use crate::runtime::seal::{self, Key};
 use crate::runtime::settings::Settings;
 use crate::runtime::timers::Deaths;
@@ -44,18 +42,12 @@ type AnyState = Arc<dyn std::any::Any + Send + Sync>;
 pub struct Context(Arc<Inner>);
 
 pub struct Inner {
-    /// The cluster that the agent runs in. Writes are never retried: see `ichor_rules::connect`.
-    pub client: Client,
+    replica: Replica,
     /// Uncached reads of that cluster.
     pub reader: DirectReader,
-    pub instance: Instance,
-    pub settings: Settings,
-    /// A monotonic clock that includes suspended time.
-    pub clock: Arc<dyn Clock>,
     /// Lock observations of this process.
     pub locks: LockManager,
     pub credentials: Credentials,
-    pub metrics: Arc<Metrics>,
     /// Canceled when the leadership term ends. No new work may start after that.
     pub stopping: tokio_util::sync::CancellationToken,
     /// Irreversible Talos calls whose outcome is not recorded yet.
@@ -98,29 +90,36 @@ impl std::ops::Deref for Context {
     }
 }
 
+impl std::ops::Deref for Inner {
+    type Target = Replica;
+
+    fn deref(&self) -> &Replica {
+        &self.replica
+    }
+}
+
 impl Context {
     pub fn new(
-        client: Client,
-        instance: Instance,
-        settings: Settings,
-        clock: Arc<dyn Clock>,
-        metrics: Arc<Metrics>,
+        replica: Replica,
         wake: mpsc::UnboundedSender<ObjectRef<TalosMachine>>,
         wake_cluster: mpsc::UnboundedSender<ObjectRef<TalosCluster>>,
     ) -> Self {
+        let Replica {
+            client,
+            instance,
+            settings,
+            clock,
+            ..
+        } = &replica;
         let reader = DirectReader::new(client.clone());
         let locks = LockManager::new(instance.pod_uid.clone(), clock.clone(), settings.lock());
         let deaths = Deaths::new(settings.timer_gap(), settings.dead_after);
         Self(Arc::new(Inner {
             credentials: Credentials::new(reader.clone(), client.clone(), clock.clone()),
 
-            client,
+            replica,
             reader,
-            instance,
-            settings,
-            clock,
             locks,
-            metrics,
             stopping: tokio_util::sync::CancellationToken::new(),
             calls: TaskTracker::new(),
             step_down: Arc::default(),
@@ -165,7 +164,12 @@ impl Context {
     }
 
     pub fn connect(&self, config: &TalosConfig, address: &str) -> Result<TalosClient, CallError> {
-        TalosClient::connect_with(config, address, talos_options(self.settings.etcd_deadline))
+        TalosClient::connect_via(
+            &self.network,
+            config,
+            address,
+            talos_options(self.settings.etcd_deadline),
+        )
     }
 
     /// Loads the key on first use.

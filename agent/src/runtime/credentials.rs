@@ -11,12 +11,12 @@ use ichor_rules::DirectReader;
 use ichor_rules::credentials::{Purpose, is_for};
 use ichor_rules::shell::Command;
 use ichor_talos::config::{ConfigError, TalosConfig};
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
 use kube::Client;
 use tokio::sync::Mutex;
 
 use super::kubeconfig::KubeconfigError;
+use crate::runtime::time;
 
 /// How long credentials are used before their Secret is read again.
 const KEPT: Duration = Duration::from_mins(1);
@@ -91,7 +91,7 @@ impl Credentials {
             .read(&key.0, &key.1, Purpose::Talos, &["talosconfig", "config"])
             .await?;
         let config =
-            TalosConfig::parse(&text, Timestamp::now()).map_err(|why| CredentialsError::Talos {
+            TalosConfig::parse(&text, time::now()).map_err(|why| CredentialsError::Talos {
                 secret: format!("{}/{}", key.0, key.1),
                 why,
             })?;

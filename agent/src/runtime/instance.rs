@@ -25,7 +25,4 @@ pub struct Instance {
     /// the default accounts were replaced.
     #[arg(long, env = "ICHOR_ARGOCD_NAMESPACE", default_value = "argocd")]
     pub argocd_namespace: String,
-    /// How this pod reaches the API server. Set at startup.
-    #[arg(skip)]
-    pub api: Option<std::sync::Arc<kube::Config>>,
 }

@@ -7,12 +7,12 @@ use std::time::Duration;
 use async_trait::async_trait;
 use ichor_api::names::FIELD_MANAGER;
 use ichor_lock::{LeaseError, LeaseKey, LeaseRecord, LeaseStore, LeaseWrite};
-use jiff::Timestamp;
 use kube::Client;
 use kube::api::{Api, ApiResource, DynamicObject, Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
 
 use super::errors::is_not_found;
+use crate::runtime::time;
 
 /// The label by which the agent watches cluster lock Leases. Its value is the cluster's name,
 /// truncated to the maximum label length.
@@ -91,7 +91,7 @@ fn lease_error(error: kube::Error) -> LeaseError {
 }
 
 fn body(write: &LeaseWrite, cluster: Option<&str>, resource_version: Option<&str>) -> Value {
-    let now = k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime(Timestamp::now());
+    let now = k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime(time::now());
     let annotations: BTreeMap<&String, Option<&String>> = write
         .annotations
         .iter()

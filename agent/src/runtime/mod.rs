@@ -10,6 +10,7 @@ pub mod instance;
 pub mod kubeconfig;
 pub mod lease;
 pub mod metrics;
+pub mod replica;
 pub mod seal;
 pub mod settings;
 pub mod time;

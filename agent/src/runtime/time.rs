@@ -1,20 +1,35 @@
 //! Wall-clock times for status fields and messages. Safety timers use the monotonic clock.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
+thread_local! {
+    static SOURCE: Cell<fn() -> Timestamp> = const { Cell::new(Timestamp::now) };
+}
+
+/// The wall-clock time. The controllers read it only through this function.
+pub fn now() -> Timestamp {
+    SOURCE.get()()
+}
+
+/// Replaces the wall clock of the current thread, for a simulation in virtual time.
+pub fn set_source(source: fn() -> Timestamp) {
+    SOURCE.set(source);
+}
+
 /// The time `after` from now, in whole seconds, so that it reads back unchanged from the API server.
 pub fn deadline(after: Duration) -> Time {
     let span = SignedDuration::try_from(after).unwrap_or(SignedDuration::ZERO);
-    let at = Timestamp::now().checked_add(span).unwrap_or(Timestamp::MAX);
+    let at = now().checked_add(span).unwrap_or(Timestamp::MAX);
     Time(Timestamp::from_second(at.as_second()).unwrap_or(at))
 }
 
 /// The time that has passed since `time`, on the wall clock.
 pub fn elapsed(time: &Time) -> Duration {
-    Duration::try_from(Timestamp::now().duration_since(time.0)).unwrap_or_default()
+    Duration::try_from(now().duration_since(time.0)).unwrap_or_default()
 }
 
 /// A duration in whole minutes, rounded up: "1 minute", "5 minutes".
@@ -25,7 +40,7 @@ pub(crate) fn minutes(duration: Duration) -> String {
 /// A new token for a hold on the object with `uid`. An annotation must repeat it to release the hold.
 pub(crate) fn hold_token(uid: &str) -> String {
     use sha2::Digest;
-    let digest = sha2::Sha256::digest(format!("{uid}{}", Timestamp::now()));
+    let digest = sha2::Sha256::digest(format!("{uid}{}", now()));
     format!(
         "{:08x}",
         u32::from_be_bytes([digest[0], digest[1], digest[2], digest[3]])

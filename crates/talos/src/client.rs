@@ -26,7 +26,7 @@ use crate::proto::storage::storage_service_client::StorageServiceClient;
 use crate::proto::time::TimeRequest;
 use crate::proto::time::time_service_client::TimeServiceClient;
 use crate::proto::{cosi, machine, specs};
-use crate::transport::{self, MAX_MESSAGE};
+use crate::transport::{self, MAX_MESSAGE, Network};
 
 const MACHINE_CONFIGS: &str = "MachineConfigs.config.talos.dev";
 
@@ -56,6 +56,7 @@ pub struct TalosClient {
     address: NodeAddress,
     pub(crate) channel: Channel,
     options: ClientOptions,
+    network: Network,
 }
 
 /// The namespace, type and ID of a Talos resource.
@@ -90,21 +91,38 @@ impl TalosClient {
         address: &str,
         options: ClientOptions,
     ) -> Result<Self, CallError> {
-        Self::over(config.tls(), address, options)
+        Self::connect_via(&Network::default(), config, address, options)
+    }
+
+    /// Like [`Self::connect_with`], over `network`.
+    pub fn connect_via(
+        network: &Network,
+        config: &TalosConfig,
+        address: &str,
+        options: ClientOptions,
+    ) -> Result<Self, CallError> {
+        Self::over(network, config.tls(), address, options)
+    }
+
+    /// The network over which the machine is reached.
+    pub fn network(&self) -> &Network {
+        &self.network
     }
 
     pub(crate) fn over(
+        network: &Network,
         tls: ClientConfig,
         address: &str,
         options: ClientOptions,
     ) -> Result<Self, CallError> {
         let address = NodeAddress::parse(address)
             .map_err(|error| CallError::Unreachable(error.to_string()))?;
-        let channel = transport::channel(&address, tls, options.connect_timeout)?;
+        let channel = transport::channel(network, &address, tls, options.connect_timeout)?;
         Ok(Self {
             address,
             channel,
             options,
+            network: network.clone(),
         })
     }
 

@@ -19,6 +19,7 @@ use crate::client::{ClientOptions, TalosClient};
 use crate::config::tls_builder;
 use crate::error::CallError;
 use crate::model::Stage;
+use crate::transport::Network;
 
 /// The default deadline of a probe, including connecting.
 pub const DEADLINE: Duration = Duration::from_secs(5);
@@ -55,13 +56,14 @@ pub async fn probe(address: &str) -> Result<Maintenance, ProbeError> {
 
 /// Like [`probe`], with a custom deadline.
 pub async fn probe_within(address: &str, deadline: Duration) -> Result<Maintenance, ProbeError> {
-    let (found, _) = meet(address, deadline).await?;
+    let (found, _) = meet(&Network::default(), address, deadline).await?;
     Ok(found)
 }
 
 /// Like [`probe_within`], but also returns the connection. Requests on it reach only the machine
 /// that presented this fingerprint.
 pub async fn meet(
+    network: &Network,
     address: &str,
     deadline: Duration,
 ) -> Result<(Maintenance, TalosClient), ProbeError> {
@@ -75,7 +77,7 @@ pub async fn meet(
         connect_timeout: deadline,
         read_deadline: deadline,
     };
-    let client = TalosClient::over(tls, address, options)?;
+    let client = TalosClient::over(network, tls, address, options)?;
     let found = async {
         let stage = client.machine_status().await?.stage;
         if stage != Stage::Maintenance {

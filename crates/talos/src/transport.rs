@@ -1,6 +1,7 @@
 //! Opens the TCP and TLS connection to one machine.
 
 use std::io;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -10,6 +11,7 @@ use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::AsyncBufReadExt as _;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
@@ -75,9 +77,41 @@ impl DialError {
     }
 }
 
+/// A byte stream to a machine.
+pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+/// An attempt to open a [`Stream`].
+pub type Dialing = Pin<Box<dyn Future<Output = io::Result<Box<dyn Stream>>> + Send>>;
+
+/// How machines are reached: over TCP by default, or in memory in a simulation.
+#[derive(Clone)]
+pub struct Network(Arc<dyn Fn(NodeAddress) -> Dialing + Send + Sync>);
+
+impl Network {
+    /// A network in which `dial` opens each connection.
+    pub fn new(dial: impl Fn(NodeAddress) -> Dialing + Send + Sync + 'static) -> Self {
+        Self(Arc::new(dial))
+    }
+}
+
+impl Default for Network {
+    fn default() -> Self {
+        Self::new(|address| Box::pin(open_tcp(address)))
+    }
+}
+
+impl std::fmt::Debug for Network {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Network")
+    }
+}
+
 /// A channel that connects at its first call and never reconnects, because the address may belong
 /// to a different machine by then.
 pub(crate) fn channel(
+    network: &Network,
     address: &NodeAddress,
     tls: ClientConfig,
     connect_timeout: Duration,
@@ -93,7 +127,7 @@ pub(crate) fn channel(
         .origin(
             Uri::try_from(format!("https://{address}")).map_err(|error| bad(error.to_string()))?,
         );
-    let target = (address.host.clone(), address.port);
+    let target = (network.clone(), address.clone());
     let tls = Arc::new(tls);
     let connected = Arc::new(AtomicBool::new(false));
     Ok(
@@ -114,19 +148,24 @@ pub(crate) fn channel(
     )
 }
 
-async fn dial(
-    target: (String, u16),
-    name: ServerName<'static>,
-    tls: Arc<ClientConfig>,
-) -> Result<TokioIo<tokio_rustls::client::TlsStream<TcpStream>>, DialError> {
-    let tcp = TcpStream::connect(target).await.map_err(DialError::Tcp)?;
-    tcp.set_nodelay(true).map_err(DialError::Tcp)?;
+async fn open_tcp(address: NodeAddress) -> io::Result<Box<dyn Stream>> {
+    let tcp = TcpStream::connect((address.host, address.port)).await?;
+    tcp.set_nodelay(true)?;
     // Discard unsent bytes on close. Otherwise the kernel could still deliver a call whose outcome
     // was already recorded as unknown.
-    tcp.set_zero_linger().map_err(DialError::Tcp)?;
-    notice_a_lost_peer(&tcp).map_err(DialError::Tcp)?;
+    tcp.set_zero_linger()?;
+    notice_a_lost_peer(&tcp)?;
+    Ok(Box::new(tcp))
+}
+
+async fn dial(
+    (network, address): (Network, NodeAddress),
+    name: ServerName<'static>,
+    tls: Arc<ClientConfig>,
+) -> Result<TokioIo<tokio_rustls::client::TlsStream<Box<dyn Stream>>>, DialError> {
+    let plain = network.0(address).await.map_err(DialError::Tcp)?;
     let mut stream = TlsConnector::from(tls)
-        .connect(name, tcp)
+        .connect(name, plain)
         .await
         .map_err(DialError::of_handshake)?;
     // In TLS 1.3, the client finishes before the server has verified its certificate. An HTTP/2

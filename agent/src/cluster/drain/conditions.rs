@@ -6,13 +6,13 @@ use std::time::Duration;
 use ichor_rules::shell::Command;
 use k8s_openapi::api::core::v1::{Node, NodeCondition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use k8s_openapi::jiff::Timestamp;
 use kube::api::{Api, Patch, PatchParams};
 use kube::{Client, ResourceExt as _};
 use serde_json::json;
 
 use super::FIELD_MANAGER;
 use super::calls::bounded;
+use crate::runtime::time;
 
 /// Distinguishes Ichor's conditions from those that other controllers set.
 const REASON: &str = "DrainedByIchor";
@@ -31,7 +31,7 @@ pub(super) async fn publish(
         let mut conditions = there.unwrap_or_default().iter();
         conditions.any(|c| c.type_ == type_ && c.reason.as_deref() == Some(REASON))
     };
-    let now = Time(Timestamp::now());
+    let now = Time(time::now());
     let holds = [
         ("DrainInProgress", drained == Some(false)),
         ("Drained", drained == Some(true)),

@@ -98,7 +98,7 @@ async fn check(
     let client = if machine.has_finalizer() && (!waits || machine.is_being_deleted()) {
         ctx.connect(&credentials, address).map_err(Error::Disks)?
     } else {
-        meet(address, deadline).await?.1
+        meet(&ctx.network, address, deadline).await?.1
     };
     prepare::configuration(ctx, machine, machines, cluster, &credentials, &client).await?;
     Ok(())

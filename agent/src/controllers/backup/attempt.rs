@@ -25,6 +25,7 @@ use super::source::{self, Source};
 use super::status::Outcome;
 use crate::cluster::{events, restore};
 use crate::runtime::context::Context;
+use crate::runtime::time;
 
 const TIMEOUT: Duration = Duration::from_hours(2);
 
@@ -55,7 +56,7 @@ impl<'a> Bucket<'a> {
         // Admission fails open for administrators, so the spec can be invalid.
         let spec = cluster.spec.backup.as_ref().ok_or(Failure::NotConfigured)?;
         if let Some(schedule) = &spec.schedule {
-            next_time(schedule, spec.time_zone.as_deref(), Timestamp::now())?;
+            next_time(schedule, spec.time_zone.as_deref(), time::now())?;
         }
         Recipients::parse(&spec.recipients)?;
         let mut config = Config::from_spec(&spec.s3)?;
@@ -136,7 +137,7 @@ impl<'a> Bucket<'a> {
 
     async fn upload(&mut self, request: &Request<'_>) -> Result<BackupRecord, Failure> {
         let taken_at = loop {
-            let now = Timestamp::from_second(Timestamp::now().as_second()).unwrap_or_default();
+            let now = Timestamp::from_second(time::now().as_second()).unwrap_or_default();
             if !self.catalog.contains(&self.owner.key(now)) {
                 break now;
             }

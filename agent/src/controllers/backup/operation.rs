@@ -6,7 +6,6 @@ use ichor_api::backup::{BackupRecord, BackupTrigger};
 use ichor_api::conditions::BackupReason as Reason;
 use ichor_api::operation::OperationPhase as Phase;
 use ichor_api::{TalosCluster, TalosOperation};
-use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
@@ -18,6 +17,7 @@ use crate::cluster::error::PassError;
 use crate::cluster::status::write;
 use crate::rollout;
 use crate::runtime::context::Context;
+use crate::runtime::time;
 
 const ATTEMPTS: u32 = 3;
 
@@ -146,7 +146,7 @@ async fn report(
         ctx.forget(&operation.uid().unwrap_or_default());
         return Ok(false);
     };
-    let now = Timestamp::now();
+    let now = time::now();
     write(&ctx.client, &current, |status| {
         rollout::describe(
             status,

@@ -16,6 +16,7 @@ use crate::cluster::events;
 use crate::cluster::status::{Conditions, write};
 use crate::runtime::context::Context;
 use crate::runtime::errors::is_conflict;
+use crate::runtime::time;
 
 pub(super) enum Outcome {
     /// The bucket was listed, and no backup was attempted.
@@ -149,7 +150,7 @@ async fn update(ctx: &Context, cluster: &TalosCluster, outcome: &Outcome) -> kub
         .as_ref()
         .and_then(|s| Reason::parse(&find_condition(&s.conditions, BACKED_UP)?.reason));
     let condition = condition(outcome, before);
-    let new = after(cluster, outcome, Timestamp::now()).unwrap_or_default();
+    let new = after(cluster, outcome, time::now()).unwrap_or_default();
     // Before the write, which erases the evidence of the change.
     if cluster.backup_status().is_none_or(|old| {
         old.location != new.location || old.recipients_hash != new.recipients_hash

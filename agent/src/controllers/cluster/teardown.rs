@@ -8,7 +8,6 @@ use ichor_api::cluster::{DeletionPolicy, TeardownStatus};
 use ichor_api::conditions::{ClusterReason, READY};
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_rules::shell::Command;
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Namespace, Node};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kube::api::Api;
@@ -19,6 +18,7 @@ use crate::cluster::finalizers::{self, delete_by_uid};
 use crate::cluster::status::{Conditions, write};
 use crate::runtime::context::Context;
 use crate::runtime::errors::{is_conflict, is_not_found};
+use crate::runtime::time;
 
 /// Runs one step of a teardown and returns the requeue delay.
 pub async fn reconcile(
@@ -152,7 +152,7 @@ async fn record_policy(ctx: &Context, cluster: TalosCluster) -> Result<TalosClus
     }
     let written = write(&ctx.client, &cluster, |status| {
         let teardown = status.teardown.get_or_insert_with(|| TeardownStatus {
-            since: Some(Time(Timestamp::now())),
+            since: Some(Time(time::now())),
             may_finish: true,
             ..TeardownStatus::default()
         });

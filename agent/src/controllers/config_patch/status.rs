@@ -20,7 +20,6 @@ use ichor_rules::deletion::list;
 use ichor_rules::shell::Command;
 use ichor_rules::text;
 use ichor_rules::unique::is_of_one_cluster;
-use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::cluster::status::write;
@@ -29,6 +28,7 @@ use crate::procedures::configure::{
 };
 use crate::runtime::context::Context;
 use crate::runtime::errors;
+use crate::runtime::time;
 
 /// The most machines that a status lists. Those without the patch come first.
 const LISTED: usize = 200;
@@ -142,10 +142,10 @@ pub(super) async fn update(
             let before = status.machines.iter().find(|m| m.name == machine.name);
             let before = before.filter(|before| before.state == machine.state);
             machine.since = before.and_then(|before| before.since.clone());
-            machine.since.get_or_insert_with(|| Time(Timestamp::now()));
+            machine.since.get_or_insert_with(|| Time(time::now()));
         }
         let so = (reason == PatchReason::Applied).into();
-        let (all, now) = (&mut status.conditions, Timestamp::now());
+        let (all, now) = (&mut status.conditions, time::now());
         set_condition(all, READY, so, reason.as_str(), &message, generation, now);
         if let Some((reason, message)) = &legacy {
             let so = (*reason != LegacyRulesReason::TalosRules).into();
@@ -459,6 +459,7 @@ fn progress_of(
 
 #[cfg(test)]
 mod tests {
+    use jiff::Timestamp;
     use serde_json::json;
 
     use super::*;

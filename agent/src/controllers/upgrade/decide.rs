@@ -12,12 +12,12 @@ use ichor_rules::deletion::list;
 use ichor_rules::shell::Command;
 use ichor_rules::text::count;
 use ichor_upgrade::{Hop, Plan, running};
-use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
 use super::UpgradeCheck;
 use crate::rollout::planned;
+use crate::runtime::time;
 use crate::runtime::time::elapsed;
 
 /// The most machines that one TalosOperation can name. The next operation takes the rest.
@@ -116,7 +116,7 @@ impl Facts<'_> {
             .find(|r| r.outcome.is_none() && !exists(&r.uid))
         {
             (record.outcome, record.finished_at) =
-                (Some(UpgradeOutcome::Canceled), Some(Time(Timestamp::now())));
+                (Some(UpgradeOutcome::Canceled), Some(Time(time::now())));
             let (component, message) = (
                 record.component,
                 format!("TalosOperation {} was deleted", record.operation),

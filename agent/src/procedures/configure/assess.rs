@@ -8,7 +8,6 @@ use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_machine_config::{Change, Effect, Plan, Said, Trial, Wanted, boot, on_record};
 use ichor_talos::TalosClient;
-use jiff::Timestamp;
 
 use super::contract::Order;
 use super::decide::{Snapshot, begins_restart};
@@ -20,6 +19,7 @@ use super::state::{State, Timer};
 use super::trial::{self, Verdict};
 use crate::cluster::key::Key;
 use crate::runtime::settings::Settings;
+use crate::runtime::time;
 
 const CONTENDED: &str = "waiting for a trial or staged change that was made outside Ichor. Patches are applied when that trial ends or the machine reboots";
 
@@ -124,7 +124,7 @@ pub(super) fn assess(
             Some(sent) => {
                 let trial = settings.configuration_trial;
                 let ends = sent.deadline.0 + trial.saturating_sub(settings.reset_deadline);
-                state.untried |= Timestamp::now() < ends && !plan.arrived;
+                state.untried |= time::now() < ends && !plan.arrived;
             }
             None => {}
         }

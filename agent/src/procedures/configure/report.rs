@@ -9,11 +9,11 @@ use ichor_machine_config::boot::{self, Hold};
 use ichor_machine_config::{Entry, title};
 use ichor_rules::deletion::list;
 use ichor_rules::shell::Command;
-use jiff::Timestamp;
 use kube::ResourceExt as _;
 
 use crate::cluster::status::write;
 use crate::runtime::context::Context;
+use crate::runtime::time;
 
 /// Why a machine does not receive some of its patches' values.
 pub(super) struct Withheld {
@@ -238,7 +238,7 @@ pub(super) fn set_applied(
             .any(|own| own.state == EntryState::Conflict);
     let told = find_condition(&status.conditions, CONFIG_APPLIED);
     let told = told.filter(|told| waits && told.status == so);
-    let since = told.map_or_else(Timestamp::now, |told| told.last_transition_time.0);
+    let since = told.map_or_else(time::now, |told| told.last_transition_time.0);
     let all = &mut status.conditions;
     set_condition(
         all,

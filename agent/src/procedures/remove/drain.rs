@@ -4,7 +4,6 @@ use futures::FutureExt as _;
 use ichor_api::TalosMachine;
 use ichor_api::conditions::{BlockedReason, REMOVAL, RemovalStep};
 use ichor_rules::text::count;
-use jiff::Timestamp;
 
 use super::observe::Observed;
 use super::report::update_ready;
@@ -24,6 +23,7 @@ use crate::engine::procedure::Pass;
 use crate::engine::steps::Run;
 use crate::runtime::context::Context;
 use crate::runtime::failpoint;
+use crate::runtime::time;
 
 impl DrainReport for Observed {
     const FAIL_POINT: &str = "after-cordon";
@@ -124,7 +124,7 @@ async fn announce(ctx: &Context, run: &mut Run<State>, machine: &TalosMachine, p
         &episode,
         &note,
         &ctx.instance.pod_name,
-        Timestamp::now(),
+        time::now(),
         &limits(ctx),
     )
     .boxed()

@@ -8,7 +8,6 @@ use ichor_api::upgrade::{
 use ichor_api::{TalosCluster, TalosOperation};
 use ichor_rules::deletion::list;
 use ichor_upgrade::Version;
-use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
@@ -16,6 +15,7 @@ use crate::cluster::error::PassError;
 use crate::cluster::status::write;
 use crate::rollout::progress::{self, entries};
 use crate::runtime::context::Context;
+use crate::runtime::time;
 use crate::runtime::time::hold_token;
 
 /// The length of `status.upgrade.history`.
@@ -93,7 +93,7 @@ fn apply(status: &mut UpgradeStatus, cluster: &TalosCluster, operation: &TalosOp
         if record.outcome.is_some() {
             return;
         }
-        (record.outcome, record.finished_at) = (Some(outcome), Some(Time(Timestamp::now())));
+        (record.outcome, record.finished_at) = (Some(outcome), Some(Time(time::now())));
     }
     let planned = operation.planned_for().map(|(component, _)| component);
     let Some(component) = planned.or(request.map(UpgradeRequest::component)) else {
@@ -139,9 +139,7 @@ fn start(
         uid: operation.uid().unwrap_or_default(),
         component,
         to: request.to().map(str::to_owned),
-        requested_at: operation
-            .creation_timestamp()
-            .unwrap_or(Time(Timestamp::now())),
+        requested_at: operation.creation_timestamp().unwrap_or(Time(time::now())),
         finished_at: None,
         outcome: None,
     });

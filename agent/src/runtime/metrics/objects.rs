@@ -4,13 +4,14 @@
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use crate::runtime::time;
 use ichor_api::cluster::{OverrideRecord, TalosClusterStatus};
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{
     CONFIG_APPLIED, ConfigurationReason as Reason, HEALTHY, REMOVAL, RESTORED, UP_TO_DATE,
 };
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine};
-use jiff::{SignedDuration, Timestamp};
+use jiff::SignedDuration;
 use kube::runtime::reflector::Store;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _};
@@ -108,7 +109,7 @@ const OF_CLUSTERS: [(&str, &str, OfCluster); 8] = [
         "overrides_not_in_git",
         "Overrides from the last seven days that are not yet reconciled with Git",
         |status| {
-            let now = Timestamp::now();
+            let now = time::now();
             // Not every GitOps controller reports that it has synced, so ignore old records.
             let is_open = |o: &&OverrideRecord| {
                 !o.settled && now.duration_since(o.time.0) < SignedDuration::from_hours(7 * 24)
@@ -278,6 +279,7 @@ impl Collector for Objects {
 
 #[cfg(test)]
 mod tests {
+    use jiff::Timestamp;
     use std::collections::BTreeSet;
 
     use ichor_webhook::metrics::{CertificateLabels, PathLabels, ReviewLabels};

@@ -1,0 +1,36 @@
+//! One agent process, and its connections to the outside. A simulation supplies its own.
+
+use std::sync::Arc;
+
+use ichor_lock::Clock;
+use ichor_rules::connect::ConnectError;
+use ichor_talos::Network;
+use kube::{Client, Config};
+
+use super::instance::Instance;
+use super::metrics::Metrics;
+use super::settings::Settings;
+
+/// Creates a client for the API server and credentials in a configuration.
+pub type Connect = Arc<dyn Fn(Config) -> Result<Client, ConnectError> + Send + Sync>;
+
+/// The parts of an agent that outlive a term of leadership.
+#[derive(Clone)]
+pub struct Replica {
+    /// The agent's pod.
+    pub instance: Instance,
+    /// The timeouts and intervals.
+    pub settings: Settings,
+    /// The cluster that the agent runs in. Writes are never retried: see `ichor_rules::connect`.
+    pub client: Client,
+    /// The address and authority of that cluster's API server.
+    pub api: Arc<Config>,
+    /// Connects with other credentials than the agent's own.
+    pub connect: Connect,
+    /// The way to the machines' Talos API.
+    pub network: Network,
+    /// Monotonic, and counts suspended time.
+    pub clock: Arc<dyn Clock>,
+    /// The metrics that this process serves.
+    pub metrics: Arc<Metrics>,
+}
