@@ -1,7 +1,8 @@
 //! The log of Talos API requests that the simulated machines received.
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
+use ichor_agent::time;
 use jiff::Timestamp;
 use serde::Serialize;
 use serde_json::Value;
@@ -24,8 +25,15 @@ pub struct Call {
 }
 
 /// All calls, in order of arrival.
-#[derive(Clone, Debug, Default)]
-pub(super) struct CallLog(Arc<Mutex<Vec<Call>>>);
+#[derive(Clone, Default)]
+pub(super) struct CallLog {
+    calls: Arc<Mutex<Vec<Call>>>,
+    /// Receives each call on arrival. The log then stays empty.
+    pub(super) observer: Arc<OnceLock<Observer>>,
+}
+
+/// A function that is called before a machine acts on a request.
+pub type Observer = Box<dyn Fn(&Call) + Send + Sync>;
 
 /// A call in progress.
 pub(super) struct Open {
@@ -34,19 +42,24 @@ pub(super) struct Open {
 }
 
 impl CallLog {
-    pub(super) fn begin(&self, node: &str, method: &str, request: Value) -> Open {
-        let mut calls = self.lock();
-        calls.push(Call {
-            time: Timestamp::now(),
+    pub(super) fn begin(&self, node: &str, method: &str, request: Value) -> Option<Open> {
+        let call = Call {
+            time: time::now(),
             node: node.to_owned(),
             method: method.to_owned(),
             request,
             code: String::new(),
-        });
-        Open {
+        };
+        if let Some(observer) = self.observer.get() {
+            observer(&call);
+            return None;
+        }
+        let mut calls = self.lock();
+        calls.push(call);
+        Some(Open {
             log: self.clone(),
             index: calls.len() - 1,
-        }
+        })
     }
 
     pub(super) fn all(&self) -> Vec<Call> {
@@ -54,7 +67,7 @@ impl CallLog {
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, Vec<Call>> {
-        super::lock(&self.0)
+        super::lock(&self.calls)
     }
 }
 

@@ -1,5 +1,6 @@
 //! etcd's API as JSON over HTTP, which every member serves on its client port.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,6 +11,8 @@ use hyper_util::rt::TokioExecutor;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Value, json};
 use tokio::time::timeout;
+
+use super::etcd_model::Model;
 
 /// An error from etcd or from the connection to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -224,6 +227,8 @@ struct SnapshotBlob {
 #[derive(Clone, Debug)]
 pub struct EtcdClient {
     http: Client<HttpConnector, Full<Bytes>>,
+    /// Responds in place of real members.
+    model: Option<Arc<Model>>,
 }
 
 /// The timeout for reads. Writes need a quorum, and etcd times them out after about 7 s.
@@ -245,7 +250,18 @@ impl EtcdClient {
         let http = Client::builder(TokioExecutor::new())
             .pool_max_idle_per_host(0)
             .build(connector);
-        Self { http }
+        Self { http, model: None }
+    }
+
+    pub(super) fn of_model(model: Arc<Model>) -> Self {
+        Self {
+            model: Some(model),
+            ..Self::new()
+        }
+    }
+
+    pub(super) fn model(&self) -> Option<&Model> {
+        self.model.as_deref()
     }
 
     async fn post(
@@ -255,6 +271,11 @@ impl EtcdClient {
         body: &Value,
         limit: Duration,
     ) -> Result<Bytes, EtcdError> {
+        if let Some(model) = &self.model {
+            return model
+                .respond(url, path, body)
+                .map(|response| response.to_string().into());
+        }
         let silent = |why: String| EtcdError::Silent(format!("{url}{path}: {why}"));
         let request = http::Request::post(format!("{url}{path}"))
             .header("content-type", "application/json")

@@ -1,6 +1,7 @@
 //! The `etcd` service of a simulated control plane. It runs a real etcd process, which starts,
 //! joins, is promoted, restarts and leaves as it does on Talos.
 
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
@@ -12,7 +13,10 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use super::Backend;
 use super::etcd::{EtcdError, Member};
+use super::etcd_daemon::Daemon;
+use super::etcd_model::Model;
 use super::lock;
 use super::node::Node;
 use super::static_pods::extra_args;
@@ -74,7 +78,7 @@ struct Inner {
     events: Vec<(State, String)>,
     healthy: bool,
     member_id: Option<u64>,
-    process: Option<Arc<Process>>,
+    process: Option<Arc<Daemon>>,
     /// etcd exited because its member was removed from the cluster.
     removed: bool,
     /// A test stopped etcd.
@@ -108,6 +112,8 @@ impl Inner {
 #[derive(Debug)]
 pub(super) struct EtcdService {
     pub(super) data: PathBuf,
+    /// The model that holds the data instead, and this member's address in it.
+    model: Option<(Arc<Model>, Ipv4Addr)>,
     inner: std::sync::Mutex<Inner>,
     changed: Notify,
     /// While set, an accepted recovery does not start.
@@ -115,9 +121,10 @@ pub(super) struct EtcdService {
 }
 
 impl EtcdService {
-    pub(super) fn new(data: PathBuf) -> Self {
+    pub(super) fn new(data: PathBuf, model: Option<(Arc<Model>, Ipv4Addr)>) -> Self {
         Self {
             data,
+            model,
             inner: std::sync::Mutex::new(Inner {
                 state: State::Initialized,
                 events: Vec::new(),
@@ -171,10 +178,16 @@ impl EtcdService {
     }
 
     pub(super) fn has_data(&self) -> bool {
-        self.data.join("member").exists()
+        match &self.model {
+            Some((model, host)) => model.has_data(*host),
+            None => self.data.join("member").exists(),
+        }
     }
 
     pub(super) fn wipe(&self) {
+        if let Some((model, host)) = &self.model {
+            model.wipe(*host);
+        }
         let _ = std::fs::remove_dir_all(&self.data);
         let _ = std::fs::remove_file(self.uploaded_snapshot());
         lock(&self.inner).held = false;
@@ -213,7 +226,7 @@ impl EtcdService {
             } else {
                 Signal::CONT
             };
-            let _ = process.signal(signal);
+            process.signal(signal);
         }
     }
 
@@ -222,7 +235,7 @@ impl EtcdService {
         let mut inner = lock(&self.inner);
         inner.held = held;
         if held && let Some(process) = &inner.process {
-            let _ = process.signal(Signal::KILL);
+            process.signal(Signal::KILL);
         }
         drop(inner);
         self.changed.notify_waiters();
@@ -259,9 +272,9 @@ impl EtcdService {
                     inner.frozen || inner.cut
                 };
                 if orderly && !frozen {
-                    let _ = process.terminate(Duration::from_secs(5)).await;
+                    process.stop(true).await;
                 } else {
-                    let _ = process.kill().await;
+                    process.stop(false).await;
                 }
             }
             let _ = runner.await;
@@ -387,11 +400,31 @@ impl EtcdService {
         })
     }
 
-    fn spawn(&self, node: &Arc<Node>, initial: &Initial) -> Result<Arc<Process>, String> {
+    fn spawn(&self, node: &Arc<Node>, initial: &Initial) -> Result<Arc<Daemon>, String> {
+        let daemon = Arc::new(match &self.model {
+            Some((model, host)) => {
+                Daemon::Model(model.start(*host, &node.host_name(), &initial.members))
+            }
+            None => Daemon::Process(self.spawn_process(node, initial)?),
+        });
+        {
+            let mut inner = lock(&self.inner);
+            inner.process = Some(Arc::clone(&daemon));
+            inner.removed = false;
+        }
+        self.set(State::Running, "started");
+        self.apply_freeze();
+        Ok(daemon)
+    }
+
+    fn spawn_process(&self, node: &Arc<Node>, initial: &Initial) -> Result<Process, String> {
         let cluster = node.cluster().ok_or("the simulator has stopped")?;
+        let Backend::Processes { supervisor, etcd } = &cluster.options.backend else {
+            return Err("an in-memory cluster starts no processes".to_owned());
+        };
         let (peer, client) = (node.peer_url(), node.client_url());
         std::fs::create_dir_all(&self.data).map_err(|e| e.to_string())?;
-        let mut command = Command::new(&cluster.options.etcd);
+        let mut command = Command::new(etcd);
         command
             .args(["--name", &node.host_name(), "--data-dir"])
             .arg(&self.data)
@@ -432,34 +465,21 @@ impl EtcdService {
                     if initial.existing { "existing" } else { "new" },
                 ]);
         }
-        let process = cluster
-            .options
-            .supervisor
+        supervisor
             .spawn(&format!("etcd-{}", node.name), command)
-            .map_err(|e| e.to_string())?;
-        let process = Arc::new(process);
-        {
-            let mut inner = lock(&self.inner);
-            inner.process = Some(Arc::clone(&process));
-            inner.removed = false;
-        }
-        self.set(State::Running, "started");
-        self.apply_freeze();
-        Ok(process)
+            .map_err(|e| e.to_string())
     }
 
     /// Monitors a running process until it exits.
-    async fn watch(&self, node: &Arc<Node>, process: Arc<Process>) {
+    async fn watch(&self, node: &Arc<Node>, process: Arc<Daemon>) {
         let started = Instant::now();
         loop {
             tokio::select! {
-                _ = process.wait() => break,
+                () = process.wait() => break,
                 () = sleep(node.timings().etcd_check) => self.check(node).await,
             }
         }
-        let log = process.log_tail(30);
-        let removed =
-            log.contains("permanently removed") || log.contains("the member has been removed");
+        let removed = process.was_removed();
         {
             let mut inner = lock(&self.inner);
             inner.process = None;

@@ -8,12 +8,12 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
-use jiff::Timestamp;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 use tonic::Status;
 
 use super::{Node, SimCluster, TalosVersion, lock};
+use ichor_agent::time;
 
 /// The ID of the Image Factory schematic without customizations.
 pub const EMPTY_SCHEMATIC: &str =
@@ -210,7 +210,7 @@ impl Node {
         if log.len() == LOG_LINES {
             log.pop_front();
         }
-        log.push_back(format!("{} {line}\n", Timestamp::now()));
+        log.push_back(format!("{} {line}\n", time::now()));
     }
 
     pub(super) fn read_log(&self) -> String {

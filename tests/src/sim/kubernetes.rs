@@ -1,7 +1,6 @@
 //! The Kubernetes components of a simulated machine follow the images in its configuration.
 
 use std::collections::BTreeMap;
-use std::time::Instant;
 
 use ichor_upgrade::kubernetes::{Component, image_version};
 use ichor_yaml_edit::File;
@@ -9,6 +8,7 @@ use ichor_yaml_edit::File;
 use super::lock;
 use super::node::{Node, Role};
 use super::options::TalosVersion;
+use tokio::time::Instant;
 
 #[derive(Debug, Default)]
 pub(super) struct Kubernetes {

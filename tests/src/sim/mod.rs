@@ -23,6 +23,8 @@ mod calls;
 mod certs;
 mod config;
 mod etcd;
+mod etcd_daemon;
+mod etcd_model;
 mod etcd_service;
 mod events;
 pub mod installer;
@@ -46,11 +48,12 @@ use futures::FutureExt as _;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use jiff::{SignedDuration, Timestamp};
 
-pub use calls::Call;
+pub use calls::{Call, Observer};
 pub use config::{configuration, configuration_for};
 pub use etcd::{EtcdClient, EtcdError, Member, MemberStatus};
+pub use etcd_model::EtcdView;
 pub use node::{AfterWipe, Fault, Node, NodeState, Role};
-pub use options::{NamedWorker, SimOptions, TalosVersion, Timings};
+pub use options::{Backend, NamedWorker, SimOptions, TalosVersion, Timings};
 
 use self::calls::CallLog;
 use self::certs::TalosCa;
@@ -76,6 +79,8 @@ struct Shared {
     registry: installer::Registry,
     etcd_upgraded: std::sync::atomic::AtomicBool,
     etcd: EtcdClient,
+    /// Replaces TCP in an in-memory cluster.
+    switch: Option<wire::Switch>,
     /// The etcd cluster token, which separates the members of different simulated clusters.
     token: String,
     nodes: Vec<Arc<Node>>,
@@ -105,7 +110,13 @@ impl SimCluster {
                 "cannot simulate {count} machines; the limit is {MOST}"
             )));
         }
-        let subnet = free_subnet(count)?;
+        let is_in_memory = matches!(options.backend, Backend::Memory);
+        let model = is_in_memory.then(Arc::<etcd_model::Model>::default);
+        let subnet = if is_in_memory {
+            [0, 1]
+        } else {
+            free_subnet(count)?
+        };
         let address = |index: usize| {
             let last = u8::try_from(index + 1).unwrap_or(u8::MAX);
             Ipv4Addr::new(127, subnet[0], subnet[1], last)
@@ -150,6 +161,7 @@ impl SimCluster {
                 timings: options.timings,
                 version: options.version,
                 etcd_partition: options.etcd_partition,
+                etcd_model: model.clone(),
             }
         };
         let plans: Vec<Plan> = (0..count).map(plan).collect();
@@ -159,7 +171,8 @@ impl SimCluster {
             calls: CallLog::default(),
             registry: installer::Registry::default(),
             etcd_upgraded: false.into(),
-            etcd: EtcdClient::new(),
+            etcd: model.map_or_else(EtcdClient::new, EtcdClient::of_model),
+            switch: is_in_memory.then(wire::Switch::default),
             token: node::uuid(),
             nodes: plans
                 .into_iter()
@@ -174,7 +187,9 @@ impl SimCluster {
             node.power_on().await;
         }
         if cluster.shared.options.bootstrapped {
-            cluster.until_settled(Duration::from_mins(1)).await?;
+            cluster
+                .until_settled(Duration::from_mins(1) + cluster.shared.options.timings.boot)
+                .await?;
         }
         Ok(cluster)
     }
@@ -260,6 +275,22 @@ impl SimCluster {
             &endpoints,
             Timestamp::now() + SignedDuration::from_hours(24),
         )
+    }
+
+    /// Passes each later call to `observer` instead of logging it.
+    pub fn observe_calls(&self, observer: Observer) {
+        let _ = self.shared.calls.observer.set(observer);
+    }
+
+    /// Connects to the Talos API at `host` in an in-memory cluster.
+    pub fn dial(&self, host: &str) -> std::io::Result<tokio::io::DuplexStream> {
+        let switch = self.shared.switch.as_ref();
+        switch.ok_or(std::io::ErrorKind::Unsupported)?.dial(host)
+    }
+
+    /// The state of etcd in an in-memory cluster.
+    pub fn etcd_view(&self) -> Option<EtcdView> {
+        self.shared.etcd.model().map(etcd_model::Model::view)
     }
 
     /// Every call that reached a machine, in the order of arrival.

@@ -5,13 +5,13 @@ use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, Weak};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ichor_talos::ApplyMode;
 use ichor_talos::proto::{machine, specs};
-use jiff::Timestamp;
 use serde::Serialize;
 use tokio::sync::{broadcast, watch};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::apid;
@@ -22,6 +22,7 @@ use super::options::{TalosVersion, Timings};
 use super::{Shared, TALOS_PORT, kubelet, lock, network, static_pods, wire};
 use crate::error::{BedError, Result};
 use crate::wait;
+use ichor_agent::time;
 
 /// A machine's role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -196,6 +197,8 @@ pub struct Node {
 impl Node {
     pub(super) fn new(shared: &Weak<Shared>, plan: Plan) -> Arc<Self> {
         let hardware_uuid = uuid();
+        let no_trial = CancellationToken::new();
+        no_trial.cancel();
         let inner = Inner {
             address: plan.address,
             powered: false,
@@ -220,7 +223,7 @@ impl Node {
             is_written: false,
             racing_write: None,
             cut_off: false,
-            trial: CancellationToken::new(),
+            trial: no_trial,
             kubelet_crashes: false,
             graceful_shutdowns: 0,
             events: EventBus::default(),
@@ -253,7 +256,10 @@ impl Node {
             boot_id: String::new(),
             node_id: inner.disk.node_id.clone(),
         };
-        let etcd = Arc::new(EtcdService::new(plan.dir.join("etcd")));
+        let etcd = Arc::new(EtcdService::new(
+            plan.dir.join("etcd"),
+            plan.etcd_model.map(|model| (model, plan.address)),
+        ));
         Arc::new(Self {
             name: plan.name,
             role: plan.role,
@@ -659,6 +665,11 @@ impl Node {
         active.unwrap_or_else(|| self.config())
     }
 
+    /// Whether the machine runs a configuration that Talos will revert unless it is kept.
+    pub fn is_on_trial(&self) -> bool {
+        !lock(&self.inner).trial.is_cancelled()
+    }
+
     /// Simulates another client that writes `config` just before the next configuration is applied.
     pub fn write_before_next_apply(&self, config: String) {
         lock(&self.inner).racing_write = Some(config);
@@ -692,6 +703,7 @@ impl Node {
                 let (node, trial) = (Arc::clone(self), inner.trial.clone());
                 tokio::spawn(async move {
                     if tokio::time::timeout(time, trial.cancelled()).await.is_err() {
+                        trial.cancel();
                         super::lock(&node.inner).active = Some(active);
                         node.rewire();
                     }
@@ -759,6 +771,7 @@ pub(super) struct Plan {
     pub(super) timings: Timings,
     pub(super) version: TalosVersion,
     pub(super) etcd_partition: bool,
+    pub(super) etcd_model: Option<Arc<super::etcd_model::Model>>,
 }
 
 /// A random UUID.
@@ -786,5 +799,5 @@ pub(super) fn node_id() -> String {
 }
 
 pub(super) fn now_seconds() -> u64 {
-    u64::try_from(Timestamp::now().as_second()).unwrap_or_default()
+    u64::try_from(time::now().as_second()).unwrap_or_default()
 }

@@ -95,16 +95,28 @@ impl NamedWorker {
     }
 }
 
+/// How a simulated cluster provides etcd and the network.
+#[derive(Clone, Debug)]
+pub enum Backend {
+    /// Real etcd processes, and TCP on the loopback interface.
+    Processes {
+        /// Starts and stops the processes.
+        supervisor: Arc<Supervisor>,
+        /// The etcd program. The Kubernetes programs are in the same directory.
+        etcd: PathBuf,
+    },
+    /// A model of etcd, and in-memory streams. The cluster can run on a paused clock.
+    Memory,
+}
+
 /// What to simulate.
 #[derive(Clone, Debug)]
 pub struct SimOptions {
     /// The directory for the machines' disks.
     pub dir: PathBuf,
-    /// The supervisor that starts and stops the etcd processes.
-    pub supervisor: Arc<Supervisor>,
-    /// The path of the etcd binary.
-    pub etcd: PathBuf,
-    /// How many configured control planes, `cp-1` and up.
+    /// How etcd and the network are provided.
+    pub backend: Backend,
+    /// The number of configured control planes, named `cp-1` and up.
     pub control_planes: usize,
     /// How many configured workers, `worker-1` and up.
     pub workers: usize,
@@ -129,10 +141,20 @@ impl SimOptions {
         supervisor: Arc<Supervisor>,
         etcd: impl Into<PathBuf>,
     ) -> Self {
+        let etcd = etcd.into();
         Self {
             dir: dir.into(),
-            supervisor,
-            etcd: etcd.into(),
+            backend: Backend::Processes { supervisor, etcd },
+            timings: Timings::default(),
+            ..Self::in_memory()
+        }
+    }
+
+    /// The same machines without processes or sockets, and about as slow as real ones.
+    pub fn in_memory() -> Self {
+        Self {
+            dir: PathBuf::from("/nonexistent"),
+            backend: Backend::Memory,
             control_planes: 3,
             workers: 1,
             named: Vec::new(),
@@ -140,7 +162,18 @@ impl SimOptions {
             bootstrapped: true,
             version: TalosVersion::V1_14,
             etcd_partition: false,
-            timings: Timings::default(),
+            timings: Timings {
+                phase: Duration::from_secs(2),
+                boot: Duration::from_secs(20),
+                fatal_reboot: Duration::from_secs(10),
+                member_id_wait: Duration::from_mins(3),
+                leave_retry: Duration::from_secs(10),
+                leave_retry_for: Duration::from_mins(5),
+                etcd_check: Duration::from_secs(5),
+                etcd_restart: Duration::from_secs(5),
+                takeover: Duration::from_mins(1),
+                static_pod_restart: Duration::from_secs(24),
+            },
         }
     }
 }

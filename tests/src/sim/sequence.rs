@@ -106,7 +106,7 @@ impl Node {
             inner.active = None;
             inner.is_written = false;
             inner.boot_time = now_seconds();
-            inner.booted = std::time::Instant::now();
+            inner.booted = tokio::time::Instant::now();
             inner.stage = MachineStage::Booting;
             inner.ready = false;
             inner.reset_signal = false;
@@ -231,6 +231,7 @@ impl Node {
             }
             inner.life.clone()
         });
+        self.rewire();
         let node = Arc::clone(self);
         tokio::spawn(async move {
             tokio::select! {

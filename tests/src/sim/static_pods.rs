@@ -2,14 +2,15 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::Instant;
 
 use ichor_machine_config::patch_text::documents;
 use serde_json::Value;
 
+use super::Backend;
 use super::config::find;
 use super::lock;
 use super::node::Node;
+use tokio::time::Instant;
 
 const API_SERVER: &str = "kube-apiserver";
 
@@ -76,8 +77,7 @@ impl Node {
             if arguments == pod.arguments && lacks_file == pod.lacks_file {
                 continue;
             }
-            let crashes =
-                lacks_file || !accepts(&cluster.options.etcd.with_file_name(program), &arguments);
+            let crashes = lacks_file || !accepts(&cluster.options.backend, program, &arguments);
             let (now, takes) = (Instant::now(), self.timings().static_pod_restart);
             // The old pod keeps running until the kubelet notices the change.
             let stops = if pod.is_ready(now) {
@@ -174,8 +174,14 @@ pub(super) fn extra_args(config: &str, path: &str, kind: &str) -> Vec<(String, S
 }
 
 /// Asks the real program whether it can parse `arguments`.
-fn accepts(program: &Path, arguments: &[(String, String)]) -> bool {
-    let mut command = Command::new(program);
+/// In memory, only flags that start with `no-such-` are invalid.
+fn accepts(backend: &Backend, program: &str, arguments: &[(String, String)]) -> bool {
+    let Backend::Processes { etcd, .. } = backend else {
+        return arguments
+            .iter()
+            .all(|(name, _)| !name.starts_with("no-such-"));
+    };
+    let mut command = Command::new(etcd.with_file_name(program));
     command.args(
         arguments
             .iter()

@@ -1,14 +1,19 @@
 //! The transport of a simulated machine: TLS, ping limits, network partitions and power loss.
 
+use std::collections::HashMap;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::Mutex;
 use std::sync::atomic::AtomicUsize;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use futures::StreamExt as _;
+use futures::stream::BoxStream;
 use rustls::ServerConfig;
+use tokio::io::DuplexStream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{mpsc, watch};
@@ -17,6 +22,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_stream::Stream;
 use tokio_stream::wrappers::{ReceiverStream, WatchStream};
+use tokio_stream::wrappers::{TcpListenerStream, UnboundedReceiverStream};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::server::Connected;
 
@@ -26,7 +32,7 @@ use crate::wait;
 
 /// A TCP stream that stalls during a network partition, and is reset when the machine's API stops.
 pub(super) struct Wire {
-    tcp: TcpStream,
+    tcp: Box<dyn ichor_talos::Stream>,
     cut: watch::Receiver<bool>,
     // Wakes a waiting reader or writer when a partition starts or ends.
     changes_read: WatchStream<bool>,
@@ -36,7 +42,11 @@ pub(super) struct Wire {
 }
 
 impl Wire {
-    fn new(tcp: TcpStream, cut: &watch::Receiver<bool>, gone: &CancellationToken) -> Self {
+    fn new(
+        tcp: Box<dyn ichor_talos::Stream>,
+        cut: &watch::Receiver<bool>,
+        gone: &CancellationToken,
+    ) -> Self {
         Self {
             tcp,
             changes_read: WatchStream::from_changes(cut.clone()),
@@ -194,6 +204,7 @@ impl AsyncWrite for Connection {
 /// Listens on a machine's address and yields the connections that complete the TLS handshake.
 /// Canceling `gone` closes the listener and all connections.
 pub(super) async fn listen(
+    switch: Option<&Switch>,
     address: Ipv4Addr,
     port: u16,
     tls: Arc<ServerConfig>,
@@ -201,26 +212,19 @@ pub(super) async fn listen(
     pings: &Arc<AtomicUsize>,
     gone: &CancellationToken,
 ) -> Result<ReceiverStream<io::Result<Connection>>> {
-    // The previous listener may still be closing.
-    let listener = wait::until(
-        Duration::from_secs(5),
-        "the address to be free",
-        async || bind(address, port, 128).map_err(|e| e.to_string()),
-    )
-    .await?;
+    let mut incoming = match switch {
+        Some(switch) => switch.listen(address),
+        None => accept(address, port).await?,
+    };
     let (sender, receiver) = mpsc::channel(16);
     let (cut, pings, gone) = (cut.clone(), Arc::clone(pings), gone.clone());
     let acceptor = TlsAcceptor::from(tls);
     tokio::spawn(async move {
         loop {
             let tcp = tokio::select! {
-                accepted = listener.accept() => match accepted {
-                    Ok((tcp, _)) => tcp,
-                    Err(_) => continue,
-                },
+                Some(stream) = incoming.next() => stream,
                 () = gone.cancelled() => return,
             };
-            let _ = tcp.set_nodelay(true);
             let wire = Wire::new(tcp, &cut, &gone);
             let (acceptor, sender) = (acceptor.clone(), sender.clone());
             let pings = Pings::new(Arc::clone(&pings));
@@ -233,6 +237,49 @@ pub(super) async fn listen(
         }
     });
     Ok(ReceiverStream::new(receiver))
+}
+
+type Incoming = BoxStream<'static, Box<dyn ichor_talos::Stream>>;
+
+async fn accept(address: Ipv4Addr, port: u16) -> Result<Incoming> {
+    // The previous listener may still be closing.
+    let listener = wait::until(
+        Duration::from_secs(5),
+        "the address to be free",
+        async || bind(address, port, 128).map_err(|e| e.to_string()),
+    )
+    .await?;
+    let accepted = TcpListenerStream::new(listener).filter_map(async |tcp| {
+        let tcp = tcp.ok()?;
+        let _ = tcp.set_nodelay(true);
+        Some(Box::new(tcp) as Box<dyn ichor_talos::Stream>)
+    });
+    Ok(accepted.boxed())
+}
+
+/// An in-memory network between clients and the machines' Talos APIs.
+#[derive(Debug, Default)]
+pub(super) struct Switch(Mutex<HashMap<Ipv4Addr, mpsc::UnboundedSender<DuplexStream>>>);
+
+impl Switch {
+    fn listen(&self, address: Ipv4Addr) -> Incoming {
+        let (sender, receiver) = mpsc::unbounded_channel();
+        super::lock(&self.0).insert(address, sender);
+        let streams = UnboundedReceiverStream::new(receiver);
+        streams.map(|stream| Box::new(stream) as _).boxed()
+    }
+
+    pub(super) fn dial(&self, host: &str) -> io::Result<DuplexStream> {
+        let (client, server) = tokio::io::duplex(1 << 16);
+        let listeners = super::lock(&self.0);
+        let listener = host
+            .parse()
+            .ok()
+            .and_then(|host: Ipv4Addr| listeners.get(&host));
+        let accepted = listener.and_then(|listener| listener.send(server).ok());
+        accepted.ok_or(io::ErrorKind::ConnectionRefused)?;
+        Ok(client)
+    }
 }
 
 fn bind(address: Ipv4Addr, port: u16, queue: u32) -> io::Result<TcpListener> {

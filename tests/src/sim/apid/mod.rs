@@ -45,6 +45,9 @@ pub(super) async fn serve(
     gone: CancellationToken,
 ) -> Result<()> {
     let incoming = wire::listen(
+        node.cluster()
+            .as_ref()
+            .and_then(|cluster| cluster.switch.as_ref()),
         address,
         TALOS_PORT,
         tls,
@@ -158,7 +161,7 @@ impl Apid {
         node.log(method);
         let open = node
             .cluster()
-            .map(|cluster| cluster.calls.begin(&node.name, method, written));
+            .and_then(|cluster| cluster.calls.begin(&node.name, method, written));
         let allowed = roles.iter().any(|role| access.allows(role))
             || (!self.configured && matches!(access, Access::Apply));
         let caller = Caller {

@@ -71,7 +71,11 @@ async fn behavior(
 async fn compare(version: &str, etcd: Option<PathBuf>, etcdutl: &Path) {
     let fixture = Fixture::with(|options| {
         options.control_planes = 1;
-        options.etcd = etcd.unwrap_or(options.etcd.clone());
+        if let (Some(new), ichor_tests::sim::Backend::Processes { etcd, .. }) =
+            (etcd, &mut options.backend)
+        {
+            *etcd = new;
+        }
     })
     .await;
     // The first database was never compacted. The second is the result of a bump.
