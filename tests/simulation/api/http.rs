@@ -1,0 +1,195 @@
+//! Serves the store as a tower service.
+
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::StreamExt as _;
+use http::{Method, Request, Response, header};
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt as _, Full, StreamBody};
+use hyper::body::Frame;
+use kube::Client;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+use tokio_stream::wrappers::UnboundedReceiverStream;
+
+use super::Api;
+use super::resources::{Resource, discovery};
+use super::select::{Selector, merge, merge_strategically};
+use super::store::{Failure, Store};
+use crate::clock;
+
+/// The delay of a request, and again of its response.
+const LATENCY: Duration = Duration::from_millis(2);
+
+type Body = UnsyncBoxBody<Bytes, Infallible>;
+
+impl Api {
+    /// A client whose requests and responses arrive only while `is_connected` holds.
+    pub fn client(&self, is_connected: impl Fn() -> bool + Send + Sync + 'static) -> Client {
+        let (api, is_connected) = (self.clone(), Arc::new(is_connected));
+        let service = tower::service_fn(move |request: Request<kube::client::Body>| {
+            let (api, is_connected) = (api.clone(), is_connected.clone());
+            async move {
+                let travel = async || {
+                    sleep(LATENCY).await;
+                    let refused = std::io::Error::from(std::io::ErrorKind::ConnectionRefused);
+                    is_connected().then_some(()).ok_or(refused)
+                };
+                travel().await?;
+                let (head, body) = request.into_parts();
+                let body = body.collect_bytes().await.unwrap();
+                let body = serde_json::from_slice(&body).unwrap_or_default();
+                let response = api.with(|store| respond(store, &Request::from_parts(head, body)));
+                travel().await?;
+                let (code, body) = response.unwrap_or_else(|Failure(status)| {
+                    (
+                        u16::try_from(status["code"].as_u64().unwrap()).unwrap(),
+                        whole(status.to_string()),
+                    )
+                });
+                let date = clock::now()
+                    .strftime("%a, %d %b %Y %H:%M:%S GMT")
+                    .to_string();
+                let response = Response::builder().status(code).header(header::DATE, date);
+                Ok::<_, std::io::Error>(response.body(body).unwrap())
+            }
+        });
+        Client::new(service, "default")
+    }
+}
+
+fn whole(text: impl Into<String>) -> Body {
+    Full::new(text.into().into()).boxed_unsync()
+}
+
+fn respond(store: &mut Store, request: &Request<Value>) -> Result<(u16, Body), Failure> {
+    let (path, body) = (request.uri().path(), request.body());
+    let segments: Vec<&str> = path.split('/').filter(|s| !s.is_empty()).collect();
+    let (api_version, rest) = match segments.as_slice() {
+        ["api", version, rest @ ..] => ((*version).to_owned(), rest),
+        ["apis", group, version, rest @ ..] => (format!("{group}/{version}"), rest),
+        _ => return Err(Failure::not_found(path)),
+    };
+    let (namespace, plural, rest) = match rest {
+        [] => {
+            let list = discovery(&api_version).ok_or_else(|| Failure::not_found(path))?;
+            return Ok((200, whole(list.to_string())));
+        }
+        [review @ ("selfsubjectaccessreviews" | "selfsubjectreviews")] => {
+            let mut response = body.clone();
+            response["status"] = match *review {
+                "selfsubjectreviews" => json!({"userInfo": {"username": "admin"}}),
+                _ => json!({"allowed": true}),
+            };
+            return Ok((201, whole(response.to_string())));
+        }
+        ["namespaces", namespace, plural, rest @ ..] => (*namespace, *plural, rest),
+        [plural, rest @ ..] => ("", *plural, rest),
+    };
+    let resource = Resource::find(&api_version, plural).ok_or_else(|| Failure::not_found(path))?;
+    let query = request.uri().query().unwrap_or_default().as_bytes();
+    let query: HashMap<String, String> = url::form_urlencoded::parse(query).into_owned().collect();
+    if (request.method(), rest) == (&Method::GET, &[][..]) {
+        return Ok((200, list(store, resource, namespace, &query)));
+    }
+    let options = body.get("deleteOptions").unwrap_or(body);
+    store.is_dry_run = query.contains_key("dryRun") || options.get("dryRun").is_some();
+    let response = on_object(store, resource, namespace, rest, request);
+    store.is_dry_run = false;
+    response.map(|(code, json)| (code, whole(json)))
+}
+
+fn on_object(
+    store: &mut Store,
+    resource: Resource,
+    namespace: &str,
+    path: &[&str],
+    request: &Request<Value>,
+) -> Result<(u16, String), Failure> {
+    let body = request.body();
+    let media = request.headers().get(header::CONTENT_TYPE);
+    let media = media.map_or("", |media| media.to_str().unwrap());
+    let found = path
+        .first()
+        .map(|name| store.get(resource, namespace, name));
+    let old = match found {
+        Some(Ok(old)) => old,
+        Some(Err(missing)) if !media.contains("apply-patch") => return Err(missing),
+        _ => {
+            return Ok((
+                201,
+                store
+                    .create(resource, namespace, body.clone())?
+                    .json()
+                    .to_owned(),
+            ));
+        }
+    };
+    let is_status = path.get(1) == Some(&"status");
+    let stored = match *request.method() {
+        Method::GET => old,
+        Method::PUT => store.update(resource, old, body.clone(), is_status)?,
+        Method::PATCH => {
+            let mut new = Value::clone(&old);
+            if media.contains("strategic") {
+                merge_strategically(&mut new, body);
+            } else {
+                merge(&mut new, body);
+            }
+            store.update(resource, old, new, is_status)?
+        }
+        Method::DELETE => store.delete(resource, old, body)?,
+        _ => {
+            assert_eq!(path.get(1), Some(&"eviction"), "{request:?}");
+            store.evict(old, &body["deleteOptions"])?;
+            return Ok((
+                201,
+                json!({"kind": "Status", "status": "Success", "code": 201}).to_string(),
+            ));
+        }
+    };
+    Ok((200, stored.json().to_owned()))
+}
+
+/// A list or a watch. A list ignores `limit`, as the API allows.
+fn list(
+    store: &mut Store,
+    resource: Resource,
+    namespace: &str,
+    query: &HashMap<String, String>,
+) -> Body {
+    let parameter = |name: &str| query.get(name).cloned().unwrap_or_default();
+    let selector = Selector {
+        namespace: namespace.to_owned(),
+        labels: parameter("labelSelector"),
+        fields: parameter("fieldSelector"),
+    };
+    if parameter("watch") == "true" {
+        let since = parameter("resourceVersion")
+            .parse()
+            .ok()
+            .filter(|since| *since > 0);
+        let timeout = Duration::from_secs(parameter("timeoutSeconds").parse().unwrap_or(1800));
+        let events = UnboundedReceiverStream::new(store.watch(resource, selector, since));
+        let events = events
+            .take_until(sleep(timeout))
+            .map(|event| Ok(Frame::data(event)));
+        return StreamBody::new(events).boxed_unsync();
+    }
+    let objects = store.list(resource);
+    let selected = objects.iter().filter(|object| selector.matches(object));
+    whole(format!(
+        r#"{{"apiVersion":"{}","kind":"{}List","metadata":{{"resourceVersion":"{}"}},"items":[{}]}}"#,
+        resource.api_version,
+        resource.kind,
+        store.version,
+        selected
+            .map(|object| object.json())
+            .collect::<Vec<_>>()
+            .join(",")
+    ))
+}

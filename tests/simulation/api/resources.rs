@@ -1,0 +1,84 @@
+//! The kinds that the in-memory API server stores, and their discovery documents.
+
+use serde_json::{Value, json};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Resource {
+    pub plural: &'static str,
+    pub kind: &'static str,
+    pub api_version: &'static str,
+    pub is_namespaced: bool,
+}
+
+macro_rules! resources {
+    ($($name:ident = $api_version:literal $kind:literal $plural:literal $is_namespaced:literal;)+) => {
+        $(pub const $name: Resource = Resource {
+            plural: $plural,
+            kind: $kind,
+            api_version: $api_version,
+            is_namespaced: $is_namespaced,
+        };)+
+        pub const ALL: &[Resource] = &[$($name),+];
+    };
+}
+
+resources! {
+    CLUSTER = "ichor.maesh.dev/v1alpha1" "TalosCluster" "talosclusters" true;
+    MACHINE = "ichor.maesh.dev/v1alpha1" "TalosMachine" "talosmachines" true;
+    OPERATION = "ichor.maesh.dev/v1alpha1" "TalosOperation" "talosoperations" true;
+    PATCH = "ichor.maesh.dev/v1alpha1" "TalosConfigPatch" "talosconfigpatches" true;
+    NODE = "v1" "Node" "nodes" false;
+    NAMESPACE = "v1" "Namespace" "namespaces" false;
+    POD = "v1" "Pod" "pods" true;
+    SECRET = "v1" "Secret" "secrets" true;
+    CONFIG_MAP = "v1" "ConfigMap" "configmaps" true;
+    CORE_EVENT = "v1" "Event" "events" true;
+    VOLUME = "v1" "PersistentVolume" "persistentvolumes" false;
+    CLAIM = "v1" "PersistentVolumeClaim" "persistentvolumeclaims" true;
+    EVENT = "events.k8s.io/v1" "Event" "events" true;
+    LEASE = "coordination.k8s.io/v1" "Lease" "leases" true;
+    BUDGET = "policy/v1" "PodDisruptionBudget" "poddisruptionbudgets" true;
+    DEPLOYMENT = "apps/v1" "Deployment" "deployments" true;
+    DAEMON_SET = "apps/v1" "DaemonSet" "daemonsets" true;
+    ATTACHMENT = "storage.k8s.io/v1" "VolumeAttachment" "volumeattachments" false;
+    STORAGE_CLASS = "storage.k8s.io/v1" "StorageClass" "storageclasses" false;
+}
+
+impl Resource {
+    pub fn find(api_version: &str, plural: &str) -> Option<Self> {
+        let found = ALL
+            .iter()
+            .find(|r| r.api_version == api_version && r.plural == plural);
+        found.copied()
+    }
+
+    /// The resource that kubectl means by `word`, such as `tcl` or `pod`.
+    pub fn named(word: &str) -> Option<Self> {
+        let plural = match word {
+            "tcl" => CLUSTER.plural,
+            "tm" => MACHINE.plural,
+            "top" => OPERATION.plural,
+            "tcp" => PATCH.plural,
+            "pdb" => BUDGET.plural,
+            word => word,
+        };
+        let is_named = |r: &&Self| r.plural == plural || r.kind.eq_ignore_ascii_case(word);
+        ALL.iter().find(is_named).copied()
+    }
+}
+
+/// The list of the resources in one API version.
+pub fn discovery(api_version: &str) -> Option<Value> {
+    let served = ALL.iter().filter(|r| r.api_version == api_version);
+    let resources: Vec<Value> = served
+        .map(|r| {
+            json!({
+                "name": r.plural, "singularName": "", "kind": r.kind, "namespaced": r.is_namespaced,
+                "verbs": ["create", "delete", "get", "list", "patch", "update", "watch"],
+            })
+        })
+        .collect();
+    let list =
+        json!({"kind": "APIResourceList", "groupVersion": api_version, "resources": resources});
+    (!resources.is_empty()).then_some(list)
+}

@@ -1,0 +1,281 @@
+//! What can happen in the middle of a procedure: a second request, or a fault.
+
+use ichor_tests::sim::installer::ImageFault;
+use ichor_tests::sim::{Fault, Role};
+use serde_json::json;
+
+use super::procedures::{self, Request};
+use crate::api::resources::{BUDGET, MACHINE, OPERATION, POD};
+use crate::api::text;
+use crate::clock;
+use crate::world::{Topology, World};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Disturbance {
+    Second(Request),
+    /// Raises the Talos version while the maintenance window is closed for half an hour.
+    UpgradeInClosedWindow,
+    /// Queues the removal of another control plane, whose replacement arrives later.
+    QueuedRemoval,
+    Pause,
+    Cancel,
+    /// Cancels the operation, and applies a patch that reboots automatically.
+    CancelAndBootPatch,
+    /// The leader's container crashes, and restarts after the standby has taken over.
+    LeaderCrash,
+    LeaderEviction,
+    LeaderPowerCut,
+    ApiOutage,
+    /// The machine's next response of each kind is lost.
+    LostResponse,
+    PowerCut,
+    PeerPowerCut,
+    /// The API servers of all other control planes fail for ten minutes.
+    PeerApiServersDown,
+    /// Another machine's kubelet hangs until the user's reboot of it, and blocks all drains.
+    HungNode,
+    /// The workload's PodDisruptionBudget allows no eviction until someone changes it.
+    BlockedBudget,
+    /// The machine fails permanently.
+    Death,
+    PeerDeath,
+    InstallerFailsLate,
+    FallbackBoot,
+}
+
+impl Disturbance {
+    pub fn all() -> Vec<Self> {
+        let others = [
+            Self::UpgradeInClosedWindow,
+            Self::QueuedRemoval,
+            Self::Pause,
+            Self::Cancel,
+            Self::CancelAndBootPatch,
+            Self::LeaderCrash,
+            Self::LeaderEviction,
+            Self::LeaderPowerCut,
+            Self::ApiOutage,
+            Self::LostResponse,
+            Self::PowerCut,
+            Self::PeerPowerCut,
+            Self::PeerApiServersDown,
+            Self::HungNode,
+            Self::BlockedBudget,
+            Self::Death,
+            Self::PeerDeath,
+            Self::InstallerFailsLate,
+            Self::FallbackBoot,
+        ];
+        let requests = Request::ALL
+            .into_iter()
+            .filter(|request| !request.needs_person());
+        requests.map(Self::Second).chain(others).collect()
+    }
+
+    pub fn name(self) -> String {
+        match self {
+            Self::Second(request) => format!("{request:?}"),
+            other => format!("{other:?}"),
+        }
+    }
+
+    pub fn fits(self, topology: Topology, procedure: Request) -> bool {
+        use Request::{
+            BootPatch, KubernetesUpgrade, ReplaceControlPlane, RollingReboot, TalosUpgrade,
+        };
+        let has_peers = topology != Topology::Single;
+        match self {
+            Self::Second(request) => request != procedure && request.fits(topology),
+            Self::UpgradeInClosedWindow => procedure != TalosUpgrade,
+            Self::QueuedRemoval | Self::PeerDeath => has_peers && procedure != ReplaceControlPlane,
+            Self::Pause | Self::Cancel => matches!(
+                procedure,
+                RollingReboot | BootPatch | TalosUpgrade | KubernetesUpgrade
+            ),
+            Self::CancelAndBootPatch | Self::InstallerFailsLate | Self::FallbackBoot => {
+                procedure == TalosUpgrade
+            }
+            Self::LeaderCrash
+            | Self::LeaderEviction
+            | Self::ApiOutage
+            | Self::LostResponse
+            | Self::PowerCut => true,
+            Self::Death => {
+                has_peers && !matches!(procedure, ReplaceControlPlane | Request::ReplaceWorker)
+            }
+            Self::LeaderPowerCut
+            | Self::PeerPowerCut
+            | Self::PeerApiServersDown
+            | Self::HungNode
+            | Self::BlockedBudget => has_peers,
+        }
+    }
+
+    /// Whether the disturbance leaves a decision to a person. All others must need no command.
+    pub fn needs_person(self) -> bool {
+        matches!(
+            self,
+            Self::Pause
+                | Self::Cancel
+                | Self::CancelAndBootPatch
+                | Self::BlockedBudget
+                | Self::Death
+                | Self::PeerDeath
+                | Self::InstallerFailsLate
+                | Self::FallbackBoot
+        )
+    }
+
+    /// Causes the disturbance while the procedure works on `subject`, and returns when it has ended.
+    pub async fn cause(self, world: &World, subject: &str) {
+        world.note(format_args!("disturbance: {}", self.name()));
+        let peer = if subject == "cp-2" { "cp-3" } else { "cp-2" };
+        let leader = world.leader();
+        match self {
+            Self::Second(request) => request.make(world, "second").await,
+            Self::UpgradeInClosedWindow => {
+                let windows = json!([{"schedule": "0 3 1 7 *", "duration": "1h"}]);
+                world.edit_cluster(
+                    json!({"rollout": {"windows": windows}, "talos": {"version": "v1.14.2"}}),
+                );
+                clock::minutes(3).await;
+                let (_, advice) = world.why().await;
+                if let Some(item) = advice.iter().find(|item| item["reason"] == "RebootPending") {
+                    world.run_command(text(&item["advice"]["command"])).await;
+                }
+                clock::minutes(12).await;
+                world.edit_cluster(json!({"rollout": {"windows": null}}));
+            }
+            Self::QueuedRemoval => {
+                procedures::remove(world, if subject == "cp-3" { "cp-2" } else { "cp-3" });
+                clock::minutes(10).await;
+                procedures::join(world, "cp-4").await;
+            }
+            Self::Pause => {
+                for operation in world.unfinished_operations() {
+                    let pause =
+                        json!({"metadata": {"annotations": {ichor_api::names::PAUSE: "true"}}});
+                    world.api.patch(OPERATION, &operation, &pause);
+                }
+            }
+            Self::Cancel | Self::CancelAndBootPatch => {
+                for operation in world.unfinished_operations() {
+                    world.api.delete(OPERATION, &operation, false);
+                }
+                if self == Self::CancelAndBootPatch {
+                    world.edit_cluster(json!({"configuration": {"reboots": "Automatic"}}));
+                    world.create_patch(
+                        "second",
+                        "controlplane",
+                        &json!({"machine": {"env": {"BOOT_second": "1"}}}),
+                    );
+                }
+            }
+            Self::LeaderCrash => world.agents.crash(leader.unwrap().uid()),
+            Self::LeaderEviction => world.api.delete(POD, &leader.unwrap(), false),
+            Self::LeaderPowerCut => {
+                power_cut(world, text(&leader.unwrap()["spec"]["nodeName"])).await
+            }
+            Self::ApiOutage => {
+                world.faults().is_api_down = true;
+                world.refresh_api();
+                clock::minutes(2).await;
+                world.faults().is_api_down = false;
+            }
+            Self::LostResponse => {
+                for method in [
+                    "Reboot",
+                    "Upgrade",
+                    "Reset",
+                    "EtcdLeaveCluster",
+                    "ApplyConfiguration",
+                ] {
+                    world.machine(subject).fault(method, Fault::AnswerLate);
+                }
+            }
+            Self::PowerCut => power_cut(world, subject).await,
+            Self::PeerPowerCut => power_cut(world, peer).await,
+            Self::PeerApiServersDown => {
+                let is_control_plane = world.machine(subject).role == Role::ControlPlane;
+                let spared = if is_control_plane && subject != "cp-4" {
+                    subject
+                } else {
+                    "cp-3"
+                };
+                let peers = ["cp-1", "cp-2", "cp-3"]
+                    .into_iter()
+                    .filter(|name| *name != spared);
+                for hold in [true, false] {
+                    peers
+                        .clone()
+                        .for_each(|name| world.machine(name).hold_api_server(hold));
+                    clock::minutes(if hold { 10 } else { 0 }).await;
+                }
+            }
+            Self::HungNode => {
+                let worker = if subject == "worker-1" {
+                    "worker-2"
+                } else {
+                    "worker-1"
+                };
+                let name = if world.topology.has_workers() {
+                    worker
+                } else {
+                    peer
+                };
+                world
+                    .faults()
+                    .hung_boots
+                    .insert(world.machine(name).now().boot_id);
+                world.on_fault(name);
+                clock::minutes(2).await;
+                procedures::reboot(world, "repair", name);
+            }
+            Self::BlockedBudget => {
+                let budget = world.object(BUDGET, "db").unwrap();
+                world
+                    .api
+                    .patch(BUDGET, &budget, &json!({"spec": {"maxUnavailable": 0}}));
+                world.api.patch(
+                    BUDGET,
+                    &budget,
+                    &json!({"status": {"disruptionsAllowed": 0}}),
+                );
+            }
+            Self::Death | Self::PeerDeath => {
+                let name = if self == Self::Death { subject } else { peer };
+                world.cut_power(name).await;
+                world.machine(name).disk_gone();
+                // The administrator provides a spare, and leaves the rest to the advice.
+                let spare = if world.machine(name).role == Role::Worker {
+                    "worker-4"
+                } else {
+                    "cp-4"
+                };
+                if world.object(MACHINE, spare).is_none() {
+                    world.declare(spare, false);
+                }
+            }
+            Self::InstallerFailsLate | Self::FallbackBoot => {
+                let fault = if self == Self::FallbackBoot {
+                    ImageFault::FallsBack
+                } else {
+                    ImageFault::InstallerFailsLate
+                };
+                world.sim.registry().set_fault("v1.14.2", Some(fault));
+                let installed = world.calls("Upgrade").len();
+                world
+                    .within(15, || world.calls("Upgrade").len() > installed)
+                    .await;
+                clock::seconds(10).await;
+                world.sim.registry().set_fault("v1.14.2", None);
+            }
+        }
+    }
+}
+
+async fn power_cut(world: &World, machine: &str) {
+    world.cut_power(machine).await;
+    clock::minutes(4).await;
+    world.restore_power(machine).await;
+}

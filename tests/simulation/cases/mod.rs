@@ -1,0 +1,276 @@
+//! Enumerates each phase of each procedure, times each second request or fault, on each topology.
+
+pub mod disturbances;
+pub mod procedures;
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use self::disturbances::Disturbance;
+use self::procedures::Request;
+use crate::clock::{self, simulate};
+use crate::world::{Intervention, Topology, World};
+
+/// The phase at which the procedure is requested.
+const START: &str = "start";
+
+#[derive(Clone, Debug)]
+struct Case {
+    topology: Topology,
+    procedure: Request,
+    phase: String,
+    disturbance: Option<Disturbance>,
+}
+
+#[derive(Default)]
+struct Outcome {
+    phases: Vec<String>,
+    commands: Vec<Intervention>,
+    violations: Vec<String>,
+    journal: String,
+}
+
+impl Case {
+    fn name(&self) -> String {
+        let disturbance = self
+            .disturbance
+            .map_or("None".to_owned(), Disturbance::name);
+        format!(
+            "{}/{:?}/{}/{disturbance}",
+            self.topology.name(),
+            self.procedure,
+            self.phase
+        )
+    }
+
+    fn parse(name: &str) -> Self {
+        let [topology, procedure, phase, disturbance] = name.split('/').collect::<Vec<_>>()[..]
+        else {
+            panic!("{name:?} is not TOPOLOGY/PROCEDURE/PHASE/DISTURBANCE");
+        };
+        let case = Self {
+            topology: *Topology::ALL
+                .iter()
+                .find(|t| t.name() == topology)
+                .expect(topology),
+            procedure: *Request::ALL
+                .iter()
+                .find(|r| format!("{r:?}") == procedure)
+                .expect(procedure),
+            phase: phase.to_owned(),
+            disturbance: Disturbance::all()
+                .into_iter()
+                .find(|d| d.name() == disturbance),
+        };
+        assert_eq!(case.name(), name);
+        case
+    }
+
+    fn run(&self) -> Outcome {
+        let ran = std::panic::catch_unwind(|| simulate(async || self.play().await));
+        ran.unwrap_or_else(|_| Outcome {
+            violations: vec!["the simulation panicked".into()],
+            ..Outcome::default()
+        })
+    }
+
+    async fn play(&self) -> Outcome {
+        let world = World::start(self.topology).await;
+        let (mut phases, mut seen) = (world.phases.subscribe(), Vec::new());
+        let mut recorded = world.phases.subscribe();
+        let disturb = async {
+            let Some(disturbance) = self.disturbance else {
+                return;
+            };
+            let mut subject = if self.topology.has_workers() {
+                "worker-1"
+            } else {
+                "cp-1"
+            }
+            .to_owned();
+            if self.phase != START {
+                let reached = async {
+                    loop {
+                        let phase = phases.recv().await.unwrap();
+                        if phase.name == self.phase {
+                            return phase.machine;
+                        }
+                    }
+                };
+                match tokio::time::timeout(Duration::from_hours(1), reached).await {
+                    Ok(machine) => subject = machine,
+                    Err(_) => return world.violate("the procedure never reached the phase"),
+                }
+            }
+            disturbance.cause(&world, &subject).await;
+        };
+        let request = async {
+            self.procedure.make(&world, "first").await;
+            if self.procedure.needs_person() {
+                clock::minutes(2).await;
+                world.run_command("kubectl ichor reboot --pending").await;
+            }
+        };
+        tokio::join!(request, disturb);
+        let commands = world.converge().await;
+        let may_need_person = self.procedure.needs_person()
+            || self.disturbance.is_some_and(Disturbance::needs_person);
+        // A boot of every control plane looks like a restore, after which pending work needs consent.
+        let is_consent = |command: &&Intervention| {
+            command.reason == "Restored" && self.topology == Topology::Single
+        };
+        if let Some(command) = commands
+            .iter()
+            .find(|command| !may_need_person && !is_consent(command))
+        {
+            world.violate(format!(
+                "a transient fault needs a command for {}",
+                command.reason
+            ));
+        }
+        while let Ok(phase) = recorded.try_recv() {
+            if !seen.contains(&phase.name) {
+                seen.push(phase.name);
+            }
+        }
+        Outcome {
+            phases: seen,
+            commands,
+            violations: world.violations(),
+            journal: world.journal(),
+        }
+    }
+}
+
+/// Maps `items` on all cores.
+pub fn in_parallel<T: Sync, R: Send>(items: &[T], map: impl Fn(&T) -> R + Sync) -> Vec<R> {
+    let (queue, results) = (
+        Mutex::new(items.iter().enumerate()),
+        Mutex::new(BTreeMap::new()),
+    );
+    let next = || queue.lock().unwrap().next();
+    std::thread::scope(|scope| {
+        for _ in 0..std::thread::available_parallelism().unwrap().get() {
+            scope.spawn(|| {
+                while let Some((index, item)) = next() {
+                    let result = map(item);
+                    results.lock().unwrap().insert(index, result);
+                }
+            });
+        }
+    });
+    results.into_inner().unwrap().into_values().collect()
+}
+
+/// Runs each procedure undisturbed to find its phases, and returns all cases.
+fn enumerate() -> Vec<Case> {
+    let mut plain = Vec::new();
+    for topology in Topology::ALL {
+        for procedure in Request::ALL.into_iter().filter(|p| p.fits(topology)) {
+            plain.push(Case {
+                topology,
+                procedure,
+                phase: START.to_owned(),
+                disturbance: None,
+            });
+        }
+    }
+    let phases = in_parallel(&plain, |case| case.run().phases);
+    let mut cases = plain.clone();
+    for (case, phases) in plain.iter().zip(phases) {
+        if std::env::var("PHASES").is_ok() {
+            println!("{} {phases:?}", case.name());
+        }
+        for phase in [START.to_owned()].into_iter().chain(phases) {
+            let fitting = Disturbance::all()
+                .into_iter()
+                .filter(|d| d.fits(case.topology, case.procedure));
+            cases.extend(fitting.map(|d| Case {
+                phase: phase.clone(),
+                disturbance: Some(d),
+                ..case.clone()
+            }));
+        }
+    }
+    cases
+}
+
+/// Runs the cases, prints a summary, and fails if any of them violates an invariant.
+fn check(cases: &[Case]) {
+    let outcomes = in_parallel(cases, |case| {
+        let began = std::time::Instant::now();
+        let outcome = case.run();
+        if let Ok(directory) = std::env::var("ICHOR_JOURNALS")
+            && !outcome.violations.is_empty()
+        {
+            std::fs::write(
+                format!("{directory}/{}", case.name().replace('/', "_")),
+                &outcome.journal,
+            )
+            .unwrap();
+        }
+        if std::env::var("PHASES").is_ok() {
+            eprintln!(
+                "{} {:?} {} {:?}",
+                case.name(),
+                began.elapsed(),
+                outcome
+                    .journal
+                    .lines()
+                    .last()
+                    .unwrap_or_default()
+                    .get(..8)
+                    .unwrap_or_default(),
+                outcome.violations
+            );
+        }
+        outcome
+    });
+    let needed_person = outcomes
+        .iter()
+        .filter(|outcome| !outcome.commands.is_empty())
+        .count();
+    println!(
+        "simulation: {} cases, of which {needed_person} needed a command from a person",
+        cases.len()
+    );
+    let mut failures = BTreeMap::<&str, Vec<String>>::new();
+    for (case, outcome) in cases.iter().zip(&outcomes) {
+        if let Some(violation) = outcome.violations.first() {
+            failures.entry(violation).or_default().push(case.name());
+        }
+    }
+    if let [outcome] = &outcomes[..] {
+        println!("{}", outcome.journal);
+    }
+    assert!(
+        failures.is_empty(),
+        "{failures:#?}\nTo rerun a case: make simulation CASE=NAME"
+    );
+}
+
+/// Runs the cases that `ICHOR_CASE` names, or else a fixed sample.
+#[test]
+fn sample_keeps_the_invariants() {
+    match std::env::var("ICHOR_CASE") {
+        Ok(names) if !names.is_empty() => check(
+            &names
+                .split_whitespace()
+                .map(Case::parse)
+                .collect::<Vec<_>>(),
+        ),
+        _ => check(
+            &enumerate()
+                .into_iter()
+                .step_by(std::env::var("STEP").map_or(97, |s| s.parse().unwrap()))
+                .collect::<Vec<_>>(),
+        ),
+    }
+}
+
+#[test]
+#[ignore = "the full enumeration"]
+fn every_case_keeps_the_invariants() {
+    check(&enumerate());
+}

@@ -1,0 +1,151 @@
+//! The requests that a user can make. Each is a procedure under test, and a second request.
+
+use serde_json::{Value, json};
+
+use crate::api::resources::{MACHINE, OPERATION};
+use crate::clock;
+use crate::world::{Topology, World};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Request {
+    RebootControlPlane,
+    RebootWorker,
+    RollingReboot,
+    /// Joins `cp-4`, then removes `cp-3`.
+    ReplaceControlPlane,
+    /// Joins `worker-4`, so that the workload has room, and removes `worker-3`.
+    ReplaceWorker,
+    /// Changes a setting that restarts nothing.
+    LivePatch,
+    KubeletPatch,
+    ApiServerPatch,
+    /// Changes a setting that needs a reboot, under `reboots: Automatic`.
+    BootPatch,
+    /// The same, but the user reboots as `why` advises.
+    ManualBootPatch,
+    TalosUpgrade,
+    KubernetesUpgrade,
+}
+
+impl Request {
+    pub const ALL: [Self; 12] = [
+        Self::RebootControlPlane,
+        Self::RebootWorker,
+        Self::RollingReboot,
+        Self::ReplaceControlPlane,
+        Self::ReplaceWorker,
+        Self::LivePatch,
+        Self::KubeletPatch,
+        Self::ApiServerPatch,
+        Self::BootPatch,
+        Self::ManualBootPatch,
+        Self::TalosUpgrade,
+        Self::KubernetesUpgrade,
+    ];
+
+    pub fn fits(self, topology: Topology) -> bool {
+        match self {
+            Self::RebootWorker | Self::ReplaceWorker => topology.has_workers(),
+            Self::RollingReboot | Self::ReplaceControlPlane | Self::ManualBootPatch => {
+                topology != Topology::Single
+            }
+            _ => true,
+        }
+    }
+
+    /// Whether the user has to run a command even if nothing goes wrong.
+    pub fn needs_person(self) -> bool {
+        self == Self::ManualBootPatch
+    }
+
+    /// Makes the request. `name` distinguishes its objects from those of other requests.
+    pub async fn make(self, world: &World, name: &str) {
+        // A rollout over the workers takes the same paths as one over all machines, in half the time.
+        let role = if world.topology.has_workers() {
+            "worker"
+        } else {
+            "controlplane"
+        };
+        let patch = |target: &str, patch: Value| world.create_patch(name, target, &patch);
+        let value = format!("{}", 100 + name.bytes().map(u32::from).sum::<u32>() % 100);
+        match self {
+            Self::RebootControlPlane => reboot(world, name, "cp-1"),
+            Self::RebootWorker => reboot(world, name, "worker-2"),
+            Self::RollingReboot => drop(world.create(
+                OPERATION,
+                name,
+                json!({"reboot": {"target": {"role": role}}}),
+            )),
+            Self::ReplaceControlPlane => replace(world, "cp-3", "cp-4").await,
+            Self::ReplaceWorker => replace(world, "worker-3", "worker-4").await,
+            Self::LivePatch => patch(
+                "",
+                json!({"machine": {"sysctls": {format!("user.{name}"): value}}}),
+            ),
+            Self::KubeletPatch => patch(
+                role,
+                json!({"machine": {"kubelet": {"extraArgs": {"max-pods": value}}}}),
+            ),
+            Self::ApiServerPatch => {
+                patch(
+                    "controlplane",
+                    json!({"cluster": {"apiServer": {"extraArgs": {"max-requests-inflight": value}}}}),
+                );
+            }
+            Self::BootPatch | Self::ManualBootPatch => {
+                if self == Self::BootPatch {
+                    world.edit_cluster(json!({"configuration": {"reboots": "Automatic"}}));
+                }
+                patch(
+                    role,
+                    json!({"machine": {"env": {format!("BOOT_{name}"): value}}}),
+                );
+            }
+            Self::TalosUpgrade => world.edit_cluster(json!({"talos": {"version": "v1.14.2"}})),
+            Self::KubernetesUpgrade => {
+                world.edit_cluster(json!({"kubernetes": {"version": "v1.37.0"}}))
+            }
+        }
+    }
+}
+
+pub fn reboot(world: &World, name: &str, machine: &str) {
+    let is_single = world.topology == Topology::Single;
+    let node = json!({"machineRef": {"name": machine}, "action": "Reboot", "override": is_single});
+    world.create(OPERATION, name, json!({"node": node}));
+}
+
+/// Approves a spare machine, as `kubectl ichor approve` does once the agent has seen it.
+pub async fn join(world: &World, name: &str) {
+    world.declare(name, false);
+    let fingerprint = || {
+        Some(
+            world.object(MACHINE, name)?["status"]["maintenance"]["fingerprint"]
+                .as_str()?
+                .to_owned(),
+        )
+    };
+    while fingerprint().is_none() {
+        clock::seconds(1).await;
+    }
+    let approval = json!({"spec": {"approved": true, "join": fingerprint()}});
+    world
+        .api
+        .patch(MACHINE, &world.object(MACHINE, name).unwrap(), &approval);
+}
+
+/// Queues the removal of a machine.
+pub fn remove(world: &World, name: &str) {
+    world.note(format_args!("user removes {name}"));
+    if let Some(machine) = world.object(MACHINE, name) {
+        let consent =
+            json!({"metadata": {"annotations": {ichor_api::names::ALLOW_DELETE: "true"}}});
+        world.api.patch(MACHINE, &machine, &consent);
+        world.api.delete(MACHINE, &machine, false);
+    }
+}
+
+async fn replace(world: &World, old: &str, new: &str) {
+    join(world, new).await;
+    remove(world, old);
+}

@@ -1,0 +1,82 @@
+//! The paused clock that everything in one simulation shares.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use tokio::time::Instant;
+
+/// Monday, 4 January 2027, 00:00 UTC.
+const EPOCH: Timestamp = Timestamp::constant(1_799_020_800, 0);
+
+thread_local! {
+    static STARTED: Cell<Option<Instant>> = const { Cell::new(None) };
+    static SKIPPED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+}
+
+/// Runs `test` on a new thread with a paused clock, which advances whenever all tasks wait.
+pub fn simulate<T: Send>(test: impl AsyncFnOnce() -> T + Send) -> T {
+    let run = || {
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        let runtime = runtime.enable_time().start_paused(true).build().unwrap();
+        let logs = tracing_subscriber::fmt()
+            .with_env_filter(std::env::var("RUST_LOG").unwrap_or("off".into()))
+            .with_timer(Monotonic)
+            .with_test_writer();
+        let _logs = tracing::subscriber::set_default(logs.finish());
+        tokio::task::LocalSet::new().block_on(&runtime, async {
+            STARTED.set(Some(Instant::now()));
+            ichor_agent::time::set_source(now);
+            test().await
+        })
+    };
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().stack_size(64 << 20);
+        let ended = thread.spawn_scoped(scope, run).unwrap().join();
+        ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
+}
+
+/// The monotonic time since the simulation began.
+pub fn elapsed() -> Duration {
+    STARTED.get().unwrap().elapsed()
+}
+
+pub fn now() -> Timestamp {
+    EPOCH + elapsed() + SKIPPED.get()
+}
+
+/// The wall-clock time as Kubernetes stores it, in whole seconds.
+pub fn stamp() -> String {
+    format!("{:.0}", now())
+}
+
+/// Sets the wall clock forward, which passes idle days without simulating every health check.
+pub fn skip(by: Duration) {
+    SKIPPED.set(SKIPPED.get() + by);
+}
+
+pub async fn seconds(count: u64) {
+    tokio::time::sleep(Duration::from_secs(count)).await;
+}
+
+pub async fn minutes(count: u64) {
+    seconds(count * 60).await;
+}
+
+pub struct Monotonic;
+
+impl ichor_lock::Clock for Monotonic {
+    fn now(&self) -> Duration {
+        elapsed()
+    }
+}
+
+impl tracing_subscriber::fmt::time::FormatTime for Monotonic {
+    fn format_time(
+        &self,
+        to: &mut tracing_subscriber::fmt::format::Writer<'_>,
+    ) -> std::fmt::Result {
+        write!(to, "{:8.3}", elapsed().as_secs_f64())
+    }
+}

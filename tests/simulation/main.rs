@@ -1,0 +1,9 @@
+//! Runs the agent's controllers and the plugin against an in-memory cluster, in virtual time.
+//!
+//! `docs/testing.md` describes the tier, and how to run one case.
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "test helpers")]
+
+mod api;
+mod cases;
+mod clock;
+mod world;

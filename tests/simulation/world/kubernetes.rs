@@ -1,0 +1,352 @@
+//! The parts of Kubernetes that act on objects: kubelets, the node lifecycle, the scheduler, and
+//! the controllers of Deployments, DaemonSets and PodDisruptionBudgets.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use ichor_tests::sim::{Node, NodeState, Role};
+use serde_json::{Value, json};
+
+use super::World;
+use crate::api::resources::{BUDGET, DAEMON_SET, DEPLOYMENT, NODE, POD, Resource};
+use crate::api::{Stored, items, selects, text};
+use crate::clock;
+
+/// How long a kubelet may be silent before its Node is NotReady.
+const NODE_GRACE: Duration = Duration::from_secs(40);
+/// How long pods tolerate a Node that is NotReady.
+const TOLERATION: Duration = Duration::from_mins(5);
+const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
+
+/// The last report of each machine's kubelet, by the name of its Node.
+#[derive(Default)]
+pub struct Kubelets(HashMap<String, Kubelet>);
+
+#[derive(Default)]
+struct Kubelet {
+    /// The boot and the version. A change registers the Node again.
+    identity: String,
+    reported_at: Duration,
+    is_running: bool,
+    graceful_shutdowns: u32,
+}
+
+impl World {
+    /// One pass of all kubelets and controllers.
+    pub(super) fn run_kubernetes(&self, kubelets: &mut Kubelets) {
+        for machine in self.sim.nodes() {
+            self.run_kubelet(machine, kubelets.0.entry(machine.name.clone()).or_default());
+        }
+        let nodes = self.api.list(NODE);
+        for set in self.api.list(DAEMON_SET) {
+            self.run_daemon_set(&set, &nodes);
+        }
+        for deployment in self.api.list(DEPLOYMENT) {
+            self.run_deployment(&deployment);
+        }
+        for pod in self.api.list(POD) {
+            self.run_pod(&pod, &nodes, kubelets);
+        }
+        for budget in self.api.list(BUDGET) {
+            self.run_budget(&budget);
+        }
+    }
+
+    /// Lets the kubelets register again after an outage of the API, without a grace period ending.
+    pub(super) fn restart_grace(kubelets: &mut Kubelets) {
+        for kubelet in kubelets.0.values_mut().filter(|k| k.is_running) {
+            kubelet.reported_at = clock::elapsed();
+        }
+    }
+
+    /// Whether the machine's kubelet runs and reports.
+    pub fn has_kubelet(&self, state: &NodeState) -> bool {
+        state.in_cluster
+            && !state.kubelet_crashes
+            && !self.faults().hung_boots.contains(&state.boot_id)
+    }
+
+    fn run_kubelet(&self, machine: &Node, kubelet: &mut Kubelet) {
+        let (name, state) = (&machine.name, machine.now());
+        let has_shut_down =
+            std::mem::replace(&mut kubelet.graceful_shutdowns, state.graceful_shutdowns)
+                != state.graceful_shutdowns;
+        if has_shut_down {
+            for pod in self.pods_on(name).iter().filter(|pod| !is_mirror(pod)) {
+                let status = json!({"phase": "Failed", "reason": "Terminated", "conditions": [condition("Ready", "False")]});
+                self.api.patch(POD, pod, &json!({"status": status}));
+            }
+        }
+        kubelet.is_running = self.has_kubelet(&state);
+        let mut node = self.api.get(NODE, "", name);
+        if !kubelet.is_running {
+            let is_overdue = clock::elapsed() >= kubelet.reported_at + NODE_GRACE;
+            if let Some(node) = node.filter(|node| node.is_ready() && (has_shut_down || is_overdue))
+            {
+                let status = if has_shut_down { "False" } else { "Unknown" };
+                self.api.patch(
+                    NODE,
+                    &node,
+                    &json!({"status": {"conditions": [condition("Ready", status)]}}),
+                );
+            }
+            return;
+        }
+        kubelet.reported_at = clock::elapsed();
+        let identity = format!("{}/{}", state.boot_id, state.kubelet_version);
+        let has_restarted = std::mem::replace(&mut kubelet.identity, identity) != kubelet.identity;
+        let is_control_plane = machine.role == Role::ControlPlane;
+        if has_restarted && node.is_none() {
+            let mut labels = json!({"kubernetes.io/hostname": name});
+            let mut taints = Vec::new();
+            if is_control_plane {
+                labels[CONTROL_PLANE] = "".into();
+                taints.extend(
+                    self.topology
+                        .has_workers()
+                        .then(|| json!({"key": CONTROL_PLANE, "effect": "NoSchedule"})),
+                );
+            }
+            let object =
+                json!({"metadata": {"name": name, "labels": labels}, "spec": {"taints": taints}});
+            node = Some(self.api.create(NODE, "", object));
+        }
+        let Some(node) = node else { return };
+        if has_restarted || !node.is_ready() {
+            let status = json!({
+                "conditions": [condition("Ready", "True")],
+                "addresses": [{"type": "InternalIP", "address": state.address}],
+                "nodeInfo": {
+                    "machineID": "", "systemUUID": machine.hardware_uuid, "bootID": state.boot_id,
+                    "osImage": format!("Talos ({})", machine.system().version),
+                    "kubeletVersion": state.kubelet_version,
+                },
+            });
+            self.api.patch(NODE, &node, &json!({"status": status}));
+        }
+        let mirror = format!("kube-apiserver-{name}");
+        if is_control_plane && self.api.get(POD, "kube-system", &mirror).is_none() {
+            let metadata = json!({
+                "name": mirror, "labels": {"k8s-app": "kube-apiserver", "tier": "control-plane"},
+                "annotations": {"kubernetes.io/config.mirror": "static"},
+            });
+            let spec = json!({"nodeName": name, "containers": [{"name": "kube-apiserver"}]});
+            self.api.create(
+                POD,
+                "kube-system",
+                json!({"metadata": metadata, "spec": spec}),
+            );
+        }
+    }
+
+    pub fn pods_on(&self, node: &str) -> Vec<Stored> {
+        let mut pods = self.api.list(POD);
+        pods.retain(|pod| pod["spec"]["nodeName"] == node);
+        pods
+    }
+
+    /// The pods of a controller that are neither terminating nor failed.
+    fn active_pods(&self, owner: &Stored) -> Vec<Stored> {
+        let mut pods = self.api.list(POD);
+        pods.retain(|pod| {
+            selects(owner, pod) && !pod.is_deleted() && pod["status"]["phase"] != "Failed"
+        });
+        pods
+    }
+
+    fn create_pod(&self, owner: &Stored, kind: &str, node: Option<&str>) {
+        let mut pod = owner["spec"]["template"].clone();
+        pod["metadata"]["generateName"] = format!("{}-", owner.name()).into();
+        pod["metadata"]["ownerReferences"] = json!([{
+            "apiVersion": "apps/v1", "kind": kind, "name": owner.name(), "uid": owner.uid(), "controller": true,
+        }]);
+        if let Some(node) = node {
+            pod["spec"]["nodeName"] = node.into();
+        }
+        self.api.create(POD, owner.namespace(), pod);
+    }
+
+    fn set_status(&self, resource: Resource, object: &Stored, counts: &[(&str, usize)]) {
+        let (status, generation) = (&object["status"], &object["metadata"]["generation"]);
+        if status["observedGeneration"] != *generation
+            || counts.iter().any(|(key, count)| status[key] != *count)
+        {
+            let mut status: Value = counts.iter().copied().collect();
+            status["observedGeneration"] = generation.clone();
+            self.api.patch(resource, object, &json!({"status": status}));
+        }
+    }
+
+    fn run_daemon_set(&self, set: &Stored, nodes: &[Stored]) {
+        let pods = self.active_pods(set);
+        for node in nodes.iter().filter(|node| node.is_ready()) {
+            if pods
+                .iter()
+                .all(|pod| pod["spec"]["nodeName"] != node.name())
+            {
+                self.create_pod(set, "DaemonSet", Some(node.name()));
+            }
+        }
+        let counts = [
+            ("desiredNumberScheduled", nodes.len()),
+            ("updatedNumberScheduled", pods.len()),
+            ("numberAvailable", ready(&pods)),
+        ];
+        self.set_status(DAEMON_SET, set, &counts);
+    }
+
+    fn run_deployment(&self, deployment: &Stored) {
+        let (pods, wanted) = (self.active_pods(deployment), replicas(deployment));
+        for _ in pods.len()..wanted {
+            self.create_pod(deployment, "ReplicaSet", None);
+        }
+        for surplus in pods.iter().skip(wanted) {
+            self.api.delete(POD, surplus, false);
+        }
+        let counts = [
+            ("replicas", pods.len()),
+            ("updatedReplicas", pods.len()),
+            ("availableReplicas", ready(&pods)),
+        ];
+        self.set_status(DEPLOYMENT, deployment, &counts);
+    }
+
+    fn run_budget(&self, budget: &Stored) {
+        let deployments = self.api.list(DEPLOYMENT);
+        let covered = deployments
+            .iter()
+            .filter(|d| d["spec"]["selector"] == budget["spec"]["selector"]);
+        let expected: usize = covered.map(replicas).sum();
+        let limit = |key: &str| {
+            budget["spec"][key]
+                .as_u64()
+                .map(|n| usize::try_from(n).unwrap())
+        };
+        let desired = limit("minAvailable")
+            .unwrap_or(expected.saturating_sub(limit("maxUnavailable").unwrap_or(0)));
+        let healthy = ready(&self.active_pods(budget));
+        let counts = [
+            ("expectedPods", expected),
+            ("desiredHealthy", desired),
+            ("currentHealthy", healthy),
+            ("disruptionsAllowed", healthy.saturating_sub(desired)),
+        ];
+        self.set_status(BUDGET, budget, &counts);
+    }
+
+    fn run_pod(&self, pod: &Stored, nodes: &[Stored], kubelets: &Kubelets) {
+        let Some(name) = pod["spec"]["nodeName"].as_str() else {
+            return self.schedule(pod, nodes);
+        };
+        let (kubelet, machine) = (&kubelets.0[name], self.machine(name));
+        let Some(node) = nodes.iter().find(|node| node.name() == name) else {
+            return self.api.delete(POD, pod, true);
+        };
+        let is_done = pod.is_deleted() || pod["status"]["phase"] == "Failed";
+        if kubelet.is_running && is_done {
+            if !self.agents.is_running(pod.uid()) {
+                self.api.delete(POD, pod, true);
+            }
+        } else if kubelet.is_running {
+            let is_ready = if is_mirror(pod) {
+                machine.serves_api()
+            } else {
+                let broken_on = pod["metadata"]["annotations"]["broken-on"].as_str();
+                broken_on.is_none_or(|version| machine.system().version != version)
+            };
+            let restarts = self.agents.restarts(pod.uid());
+            let id = format!("containerd://{}-{restarts}", machine.now().boot_id);
+            if pod.is_ready() != is_ready
+                || pod["status"]["containerStatuses"][0]["containerID"] != id
+            {
+                let container = json!({
+                    "name": pod["spec"]["containers"][0]["name"], "image": "", "imageID": "",
+                    "containerID": id, "ready": is_ready, "restartCount": restarts,
+                });
+                let ready = condition("Ready", if is_ready { "True" } else { "False" });
+                let status = json!({"phase": "Running", "conditions": [ready], "containerStatuses": [container]});
+                self.api.patch(POD, pod, &json!({"status": status}));
+            }
+        } else if !node.is_ready() {
+            if pod.is_ready() {
+                self.api.patch(
+                    POD,
+                    pod,
+                    &json!({"status": {"conditions": [condition("Ready", "False")]}}),
+                );
+            }
+            let is_movable = pod["metadata"]["ownerReferences"][0]["kind"] == "ReplicaSet";
+            if is_movable
+                && !pod.is_deleted()
+                && clock::elapsed() >= kubelet.reported_at + NODE_GRACE + TOLERATION
+            {
+                self.api.delete(POD, pod, false);
+            }
+        }
+    }
+
+    /// Spreads the pods of a controller. Those with the annotation `one-per-node` never share a Node.
+    fn schedule(&self, pod: &Stored, nodes: &[Stored]) {
+        let siblings = |node: &Stored| {
+            let mut pods = self.pods_on(node.name());
+            pods.retain(|other| {
+                other["metadata"]["labels"] == pod["metadata"]["labels"]
+                    && other["status"]["phase"] != "Failed"
+            });
+            pods.len()
+        };
+        let fits = |node: &&Stored| {
+            let pinned = text(&pod["spec"]["nodeSelector"]["kubernetes.io/hostname"]);
+            node.is_ready()
+                && node["spec"]["unschedulable"] != true
+                && (items(&node["spec"]["taints"]).is_empty()
+                    || !pod["spec"]["tolerations"].is_null())
+                && (pinned.is_empty() || pinned == node.name())
+                && (pod["metadata"]["annotations"]["one-per-node"].is_null() || siblings(node) == 0)
+        };
+        match nodes.iter().filter(fits).min_by_key(|node| siblings(node)) {
+            Some(node) => self
+                .api
+                .patch(POD, pod, &json!({"spec": {"nodeName": node.name()}})),
+            None if pod["status"].is_null() => {
+                let unschedulable =
+                    json!({"type": "PodScheduled", "status": "False", "reason": "Unschedulable"});
+                self.api.patch(
+                    POD,
+                    pod,
+                    &json!({"status": {"phase": "Pending", "conditions": [unschedulable]}}),
+                );
+            }
+            None => {}
+        }
+    }
+}
+
+fn condition(kind: &str, status: &str) -> Value {
+    json!({"type": kind, "status": status, "lastTransitionTime": clock::stamp()})
+}
+
+fn is_mirror(pod: &Stored) -> bool {
+    !pod["metadata"]["annotations"]["kubernetes.io/config.mirror"].is_null()
+}
+
+fn ready(pods: &[Stored]) -> usize {
+    pods.iter().filter(|pod| pod.is_ready()).count()
+}
+
+fn replicas(deployment: &Stored) -> usize {
+    usize::try_from(deployment["spec"]["replicas"].as_u64().unwrap_or(1)).unwrap()
+}
+
+/// A Deployment or DaemonSet whose pods have the label `app.kubernetes.io/name`.
+pub fn workload(name: &str, replicas: Option<usize>) -> Value {
+    let labels = json!({"app.kubernetes.io/name": name});
+    json!({
+        "metadata": {"name": name},
+        "spec": {
+            "replicas": replicas,
+            "selector": {"matchLabels": labels},
+            "template": {"metadata": {"labels": labels}, "spec": {"containers": [{"name": name}]}},
+        },
+    })
+}

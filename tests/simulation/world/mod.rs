@@ -1,0 +1,378 @@
+//! One simulated cluster: Talos machines, Kubernetes, the agent's pods, and a record of events.
+
+mod agents;
+mod commands;
+mod goal;
+mod kubernetes;
+mod person;
+mod safety;
+
+use std::collections::BTreeSet;
+use std::fmt::Write as _;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::time::Duration;
+
+use base64::Engine as _;
+use ichor_agent::Settings;
+use ichor_api::names::{AGENT_APP, AGENT_NAMESPACE, CREDENTIALS};
+use ichor_tests::sim::{Node, Role, SimCluster, SimOptions};
+use serde_json::{Value, json};
+use tokio::sync::broadcast;
+
+pub use self::kubernetes::workload;
+pub use self::person::Intervention;
+use crate::api::resources::{
+    BUDGET, CLUSTER, DAEMON_SET, DEPLOYMENT, MACHINE, NAMESPACE, OPERATION, PATCH, Resource, SECRET,
+};
+use crate::api::{Api, Stored, merge};
+use crate::clock;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Topology {
+    /// One machine.
+    Single,
+    /// Three control planes that also run the workloads.
+    AllPurpose,
+    /// Three control planes and three workers.
+    Dedicated,
+}
+
+impl Topology {
+    pub const ALL: [Self; 3] = [Self::Single, Self::AllPurpose, Self::Dedicated];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Single => "single",
+            Self::AllPurpose => "all-purpose",
+            Self::Dedicated => "dedicated",
+        }
+    }
+
+    pub fn has_workers(self) -> bool {
+        self == Self::Dedicated
+    }
+}
+
+/// The faults that belong to Kubernetes rather than to a Talos machine.
+#[derive(Default)]
+pub struct Faults {
+    /// The boots in which the kubelet has stopped reporting.
+    pub hung_boots: BTreeSet<String>,
+    pub is_api_down: bool,
+}
+
+/// A step of a procedure on one machine, such as `intent-Reboot`.
+#[derive(Clone, Debug)]
+pub struct Phase {
+    pub name: String,
+    pub machine: String,
+}
+
+pub struct World {
+    pub topology: Topology,
+    pub api: Api,
+    pub sim: SimCluster,
+    pub agents: agents::Agents,
+    pub phases: broadcast::Sender<Phase>,
+    this: Weak<Self>,
+    settings: Settings,
+    faults: Mutex<Faults>,
+    has_api: Arc<AtomicBool>,
+    safety: Mutex<safety::Monitor>,
+    journal: Mutex<String>,
+    violations: Mutex<Vec<String>>,
+}
+
+impl World {
+    /// A healthy cluster with the agent's default timeouts.
+    pub async fn start(topology: Topology) -> Arc<Self> {
+        Self::with(topology, |_, _| {}).await
+    }
+
+    /// A healthy cluster. `cp-4` and `worker-4` wait in maintenance mode, without a TalosMachine.
+    pub async fn with(
+        topology: Topology,
+        change: impl FnOnce(&mut SimOptions, &mut Settings),
+    ) -> Arc<Self> {
+        let (mut options, mut settings) = (SimOptions::in_memory(), Settings::default());
+        options.control_planes = if topology == Topology::Single { 1 } else { 3 };
+        options.workers = if topology.has_workers() { 3 } else { 0 };
+        options.named = vec![ichor_tests::sim::NamedWorker::new("worker-4", false)];
+        // Probing a machine every second would take most of the simulation's time.
+        settings.wipe_poll = Duration::from_secs(4);
+        change(&mut options, &mut settings);
+        let sim = SimCluster::start(options).await.unwrap();
+        let world = Arc::new_cyclic(|this| Self {
+            this: this.clone(),
+            topology,
+            api: Api::default(),
+            sim,
+            agents: agents::Agents::default(),
+            phases: broadcast::Sender::new(256),
+            settings,
+            faults: Mutex::default(),
+            has_api: Arc::default(),
+            safety: Mutex::default(),
+            journal: Mutex::default(),
+            violations: Mutex::default(),
+        });
+        let (writes, calls) = (Arc::downgrade(&world), Arc::downgrade(&world));
+        world
+            .api
+            .observe(move |change| writes.upgrade().unwrap().on_write(change));
+        world.sim.observe_calls(Box::new(move |call| {
+            if let Some(world) = calls.upgrade() {
+                world.on_call(call);
+            }
+        }));
+        world.install();
+        tokio::task::spawn_local(Arc::clone(&world).run());
+        let is_healthy = || {
+            let machines = world.api.list(MACHINE);
+            world.cluster().reason("Healthy") == "AllHealthy"
+                && machines
+                    .iter()
+                    .all(|m| m.is_ready() && !m["status"]["installer"].is_null())
+        };
+        world.until(5, "the cluster is adopted", is_healthy).await;
+        world
+    }
+
+    async fn run(self: Arc<Self>) {
+        let mut kubelets = kubernetes::Kubelets::default();
+        loop {
+            let had_api = self.serves_api();
+            self.refresh_api();
+            if self.serves_api() {
+                if !had_api {
+                    Self::restart_grace(&mut kubelets);
+                }
+                self.run_kubernetes(&mut kubelets);
+            }
+            self.run_agents();
+            self.check_state();
+            clock::seconds(2).await;
+        }
+    }
+
+    fn install(&self) {
+        for name in ["default", "kube-system", AGENT_NAMESPACE] {
+            self.api
+                .create(NAMESPACE, "", json!({"metadata": {"name": name}}));
+        }
+        let encode = |text: String| base64::engine::general_purpose::STANDARD.encode(text);
+        let far = clock::now() + Duration::from_hours(24 * 3650);
+        let talosconfig = encode(self.sim.talosconfig_for("os:admin", far).unwrap());
+        let [control_plane, worker] =
+            [Role::ControlPlane, Role::Worker].map(|role| encode(self.sim.configuration(role)));
+        for (purpose, data) in [
+            ("talos", json!({"talosconfig": talosconfig})),
+            (
+                "configuration",
+                json!({"controlplane.yaml": control_plane, "worker.yaml": worker}),
+            ),
+        ] {
+            let metadata = json!({"name": purpose, "labels": {CREDENTIALS: purpose}});
+            self.api.create(
+                SECRET,
+                "default",
+                json!({"metadata": metadata, "data": data}),
+            );
+        }
+        let mut agent = workload(AGENT_APP, Some(2));
+        agent["spec"]["template"]["spec"]["tolerations"] = json!([{"operator": "Exists"}]);
+        self.api.create(DEPLOYMENT, AGENT_NAMESPACE, agent);
+        self.api
+            .create(DAEMON_SET, "kube-system", workload("cni", None));
+        if self.topology != Topology::Single {
+            // Like a database: one replica on every Node, of which two must stay available.
+            let mut db = workload("db", Some(3));
+            db["spec"]["template"]["metadata"]["annotations"] = json!({"one-per-node": "true"});
+            let spec = json!({"selector": db["spec"]["selector"], "maxUnavailable": 1});
+            self.api.create(
+                BUDGET,
+                "default",
+                json!({"metadata": {"name": "db"}, "spec": spec}),
+            );
+            self.api.create(DEPLOYMENT, "default", db);
+        }
+        let spec = json!({
+            "controlPlane": {"count": if self.topology == Topology::Single { 1 } else { 3 }},
+            "talos": {"credentialsSecretRef": {"name": "talos"}, "configSecretRef": {"name": "configuration"}},
+            "configuration": {"settle": "10s"},
+            "upgrades": {"backup": "Skip"},
+            "rollout": {"allowDowntime": self.topology == Topology::Single},
+        });
+        self.api.create(
+            CLUSTER,
+            "default",
+            json!({"metadata": {"name": "demo"}, "spec": spec}),
+        );
+        for machine in self.sim.nodes() {
+            machine.slow(Duration::from_millis(2));
+            machine.set_kubeconfig(ADMIN_KUBECONFIG);
+            if machine.now().configured {
+                self.declare(&machine.name, true);
+            }
+        }
+    }
+
+    /// Creates the TalosMachine of a simulated machine.
+    pub fn declare(&self, name: &str, approved: bool) {
+        let machine = self.machine(name);
+        let spec =
+            json!({"role": machine.role, "address": machine.address(), "approved": approved});
+        self.create(MACHINE, name, spec);
+    }
+
+    /// Creates one of Ichor's objects for the cluster.
+    pub fn create(&self, resource: Resource, name: &str, mut spec: Value) -> Stored {
+        self.note(format_args!("user creates {} {name} {spec}", resource.kind));
+        merge(&mut spec, &json!({"clusterRef": {"name": "demo"}}));
+        self.api.create(
+            resource,
+            "default",
+            json!({"metadata": {"name": name}, "spec": spec}),
+        )
+    }
+
+    /// Creates a TalosConfigPatch. `target` is a role, a machine, or empty for all machines.
+    pub fn create_patch(&self, name: &str, target: &str, patch: &Value) {
+        let mut spec = json!({"patch": patch.to_string(), "target": {}});
+        match target {
+            "" => {}
+            "worker" | "controlplane" => spec["target"]["role"] = target.into(),
+            machine => spec["target"]["machines"] = json!([machine]),
+        }
+        self.create(PATCH, name, spec);
+    }
+
+    /// Merges `spec` into the TalosCluster.
+    pub fn edit_cluster(&self, spec: Value) {
+        self.note(format_args!("user edits the TalosCluster: {spec}"));
+        self.api
+            .patch(CLUSTER, &self.cluster(), &json!({"spec": spec}));
+    }
+
+    pub fn cluster(&self) -> Stored {
+        self.object(CLUSTER, "demo").unwrap()
+    }
+
+    pub fn object(&self, resource: Resource, name: &str) -> Option<Stored> {
+        self.api.get(
+            resource,
+            if resource.is_namespaced {
+                "default"
+            } else {
+                ""
+            },
+            name,
+        )
+    }
+
+    pub fn unfinished_operations(&self) -> Vec<Stored> {
+        let mut operations = self.api.list(OPERATION);
+        operations
+            .retain(|o| o["status"]["phase"] != "Complete" && o["status"]["phase"] != "Failed");
+        operations
+    }
+
+    pub fn machine(&self, name: &str) -> &Arc<Node> {
+        self.sim.node(name).unwrap()
+    }
+
+    pub fn faults(&self) -> MutexGuard<'_, Faults> {
+        self.faults.lock().unwrap()
+    }
+
+    pub async fn cut_power(&self, name: &str) {
+        self.note(format_args!("{name} loses power"));
+        self.agents.crash_on(name);
+        self.machine(name).power_off().await;
+        self.on_fault(name);
+        self.refresh_api();
+    }
+
+    pub async fn restore_power(&self, name: &str) {
+        self.note(format_args!("{name} has power again"));
+        self.machine(name).power_on().await;
+    }
+
+    pub fn serves_api(&self) -> bool {
+        self.has_api.load(Ordering::Relaxed)
+    }
+
+    /// The API needs etcd's quorum and one API server.
+    pub fn refresh_api(&self) {
+        let has_api = !self.faults().is_api_down
+            && self.sim.etcd_view().unwrap().has_quorum
+            && self.sim.nodes().iter().any(|machine| machine.serves_api());
+        if self.has_api.swap(has_api, Ordering::Relaxed) && !has_api {
+            self.note("the API is down");
+            self.api.close_watches();
+        }
+    }
+
+    fn client_while(&self, is_online: impl Fn() -> bool + Send + Sync + 'static) -> kube::Client {
+        let has_api = self.has_api.clone();
+        self.api
+            .client(move || has_api.load(Ordering::Relaxed) && is_online())
+    }
+
+    /// Adds a line to the record that a failure prints.
+    pub fn note(&self, line: impl std::fmt::Display) {
+        let seconds = clock::elapsed().as_secs();
+        tracing::info!("{line}");
+        writeln!(
+            self.journal.lock().unwrap(),
+            "{:4}:{:02} {line}",
+            seconds / 60,
+            seconds % 60
+        )
+        .unwrap();
+    }
+
+    pub fn journal(&self) -> String {
+        self.journal.lock().unwrap().clone()
+    }
+
+    pub fn violate(&self, invariant: impl Into<String>) {
+        let (invariant, mut violations) = (invariant.into(), self.violations.lock().unwrap());
+        if !violations.contains(&invariant) {
+            self.note(format_args!("VIOLATION: {invariant}"));
+            violations.push(invariant);
+        }
+    }
+
+    pub fn violations(&self) -> Vec<String> {
+        self.violations.lock().unwrap().clone()
+    }
+
+    /// Whether `holds` becomes true within some minutes.
+    pub async fn within(&self, minutes: u64, holds: impl Fn() -> bool) -> bool {
+        for _ in 0..minutes * 60 {
+            if holds() {
+                return true;
+            }
+            clock::seconds(1).await;
+        }
+        false
+    }
+
+    /// Fails unless `holds` becomes true within some minutes.
+    pub async fn until(&self, minutes: u64, what: &str, holds: impl Fn() -> bool) {
+        let has_held = self.within(minutes, holds).await;
+        assert!(has_held, "{}timed out waiting until {what}", self.journal());
+    }
+}
+
+/// The agent takes only the credentials from it, which the in-memory API ignores.
+const ADMIN_KUBECONFIG: &str = "
+apiVersion: v1
+kind: Config
+current-context: admin
+contexts: [{name: admin, context: {cluster: demo, user: admin}}]
+clusters: [{name: demo, cluster: {server: 'https://demo.invalid:6443'}}]
+users: [{name: admin, user: {token: admin}}]
+";

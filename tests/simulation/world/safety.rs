@@ -1,0 +1,430 @@
+//! Checks the safety invariants on Talos calls and stored objects. It shares no code with the agent.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use ichor_tests::sim::{Call, Node, Role};
+use serde_json::Value;
+
+use super::{Phase, World};
+use crate::api::resources::{MACHINE, NODE, OPERATION};
+use crate::api::{Change, Stored, items, text};
+use crate::clock;
+
+/// A fault may go unnoticed for this long: the final checks come up to ten seconds before a call.
+const UNNOTICED: Duration = Duration::from_secs(15);
+
+#[derive(Default)]
+pub struct Monitor {
+    /// The machines that Ichor has disrupted, and that have not recovered.
+    disrupted: BTreeMap<String, Disruption>,
+    /// When each machine was last seen with a healthy etcd member, and with an API server.
+    voted_at: BTreeMap<String, Duration>,
+    served_at: BTreeMap<String, Duration>,
+    /// The machine, boot and method of each call that may be sent only once.
+    sent: BTreeSet<(String, String, String)>,
+    /// Each machine's boot, and the configuration with which it began.
+    boots: BTreeMap<String, (String, String)>,
+    /// The operation and machine of each reboot that a user requested, and that was used.
+    requested_reboots: BTreeSet<(String, String)>,
+    /// When a machine was last changed, or a user last ran a command.
+    pub progressed_at: Duration,
+    pub calls: Vec<Call>,
+}
+
+struct Disruption {
+    /// The boot that has to end, for a reboot.
+    boot_id: Option<String>,
+    /// A component needs a moment to stop.
+    not_before: Duration,
+}
+
+/// The minor version in a version or an image.
+pub fn minor(version: &str) -> u32 {
+    let tag = version.rsplit(':').next().unwrap();
+    tag.split('.').nth(1).unwrap().parse().unwrap()
+}
+
+/// The version of one Kubernetes component in a machine's active configuration.
+pub fn component_version(machine: &Node, component: &str) -> Option<String> {
+    let config = machine.active_config();
+    let (_, rest) = config.split_once(&format!("/{component}:"))?;
+    Some(
+        rest.chars()
+            .take_while(|c| c.is_alphanumeric() || *c == '.')
+            .collect(),
+    )
+}
+
+impl World {
+    pub(super) fn monitor(&self) -> std::sync::MutexGuard<'_, Monitor> {
+        self.safety.lock().unwrap()
+    }
+
+    /// The machines that have received `method`, in order.
+    pub fn calls(&self, method: &str) -> Vec<String> {
+        let monitor = self.monitor();
+        let calls = monitor.calls.iter().filter(|call| call.method == method);
+        calls.map(|call| call.node.clone()).collect()
+    }
+
+    /// Whether everything on the machine works.
+    pub fn is_healthy(&self, machine: &Node) -> bool {
+        let state = machine.now();
+        let node = self.object(NODE, &machine.name);
+        state.stage == ichor_talos::Stage::Running
+            && self.has_kubelet(&state)
+            && node.is_some_and(|node| {
+                node.is_ready() && node["status"]["nodeInfo"]["bootID"] == state.boot_id
+            })
+            && (machine.role == Role::Worker || (machine.serves_api() && self.votes(&machine.name)))
+    }
+
+    fn votes(&self, name: &str) -> bool {
+        let voters = self.sim.etcd_view().unwrap().voters;
+        voters
+            .iter()
+            .any(|(voter, is_live)| voter == name && *is_live)
+    }
+
+    /// Ichor is not to blame for how long a machine stays down after a fault, and may repeat a call
+    /// that the fault has undone.
+    pub fn on_fault(&self, name: &str) {
+        let mut monitor = self.monitor();
+        monitor.disrupted.remove(name);
+        monitor.sent.retain(|(machine, ..)| machine != name);
+    }
+
+    fn enter(&self, name: String, machine: &str) {
+        self.note(format_args!("{machine}: {name}"));
+        let _ = self.phases.send(Phase {
+            name,
+            machine: machine.to_owned(),
+        });
+    }
+
+    /// Runs every few seconds.
+    pub(super) fn check_state(&self) {
+        let (now, etcd) = (clock::elapsed(), self.sim.etcd_view().unwrap());
+        let mut monitor = self.monitor();
+        monitor.disrupted.retain(|name, disruption| {
+            let machine = self.machine(name);
+            let state = machine.now();
+            let has_recovered = disruption.boot_id.as_ref() != Some(&state.boot_id)
+                && self.is_healthy(machine)
+                && !machine.is_on_trial();
+            now < disruption.not_before || !(has_recovered || !state.configured)
+        });
+        for (name, _) in etcd.voters.iter().filter(|(_, is_live)| *is_live) {
+            monitor.voted_at.insert(name.clone(), now);
+        }
+        for machine in self.sim.nodes() {
+            if machine.serves_api() {
+                monitor.served_at.insert(machine.name.clone(), now);
+            }
+            // A machine that joins starts with its first configuration, without another boot.
+            let state = machine.now();
+            let boot_id = format!("{} {}", state.boot_id, state.configured);
+            if monitor
+                .boots
+                .get(&machine.name)
+                .is_none_or(|(seen, _)| *seen != boot_id)
+            {
+                monitor
+                    .boots
+                    .insert(machine.name.clone(), (boot_id, machine.config()));
+            }
+        }
+    }
+
+    /// The configuration with which the machine booted.
+    pub fn booted_config(&self, name: &str) -> String {
+        self.monitor().boots[name].1.clone()
+    }
+
+    pub(super) fn on_call(&self, call: &Call) {
+        let (method, name) = (call.method.as_str(), &call.node);
+        let is_once = matches!(method, "Reboot" | "Shutdown" | "Reset" | "Upgrade");
+        let leaves = matches!(method, "EtcdLeaveCluster" | "EtcdRemoveMemberByID");
+        let applies = method == "ApplyConfiguration" && call.request["dry_run"] != true;
+        if !(is_once || leaves || applies) {
+            return;
+        }
+        self.enter(format!("call-{method}"), name);
+        let machine = self.machine(name);
+        let boot_id = machine.now().boot_id;
+        let is_first = {
+            let mut monitor = self.monitor();
+            monitor.progressed_at = clock::elapsed();
+            monitor.calls.push(call.clone());
+            monitor
+                .sent
+                .insert((name.clone(), boot_id.clone(), method.to_owned()))
+        };
+        if is_once && !is_first {
+            self.violate(format!("{method} was sent twice in one boot"));
+        }
+        match method {
+            "Reboot" | "Shutdown" => {
+                if method == "Reboot" && !self.is_reboot_useful(machine) {
+                    self.violate("a reboot achieves nothing");
+                }
+                self.disrupt(machine, Some(boot_id), true, self.is_healthy(machine));
+            }
+            "Reset" | "EtcdLeaveCluster" => {
+                if !self.object(MACHINE, name).is_some_and(|m| m.is_deleted()) {
+                    self.violate(format!(
+                        "{method} was sent to a machine that nobody removes"
+                    ));
+                }
+                self.disrupt(machine, Some(boot_id), true, self.is_healthy(machine));
+            }
+            "EtcdRemoveMemberByID" if !self.api.list(MACHINE).iter().any(|m| m.is_deleted()) => {
+                self.violate("an etcd member was removed although nobody removes a machine");
+            }
+            "ApplyConfiguration" if machine.now().configured => self.on_apply(machine),
+            _ => {}
+        }
+    }
+
+    /// Compares the configuration before and after the call, which the machine carries out at once.
+    fn on_apply(&self, machine: &Node) {
+        let settings = |machine: &Node| {
+            let documents = machine.active_config();
+            let relevant = |kind: &str| {
+                documents
+                    .split("\n---")
+                    .find(|d| d.contains(kind))
+                    .map(str::to_owned)
+            };
+            [
+                relevant("kind: KubeAPIServerConfig"),
+                relevant("kind: KubeletConfig"),
+            ]
+        };
+        let (before, was_healthy) = (settings(machine), self.is_healthy(machine));
+        let (world, name) = (self.this.upgrade().unwrap(), machine.name.clone());
+        tokio::spawn(async move {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            let machine = world.machine(&name);
+            let after = settings(machine);
+            if after != before {
+                world.disrupt(machine, None, after[0] != before[0], was_healthy);
+            }
+            world.check_skew();
+        });
+    }
+
+    fn is_reboot_useful(&self, machine: &Node) -> bool {
+        let name = &machine.name;
+        let is_requested = |operation: &Stored| {
+            let (spec, metadata) = (&operation["spec"], &operation["metadata"]);
+            let lists = items(&operation["status"]["machines"])
+                .iter()
+                .any(|m| m["name"] == *name);
+            // The tests name their own requests. `reboot --pending` asks for a configuration.
+            metadata["generateName"].is_null()
+                && (spec["node"]["machineRef"]["name"] == *name
+                    || (!spec["reboot"].is_null() && lists))
+        };
+        let mut requests = self
+            .unfinished_operations()
+            .into_iter()
+            .filter(is_requested);
+        let mut monitor = self.monitor();
+        let booted = monitor.boots[name].1.clone();
+        requests.any(|operation| {
+            monitor
+                .requested_reboots
+                .insert((operation.uid().to_owned(), name.clone()))
+        }) || machine.boot_slots()[0] != machine.system()
+            || environment(&machine.config()) != environment(&booted)
+            || !self.is_healthy(machine)
+    }
+
+    /// Checks and records that Ichor takes down a machine, or one of its components.
+    fn disrupt(
+        &self,
+        machine: &Node,
+        boot_id: Option<String>,
+        stops_api_server: bool,
+        was_healthy: bool,
+    ) {
+        let (now, name) = (clock::elapsed(), &machine.name);
+        let stops_etcd = boot_id.is_some();
+        let not_before = now
+            + Duration::from_secs(if stops_etcd {
+                0
+            } else {
+                10 * u64::from(stops_api_server)
+            });
+        let mut monitor = self.monitor();
+        let is_new = monitor
+            .disrupted
+            .insert(
+                name.clone(),
+                Disruption {
+                    boot_id,
+                    not_before,
+                },
+            )
+            .is_none();
+        if !was_healthy || !is_new {
+            return;
+        }
+        let others: Vec<Role> = monitor
+            .disrupted
+            .keys()
+            .filter(|other| *other != name)
+            .map(|other| self.machine(other).role)
+            .collect();
+        let limit = self.cluster()["spec"]["workers"]["maxUnavailable"]
+            .as_u64()
+            .unwrap_or(1);
+        if machine.role == Role::Worker && !others.contains(&Role::ControlPlane) {
+            if others.len() as u64 >= limit {
+                self.violate("more workers are disrupted than maxUnavailable allows");
+            }
+        } else if machine.role == Role::ControlPlane && others.contains(&Role::ControlPlane) {
+            self.violate("two control planes are disrupted");
+        } else if !others.is_empty() {
+            self.violate("a control plane is disrupted together with a worker");
+        }
+        let voters = self.sim.etcd_view().unwrap().voters;
+        let count = |seen: &BTreeMap<String, Duration>| {
+            let peers = voters.iter().filter(|(voter, _)| voter != name);
+            peers
+                .filter(|(voter, _)| seen.get(voter).is_some_and(|at| *at + UNNOTICED >= now))
+                .count()
+        };
+        if machine.role == Role::ControlPlane && voters.len() > 1 {
+            if stops_api_server && count(&monitor.served_at) == 0 {
+                self.violate("the last API server is disrupted");
+            }
+            let leaves = self.object(MACHINE, name).is_some_and(|m| m.is_deleted());
+            if stops_etcd && count(&monitor.voted_at) <= (voters.len() - usize::from(leaves)) / 2 {
+                self.violate("etcd's quorum is broken");
+            }
+        }
+    }
+
+    /// No component may be newer than the API server of any etcd member, and a kubelet may be at
+    /// most three minor versions older.
+    fn check_skew(&self) {
+        let versions = |component: &'static str| {
+            let members = self.sim.nodes().iter().filter(|machine| {
+                let voters = self.sim.etcd_view().unwrap().voters;
+                machine.now().configured
+                    && (machine.role == Role::Worker
+                        || voters.iter().any(|(name, _)| *name == machine.name))
+            });
+            members.filter_map(move |machine| Some(minor(&component_version(machine, component)?)))
+        };
+        let oldest = versions("kube-apiserver").min().unwrap();
+        if versions("kubelet")
+            .chain(versions("kube-controller-manager"))
+            .any(|minor| minor > oldest || minor + 3 < oldest)
+        {
+            self.violate("the Kubernetes components exceed the supported version skew");
+        }
+    }
+
+    /// Derives the phases from the agent's writes, and checks each success that it reports.
+    pub(super) fn on_write(&self, change: &Change) {
+        let Some(new) = &change.new else { return };
+        let old: &Value = change.old.as_ref().map_or(&Value::Null, |old| old);
+        let (name, before, after) = (new.name(), &old["status"], &new["status"]);
+        if change.resource == NODE
+            && new["spec"]["unschedulable"] == true
+            && old["spec"]["unschedulable"] != true
+        {
+            self.enter("cordon".into(), name);
+        } else if change.resource == MACHINE {
+            match (
+                before["intent"]["step"].as_str(),
+                after["intent"]["step"].as_str(),
+            ) {
+                (None, Some(step)) => self.enter(format!("intent-{step}"), name),
+                (Some(step), None) => self.enter(format!("after-{step}"), name),
+                _ => {}
+            }
+            for kind in ["Removal", "Joining", "ConfigApplied", "Ready"] {
+                if change
+                    .old
+                    .as_ref()
+                    .is_some_and(|old| old.reason(kind) != new.reason(kind))
+                {
+                    self.note(format_args!(
+                        "{name}: {kind} is {}: {}",
+                        new.reason(kind),
+                        text(&new.condition(kind)["message"])
+                    ));
+                }
+            }
+        } else if change.resource == OPERATION {
+            if change
+                .old
+                .as_ref()
+                .is_some_and(|old| old.reason("Progressing") != new.reason("Progressing"))
+            {
+                self.note(format_args!(
+                    "{name}: {} {}: {}",
+                    text(&after["phase"]),
+                    new.reason("Progressing"),
+                    text(&after["message"])
+                ));
+            }
+            for entry in items(&after["machines"]) {
+                let earlier = items(&before["machines"])
+                    .iter()
+                    .find(|m| m["name"] == entry["name"]);
+                let reason = text(&entry["reason"]);
+                if earlier.is_none_or(|m| m["reason"] != reason)
+                    && ["Staging", "AwaitingDaemonSets", "Complete"].contains(&reason)
+                {
+                    self.enter(reason.to_owned(), text(&entry["name"]));
+                }
+            }
+            if after["phase"] == "Complete" && before["phase"] != "Complete" {
+                self.check_success(new);
+            }
+        }
+    }
+
+    fn check_success(&self, operation: &Stored) {
+        let (upgrade, status) = (&operation["spec"]["upgrade"], &operation["status"]);
+        for entry in items(&status["machines"])
+            .iter()
+            .filter(|entry| entry["skipped"] != true)
+        {
+            let machine = self.machine(text(&entry["name"]));
+            let is_true = match (upgrade["talos"].as_str(), upgrade["kubernetes"].as_str()) {
+                (Some(version), _) => machine
+                    .installations()
+                    .iter()
+                    .any(|image| image.ends_with(version)),
+                (_, Some(version)) => {
+                    !machine.now().configured
+                        || !text(&status["message"]).starts_with("Kubernetes was upgraded")
+                        || component_version(machine, "kubelet").as_deref() == Some(version)
+                }
+                _ => {
+                    self.calls("Reboot").contains(&machine.name)
+                        || !machine.now().powered
+                        || entry["bootID"] != machine.now().boot_id
+                }
+            };
+            if !is_true {
+                self.violate("an operation reports a success that is not true");
+            }
+        }
+    }
+}
+
+/// The lines of a configuration that the tests' boot-time patches set.
+fn environment(config: &str) -> Vec<&str> {
+    config
+        .lines()
+        .filter(|line| line.contains("BOOT_"))
+        .collect()
+}
