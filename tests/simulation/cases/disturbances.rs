@@ -111,6 +111,18 @@ impl Disturbance {
         }
     }
 
+    /// A call takes milliseconds, so only an interruption of the agent can tell its three moments
+    /// apart: after the intent is stored, after the call has arrived, and after the result is stored.
+    pub fn fits_phase(self, phase: &str) -> bool {
+        let is_within_call = phase.starts_with("intent-") || phase.starts_with("call-");
+        match self {
+            Self::LeaderCrash | Self::LeaderPowerCut | Self::ApiOutage => is_within_call || phase == "cordon",
+            Self::LostResponse => phase.starts_with("intent-"),
+            Self::Pause | Self::Cancel | Self::CancelAndBootPatch if phase == super::START => false,
+            _ => !is_within_call,
+        }
+    }
+
     /// Whether the disturbance leaves a decision to a person. All others must need no command.
     pub fn needs_person(self) -> bool {
         matches!(

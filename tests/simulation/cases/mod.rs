@@ -12,7 +12,7 @@ use self::procedures::Request;
 use crate::clock::{self, simulate};
 use crate::world::{Intervention, Topology, World};
 
-/// The phase at which the procedure is requested.
+/// Shortly before the procedure is requested.
 const START: &str = "start";
 
 #[derive(Clone, Debug)]
@@ -106,6 +106,9 @@ impl Case {
             disturbance.cause(&world, &subject).await;
         };
         let request = async {
+            if self.phase == START {
+                clock::seconds(20).await;
+            }
             self.procedure.make(&world, "first").await;
             if self.procedure.needs_person() {
                 clock::minutes(2).await;
@@ -185,7 +188,7 @@ fn enumerate() -> Vec<Case> {
         for phase in [START.to_owned()].into_iter().chain(phases) {
             let fitting = Disturbance::all()
                 .into_iter()
-                .filter(|d| d.fits(case.topology, case.procedure));
+                .filter(|d| d.fits(case.topology, case.procedure) && d.fits_phase(&phase));
             cases.extend(fitting.map(|d| Case {
                 phase: phase.clone(),
                 disturbance: Some(d),
@@ -193,6 +196,7 @@ fn enumerate() -> Vec<Case> {
             }));
         }
     }
+    if std::env::var("PHASES").is_ok() { std::fs::write("/tmp/l/cases", cases.iter().map(Case::name).collect::<Vec<_>>().join("\n")).unwrap(); }
     cases
 }
 

@@ -8,6 +8,7 @@ use ichor_tests::sim::{Node, NodeState, Role};
 use serde_json::{Value, json};
 
 use super::World;
+use super::safety::component_version;
 use crate::api::resources::{BUDGET, DAEMON_SET, DEPLOYMENT, NODE, POD, Resource};
 use crate::api::{Stored, items, selects, text};
 use crate::clock;
@@ -259,8 +260,9 @@ impl World {
             if pod.is_ready() != is_ready
                 || pod["status"]["containerStatuses"][0]["containerID"] != id
             {
+                let version = component_version(machine, "kube-apiserver").unwrap_or_default();
                 let container = json!({
-                    "name": pod["spec"]["containers"][0]["name"], "image": "", "imageID": "",
+                    "name": pod["spec"]["containers"][0]["name"], "image": format!("image:{version}"), "imageID": "",
                     "containerID": id, "ready": is_ready, "restartCount": restarts,
                 });
                 let ready = condition("Ready", if is_ready { "True" } else { "False" });

@@ -209,9 +209,10 @@ impl World {
             "default",
             json!({"metadata": {"name": "demo"}, "spec": spec}),
         );
+        let authority = encode("-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n".into());
         for machine in self.sim.nodes() {
             machine.slow(Duration::from_millis(2));
-            machine.set_kubeconfig(ADMIN_KUBECONFIG);
+            machine.set_kubeconfig(&ADMIN_KUBECONFIG.replace("AUTHORITY", &authority));
             if machine.now().configured {
                 self.declare(&machine.name, true);
             }
@@ -237,11 +238,10 @@ impl World {
         )
     }
 
-    /// Creates a TalosConfigPatch. `target` is a role, a machine, or empty for all machines.
+    /// Creates a TalosConfigPatch. `target` is a role or a machine.
     pub fn create_patch(&self, name: &str, target: &str, patch: &Value) {
         let mut spec = json!({"patch": patch.to_string(), "target": {}});
         match target {
-            "" => {}
             "worker" | "controlplane" => spec["target"]["role"] = target.into(),
             machine => spec["target"]["machines"] = json!([machine]),
         }
@@ -373,6 +373,6 @@ apiVersion: v1
 kind: Config
 current-context: admin
 contexts: [{name: admin, context: {cluster: demo, user: admin}}]
-clusters: [{name: demo, cluster: {server: 'https://demo.invalid:6443'}}]
+clusters: [{name: demo, cluster: {server: 'https://demo.invalid:6443', certificate-authority-data: AUTHORITY}}]
 users: [{name: admin, user: {token: admin}}]
 ";

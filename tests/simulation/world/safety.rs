@@ -103,18 +103,20 @@ impl World {
         });
     }
 
-    /// Runs every few seconds.
-    pub(super) fn check_state(&self) {
-        let (now, etcd) = (clock::elapsed(), self.sim.etcd_view().unwrap());
-        let mut monitor = self.monitor();
-        monitor.disrupted.retain(|name, disruption| {
+    fn forget_recovered(&self) {
+        self.monitor().disrupted.retain(|name, disruption| {
             let machine = self.machine(name);
             let state = machine.now();
-            let has_recovered = disruption.boot_id.as_ref() != Some(&state.boot_id)
-                && self.is_healthy(machine)
-                && !machine.is_on_trial();
-            now < disruption.not_before || !(has_recovered || !state.configured)
+            let has_recovered = disruption.boot_id.as_ref() != Some(&state.boot_id) && self.is_healthy(machine) && !machine.is_on_trial();
+            clock::elapsed() < disruption.not_before || (state.configured && !has_recovered)
         });
+    }
+
+    /// Runs every few seconds.
+    pub(super) fn check_state(&self) {
+        self.forget_recovered();
+        let (now, etcd) = (clock::elapsed(), self.sim.etcd_view().unwrap());
+        let mut monitor = self.monitor();
         for (name, _) in etcd.voters.iter().filter(|(_, is_live)| *is_live) {
             monitor.voted_at.insert(name.clone(), now);
         }
@@ -150,7 +152,9 @@ impl World {
         if !(is_once || leaves || applies) {
             return;
         }
-        self.enter(format!("call-{method}"), name);
+        let is_trial = call.request["mode"] == "TRY";
+        self.enter(format!("call-{}", if is_trial { "Trial" } else { method }), name);
+        self.forget_recovered();
         let machine = self.machine(name);
         let boot_id = machine.now().boot_id;
         let is_first = {
@@ -340,10 +344,7 @@ impl World {
         {
             self.enter("cordon".into(), name);
         } else if change.resource == MACHINE {
-            match (
-                before["intent"]["step"].as_str(),
-                after["intent"]["step"].as_str(),
-            ) {
+            match (step(before), step(after)) {
                 (None, Some(step)) => self.enter(format!("intent-{step}"), name),
                 (Some(step), None) => self.enter(format!("after-{step}"), name),
                 _ => {}
@@ -380,7 +381,7 @@ impl World {
                     .find(|m| m["name"] == entry["name"]);
                 let reason = text(&entry["reason"]);
                 if earlier.is_none_or(|m| m["reason"] != reason)
-                    && ["Staging", "AwaitingDaemonSets", "Complete"].contains(&reason)
+                    && ["Staging", "AwaitingDaemonSets"].contains(&reason)
                 {
                     self.enter(reason.to_owned(), text(&entry["name"]));
                 }
@@ -427,4 +428,11 @@ fn environment(config: &str) -> Vec<&str> {
         .lines()
         .filter(|line| line.contains("BOOT_"))
         .collect()
+}
+
+/// The call that a machine's status records as pending.
+fn step(status: &Value) -> Option<&str> {
+    let is_trial = items(&status["configuration"]).iter().any(|entry| entry["state"] == "Tried");
+    let step = status["intent"]["step"].as_str()?;
+    Some(if is_trial && step == "Configure" { "Trial" } else { step })
 }
