@@ -38,6 +38,7 @@ use crate::runtime::lease::{self, LOCK_LABEL};
 pub struct Wakes {
     pub machines: mpsc::UnboundedReceiver<ObjectRef<TalosMachine>>,
     pub clusters: mpsc::UnboundedReceiver<ObjectRef<TalosCluster>>,
+    pub operations: mpsc::UnboundedReceiver<ObjectRef<ichor_api::TalosOperation>>,
 }
 
 /// The maximum number of concurrent reconciles of machines, and of clusters.
@@ -259,7 +260,7 @@ pub async fn run(ctx: Context, wakes: Wakes) {
         drive::<TalosCluster, _>(&ctx, cluster_passes),
         until_listed(&ctx, machines, clusters),
         watch_locks(ctx.clone()),
-        operation::run(ctx.clone()),
+        operation::run(ctx.clone(), wakes.operations),
         Box::pin(backup::run(ctx.clone())),
         config_patch::run(&ctx),
     );
@@ -312,6 +313,7 @@ async fn watch_locks(ctx: Context) {
         };
         if holder.is_none() {
             activity::wake_removals(&ctx, &namespace, cluster);
+            ctx.wake_waiters(&namespace, cluster);
         }
         let before = holders.insert(LeaseKey::new(&namespace, &name), holder.clone());
         if before != Some(holder) {

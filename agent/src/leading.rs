@@ -76,10 +76,20 @@ async fn term(
 ) -> Result<bool, RunError> {
     let (wake_machines, machines) = mpsc::unbounded_channel();
     let (wake_clusters, clusters) = mpsc::unbounded_channel();
-    let ctx = Context::new(replica.clone(), wake_machines, wake_clusters);
+    let (wake_operations, operations) = mpsc::unbounded_channel();
+    let ctx = Context::new(
+        replica.clone(),
+        wake_machines,
+        wake_clusters,
+        wake_operations,
+    );
     let mut work = AbortOnDropHandle::new(tokio::spawn(controllers::run(
         ctx.clone(),
-        Wakes { machines, clusters },
+        Wakes {
+            machines,
+            clusters,
+            operations,
+        },
     )));
     let for_ever = CancellationToken::new();
     let mut hold = async || {

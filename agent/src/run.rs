@@ -223,6 +223,7 @@ pub async fn run(args: RunArgs) -> Result<(), RunError> {
         network: ichor_talos::Network::default(),
         clock: Arc::new(BootClock),
         metrics,
+        started_at: crate::runtime::time::now(),
     };
     let lead = lead(&replica, !args.no_election, &stop);
     tokio::pin!(lead);

@@ -18,7 +18,7 @@ thread_local! {
 pub fn simulate<T: Send>(test: impl AsyncFnOnce() -> T + Send) -> T {
     let run = || {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
-        let runtime = runtime.enable_time().start_paused(true).build().unwrap();
+        let runtime = runtime.enable_all().start_paused(true).build().unwrap();
         let logs = tracing_subscriber::fmt()
             .with_env_filter(std::env::var("RUST_LOG").unwrap_or("off".into()))
             .with_timer(Monotonic)

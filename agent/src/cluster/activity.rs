@@ -1,8 +1,6 @@
 //! Tells from stored objects which work is pending or in progress, so that procedures need not know each other.
 
-use ichor_api::conditions::{
-    BlockedReason, IntentStep, JOINING, JoiningReason, MachineReadyReason, READY, REMOVAL,
-};
+use ichor_api::conditions::{IntentStep, JOINING, JoiningReason, MachineReadyReason, READY};
 use ichor_api::{ConditionStatus, TalosMachine, TalosOperation};
 
 use super::error::PassError;
@@ -24,14 +22,6 @@ pub fn is_joining(machine: &TalosMachine) -> bool {
     let held = JoiningReason::ClusterLockHeld.as_str();
     let joining = machine.condition(JOINING);
     joining.is_some_and(|c| c.status == ConditionStatus::True || c.reason == held)
-}
-
-/// Whether the removal of this machine waits for the lock.
-pub(crate) fn waits_for_lock(machine: &TalosMachine) -> bool {
-    let held = BlockedReason::ClusterLockHeld.as_str();
-    machine.is_being_deleted()
-        && machine.has_finalizer()
-        && machine.condition(REMOVAL).is_some_and(|c| c.reason == held)
 }
 
 /// Whether a removal has left etcd or sent its reset, or has a call whose outcome is unknown.

@@ -15,6 +15,8 @@ pub enum PassError {
     Write(#[source] Box<kube::Error>),
     #[error(transparent)]
     Drain(#[from] DrainError),
+    #[error(transparent)]
+    Key(#[from] crate::runtime::seal::KeyError),
     #[error("internal error: the reconcile panicked. The previous log line has the location")]
     Panicked,
 }

@@ -204,7 +204,7 @@ pub async fn up_to_date(ctx: &Context, cluster: &TalosCluster, condition: &ichor
         .unwrap_or_default();
     let event = NewEvent {
         name: format!("ichor-upgrade.{uid}.{version}"),
-        type_: if ichor_upgrade::needs_action(&condition.reason) {
+        type_: if ichor_api::reason::is_obstacle(&condition.reason) {
             "Warning"
         } else {
             "Normal"

@@ -119,7 +119,7 @@ pub struct IntentFacts {
     pub reboots: bool,
     /// Its deadline and the settling time have passed on this process's clock.
     pub settle_due: bool,
-    /// Another pod sent the call and may still be running.
+    /// Another pod sent the call and may still be running. Only set for leaving etcd, wiping and installing.
     pub sender_may_live: bool,
 }
 

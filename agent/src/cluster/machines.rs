@@ -6,32 +6,20 @@ use std::sync::Arc;
 
 use ichor_api::TalosMachine;
 use ichor_machine_config::{boot, on_record};
-use ichor_rules::count::leave_confirmed;
 use ichor_rules::reader::{FreshMachines, ReadError};
 use kube::ResourceExt as _;
 
-use super::activity::waits_for_lock;
 use crate::runtime::context::Context;
 
-/// One waiting removal is enough to yield to. The second covers a cache that lags behind.
-const WAITERS: usize = 2;
-
-/// The control planes, `target`, and workers whose removal waits for the lock.
-///
-/// A waiter that the cache lacks is noticed later, which affects only the order of operations.
+/// The control planes and `target`.
 pub(crate) async fn related(
     ctx: &Context,
     namespace: &str,
     cluster: &str,
     target: &str,
 ) -> Result<FreshMachines, ReadError> {
-    let mut waiters = cached_others(ctx, namespace, cluster, target);
-    waiters.retain(|m| !m.is_control_plane() && waits_for_lock(m));
-    waiters.sort_by_cached_key(|m| (!leave_confirmed(m), m.name_any()));
-    let mut names: Vec<String> = waiters.iter().take(WAITERS).map(|m| m.name_any()).collect();
-    names.push(target.to_owned());
     ctx.reader
-        .control_planes_and(namespace, cluster, &names)
+        .control_planes_and(namespace, cluster, &[target.to_owned()])
         .await
 }
 

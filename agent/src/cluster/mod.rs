@@ -28,4 +28,5 @@ pub mod probe;
 pub mod recreate;
 pub mod removal_status;
 pub mod restore;
+pub mod safeguards;
 pub mod status;

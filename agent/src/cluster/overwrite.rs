@@ -10,6 +10,8 @@ use ichor_machine_config::Seal as _;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
+use super::error::PassError;
+use crate::runtime::context::Context;
 use crate::runtime::seal::Key;
 
 /// A longer value could make the TalosMachine too large for etcd.
@@ -60,6 +62,18 @@ pub fn overwritten(machine: &TalosMachine) -> Option<&str> {
         .as_ref()?
         .overwritten_configuration
         .as_deref()
+}
+
+/// The value of `status.overwrittenConfiguration`. Fails without the key, so that the caller keeps
+/// the edit in memory and tries again.
+pub async fn to_store(
+    ctx: &Context,
+    edit: Option<&Overwritten>,
+) -> Result<Option<String>, PassError> {
+    match edit {
+        Some(edit) => Ok(edit.encrypt(ctx.encryption_key().await?)),
+        None => Ok(None),
+    }
 }
 
 fn digest(machine: &TalosMachine, configuration: &str) -> String {

@@ -4,12 +4,10 @@
 use std::sync::Arc;
 
 use futures::future::join_all;
-use ichor_api::conditions::BlockedReason;
 use ichor_api::machine::MachineIdentity;
-use ichor_api::{ConditionStatus, TalosCluster, TalosMachine};
+use ichor_api::{TalosCluster, TalosMachine};
 use ichor_gitops::TrackingDecision;
 use ichor_gitops::tracking::{ArgoCdMark, Subject, Tracking, track_all};
-use ichor_rules::Check;
 use ichor_rules::reader::ReadError;
 use ichor_rules::shell::Command;
 use ichor_rules::taken_back::with_taken_back;
@@ -196,19 +194,4 @@ pub fn uuid_override(address: &str) -> String {
         .flag("-n", address)
         .words("meta write 0x0f \"$(uuidgen)\"")
         .into()
-}
-
-pub fn duplicate(message: String) -> Check {
-    let rule = ichor_rules::Rule::MemberOwners;
-    Check::refuse(rule, BlockedReason::Held, None, message)
-}
-
-/// Blocks disruptive operations if another TalosCluster reports the same etcd cluster.
-pub(crate) fn duplicate_cluster(cluster: &TalosCluster) -> Option<Check> {
-    use ichor_api::conditions::{ClusterReason, HEALTHY};
-    let status = cluster.status.as_ref()?;
-    let healthy = ichor_api::common::find_condition(&status.conditions, HEALTHY)?;
-    (healthy.status == ConditionStatus::False
-        && healthy.reason == ClusterReason::DuplicateCluster.as_str())
-    .then(|| duplicate(healthy.message.clone()))
 }

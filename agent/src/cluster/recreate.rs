@@ -17,6 +17,7 @@ use crate::cluster::status::write;
 use crate::runtime::context::Context;
 use crate::runtime::errors::is_conflict;
 use crate::runtime::failpoint;
+use ichor_api::machine::EntryState;
 
 /// Whether an annotation applies only to the removal that it was set for.
 fn is_of_the_removal(annotation: &str) -> bool {
@@ -28,6 +29,14 @@ fn entry(machine: &TalosMachine) -> TakenBack {
     let meta = &machine.metadata;
     let mut annotations = meta.annotations.clone().unwrap_or_default();
     annotations.retain(|key, _| !is_of_the_removal(key));
+    let mut configuration = machine.status.clone().unwrap_or_default().configuration;
+    // The removal interrupted these trials, so they are repeated.
+    for entry in configuration
+        .iter_mut()
+        .filter(|entry| entry.state == EntryState::Tried)
+    {
+        entry.state = EntryState::Sending;
+    }
     TakenBack {
         name: meta.name.clone().unwrap_or_default(),
         uid: meta.uid.clone().unwrap_or_default(),
@@ -35,7 +44,8 @@ fn entry(machine: &TalosMachine) -> TakenBack {
         annotations,
         spec: machine.spec.clone(),
         identity: machine.identity(),
-        configuration: machine.status.clone().unwrap_or_default().configuration,
+        configuration,
+        installation: machine.installation().cloned(),
     }
 }
 
@@ -85,6 +95,7 @@ pub fn removed(status: &mut TalosClusterStatus, machine: &TalosMachine) {
             ..MachineIdentity::default()
         };
         entry.configuration.clear();
+        entry.installation = None;
         status.taken_back.push(entry);
     }
 }
@@ -167,6 +178,9 @@ async fn recreate_one(
             .identity
             .get_or_insert_with(|| entry.identity.clone());
         identity.reset_by.clone_from(&entry.identity.reset_by);
+        if status.installation.is_none() && identity.node_id == entry.identity.node_id {
+            status.installation.clone_from(&entry.installation);
+        }
         if status.configuration.is_empty() && identity.node_id == entry.identity.node_id {
             status.configuration.clone_from(&entry.configuration);
         }

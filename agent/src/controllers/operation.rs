@@ -1,4 +1,4 @@
-//! The TalosOperation controller: runs reboots, shutdowns and resets, and fails all other types.
+//! The TalosOperation controller: runs each operation, and deletes generated ones some days after they end.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -138,9 +138,16 @@ async fn tidy(ctx: &Context, operation: &TalosOperation) -> Result<Option<Durati
 }
 
 /// Reconciles operations for one term of leadership.
-pub async fn run(ctx: Context) {
+pub async fn run(
+    ctx: Context,
+    wakes: tokio::sync::mpsc::UnboundedReceiver<
+        kube::runtime::reflector::ObjectRef<TalosOperation>,
+    >,
+) {
     let (store, stream) = watched::<TalosOperation>(&ctx, |operation| changed(operation, None));
+    let _ = ctx.operations.set(store.clone());
     let passes = Controller::for_stream(stream, store)
+        .reconcile_on(tokio_stream::wrappers::UnboundedReceiverStream::new(wakes))
         .graceful_shutdown_on(ctx.stopping.clone().cancelled_owned())
         .run(
             |operation, ctx| pass(reconcile(operation, ctx)),

@@ -14,6 +14,8 @@ use crate::cluster::facts::IntentFacts;
 use crate::runtime::context::{Context, ObjectState};
 use crate::runtime::settings::Settings;
 use crate::runtime::time::deadline;
+use ichor_api::machine::Sender;
+use jiff::{SignedDuration, Timestamp};
 
 /// Identifies an intent.
 pub fn intent_key(intent: &Intent) -> String {
@@ -27,7 +29,7 @@ pub fn intent_key(intent: &Intent) -> String {
     )
 }
 
-pub(super) fn new_intent(
+pub(super) async fn new_intent(
     ctx: &Context,
     lock: &DisruptiveLock,
     operation: &Operation,
@@ -51,6 +53,11 @@ pub(super) fn new_intent(
         wipe: Vec::new(),
         reboot: false,
         services_stopped: false,
+        sender: if outlasts_sender(step) {
+            Some(sender(ctx).await)
+        } else {
+            None
+        },
     }
 }
 
@@ -98,8 +105,9 @@ impl IntentLog {
         let settle_due = now.saturating_sub(seen) >= wait;
         let is = |what: &Option<String>| what.as_deref() == Some(this.as_str());
         let sender_may_live = settle_due
+            && outlasts_sender(intent.call())
             && intent.instance != ctx.instance.pod_uid
-            && sender_lives(ctx, &intent.instance).await?;
+            && sender_lives(ctx, intent).await?;
         Ok(Some(IntentFacts {
             call: intent.call(),
             member_id: intent.member_id.as_deref().and_then(names::parse_etcd_id),
@@ -116,13 +124,61 @@ impl IntentLog {
     }
 }
 
-/// Whether the pod that sent a call may still be running.
-async fn sender_lives(ctx: &Context, pod_uid: &str) -> Result<bool, ReadError> {
+/// Whether a late call would be harmful enough to wait until its sender is known to be gone. Any
+/// other call counts as lost after its deadline and the settle time.
+fn outlasts_sender(step: IntentStep) -> bool {
+    step.is_removal() || matches!(step, IntentStep::Install | IntentStep::Unknown)
+}
+
+/// This agent's pod and container.
+async fn sender(ctx: &Context) -> Sender {
+    let (namespace, name) = (&ctx.instance.pod_namespace, &ctx.instance.pod_name);
+    if ctx.container_id.get().is_none()
+        && let Ok(Some(pod)) = ctx.reader.get::<Pod>(namespace, name).await
+        && let Some((id, started_at)) = running_container(&pod)
+        // After a restart, the pod's status describes the previous container for a while.
+        && ctx.started_at.duration_since(started_at) < SignedDuration::from_secs(5)
+    {
+        let _ = ctx.container_id.set(id.to_owned());
+    }
+    Sender {
+        namespace: namespace.clone(),
+        pod: name.clone(),
+        container_id: ctx.container_id.get().cloned(),
+    }
+}
+
+/// The ID and start of the agent's container. A pod with injected containers has no answer.
+fn running_container(pod: &Pod) -> Option<(&str, Timestamp)> {
+    let [container] = &pod.status.as_ref()?.container_statuses.as_ref()?[..] else {
+        return None;
+    };
+    let started_at = container
+        .state
+        .as_ref()?
+        .running
+        .as_ref()?
+        .started_at
+        .as_ref()?;
+    Some((container.container_id.as_deref()?, started_at.0))
+}
+
+/// Whether the container that recorded `intent` may still be running.
+async fn sender_lives(ctx: &Context, intent: &Intent) -> Result<bool, ReadError> {
     let pods = ctx
         .reader
         .list::<Pod>(&ctx.instance.pod_namespace, None)
         .await?;
-    Ok(pods
-        .iter()
-        .any(|p| p.metadata.uid.as_deref() == Some(pod_uid) && !has_terminated(p)))
+    let recorded = intent
+        .sender
+        .as_ref()
+        .and_then(|s| s.container_id.as_deref());
+    Ok(pods.iter().any(|pod| {
+        let has_restarted = recorded
+            .zip(running_container(pod))
+            .is_some_and(|(old, (new, _))| old != new);
+        pod.metadata.uid.as_ref() == Some(&intent.instance)
+            && !has_terminated(pod)
+            && !has_restarted
+    }))
 }

@@ -16,6 +16,7 @@ use crate::cluster::restore::{self, Hold};
 use crate::engine::view::ClusterView;
 use crate::runtime::context::{Context, ObjectState};
 use crate::runtime::settings::Settings;
+use crate::runtime::time::minutes;
 
 /// One object's claim on the cluster lock, kept apart from the state of the machine that it works on.
 pub struct LockState {
@@ -51,6 +52,8 @@ pub struct Refused {
     pub reason: BlockedReason,
     pub message: String,
     pub again: Duration,
+    /// Whether only the lock's holder, or a more urgent waiter, is in the way.
+    pub(super) is_busy: bool,
 }
 
 /// Acquires the lock of `cluster`. `completes` means that the operation may end a transition.
@@ -65,6 +68,7 @@ pub(super) async fn acquire(
         return Err(Refused {
             reason: hold.reason(),
             message: hold.to_string(),
+            is_busy: false,
             again: match hold {
                 Hold::Recorded(_) => ctx.settings.retry,
                 _ => ctx.settings.retry.min(Duration::from_secs(5)),
@@ -81,9 +85,23 @@ pub(super) async fn acquire(
     let retry = ctx.settings.retry;
     let lease = names::lease_name(cluster);
     let (reason, message, again) = match &refusal {
-        AcquireError::Held { .. } => {
+        AcquireError::Held {
+            operation: holder,
+            until_hint,
+            ..
+        } => {
             let expires_in = ctx.locks.expires_in(&LeaseKey::new(namespace, lease));
-            (held, refusal.to_string(), expires_in.unwrap_or(retry))
+            let message = if until_hint.is_some()
+                && holder.as_ref().is_some_and(|h| h.same(operation))
+            {
+                format!(
+                    "waiting for the cluster lock: a previous agent's lock for this operation expires within {}",
+                    minutes(ctx.settings.lease_duration)
+                )
+            } else {
+                refusal.to_string()
+            };
+            (held, message, expires_in.unwrap_or(retry))
         }
         AcquireError::Transitioning(why) => (
             BlockedReason::ClusterTransitioning,
@@ -117,6 +135,7 @@ pub(super) async fn acquire(
     Err(Refused {
         reason,
         message,
+        is_busy: matches!(refusal, AcquireError::Held { .. }),
         again: again.min(retry).max(Duration::from_millis(200)),
     })
 }

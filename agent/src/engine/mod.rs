@@ -7,6 +7,7 @@ pub mod lock;
 pub mod orphans;
 mod own_pods;
 pub mod procedure;
+pub mod pull;
 pub mod send;
 mod share;
 pub mod steps;

@@ -83,7 +83,10 @@ pub async fn drive<P: Procedure>(
         };
         let step = P::decide(&observed);
         tracing::debug!(operation = %run.operation, ?step, "pass");
-        match Box::pin(procedure.execute(ctx, run, observed, step)).await {
+        run.is_waiting = false;
+        let executed = Box::pin(procedure.execute(ctx, run, observed, step)).await;
+        run.leave_queue(ctx);
+        match executed {
             Ok(Pass::Over(Outcome::Again)) => {}
             Ok(Pass::Over(outcome)) => return Ok(outcome),
             Ok(Pass::Continue(observed)) => previous = Some(observed),

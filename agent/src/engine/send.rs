@@ -133,7 +133,7 @@ async fn fenced<R: Request>(
     let step = request.step(before);
     let (timeout, prefix) = profile(&ctx.settings, step);
     let point = |after| failpoint::hit(&format!("{prefix}-after-{after}"));
-    let mut intent = new_intent(ctx, lock, &run.operation, step, timeout);
+    let mut intent = new_intent(ctx, lock, &run.operation, step, timeout).await;
     let key = intent_key(&intent);
     let withdraw = async |intents: &mut IntentLog, machine: &TalosMachine, why: Unsent| {
         intents.never_sent = Some(key.clone());

@@ -11,12 +11,16 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use super::Outcome;
 use super::backoff::Backoff;
+use super::drain::DrainState;
 use super::intent::IntentLog;
 use super::lock::{self, LockState, Refused};
 use super::share::{Pool, Share};
 use crate::cluster::error::PassError;
+use crate::cluster::facts::DrainFact;
 use crate::cluster::status::write;
 use crate::runtime::context::{Context, ObjectState, part_key};
+use crate::runtime::waiters::{Priority, Ticket};
+use ichor_api::conditions::BlockedReason;
 
 /// Exclusive access to an operation's in-memory state, for one reconcile.
 pub struct Run<S> {
@@ -28,6 +32,10 @@ pub struct Run<S> {
     backoff: OwnedMutexGuard<Backoff>,
     /// Set if several machines share the lock.
     pool: Option<Arc<Mutex<Pool>>>,
+    /// The key of this state, which tells the machines of one operation apart.
+    part: String,
+    /// Whether the current pass has asked for the lock, and has to wait for it.
+    pub(super) is_waiting: bool,
 }
 
 /// What a waiting procedure does with the lock.
@@ -76,18 +84,25 @@ impl<S: ObjectState> Run<S> {
             cluster: cluster.to_owned(),
             operation,
             pool: None,
+            part: uid.to_owned(),
+            is_waiting: false,
         }
     }
 
     /// Takes the cluster lock. `completes`: the operation may run while the cluster is transitioning.
-    pub async fn acquire(&mut self, ctx: &Context, completes: bool) -> Result<(), Refused> {
+    pub async fn acquire(
+        &mut self,
+        ctx: &Context,
+        priority: Priority,
+        completes: bool,
+    ) -> Result<(), Refused> {
         let mut pool = lock_pool(self.pool.clone()).await;
         if let Some(share) = pool.as_deref().and_then(Pool::join) {
             self.lock.held = Some(share);
             self.lock.may_be_named = false;
             return Ok(());
         }
-        let lock = self.request_lock(ctx, completes).await?;
+        let lock = self.request_lock(ctx, priority, completes).await?;
         self.hold(ctx, lock);
         if let (Some(pool), Some(share)) = (&mut pool, &self.lock.held) {
             pool.offer(share);
@@ -99,17 +114,75 @@ impl<S: ObjectState> Run<S> {
     pub async fn request_lock(
         &mut self,
         ctx: &Context,
+        priority: Priority,
         completes: bool,
     ) -> Result<DisruptiveLock, Refused> {
         // A lost lock would block its own replacement.
         self.lock.held = None;
-        Box::pin(lock::acquire(
-            ctx,
-            &self.cluster,
-            &self.operation,
-            completes,
-        ))
-        .await
+        let ahead = ctx.waiters().ahead(self.ticket(ctx, priority));
+        let result = match ahead {
+            Some(waiter) => Err(Refused {
+                reason: BlockedReason::ClusterLockHeld,
+                message: format!("waiting for the cluster lock, because {waiter} has priority"),
+                again: ctx.settings.retry / 6,
+                is_busy: true,
+            }),
+            None => {
+                Box::pin(lock::acquire(
+                    ctx,
+                    &self.cluster,
+                    &self.operation,
+                    completes,
+                ))
+                .await
+            }
+        };
+        self.is_waiting = result.as_ref().is_err_and(|refused| refused.is_busy);
+        if self.is_waiting {
+            ctx.waiters().join(self.ticket(ctx, priority), &self.part);
+        }
+        self.leave_queue(ctx);
+        result
+    }
+
+    fn ticket(&self, ctx: &Context, priority: Priority) -> Ticket<'_> {
+        Ticket {
+            operation: &self.operation,
+            cluster: &self.cluster,
+            priority,
+            now: ctx.clock.now(),
+        }
+    }
+
+    /// Gives up the place in the queue for the lock, unless the current pass waits for the lock.
+    pub(super) fn leave_queue(&self, ctx: &Context) {
+        if !self.is_waiting
+            && ctx.waiters().leave(&self.operation, &self.part)
+            && !self.lock.is_held()
+        {
+            ctx.wake_waiters(&self.operation.namespace, &self.cluster);
+        }
+    }
+
+    /// The work that a blocked drain yields the lock to: more urgent work at once, and any other
+    /// work once the drain has stayed blocked.
+    pub fn drain_rival(
+        &self,
+        ctx: &Context,
+        priority: Priority,
+        drain: &DrainState,
+    ) -> Option<String> {
+        if !matches!(drain.fact, DrainFact::Blocked { .. }) {
+            return None;
+        }
+        let (ticket, mut waiters) = (self.ticket(ctx, priority), ctx.waiters());
+        let lasted = drain
+            .started
+            .map(|started| ticket.now.saturating_sub(started));
+        let stays_blocked = self.lock.is_held() && lasted >= Some(ctx.settings.drain_retry * 4);
+        waiters
+            .ahead(ticket)
+            .or_else(|| stays_blocked.then(|| waiters.pass(ticket))?)
     }
 
     pub fn hold(&mut self, ctx: &Context, lock: DisruptiveLock) {
@@ -160,7 +233,9 @@ impl<S: ObjectState> Run<S> {
         match lock {
             WhileWaiting::Release => self.release(ctx).await,
             WhileWaiting::Keep { .. } if self.lock.is_held() => {}
-            WhileWaiting::Keep { completes } => drop(self.acquire(ctx, completes).await),
+            WhileWaiting::Keep { completes } => {
+                drop(self.acquire(ctx, Priority::InFlight, completes).await)
+            }
         }
         Ok(())
     }

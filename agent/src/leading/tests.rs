@@ -144,12 +144,18 @@ impl ApiServer {
             network: ichor_talos::Network::default(),
             clock: self.clone(),
             metrics: Arc::default(),
+            started_at: crate::runtime::time::now(),
         }
     }
 
     fn context(self: &Arc<Self>) -> Context {
         let (machines, clusters) = (mpsc::unbounded_channel().0, mpsc::unbounded_channel().0);
-        Context::new(self.replica(), machines, clusters)
+        Context::new(
+            self.replica(),
+            machines,
+            clusters,
+            mpsc::unbounded_channel().0,
+        )
     }
 
     /// Leads until `story` finishes, then stops.

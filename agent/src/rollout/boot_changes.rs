@@ -19,11 +19,13 @@ use sha2::{Digest as _, Sha256};
 
 use super::cancel;
 use super::progress::entries;
+use super::requests::applies_configuration;
 use crate::cluster::activity::operations;
 use crate::cluster::error::PassError;
 use crate::cluster::key::lock_of;
 use crate::cluster::status::write;
 use crate::procedures::configure::{command, lacks, reported_reason, reverted, titles};
+use crate::procedures::reboot::Staging;
 use crate::procedures::reboot::{BootOutcome, Subject};
 use crate::runtime::context::Context;
 use crate::runtime::time::elapsed;
@@ -50,6 +52,27 @@ pub fn allows_downtime(subject: Subject<'_>) -> bool {
 /// must not hold the lock meanwhile. The wait is bounded, because the reboot may be the very thing
 /// that unblocks the configuration, unless the machine would boot with a value that has failed.
 pub(crate) fn before_reboot(
+    ctx: &Context,
+    timer: &mut Timers<()>,
+    subject: Subject<'_>,
+    machines: &[TalosMachine],
+) -> Staging {
+    let is_staged = |m: &TalosMachine| on_record(m).iter().any(|own| own.boot_id.is_some());
+    match await_staging(ctx, timer, subject, machines) {
+        Some(message) => Staging::Awaited(message),
+        None if applies_configuration(subject.operation)
+            && !subject.machine.is_some_and(is_staged) =>
+        {
+            Staging::Impossible(format!(
+                "{} was skipped, because its configuration changes cannot be staged now",
+                subject.name
+            ))
+        }
+        None => Staging::Settled,
+    }
+}
+
+fn await_staging(
     ctx: &Context,
     timer: &mut Timers<()>,
     subject: Subject<'_>,
@@ -241,7 +264,9 @@ pub async fn reboot_pending(
         && policy == Some(Policy::Automatic)
         && !cluster.upgrade_is_due()
         && cluster.restore_hold().is_none()
-        && !machines.iter().any(boot::is_reverting);
+        && !machines
+            .iter()
+            .any(|m| boot::is_reverting(m) || m.pending_installation().is_some());
     let Some(patches) = ctx.patches().filter(|_| is_allowed) else {
         return Ok(());
     };

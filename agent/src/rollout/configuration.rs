@@ -9,7 +9,6 @@ use ichor_machine_config::boot::{self, Reboots};
 use ichor_machine_config::{PlanError, Said, due, is_newer, on_record};
 use ichor_rules::unique::is_of_one_cluster;
 
-use super::admission::WAITS_FOR_LOCK;
 use super::order::CanaryFirst;
 use crate::cluster::error::PassError;
 use crate::cluster::key::{Key, lock_of};
@@ -19,6 +18,7 @@ use crate::procedures::configure::{
     self, Order as _, is_in_progress, is_resumed, lacks, outstanding, report, waits_for,
 };
 use crate::runtime::context::Context;
+use crate::runtime::waiters::{Priority, Ticket};
 
 /// Whether the configuration procedure runs for a machine.
 #[derive(Debug, PartialEq, Eq)]
@@ -27,6 +27,8 @@ enum Due {
     Now,
     /// The machine is queued, and the message names what it waits for.
     Later(String),
+    /// The machine is next, and the message names the holder of the cluster lock.
+    Locked(String),
     /// A newer release wrote the record.
     NewerRecord,
 }
@@ -37,9 +39,23 @@ pub async fn run(
     key: &Key,
     machine: &TalosMachine,
 ) -> Result<Option<Duration>, PassError> {
-    match is_due(ctx, machine) {
+    let (due, operation) = (is_due(ctx, machine), key.operation(Key::CONFIGURE));
+    if matches!(due, Due::Locked(_)) {
+        let ticket = Ticket {
+            operation: &operation,
+            cluster: &key.cluster,
+            priority: Priority::Configuration,
+            now: ctx.clock.now(),
+        };
+        ctx.waiters().join(ticket, &key.uid);
+    } else if due != Due::Now {
+        ctx.waiters().leave(&operation, &key.uid);
+    }
+    match due {
         Due::Now => return configure::run(ctx, key, machine, &CanaryFirst).await,
-        Due::Later(why) => report(ctx, machine, ConfigurationReason::Waiting, &why).await?,
+        Due::Later(why) | Due::Locked(why) => {
+            report(ctx, machine, ConfigurationReason::Waiting, &why).await?
+        }
         Due::NewerRecord => {
             report(
                 ctx,
@@ -69,6 +85,7 @@ fn is_due(ctx: &Context, machine: &TalosMachine) -> Due {
         || recorded.iter().any(|own| own.boot_id.is_some())
         || boot::is_reverting(machine)
         || is_resumed(machine)
+        || configure::is_trial_resumed(machine)
         || overwritten(machine).is_some()
     {
         return Due::Now;
@@ -83,8 +100,8 @@ fn is_due(ctx: &Context, machine: &TalosMachine) -> Due {
             ctx.locks.live(&lock_of(machine)),
         ) {
             (Some(first), _) => Due::Later(waits_for(first)),
-            (None, Some(holder)) => Due::Later(format!(
-                "{WAITS_FOR_LOCK}, which {} {} holds ({})",
+            (None, Some(holder)) => Due::Locked(format!(
+                "waiting for the cluster lock, which {} {} holds ({})",
                 holder.kind, holder.name, holder.purpose
             )),
             (None, None) => Due::Now,

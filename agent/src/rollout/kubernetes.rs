@@ -12,8 +12,8 @@ use ichor_api::operation::OperationPhase::{self, Complete, Failed, Paused, Pendi
 use ichor_api::operation::TalosOperationStatus;
 use ichor_api::rollout::natural_order;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
+use ichor_rules::membership::{Membership, may_be_member, membership};
 use ichor_upgrade::Version;
-use ichor_upgrade::running::is_member;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
@@ -29,6 +29,7 @@ use crate::runtime::context::Context;
 use crate::runtime::failpoint;
 use crate::runtime::time;
 use crate::runtime::time::{elapsed, minutes};
+use ichor_api::conditions::BlockedReason;
 
 /// An upgrade while none of its machines is in flight.
 struct Upgrade<'a> {
@@ -38,6 +39,8 @@ struct Upgrade<'a> {
     version: Version,
     /// Control planes first.
     machines: Vec<TalosMachine>,
+    /// The control planes that are being removed, and whose API servers may still run.
+    leaving: Vec<TalosMachine>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -70,7 +73,7 @@ pub async fn advance(
             "the TalosCluster does not exist or is being deleted".to_owned(),
         ),
         (_, Err(error)) => (Failed, error.to_string()),
-        (Some(cluster), _) if operation.is_superseded(cluster) => (
+        (Some(cluster), _) if requests::is_superseded(operation, cluster) => (
             Complete,
             "the upgrade ended early, because it is held or its target has changed".to_owned(),
         ),
@@ -82,7 +85,7 @@ pub async fn advance(
                     &cluster.name_any(),
                 )
                 .await?;
-            let mut machines: Vec<_> = all.iter().filter(|m| is_member(m)).cloned().collect();
+            let mut machines: Vec<_> = all.iter().filter(|m| may_be_member(m)).cloned().collect();
             machines.sort_by(|a, b| {
                 b.is_control_plane()
                     .cmp(&a.is_control_plane())
@@ -94,6 +97,11 @@ pub async fn advance(
                 cluster,
                 version,
                 machines,
+                leaving: all
+                    .iter()
+                    .filter(|m| m.is_control_plane() && membership(m) == Membership::Leaving)
+                    .cloned()
+                    .collect(),
             };
             return match ctx
                 .stopping
@@ -156,11 +164,7 @@ impl Upgrade<'_> {
                 status.message
             );
             return Ok(self
-                .report(
-                    Paused,
-                    ichor_api::conditions::BlockedReason::Held.as_str(),
-                    &message,
-                )
+                .report(Paused, BlockedReason::Held.as_str(), &message)
                 .await?);
         }
         let step = operation.kubernetes_step();
@@ -233,14 +237,23 @@ impl Upgrade<'_> {
                 .parse::<Version>()
                 .is_ok_and(|v| v.minor() == self.version.minor())
         };
-        let is_left_behind = |m: &&TalosMachine| {
+        let is_outdated = |m: &&TalosMachine| {
             let version = m
                 .status
                 .as_ref()
                 .and_then(|s| s.api_server_version.as_deref());
-            m.is_control_plane()
-                && self.operation.skips(&m.name_any())
-                && !is_current(version.unwrap_or(from))
+            !is_current(version.unwrap_or(from))
+        };
+        if let Some(machine) = self.leaving.iter().find(is_outdated) {
+            let message = format!(
+                "waiting for the removal of control plane {}, because every API server must run {} before any other component",
+                machine.name_any(),
+                self.version.minor()
+            );
+            return Err(Block::new(BlockedReason::Yielded.as_str(), message));
+        }
+        let is_left_behind = |m: &&TalosMachine| {
+            m.is_control_plane() && self.operation.skips(&m.name_any()) && is_outdated(m)
         };
         self.machines.iter().find(is_left_behind).map_or(Ok(()), |machine| {
             Err(Block::check(format!(
@@ -301,6 +314,9 @@ impl Upgrade<'_> {
             );
         })
         .await?;
-        Ok(Outcome::After(self.ctx.settings.retry))
+        let is_pulling = reason == KubernetesReason::PullingImages.as_str();
+        Ok(Outcome::After(
+            self.ctx.settings.retry / if is_pulling { 6 } else { 1 },
+        ))
     }
 }

@@ -13,10 +13,12 @@ use tokio::sync::{Notify, OwnedMutexGuard};
 use super::admission::Admission;
 use super::progress::{self, entries, entry};
 use super::schedule::{Health, Start, State, Wait};
+use super::survey::Reads;
 use super::survey::{is_sending, unreadable};
 use super::{boot_changes, gates, ledger, requests};
 use crate::cluster::error::PassError;
 use crate::cluster::status::write;
+use crate::procedures::reboot::Staging;
 use crate::procedures::reboot::{
     BootOutcome, Checkpoint, DRAIN, Orders, Pause, Progress, Refusal, Rollout, Subject,
 };
@@ -24,6 +26,7 @@ use crate::runtime::context::{Context, ObjectState, part_key};
 use crate::runtime::settings::Settings;
 use crate::runtime::time;
 use crate::runtime::timers::Timers;
+use ichor_api::operation::OperationPhase;
 
 /// Tells the runner that a machine has taken its slot, so that the next one can be considered.
 pub struct Started(Arc<Notify>);
@@ -72,6 +75,7 @@ impl Rollout for Member {
             let is_paused = requests::hold(operation).is_some() && !requests::is_resumed(operation);
             return Some(Orders {
                 request: operation.spec.node.clone()?,
+                priority: requests::priority(operation),
                 in_flight: None,
                 pause: is_paused.then_some(Pause::AfterFailure),
                 skip: None,
@@ -104,6 +108,7 @@ impl Rollout for Member {
                 override_reason: None,
                 break_glass_reason: None,
             },
+            priority: requests::priority(operation),
             in_flight: Some(own.phase == Running),
             pause: requests::pause(operation, cluster),
             skip: requests::skip(subject),
@@ -118,7 +123,7 @@ impl Rollout for Member {
         timer: &mut Timers<()>,
         subject: Subject<'_>,
         all: &[TalosMachine],
-    ) -> Option<String> {
+    ) -> Staging {
         boot_changes::before_reboot(ctx, timer, subject, all)
     }
 
@@ -146,7 +151,7 @@ impl Rollout for Member {
             None => (DRAIN, "draining the Node"),
         };
         let checked = async {
-            let mut admission = Admission::read(ctx, cluster).await?;
+            let mut admission = Admission::read(ctx, cluster, operation, Reads::Direct).await?;
             let start = admission.check(ctx, operation, at).await?;
             ungated(ctx, subject).await.0 = start == Start::Repair;
             let workloads = match admission
@@ -176,6 +181,7 @@ impl Rollout for Member {
                 message,
                 ended_boot: None,
                 daemon_sets: None,
+                blocking_pod: None,
             };
             apply(status, subject, new);
             // An earlier attempt has already evicted some of them.
@@ -197,7 +203,22 @@ impl Rollout for Member {
         at: Checkpoint,
     ) -> Option<String> {
         let own = position(subject).filter(|_| subject.operation.is_rollout())?;
-        let admission = match Admission::read(ctx, subject.cluster?).await {
+        if at == Checkpoint::BlockedDrain
+            && requests::obeys_schedule(subject.operation)
+            && let Err(closed) = gates::schedule(subject.cluster?, time::now())
+        {
+            return Some(format!(
+                "the blocked drain was given up; {}",
+                closed.message
+            ));
+        }
+        let reads = if at == Checkpoint::Call {
+            Reads::Direct
+        } else {
+            Reads::Cached
+        };
+        let admission = match Admission::read(ctx, subject.cluster?, subject.operation, reads).await
+        {
             Ok(admission) => admission,
             Err(refusal) => return Some(refusal.message),
         };
@@ -205,9 +226,8 @@ impl Rollout for Member {
         if ungated(ctx, subject).await.0 && schedule.machines[own].health == Health::Available {
             return Some("the Node is Ready again, so the machine waits for its turn".to_owned());
         }
-        let verdict = match (at, admission.rival) {
-            (Checkpoint::BlockedDrain, Some(rival)) => Err(Wait::Yielded(rival)),
-            (Checkpoint::Call, _) => {
+        let verdict = match at {
+            Checkpoint::Call => {
                 // Any machine in flight may have sent a call that is not recorded yet.
                 for machine in schedule
                     .machines
@@ -218,7 +238,7 @@ impl Rollout for Member {
                 }
                 schedule.may_send(own)
             }
-            _ => schedule.may_drain(own),
+            Checkpoint::Drain | Checkpoint::BlockedDrain => schedule.may_drain(own),
         };
         verdict.err().map(|wait| wait.to_string())
     }
@@ -254,10 +274,23 @@ fn is_unchanged(subject: Subject<'_>, latest: &TalosOperation) -> bool {
 }
 
 fn apply(status: &mut TalosOperationStatus, subject: Subject<'_>, new: Progress<'_>) {
+    let closed = subject
+        .cluster
+        .and_then(|cluster| gates::schedule(cluster, time::now()).err());
+    if requests::obeys_schedule(subject.operation)
+        && closed
+            .as_ref()
+            .is_some_and(|closed| closed.reason == RolloutReason::WindowClosed)
+        && let Some(entry) = status.machines.iter_mut().find(|m| m.name == subject.name)
+        && entry.blocking_pod.is_some()
+        && entry.phase == Running
+        && new.phase == OperationPhase::Pending
+    {
+        *entry.missed_windows.get_or_insert(0) += 1;
+    }
     progress::record(status, subject.operation, new);
     if !requests::obeys_schedule(subject.operation)
-        && let Some(cluster) = subject.cluster
-        && let Err(closed) = gates::schedule(cluster, time::now())
+        && let Some(closed) = closed
     {
         let ignored = match closed.reason {
             RolloutReason::RolloutPaused => "spec.rollout.paused",

@@ -55,7 +55,7 @@ async fn end(ctx: &Context, operation: &TalosOperation) -> Result<Outcome, PassE
     Ok(Outcome::Done)
 }
 
-fn lock_operation(operation: &TalosOperation) -> Operation {
+pub(super) fn lock_operation(operation: &TalosOperation) -> Operation {
     let meta = &operation.metadata;
     Operation {
         kind: "TalosOperation".into(),

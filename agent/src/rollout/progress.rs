@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use ichor_api::conditions::{BlockedReason, PROGRESSING, RolloutReason, UpgradeReason};
-use ichor_api::installation::InstallReason;
+use ichor_api::conditions::{PROGRESSING, RolloutReason};
 use ichor_api::operation::OperationPhase::{self, Complete, Failed, Paused, Pending, Running};
 use ichor_api::operation::{OperationMachine, TalosOperationStatus};
 use ichor_api::upgrade::UpgradeRequest;
@@ -18,6 +17,7 @@ use crate::cluster::status::Conditions;
 use crate::procedures::reboot::{AWAITING_DAEMON_SETS, Progress, Refusal, SKIPPED, STAGING};
 use crate::runtime::time;
 use crate::runtime::time::{deadline, elapsed, minutes};
+use ichor_api::reason::{Reason, Remedy, is_obstacle};
 
 pub fn pending(name: String) -> OperationMachine {
     OperationMachine {
@@ -40,6 +40,14 @@ pub fn entry<'o>(operation: &'o TalosOperation, name: &str) -> Option<&'o Operat
 /// Whether the machine is in flight, or has not recovered from its call.
 pub fn is_active(entry: &OperationMachine) -> bool {
     entry.phase == Running || (entry.boot_id.is_some() && !entry.phase.is_over())
+}
+
+/// Whether the machine has paused an automatic Kubernetes upgrade because it was not ready.
+pub fn awaits_recovery(operation: &TalosOperation, entry: &OperationMachine) -> bool {
+    operation.is_automatic()
+        && !operation.is_being_deleted()
+        && entry.phase == Paused
+        && entry.reason == Reason::ComponentNotReady.as_str()
 }
 
 /// Whether an unfinished operation still needs its cordon on `machine`.
@@ -94,24 +102,30 @@ pub fn record(status: &mut TalosOperationStatus, operation: &TalosOperation, new
         // Repeating a wait must not replace the gate in the operation's message.
         return;
     }
+    let was_paused = machine.phase == Paused;
     let has_recovered = machine.phase == Paused && phase == Complete && reason != SKIPPED;
     let has_failed = phase == Paused || (phase == Failed && machine.boot_id.is_some());
     machine.phase = phase;
     machine.skipped = reason == SKIPPED;
     reason.clone_into(&mut machine.reason);
     let mut sentences = vec![new.message.to_owned()];
-    let pauses = phase == Paused
-        || (is_rollout && (has_failed || has_recovered) && !operation.is_being_deleted());
+    // Automatic work needs no consent to continue once the cause of its pause is gone.
+    let pauses_rollout = has_failed || (has_recovered && !operation.is_automatic());
+    let pauses = phase == Paused || (is_rollout && pauses_rollout && !operation.is_being_deleted());
     if pauses {
         sentences.push(format!("To resume: {}", resume(operation, None)));
     }
-    // Skipping a healthy machine does not end a wait for another machine or request.
-    let waits_for_other = matches!(
-        BlockedReason::parse(reason),
-        Some(BlockedReason::OtherMayLeave | BlockedReason::OutcomeUnknown)
+    // Skipping a machine helps only if the obstacle is on that machine.
+    let is_own = matches!(
+        Reason::parse(reason).and_then(Reason::remedy),
+        Some(
+            Remedy::RepairMachine
+                | Remedy::UnblockDrain
+                | Remedy::CorrectUpgrade
+                | Remedy::BootImage
+        )
     );
-    let is_obstacle = phase == Pending && counts_as_blocked(reason) && !waits_for_other;
-    if is_rollout && (has_failed || is_obstacle) {
+    if is_rollout && (has_failed || (phase == Pending && is_own)) {
         sentences.push(skip_advice(operation, name));
     }
     let message = sentences.join(". ");
@@ -131,11 +145,20 @@ pub fn record(status: &mut TalosOperationStatus, operation: &TalosOperation, new
     if let Some(daemon_sets) = new.daemon_sets {
         machine.daemon_sets = daemon_sets.to_vec();
     }
+    // The pod explains a missed window until the next drain begins.
+    let is_waiting = phase == Pending && machine.missed_windows.is_some();
+    if new.blocking_pod.is_some() || (reason != Reason::DrainFailed.as_str() && !is_waiting) {
+        machine.blocking_pod = new.blocking_pod.cloned();
+    }
     if reason == AWAITING_DAEMON_SETS {
         machine.recovered_at.get_or_insert(now.clone());
     }
     if is_rollout {
         note_blocked(&mut machine.blocked_since, phase, reason);
+    }
+    let has_failures = machines.iter().any(|m| matches!(m.phase, Paused | Failed));
+    if was_paused && phase == Complete && operation.is_automatic() && !has_failures {
+        status.hold = None;
     }
     let done = machines.iter().filter(|m| m.phase == Complete).count();
     status.progress = Some(format!("{done}/{}", machines.len()));
@@ -164,15 +187,7 @@ pub fn note_refusal(
     refusal: &Refusal,
     limit: Duration,
 ) {
-    use RolloutReason::{Delay, RolloutPaused, WindowClosed, WorkloadsNotReady};
-    let counts = match RolloutReason::parse(refusal.reason) {
-        Some(reason) => !matches!(
-            reason,
-            Delay | RolloutPaused | WindowClosed | WorkloadsNotReady
-        ),
-        None => counts_as_blocked(refusal.reason),
-    };
-    if !counts || operation.is_automatic() {
+    if !counts_as_blocked(refusal.reason) || operation.is_automatic() {
         return restart_waits(status);
     }
     let Some(next) = status.machines.iter_mut().find(|m| m.phase == Pending) else {
@@ -379,20 +394,6 @@ pub(crate) fn describe(
 
 /// Whether time with this reason counts towards the pause. Waiting for a turn does not.
 fn counts_as_blocked(reason: &str) -> bool {
-    use BlockedReason::{ClusterLockHeld, ClusterTransitioning, Restored, Yielded};
-    if let Some(reason) = ichor_api::kubernetes::KubernetesReason::parse(reason) {
-        return reason.blocks();
-    }
-    if let Some(reason) = InstallReason::parse(reason) {
-        return !matches!(
-            reason,
-            InstallReason::PullingInstaller | InstallReason::Installing
-        );
-    }
-    BlockedReason::parse(reason).map_or(UpgradeReason::parse(reason).is_some(), |r| {
-        !matches!(
-            r,
-            ClusterLockHeld | ClusterTransitioning | Restored | Yielded
-        )
-    })
+    // The hold after a restore asks for consent itself.
+    is_obstacle(reason) && reason != Reason::Restored.as_str()
 }

@@ -8,8 +8,13 @@ use ichor_api::operation::{OperationMachine, TalosOperationStatus};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 
 use super::progress;
+use crate::cluster::status::is_true;
+use crate::procedures::reboot::has_work;
 use crate::procedures::reboot::{COMING_BACK, Pause, Progress, SKIPPED, Subject};
 use crate::runtime::time::deadline;
+use crate::runtime::waiters::Priority;
+use ichor_api::conditions::READY;
+use ichor_api::upgrade::Component;
 
 /// The token of the failure that paused the operation.
 pub fn hold(operation: &TalosOperation) -> Option<&str> {
@@ -51,7 +56,7 @@ pub fn skip(subject: Subject<'_>) -> Option<String> {
     let is_unsent = entry.boot_id.is_none();
     let is_superseded = subject
         .cluster
-        .is_some_and(|cluster| operation.is_superseded(cluster));
+        .is_some_and(|cluster| is_superseded(operation, cluster));
     let cause = match subject.machine {
         _ if operation.skips(name) => return Some(skipped_by_user(name)),
         None => "its TalosMachine does not exist in this cluster",
@@ -60,16 +65,83 @@ pub fn skip(subject: Subject<'_>) -> Option<String> {
             "the upgrade is held or its target has changed"
         }
         Some(machine)
-            if operation.is_automatic()
-                && operation.spec.reboot.is_some()
-                && is_unsent
-                && !machine.waits_for_boot() =>
+            if applies_configuration(operation) && is_unsent && !machine.waits_for_boot() =>
         {
             "it no longer needs a reboot"
+        }
+        Some(machine) if is_upgraded_otherwise(subject, entry, machine) => {
+            "it already runs the target"
         }
         Some(_) => return None,
     };
     Some(format!("{name} was skipped, because {cause}"))
+}
+
+/// Whether a machine whose installation paused an automatic upgrade is now healthy on the target.
+fn is_upgraded_otherwise(
+    subject: Subject<'_>,
+    entry: &OperationMachine,
+    machine: &TalosMachine,
+) -> bool {
+    let operation = subject.operation;
+    operation.is_automatic()
+        && has_failed_installation(entry)
+        && is_true(machine, READY)
+        && subject
+            .cluster
+            .is_some_and(|cluster| !has_work(operation, cluster, machine))
+}
+
+fn has_failed_installation(entry: &OperationMachine) -> bool {
+    use InstallReason::{FallbackBoot, InstallFailed, InstallUnconfirmed};
+    entry.phase == Paused
+        && matches!(
+            InstallReason::parse(&entry.reason),
+            Some(InstallFailed | InstallUnconfirmed | FallbackBoot)
+        )
+}
+
+/// Whether an automatic upgrade gives way to a hold or to a new target. A user's pause and a failed
+/// installation outlast a new target until a resume, unless the target is the running version again.
+pub fn is_superseded(operation: &TalosOperation, cluster: &TalosCluster) -> bool {
+    let is_stopped = is_pause_requested(operation)
+        || progress::entries(operation)
+            .iter()
+            .any(has_failed_installation);
+    let is_reverted = operation.upgrade_request().is_some_and(|request| {
+        let lowest = cluster
+            .upgrade_status()
+            .and_then(|status| match request.component() {
+                Component::Talos => status.talos_version.as_deref(),
+                Component::Kubernetes => status.kubernetes_version.as_deref(),
+            });
+        let [lowest, own, target] = [
+            lowest,
+            request.to(),
+            cluster.target_version(request.component()),
+        ]
+        .map(|v| v.map(|v| v.trim_start_matches('v')));
+        target != own && target.is_none_or(|_| target == lowest)
+    });
+    operation.is_superseded(cluster)
+        && (!is_stopped || is_reverted || cluster.upgrade_hold().is_some())
+}
+
+/// Whether the operation reboots machines only to apply their configuration.
+pub fn applies_configuration(operation: &TalosOperation) -> bool {
+    operation.spec.reboot.is_some()
+        && (operation.is_automatic() || operation.annotation(names::ONLY_PENDING) == Some("true"))
+}
+
+/// The operation's place in the queue for the cluster lock.
+pub fn priority(operation: &TalosOperation) -> Priority {
+    if operation.upgrade_request().is_some() || operation.planned_for().is_some() {
+        Priority::Upgrade
+    } else if obeys_schedule(operation) && operation.is_rollout() {
+        Priority::Configuration
+    } else {
+        Priority::Reboot
+    }
 }
 
 /// Whether the operation has begun a change on the machine that it must finish.
@@ -114,6 +186,7 @@ pub fn apply(status: &mut TalosOperationStatus, operation: &TalosOperation) -> V
             message,
             ended_boot: None,
             daemon_sets: Some(&[]),
+            blocking_pod: None,
         };
         progress::record(status, operation, new);
     }

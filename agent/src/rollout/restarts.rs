@@ -8,11 +8,12 @@ use kube::ResourceExt as _;
 use super::gates;
 use super::schedule::{Health, Machine, Schedule, State, Wait};
 use super::survey::{Survey, is_delaying};
-use crate::procedures::configure::{is_disruptive, reported_reason};
+use crate::procedures::configure::reported_reason;
 use crate::procedures::reboot::Refusal;
 use crate::runtime::context::Context;
 use crate::runtime::time;
 use crate::runtime::time::elapsed;
+use ichor_machine_config::disruption::is_disruptive;
 
 /// Checks that the healthy `machine` may receive such a change now. `all` must be a direct read.
 pub async fn check(
@@ -29,7 +30,9 @@ pub async fn check(
     );
     // Most queued machines stop here, without further reads.
     may_start(&survey, cluster, machine, all)?;
-    let managed = survey.read_nodes(ctx, cluster).await?;
+    let managed = survey
+        .read_nodes(ctx, cluster, super::survey::Reads::Direct)
+        .await?;
     survey.pass_gates(ctx, &managed, cluster, None).await?;
     may_start(&survey, cluster, machine, all)
 }

@@ -17,6 +17,7 @@ use super::gates::{self, Replacements};
 use super::member::{Member, Started};
 use super::progress::{self, entries, entry, is_active};
 use super::schedule::{Hold, Schedule, Start, State};
+use super::survey::Reads;
 use super::survey::Survey;
 use super::{cancel, kubernetes, ledger, preflight, requests};
 use crate::cluster::error::PassError;
@@ -30,6 +31,7 @@ use crate::runtime::context::{Context, ObjectState};
 use crate::runtime::errors::{chain, is_conflict};
 use crate::runtime::settings::Settings;
 use crate::runtime::time;
+use crate::runtime::waiters::Priority;
 
 /// The most machines that are skipped or failed in one round.
 const BATCH: usize = 8;
@@ -154,7 +156,10 @@ impl Runner<'_> {
         }
         let mut wanted = Vec::new();
         for (entry, machine) in entries(&operation).iter().zip(&schedule.machines) {
-            if is_active(entry) || machine.state.is_in_flight() {
+            if is_active(entry)
+                || machine.state.is_in_flight()
+                || progress::awaits_recovery(&operation, entry)
+            {
                 self.spawn(&operation, &entry.name);
                 wanted.push(entry.name.clone());
             }
@@ -184,6 +189,7 @@ impl Runner<'_> {
             if let Some(refusal) = proposal.refusal {
                 pause = match RolloutReason::parse(refusal.reason) {
                     Some(RolloutReason::WindowClosed | RolloutReason::RolloutPaused) => pause,
+                    None if refusal.reason == BlockedReason::DrainFailed.as_str() => pause,
                     Some(RolloutReason::WorkloadsNotReady) => ctx.settings.wipe_poll,
                     _ => self.poll(),
                 };
@@ -207,7 +213,10 @@ impl Runner<'_> {
                 .iter()
                 .any(|m| matches!(m.state, State::Sending | State::Leaving | State::Booting));
             // The machines report a refusal themselves.
-            let _ = self.run.acquire(self.ctx, is_sent).await;
+            let _ = self
+                .run
+                .acquire(self.ctx, Priority::InFlight, is_sent)
+                .await;
         }
         self.release_idle(|name| entry(operation, name).is_none_or(|m| m.phase != Running))
             .await;
@@ -372,7 +381,7 @@ async fn propose(
     };
     let admission = async {
         preflight::check(ctx, operation, cluster, survey).await?;
-        Admission::read(ctx, cluster).await
+        Admission::read(ctx, cluster, operation, Reads::Cached).await
     };
     let mut admission = match Box::pin(admission).await {
         Ok(admission) => admission,

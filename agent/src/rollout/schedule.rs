@@ -66,6 +66,8 @@ pub struct Machine {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Health {
     Available,
+    /// Recovering from other work. Takes a slot, and no control plane starts beside it.
+    Disrupted,
     /// Counts towards the worker limit. Rebooting the machine is a repair.
     Unavailable,
     /// Counts towards the worker limit, but rebooting the machine is not a repair.
@@ -258,6 +260,18 @@ impl Schedule {
         refuse(Wait::ControlPlane, &|other| {
             machine.control_plane || other.control_plane
         })?;
+        let is_disrupted =
+            |other: &Machine| other.health == Health::Disrupted && other.state != State::Skipped;
+        let mut disrupted = idle
+            .iter()
+            .map(|(_, other)| other)
+            .filter(|other| is_disrupted(other));
+        if !self.is_repair(at)
+            && let Some(other) =
+                disrupted.find(|other| machine.control_plane || other.control_plane)
+        {
+            return Err(Wait::ControlPlane(other.name.clone()));
+        }
         if machine.control_plane {
             return Ok(());
         }
@@ -282,13 +296,16 @@ impl Schedule {
         let unavailable: Vec<String> = idle
             .iter()
             .map(|(_, other)| other)
-            .filter(|m| !m.control_plane && m.health != Health::Available)
+            .filter(|m| {
+                !m.control_plane && matches!(m.health, Health::Unavailable | Health::Unknown)
+            })
             .filter(|m| m.state != State::Skipped)
             .map(|m| m.name.clone())
             .collect();
+        let disrupted = idle.iter().filter(|(_, other)| is_disrupted(other)).count();
         if unavailable.len() >= self.limit {
             Err(Wait::Unavailable(unavailable))
-        } else if unavailable.len() + active.len() >= self.limit {
+        } else if unavailable.len() + disrupted + active.len() >= self.limit {
             Err(Wait::Full(self.limit))
         } else {
             Ok(())

@@ -14,17 +14,45 @@ use kube::{Client, ResourceExt as _};
 use super::schedule::{Health, Hold, Machine, Schedule, State};
 use super::{gates, progress, requests};
 use crate::cluster::node::is_ready;
+use crate::cluster::status::is_true;
 use crate::procedures::reboot::{COMING_BACK, Pause, Refusal};
 use crate::runtime::context::Context;
+use crate::runtime::context::ObjectState;
 use crate::runtime::errors::chain;
+use crate::runtime::settings::Settings;
 use crate::runtime::time::elapsed;
+use ichor_api::conditions::NODE_READY;
+use ichor_machine_config::disruption::disrupted;
+use ichor_rules::membership::{Membership, is_member, membership};
+
+/// The health and zone of each Node.
+type Nodes = HashMap<String, (Health, Option<String>)>;
+
+/// Whether a decision may use the last list of Nodes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Reads {
+    /// For a proposal, which is checked again under the lock.
+    Cached,
+    Direct,
+}
+
+/// A cluster's last list of Nodes. It is reused while the machines' status agrees with it.
+struct LastNodes(Option<(Duration, Nodes)>);
+
+impl ObjectState for LastNodes {
+    fn new(_: &Settings) -> Self {
+        Self(None)
+    }
+}
 
 /// The machines of one cluster, by name.
 #[derive(Default)]
 pub struct Survey {
     machines: HashMap<String, Arc<TalosMachine>>,
     /// The health and zone of each Node, once they have been read.
-    nodes: Option<HashMap<String, (Health, Option<String>)>>,
+    nodes: Option<Nodes>,
+    /// The machines that recover from a disruption for which nobody holds the lock.
+    disrupted: BTreeSet<String>,
     /// The Nodes that restart alone.
     alone: BTreeSet<String>,
 }
@@ -42,9 +70,15 @@ pub fn unreadable(error: &dyn std::error::Error) -> Refusal {
 impl Survey {
     /// The cache supplies only roles and Node names. Health is unknown until [`Self::read_nodes`].
     pub fn watched(ctx: &Context, namespace: &str, cluster: &str) -> Self {
-        let machines = ctx.watched_of(namespace, cluster).into_iter();
+        let (machines, operations) = (
+            ctx.watched_of(namespace, cluster),
+            ctx.watched_operations(namespace, cluster),
+        );
+        let operations: Vec<_> = operations.iter().map(AsRef::as_ref).collect();
+        let disrupted = disrupted(machines.iter().map(AsRef::as_ref), &operations);
         Self {
-            machines: machines.map(|m| (m.name_any(), m)).collect(),
+            disrupted: disrupted.iter().map(|m| m.name_any()).collect(),
+            machines: machines.into_iter().map(|m| (m.name_any(), m)).collect(),
             ..Self::default()
         }
     }
@@ -54,12 +88,26 @@ impl Survey {
         &mut self,
         ctx: &Context,
         cluster: &TalosCluster,
+        reads: Reads,
     ) -> Result<Client, Refusal> {
         let client = ctx
             .credentials
             .kubernetes(cluster)
             .await
             .map_err(|e| unreadable(&e))?;
+        let last = ctx.state::<LastNodes>(&cluster.uid().unwrap_or_default());
+        if let Some((at, nodes)) = &last.lock().await.0
+            && reads == Reads::Cached
+            && ctx.clock.now().saturating_sub(*at) < ctx.settings.observe_worker * 10
+            && self.machines().all(|m| {
+                let node = m.identity().node_name.and_then(|node| nodes.get(&node));
+                node.is_some_and(|(health, _)| *health == Health::Available)
+                    == is_true(m, NODE_READY)
+            })
+        {
+            self.nodes = Some(nodes.clone());
+            return Ok(client);
+        }
         let nodes: Vec<Node> = DirectReader::new(client.clone())
             .list_all()
             .await
@@ -75,24 +123,10 @@ impl Survey {
                 (health, gates::zone(node.labels()).map(str::to_owned)),
             )
         });
-        self.nodes = Some(facts.collect());
+        let nodes: Nodes = facts.collect();
+        last.lock().await.0 = Some((ctx.clock.now(), nodes.clone()));
+        self.nodes = Some(nodes);
         Ok(client)
-    }
-
-    /// Counts a machine as down while any of `operations` waits for its DaemonSets.
-    pub fn note_recovering(&mut self, operations: &[TalosOperation]) {
-        let unfinished = operations.iter().filter(|o| !o.phase().is_over());
-        for entry in unfinished.flat_map(progress::entries) {
-            if entry.recovered_at.is_some()
-                && !entry.phase.is_over()
-                && !requests::has_fallen_back(entry)
-                && let Some(node) = self.node_of(&entry.name)
-                && let Some((health @ Health::Available, _)) =
-                    self.nodes.as_mut().and_then(|nodes| nodes.get_mut(&node))
-            {
-                *health = Health::Unknown;
-            }
-        }
     }
 
     /// Checks the cluster's health and storage, and finds the Nodes that restart alone.
@@ -147,10 +181,14 @@ impl Survey {
                 .is_none_or(TalosMachine::is_control_plane),
             state,
             // A machine that has not joined, or is leaving, is not missing from the cluster.
-            health: if self.machine(name).is_some_and(is_member) {
-                health
-            } else {
-                Health::Available
+            health: match self.machine(name).map(membership) {
+                Some(Membership::Member)
+                    if health == Health::Available && self.disrupted.contains(name) =>
+                {
+                    Health::Disrupted
+                }
+                Some(Membership::Member | Membership::Unconfigured) => health,
+                _ => Health::Available,
             },
             zone,
             alone: node.is_some_and(|node| self.alone.contains(&node)),
@@ -256,8 +294,4 @@ pub fn is_sending(entry: &OperationMachine) -> bool {
 /// Stored times are truncated to seconds, which must not shorten the delay.
 pub fn is_delaying(healthy_for: Duration, delay: Duration) -> bool {
     healthy_for.saturating_sub(Duration::from_secs(1)) < delay
-}
-
-fn is_member(machine: &TalosMachine) -> bool {
-    machine.spec.approved && !machine.is_being_deleted() && machine.identity().node_name.is_some()
 }

@@ -4,7 +4,7 @@ use ichor_api::operation::OperationPhase;
 use ichor_api::rollout::natural_order;
 use ichor_api::target::MachineTarget;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
-use ichor_upgrade::running::is_member;
+use ichor_rules::membership::{is_member, may_be_member};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
@@ -62,8 +62,11 @@ pub async fn select(ctx: &Context, operation: &TalosOperation) -> Result<Outcome
         .filter(|m| m.spec.approved && target.is_none_or(|t| t.includes(m)))
         .collect();
     let has_matches = !selected.is_empty();
+    if upgraded.is_none() {
+        selected.retain(|m| is_member(m));
+    }
     if let Some(cluster) = &upgraded {
-        selected.retain(|m| is_member(m) && has_work(operation, cluster, m));
+        selected.retain(|m| may_be_member(m) && has_work(operation, cluster, m));
     }
     selected.sort_by(|a, b| natural_order(&a.name_any(), &b.name_any()));
     selected.sort_by_cached_key(|m| rank(m, upgraded.as_ref()));
@@ -80,6 +83,10 @@ pub async fn select(ctx: &Context, operation: &TalosOperation) -> Result<Outcome
                 (true, Some(_)) => (
                     OperationPhase::Failed,
                     "no selected machine runs the last upgrade by Ichor. To roll back an earlier upgrade, name its machines in target.machines",
+                ),
+                (true, None) if upgraded.is_none() => (
+                    OperationPhase::Failed,
+                    "no selected machine is a member of the cluster",
                 ),
                 (true, None) => (
                     OperationPhase::Complete,

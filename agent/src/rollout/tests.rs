@@ -39,6 +39,7 @@ fn report(operation: &mut TalosOperation, machine: &str, phase: OperationPhase, 
         message: "",
         ended_boot: None,
         daemon_sets: None,
+        blocking_pod: None,
     };
     progress::record(operation.status.as_mut().unwrap(), &before, new);
 }
@@ -134,22 +135,6 @@ fn consent_expires_behind_a_failing_gate_but_not_while_waiting_for_a_turn() {
         progress::note_refusal(&mut status, &rollout(), &refusal, Duration::ZERO);
         assert_eq!(status.hold.is_some(), pauses, "{reason}");
     }
-}
-
-#[test]
-fn a_refused_lock_is_recognized_by_its_message() {
-    let refused = ichor_lock::AcquireError::Held {
-        lease: ichor_lock::LeaseKey::new("clusters", "ichor-demo"),
-        holder: String::new(),
-        operation: None,
-        since: None,
-        until_hint: None,
-    };
-    assert!(
-        refused
-            .to_string()
-            .starts_with(super::admission::WAITS_FOR_LOCK)
-    );
 }
 
 #[test]

@@ -24,6 +24,8 @@ use crate::runtime::replica::Replica;
 use crate::runtime::seal::{self, Key};
 use crate::runtime::settings::Settings;
 use crate::runtime::timers::Deaths;
+use crate::runtime::waiters::Waiters;
+use ichor_api::TalosOperation;
 
 /// In-memory state that belongs to one Kubernetes object. It is lost when leadership ends.
 pub trait ObjectState: Send + 'static {
@@ -68,6 +70,12 @@ pub struct Inner {
     pub queue_waker: std::sync::OnceLock<fn(&Context, &str, &str)>,
     wake: mpsc::UnboundedSender<ObjectRef<TalosMachine>>,
     wake_cluster: mpsc::UnboundedSender<ObjectRef<TalosCluster>>,
+    wake_operation: mpsc::UnboundedSender<ObjectRef<TalosOperation>>,
+    waiters: std::sync::Mutex<Waiters>,
+    /// The cached TalosOperations.
+    pub operations: std::sync::OnceLock<Store<TalosOperation>>,
+    /// This process's container, once its pod has reported it.
+    pub container_id: std::sync::OnceLock<String>,
     states: std::sync::Mutex<HashMap<String, Vec<AnyState>>>,
     ended: std::sync::Mutex<HashMap<(String, String), String>>,
     teardowns: Mutex<HashMap<String, Duration>>,
@@ -103,6 +111,7 @@ impl Context {
         replica: Replica,
         wake: mpsc::UnboundedSender<ObjectRef<TalosMachine>>,
         wake_cluster: mpsc::UnboundedSender<ObjectRef<TalosCluster>>,
+        wake_operation: mpsc::UnboundedSender<ObjectRef<TalosOperation>>,
     ) -> Self {
         let Replica {
             client,
@@ -114,6 +123,9 @@ impl Context {
         let reader = DirectReader::new(client.clone());
         let locks = LockManager::new(instance.pod_uid.clone(), clock.clone(), settings.lock());
         let deaths = Deaths::new(settings.timer_gap(), settings.dead_after);
+        let waiters = Waiters::new(
+            settings.retry.max(settings.observe_worker / 2) * 2 + settings.etcd_deadline * 2,
+        );
         Self(Arc::new(Inner {
             credentials: Credentials::new(reader.clone(), client.clone(), clock.clone()),
 
@@ -130,6 +142,10 @@ impl Context {
             outdated_crds: AtomicBool::default(),
             wake,
             wake_cluster,
+            wake_operation,
+            waiters: std::sync::Mutex::new(waiters),
+            operations: std::sync::OnceLock::new(),
+            container_id: std::sync::OnceLock::new(),
             queue_waker: std::sync::OnceLock::new(),
             states: std::sync::Mutex::default(),
             ended: std::sync::Mutex::default(),
@@ -205,6 +221,7 @@ impl Context {
     /// Drops all state of the object with `uid`, including that of its parts.
     pub fn forget(&self, uid: &str) {
         locked(&self.deaths).forget(uid);
+        self.waiters().forget(uid);
         let parts = part_key(uid, "");
         locked(&self.states).retain(|key, _| key != uid && !key.starts_with(&parts));
     }
@@ -246,6 +263,34 @@ impl Context {
     pub fn wake_queue(&self, namespace: &str, cluster: &str) {
         if let Some(wake) = self.queue_waker.get() {
             wake(self, namespace, cluster);
+        }
+    }
+
+    /// The cached operations of one cluster.
+    pub fn watched_operations(&self, namespace: &str, cluster: &str) -> Vec<Arc<TalosOperation>> {
+        let mut operations = self.operations.get().map(Store::state).unwrap_or_default();
+        operations.retain(|o| {
+            o.metadata.namespace.as_deref() == Some(namespace) && o.spec.cluster_ref.name == cluster
+        });
+        operations
+    }
+
+    pub fn waiters(&self) -> std::sync::MutexGuard<'_, Waiters> {
+        locked(&self.waiters)
+    }
+
+    /// Wakes the work that waits for the lock of `cluster`.
+    pub fn wake_waiters(&self, namespace: &str, cluster: &str) {
+        for waiter in self.waiters().to_wake(namespace, cluster) {
+            if waiter.kind == "TalosOperation" {
+                let _ = self
+                    .wake_operation
+                    .send(ObjectRef::new(&waiter.name).within(namespace));
+            } else {
+                let _ = self
+                    .wake
+                    .send(ObjectRef::new(&waiter.name).within(namespace));
+            }
         }
     }
 

@@ -15,3 +15,4 @@ pub mod seal;
 pub mod settings;
 pub mod time;
 pub mod timers;
+pub mod waiters;

@@ -33,4 +33,6 @@ pub struct Replica {
     pub clock: Arc<dyn Clock>,
     /// The metrics that this process serves.
     pub metrics: Arc<Metrics>,
+    /// When this process started.
+    pub started_at: jiff::Timestamp,
 }

@@ -535,6 +535,9 @@ pub struct TakenBack {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "anythings")]
     pub configuration: Vec<ConfigurationEntry>,
+    /// The machine's last Talos installation, which a rollback needs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub installation: Option<crate::installation::Installation>,
 }
 
 fn anythings(generator: &mut SchemaGenerator) -> Schema {

@@ -29,7 +29,19 @@ macro_rules! words {
     };
 }
 
-pub(crate) use words;
+/// Like `words!`, for reasons. Each needs a class in [`crate::reason`].
+macro_rules! reasons {
+    ($(#[$meta:meta])* $name:ident { $($(#[$doc:meta])* $variant:ident),+ $(,)? }) => {
+        $crate::conditions::words! { $(#[$meta])* $name { $($(#[$doc])* $variant),+ } }
+
+        impl From<$name> for $crate::reason::Reason {
+            fn from(reason: $name) -> Self {
+                match reason { $($name::$variant => Self::$variant),+ }
+            }
+        }
+    };
+}
+pub(crate) use {reasons, words};
 
 /// `Ready`, on clusters, machines and patches.
 pub const READY: &str = "Ready";
@@ -66,7 +78,7 @@ pub const LEGACY_RULES: &str = "LegacyRules";
 /// `Schedulable` on a TalosMachine: its Node accepts pods that have no tolerations.
 pub const SCHEDULABLE: &str = "Schedulable";
 
-words! {
+reasons! {
     /// Reasons of `Progressing` while a rollout waits to start its next machine.
     RolloutReason {
         /// A user paused the operation, or the cluster's automatic rollouts.
@@ -96,7 +108,7 @@ words! {
     }
 }
 
-words! {
+reasons! {
     /// Reasons of `UpToDate`. Those that block an upgrade are also reasons of `Progressing`.
     UpgradeReason {
         /// Every machine runs the requested versions and installers.
@@ -149,7 +161,7 @@ words! {
 /// `BackedUp` on a TalosCluster with `spec.backup`: True if the last backup attempt succeeded.
 pub const BACKED_UP: &str = "BackedUp";
 
-words! {
+reasons! {
     /// Reasons of `BackedUp` and of an `etcdSnapshot` operation.
     BackupReason {
         /// The last backup was verified.
@@ -181,7 +193,7 @@ words! {
     }
 }
 
-words! {
+reasons! {
     /// Reasons of `Restored`.
     RestoredReason {
         /// etcd's raft index is lower than the recorded one, so etcd was restored.
@@ -195,7 +207,7 @@ words! {
     }
 }
 
-words! {
+reasons! {
     /// Reasons of `Schedulable`.
     SchedulableReason {
         /// The Node is neither cordoned nor tainted.
@@ -207,7 +219,7 @@ words! {
     }
 }
 
-words! {
+reasons! {
     /// The steps of a removal, in their order; also the reasons of `Removal=True`.
     RemovalStep {
         /// Acquiring the cluster lock.
@@ -227,7 +239,7 @@ words! {
     }
 }
 
-words! {
+reasons! {
     /// Reasons of `Removal=False`: why a removal is blocked.
     BlockedReason {
         /// Another operation holds the cluster lock.
@@ -311,7 +323,7 @@ words! {
 #[deprecated(note = "use BlockedReason")]
 pub type StandstillReason = BlockedReason;
 
-words! {
+reasons! {
     /// Reasons on an object that an agent stored without acting on it.
     RecordedReason {
         /// The agent did not implement the request.
@@ -319,7 +331,7 @@ words! {
     }
 }
 
-words! {
+reasons! {
     /// Reasons of `Joined=False`.
     NotJoinedReason {
         /// The machine's etcd member never became a voter.
@@ -333,7 +345,7 @@ words! {
     }
 }
 
-words! {
+reasons! {
     /// Reasons of `Joining`.
     JoiningReason {
         /// The configuration is being applied.
@@ -365,7 +377,7 @@ words! {
     }
 }
 
-words! {
+reasons! {
     /// Reasons of `ConfigApplied`.
     ConfigurationReason {
         /// The machine runs with all of its patches.
@@ -391,7 +403,7 @@ words! {
     }
 }
 
-words! {
+reasons! {
     /// Reasons of a TalosMachine's `Ready`.
     MachineReadyReason {
         /// The Talos API responds, and the Node or etcd member is healthy.
@@ -427,7 +439,7 @@ words! {
     }
 }
 
-words! {
+reasons! {
     /// Reasons of `NodeReady`.
     NodeReadyReason {
         /// The Node is Ready.
@@ -437,7 +449,7 @@ words! {
     }
 }
 
-words! {
+reasons! {
     /// Reasons of `ControlPlaneReady`.
     ControlPlaneReason {
         /// The control plane's static pods are ready.
@@ -449,7 +461,7 @@ words! {
     }
 }
 
-words! {
+reasons! {
     /// Reasons of a TalosCluster's `Transitioning`.
     TransitioningReason {
         /// An even number of approved control planes.
@@ -463,7 +475,7 @@ words! {
     }
 }
 
-words! {
+reasons! {
     /// Reasons of a TalosConfigPatch's `Ready`.
     PatchReason {
         /// All target machines run with the patch.
@@ -483,7 +495,7 @@ words! {
     }
 }
 
-words! {
+reasons! {
     /// Reasons of a TalosConfigPatch's `LegacyRules`.
     LegacyRulesReason {
         /// The patch is read as Talos reads it.
@@ -493,7 +505,7 @@ words! {
     }
 }
 
-words! {
+reasons! {
     /// Reasons of a TalosCluster's `Healthy` and `Ready`.
     ClusterReason {
         /// No action is needed.

@@ -13,9 +13,9 @@ pub enum InstallationState {
     Installing,
     /// The next boot runs the image.
     Installed,
-    /// The installer's result could not be determined.
+    /// The response was lost, or the installer failed after it had begun to write. The next boot may run either image.
     Unconfirmed,
-    /// The installer failed or never started.
+    /// The installer failed before it wrote anything, or never started.
     Failed,
     /// The machine runs the image.
     Booted,
@@ -75,7 +75,7 @@ impl Installation {
     }
 }
 
-crate::conditions::words! {
+crate::conditions::reasons! {
     /// Reasons of `Progressing` during a Talos upgrade or rollback.
     InstallReason {
         /// A machine is pulling its installer.

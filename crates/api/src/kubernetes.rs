@@ -67,7 +67,7 @@ pub enum UnappliedReason {
     Obsolete,
 }
 
-crate::conditions::words! {
+crate::conditions::reasons! {
     /// Reasons of `Progressing` during a Kubernetes upgrade.
     KubernetesReason {
         /// A machine cannot be checked, or cannot run the version.
@@ -96,10 +96,7 @@ crate::conditions::words! {
 impl KubernetesReason {
     /// Whether the upgrade cannot continue for this reason.
     pub fn blocks(self) -> bool {
-        !matches!(
-            self,
-            Self::PullingImages | Self::UpgradingComponent | Self::ApplyingManifests
-        )
+        crate::reason::is_obstacle(self.as_str())
     }
 }
 

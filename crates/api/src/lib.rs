@@ -14,6 +14,7 @@ pub mod kubernetes;
 pub mod machine;
 pub mod names;
 pub mod operation;
+pub mod reason;
 pub mod restore;
 pub mod rollout;
 pub mod target;

@@ -234,6 +234,35 @@ pub struct MachineIdentity {
     pub reset_by: Option<String>,
 }
 
+/// A configuration trial.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct TrialStatus {
+    /// The boot in which the trial began.
+    #[serde(rename = "bootID")]
+    pub boot_id: String,
+    /// How often the trial was repeated because something other than the change ended it, such as a power failure. The limit is 3.
+    #[serde(default)]
+    pub retries: i32,
+}
+
+/// One run of the agent's container.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Sender {
+    /// The namespace of the agent's pod.
+    pub namespace: String,
+    /// The name of the agent's pod.
+    pub pod: String,
+    /// The ID of the container. Once the pod reports another ID, the call can no longer be sent. Absent if the pod had not reported the ID yet.
+    #[serde(
+        rename = "containerID",
+        default,
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub container_id: Option<String>,
+}
+
 /// An irreversible Talos API call whose result is not known yet. The agent records the call before sending it, so that it can recover after a crash.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -280,6 +309,9 @@ pub struct Intent {
     /// Whether the agent observed the reset stopping the machine's services, which immediately precedes the wipe.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub services_stopped: bool,
+    /// The agent container that makes the call.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sender: Option<Sender>,
 }
 
 impl Intent {
@@ -511,6 +543,9 @@ pub struct TalosMachineStatus {
     /// The last Talos upgrade or rollback that Ichor started on this machine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub installation: Option<crate::installation::Installation>,
+    /// The machine's last configuration trial.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trial: Option<TrialStatus>,
 }
 
 /// The result of checking the join configuration against a machine before its wipe.
@@ -682,6 +717,14 @@ pub struct ResetRequest {
 }
 
 impl TalosMachine {
+    /// The token of a failed configuration trial. The annotation `resume` with this value repeats the trial.
+    pub fn failed_trial(&self) -> Option<String> {
+        let applied = self.condition(crate::conditions::CONFIG_APPLIED)?;
+        let mut entries = self.status.as_ref()?.configuration.iter();
+        let has_failed = entries.any(|entry| entry.state == EntryState::Failed);
+        has_failed.then(|| format!("trial-{}", applied.last_transition_time.0.as_second()))
+    }
+
     /// The reset for which the agent removes this machine.
     pub fn reset(&self) -> Option<&ResetRequest> {
         self.status.as_ref()?.reset.as_ref()

@@ -42,6 +42,8 @@ pub const SKIP: &str = "ichor.maesh.dev/skip";
 pub const SKIP_STORAGE_WAIT: &str = "ichor.maesh.dev/skip-storage-wait";
 /// TalosOperation annotation: the agent created the operation. The value identifies its cause.
 pub const AUTOMATIC: &str = "ichor.maesh.dev/automatic";
+/// On a rolling reboot: `"true"` reboots a machine only if that applies a staged configuration change.
+pub const ONLY_PENDING: &str = "ichor.maesh.dev/only-pending";
 /// Annotation: remove a machine without wiping it (`"true"`).
 pub const SKIP_RESET: &str = "ichor.maesh.dev/skip-reset";
 /// Annotation: accept the loss of data that only this machine stores (`namespace/claim`, separated

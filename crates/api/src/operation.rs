@@ -333,6 +333,12 @@ pub struct OperationMachine {
     /// Whether an earlier reboot of this machine in this operation failed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub retried: bool,
+    /// A pod that blocks the machine's drain.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub blocking_pod: Option<crate::machine::DrainPodStatus>,
+    /// How many maintenance windows closed while the machine's drain was blocked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missed_windows: Option<i32>,
 }
 
 /// What the webhook recorded when it admitted a reset. A reset never starts without this record.

@@ -187,6 +187,9 @@ pub struct UpgradeHold {
     pub machines: Vec<String>,
     /// To continue, set the annotation `ichor.maesh.dev/resume-upgrade` to this token.
     pub token: String,
+    /// A digest of the images that are planned for the held machines. An edit of the target ends the hold only if it changes them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub planned: Option<String>,
 }
 
 /// How an upgrade ended.
@@ -281,7 +284,11 @@ impl TalosOperation {
     /// It must then start no further machine.
     pub fn is_superseded(&self, cluster: &TalosCluster) -> bool {
         self.planned_for().is_some_and(|(component, id)| {
-            id != cluster.target_id(component) || cluster.upgrade_hold().is_some()
+            // The next step continues without the machines that a hold is about.
+            let is_held = cluster.upgrade_hold().is_some_and(|hold| {
+                hold.machines.is_empty() || !hold.machines.iter().all(|name| self.skips(name))
+            });
+            id != cluster.target_id(component) || is_held
         })
     }
 }
@@ -380,10 +387,7 @@ impl TalosCluster {
 impl UpgradeReason {
     /// Whether the upgrade stays stopped until somebody acts.
     pub fn needs_action(self) -> bool {
-        !matches!(
-            self,
-            Self::VersionsMatch | Self::Upgrading | Self::UpgradeWaiting
-        )
+        crate::reason::is_obstacle(self.as_str())
     }
 }
 

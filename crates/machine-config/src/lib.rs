@@ -11,6 +11,7 @@ mod checks;
 mod compare;
 mod config;
 mod decode;
+pub mod disruption;
 mod earlier_releases;
 mod entries;
 mod entry;

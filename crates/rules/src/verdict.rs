@@ -31,6 +31,8 @@ pub enum Rule {
     Lock,
     /// A machine that is reinstalled needs a usable join configuration.
     Rejoin,
+    /// No other machine is recovering from a disruption.
+    Alone,
 }
 
 impl Rule {
@@ -49,6 +51,7 @@ impl Rule {
             Self::Adopted => "adopted",
             Self::Lock => "lock",
             Self::Rejoin => "rejoin",
+            Self::Alone => "alone",
         }
     }
 }

@@ -2,9 +2,7 @@
 
 use ichor_api::TalosMachine;
 use ichor_api::common::{MESSAGE, one_line};
-use ichor_api::conditions::{RolloutReason, UpgradeReason};
-use ichor_api::installation::InstallReason;
-use ichor_api::kubernetes::KubernetesReason;
+use ichor_api::conditions::UpgradeReason;
 use ichor_rules::shell::Command;
 use ichor_rules::text::printable;
 use serde::{Serialize, Serializer};
@@ -48,20 +46,6 @@ impl From<InvalidVersion> for Blocker {
     fn from(error: InvalidVersion) -> Self {
         Self::new(UpgradeReason::UnknownVersion, error.to_string())
     }
-}
-
-/// Whether `reason`, of an operation's `Progressing` condition, is a problem specific to upgrades
-/// that somebody has to fix.
-pub fn needs_action(reason: &str) -> bool {
-    UpgradeReason::parse(reason).is_some_and(UpgradeReason::needs_action)
-        || KubernetesReason::parse(reason).is_some_and(KubernetesReason::blocks)
-        || RolloutReason::parse(reason) == Some(RolloutReason::BackupUnavailable)
-        || InstallReason::parse(reason).is_some_and(|r| {
-            !matches!(
-                r,
-                InstallReason::PullingInstaller | InstallReason::Installing
-            )
-        })
 }
 
 fn reason<S: Serializer>(

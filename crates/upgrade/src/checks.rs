@@ -10,6 +10,7 @@ use crate::compatibility::{OLDEST_UPGRADABLE, release};
 use crate::image::{FactoryRepository, METAL};
 use crate::running::{self, name};
 use crate::{Blocker, Installer, Minor, Version, etcd};
+use ichor_rules::membership::may_be_member;
 
 /// Whether `installer` may be installed on `machine` now.
 pub fn check_install(machine: &TalosMachine, installer: &Installer) -> Result<(), Blocker> {
@@ -191,7 +192,7 @@ pub fn check_kubernetes<'m>(
     to: &Version,
 ) -> Result<(), Blocker> {
     let mut versions = Vec::new();
-    for machine in machines.into_iter().filter(|m| running::is_member(m)) {
+    for machine in machines.into_iter().filter(|m| may_be_member(m)) {
         check_talos_api(machine)?;
         check_pair(running::talos(machine)?.minor(), to.minor())?;
         let (lowest, highest) = running::kubernetes(machine)?;

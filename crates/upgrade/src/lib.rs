@@ -15,7 +15,7 @@ pub mod running;
 mod tests;
 mod version;
 
-pub use blocker::{Blocker, needs_action};
+pub use blocker::Blocker;
 pub use checks::{check_backup, check_install, check_kubernetes};
 pub use image::{Installer, installer, needs_install};
 pub use plan::{Hop, Plan, PlannedMachine, plan};

@@ -12,6 +12,7 @@ use crate::checks::{check_backup, check_kubernetes, check_machine, check_pair};
 use crate::compatibility::{release, releases};
 use crate::running::{self, name};
 use crate::{Blocker, Minor, Version, etcd, installer, needs_install};
+use ichor_rules::membership::may_be_member;
 
 /// The work that brings a cluster to its targets. Nothing starts while it has a blocker.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -23,6 +24,9 @@ pub struct Plan {
     pub hops: Vec<Hop>,
     /// What prevents the upgrade.
     pub blockers: Vec<Blocker>,
+    /// Whether the first hop is a Talos patch release that can run, because only a later hop is blocked.
+    #[serde(skip)]
+    pub talos_is_independent: bool,
 }
 
 /// One upgrade of one component, which becomes one TalosOperation.
@@ -105,10 +109,7 @@ pub fn plan<'a>(
     if !cluster.manages_versions() {
         return plan;
     }
-    let mut machines: Vec<_> = machines
-        .into_iter()
-        .filter(|m| running::is_member(m))
-        .collect();
+    let mut machines: Vec<_> = machines.into_iter().filter(|m| may_be_member(m)).collect();
     let leader = leader(cluster);
     machines.sort_by(|a, b| natural_order(name(a), name(b)));
     machines.sort_by_key(|m| (!m.is_control_plane(), Some(name(m)) == leader));
@@ -131,16 +132,18 @@ pub fn plan<'a>(
         plan,
     };
     let (talos, kubernetes) = (planner.talos_route(), planner.kubernetes_route());
-    let routes = (
-        planner.plan.require(talos),
-        planner.plan.require(kubernetes),
-    );
-    if let (Some(talos), Some(kubernetes)) = routes {
+    // An unusable Kubernetes target is reported last, because the Talos hops may not depend on it.
+    let (kubernetes, mut unusable) = match kubernetes {
+        Ok(route) => (route, None),
+        Err(blocker) => (VecDeque::new(), Some(blocker)),
+    };
+    if let Some(talos) = planner.plan.require(talos) {
         let ordered = planner.order(talos, kubernetes);
-        planner.plan.require(ordered);
+        unusable = unusable.or(ordered.err());
     }
     let mut plan = planner.plan;
     let Some(first) = plan.hops.first() else {
+        plan.blockers.extend(unusable);
         return plan;
     };
     if first.component == Component::Kubernetes {
@@ -150,6 +153,16 @@ pub fn plan<'a>(
     if plan.hops.iter().any(|hop| hop.backup) {
         plan.require(check_backup(cluster));
     }
+    plan.talos_is_independent = plan.blockers.is_empty()
+        && plan.hops[0].component == Component::Talos
+        && unusable.as_ref().is_some_and(|blocker| {
+            matches!(
+                blocker.reason,
+                Reason::UnsupportedPair | Reason::UnknownVersion
+            )
+        })
+        && plan.hops[0].from.minor() == plan.hops[0].to.minor();
+    plan.blockers.extend(unusable);
     // As in any reboot for configuration, workers go first.
     machines.retain(|m| running::has_own_staged(m));
     machines.sort_by_key(|m| m.is_control_plane());
@@ -181,6 +194,9 @@ impl Planner<'_> {
             Some((machine, newest)) if *newest > target => {
                 let other = match component {
                     Component::Talos => ", or go back with a rollback operation",
+                    Component::Kubernetes if newest.minor() == target.minor() => {
+                        ", or lower the patch version with a TalosOperation that sets upgrade.kubernetes"
+                    }
                     Component::Kubernetes => "",
                 };
                 Err(Blocker::new(

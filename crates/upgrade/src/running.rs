@@ -1,21 +1,12 @@
 //! What the machines run, according to their status.
 
 use ichor_api::TalosMachine;
-use ichor_api::conditions::{MachineReadyReason, READY};
 use ichor_api::upgrade::Component;
 
 use crate::{Blocker, Version};
 
 pub(crate) fn name(machine: &TalosMachine) -> &str {
     machine.metadata.name.as_deref().unwrap_or_default()
-}
-
-/// Whether upgrades apply to the machine: it is approved, and neither leaving nor waiting to join.
-pub fn is_member(machine: &TalosMachine) -> bool {
-    let ready = machine.condition(READY);
-    machine.spec.approved
-        && !machine.is_being_deleted()
-        && ready.is_none_or(|c| c.reason != MachineReadyReason::Maintenance.as_str())
 }
 
 /// The machine's Talos version.

@@ -63,6 +63,8 @@ pub enum Target {
     Cluster(String),
     /// A TalosOperation or, for `resume`, a TalosMachine.
     Work(String),
+    /// For `resume`, a TalosConfigPatch.
+    Patch(String),
 }
 
 /// Arguments of `pause`.

@@ -93,6 +93,11 @@ pub(super) fn parse_pause_target(text: &str) -> Result<Target, String> {
 
 /// A bare name never selects a cluster, because resuming one releases all of its held work.
 pub(super) fn parse_resume_target(text: &str) -> Result<Target, String> {
+    if text.contains('/')
+        && let Ok(name) = parse_config_patch(text)
+    {
+        return Ok(Target::Patch(name));
+    }
     let name = parse_kinds(
         text,
         &[MACHINE_KINDS, OPERATION_KINDS, CLUSTER_KINDS].concat(),

@@ -186,6 +186,10 @@ impl Operate<'_> {
         let mut operation = TalosOperation::new("", self.spec.clone());
         operation.metadata.name = None;
         operation.metadata.generate_name = Some(format!("{verb}-{}-", self.subject().1));
+        if matches!(self.selection, Selection::Matching { pending: true, .. }) {
+            let only_pending = (ichor_api::names::ONLY_PENDING.to_owned(), "true".to_owned());
+            operation.metadata.annotations = Some([only_pending].into());
+        }
         let request = Request::many("create", OPERATIONS, Some(&session.namespace));
         let api = self.api();
         let params = PostParams {

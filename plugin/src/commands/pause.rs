@@ -41,6 +41,11 @@ pub async fn run(
             output::changed(session, output, "pause", &operation, &line, io).await?;
             name.clone()
         }
+        Target::Patch(_) => {
+            return Err(Error::Usage(
+                "pause takes a TalosOperation or tcl/NAME, not a TalosConfigPatch".to_owned(),
+            ));
+        }
         Target::Cluster(name) => {
             let cluster = resources::cluster(session, name).await?;
             let action = set_paused(session, &cluster, true, args.override_, env, io).await?;

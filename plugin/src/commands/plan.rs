@@ -14,8 +14,9 @@ use crate::io::{Env, Io};
 use crate::output;
 use crate::plan::gather::{self, Snapshot};
 use crate::plan::render;
-use crate::plan::rollout::{RolloutPlan, is_member};
+use crate::plan::rollout::RolloutPlan;
 use crate::session::Session;
+use ichor_rules::membership::is_member;
 
 /// How many machines are planned at a time.
 const CONCURRENCY: usize = 8;

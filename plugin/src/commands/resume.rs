@@ -14,6 +14,7 @@ use crate::resources::{self, name_of};
 use crate::session::Session;
 use crate::view::operation::reset_machine;
 use crate::view::rollout;
+use ichor_api::machine::EntryState;
 
 /// Resumes the cluster, operation or machine that `args` names.
 pub async fn run(
@@ -28,15 +29,54 @@ pub async fn run(
         (Some(Target::Cluster(name)), []) => {
             Box::pin(resume_cluster::run(session, name, args, output, env, io)).await
         }
-        (Some(Target::Cluster(_)), _) => Err(Error::Usage(
-            "--skip applies to a TalosOperation, not to a TalosCluster".to_owned(),
+        (Some(Target::Cluster(_)), _) | (Some(Target::Patch(_)), [_, ..]) => Err(Error::Usage(
+            "--skip applies to a TalosOperation, not to a TalosCluster or a TalosConfigPatch"
+                .to_owned(),
         )),
+        (Some(Target::Patch(name)), []) => Box::pin(patch(session, name, output, io)).await,
         (Some(Target::Work(name)), []) => Box::pin(work(session, name, output, io)).await,
         (Some(Target::Work(name)), machines) => {
             Box::pin(skip::run(session, Some(name), machines, output, io)).await
         }
         (None, machines) => Box::pin(skip::run(session, None, machines, output, io)).await,
     }
+}
+
+/// Repeats the failed trials of a patch.
+async fn patch(
+    session: &Session,
+    name: &str,
+    output: Option<Output>,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
+    let mut machines = resources::machines(session, Some(&session.namespace), None).await?;
+    machines.retain(|machine| {
+        let mut entries = machine
+            .status
+            .iter()
+            .flat_map(|status| &status.configuration);
+        entries.any(|own| own.state == EntryState::Failed && own.patch == name)
+    });
+    let Some(last) = machines.last() else {
+        return Err(Error::Failed {
+            what: format!("nothing to resume: no trial of TalosConfigPatch {name} has failed"),
+            next: format!(
+                "To see its state:\n  {}",
+                session.suggest("kubectl ichor why", &format!("tcp/{name}"), "")
+            ),
+        });
+    };
+    for machine in &machines {
+        let patch = json!({"metadata": {"annotations": {names::RESUME: machine.failed_trial()}}});
+        resources::patch(session, machine, patch).await?;
+    }
+    let tried: Vec<_> = machines.iter().map(|m| name_of(&m.metadata)).collect();
+    let line = format!(
+        "TalosConfigPatch {name} will be tried again on {}.",
+        tried.join(", ")
+    );
+    output::changed(session, output, "resume", last, &line, io).await?;
+    Ok(exit::DONE)
 }
 
 /// Resumes the work of the machine or operation called `name`.

@@ -80,7 +80,7 @@ pub async fn run(
     for group in group_all(&clusters, &machines, &operations, None) {
         let mut matters = select(&group, name, machine, &format);
         if output.is_none() {
-            matters = trouble::merged(&matters);
+            matters = trouble::merged(&matters, &group);
         }
         let mut explained = Vec::new();
         for matter in matters {
@@ -136,7 +136,7 @@ fn select<'a>(
     let Some(name) = name else {
         return agent.into_iter().chain(matters).collect();
     };
-    matters.retain(|matter| matter.on.name == name || operation::concerns(matter, name));
+    matters.retain(|matter| matter.on.name == name || operation::concerns(matter, name, group));
     let Some(machine) = machine.filter(|m| m.spec.cluster_ref.name == group.name) else {
         return matters;
     };
@@ -170,21 +170,37 @@ async fn advise(
             return advice::reverted(machine, &patches.items, group, format);
         }
     }
-    let is_draining = matches!(matter.subject, Subject::Machine(_))
+    let is_draining = (matches!(matter.subject, Subject::Machine(_))
+        || blocking_pod(matter).is_some())
         && matter.on.reason == BlockedReason::DrainFailed.as_str();
     if !is_draining || matter.is_held(group) {
         return advice::of(matter, group, format);
     }
     match blocking_pod(matter) {
-        Some(pod) => advice::drain(pod, &hold(session, pod).await, format),
+        Some(pod) => {
+            advice::drain(pod, &hold(session, pod).await, format).then_resume(matter, group, format)
+        }
         None => Advice::note("The agent keeps retrying the drain."),
     }
 }
 
 /// The first pod that blocks a drain.
 fn blocking_pod<'a>(matter: &Trouble<'a>) -> Option<&'a DrainPodStatus> {
-    let Subject::Machine(machine) = matter.subject else {
-        return None;
+    let machine = match matter.subject {
+        Subject::Machine(machine) => machine,
+        Subject::Operation(operation) => {
+            let mut entries = operation.status.as_ref()?.machines.iter();
+            let is_subject = |name: &str| {
+                name == matter.on.name || name_of(&operation.metadata) == matter.on.name
+            };
+            return entries.find_map(|entry| {
+                entry
+                    .blocking_pod
+                    .as_ref()
+                    .filter(|_| is_subject(&entry.name))
+            });
+        }
+        _ => return None,
     };
     let drain = machine.drain_under_way()?;
     let stays = |pod: &&DrainPodStatus| pod.budget.is_some();

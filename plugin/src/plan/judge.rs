@@ -22,6 +22,10 @@ use crate::plan::{CLUSTER, CONTROL_PLANE, PlanCheck, REMOVAL};
 use crate::resources::name_of;
 use crate::view::reachability::is_cut_off;
 use crate::view::status::{ETCD_STALE_AFTER, lock_line};
+use ichor_api::conditions::NODE_READY;
+use ichor_machine_config::disruption::disrupted;
+use ichor_rules::disruption::{Disruption, Safeguard, alone, duplicate_cluster};
+use ichor_rules::membership::is_member;
 
 /// Seconds after which an unhealthy voter may be removed first, and after which a missing leader
 /// counts as lost quorum.
@@ -125,7 +129,7 @@ fn governed(facts: &Facts<'_>) -> Vec<PlanCheck> {
         return Vec::new();
     };
     if facts.reboot {
-        if machine.is_being_deleted() || machine.identity().node_id.is_none() {
+        if !is_member(machine) {
             let why = if machine.is_being_deleted() {
                 "is being removed"
             } else {
@@ -138,18 +142,10 @@ fn governed(facts: &Facts<'_>) -> Vec<PlanCheck> {
             )];
         }
         let seen = Seen::of(cluster, facts);
-        let first = if machine.is_control_plane() {
-            away(&seen, machine)
-        } else {
-            last_worker(facts, cluster)
-        };
-        let rest = [transitioning(facts, &seen), lock(facts, cluster)];
-        return unasked(machine, true)
-            .into_iter()
-            .chain([first])
-            .chain(others_serve(facts))
-            .chain(rest)
-            .collect();
+        let mut checks = Vec::from_iter(unasked(machine, true));
+        checks.extend(safeguards(Disruption::Reboot, facts, cluster, &seen));
+        checks.extend([transitioning(facts, &seen), lock(facts, cluster)]);
+        return checks;
     }
     if !machine.spec.approved && !machine.has_finalizer() {
         return vec![
@@ -184,31 +180,64 @@ fn governed(facts: &Facts<'_>) -> Vec<PlanCheck> {
     }
     checks.push(allow_delete(facts));
     let seen = Seen::of(cluster, facts);
-    if machine.is_control_plane() {
-        let declared = cluster.spec.control_plane.count;
-        let target = seen.target(machine);
-        let health = if target.unhealthy_long {
-            TargetHealth::UnhealthyLong
-        } else {
-            TargetHealth::Healthy
-        };
-        checks.push(deletion::quorum(facts.counted, name).into());
-        checks.push(deletion::declared_count(facts.counted, name, declared, health).into());
-        checks.push(live_etcd(&seen, target, declared, facts));
-        checks.extend(others_serve(facts));
-        if let LiveEtcd::Listed(members) = &seen.etcd
-            && seen.too_old.is_none()
-        {
-            checks.push(
-                etcd::member_owners(members, target, &owners_on_record(facts.machines).1).into(),
-            );
-        }
-    } else {
-        checks.push(last_worker(facts, cluster));
-    }
+    checks.extend(safeguards(Disruption::Remove, facts, cluster, &seen));
     checks.push(transitioning(facts, &seen));
     checks.push(lock(facts, cluster));
     checks
+}
+
+/// The agent's checks, in its order, evaluated on status.
+fn safeguards(
+    disruption: Disruption,
+    facts: &Facts<'_>,
+    cluster: &TalosCluster,
+    seen: &Seen,
+) -> Vec<PlanCheck> {
+    let (machine, name) = (facts.machine, name_of(&facts.machine.metadata));
+    let (declared, target) = (cluster.spec.control_plane.count, seen.target(machine));
+    let evaluate = |safeguard: &Safeguard| match safeguard {
+        Safeguard::Quorum => Some(deletion::quorum(facts.counted, name).into()),
+        Safeguard::MemberOwners => match &seen.etcd {
+            LiveEtcd::Listed(members) if seen.too_old.is_none() => Some(
+                etcd::member_owners(members, target, &owners_on_record(facts.machines).1).into(),
+            ),
+            _ => None,
+        },
+        Safeguard::LiveEtcd => Some(live_etcd(seen, target, declared, facts)),
+        Safeguard::DeclaredCount => {
+            let health = if target.unhealthy_long {
+                TargetHealth::UnhealthyLong
+            } else {
+                TargetHealth::Healthy
+            };
+            Some(deletion::declared_count(facts.counted, name, declared, health).into())
+        }
+        Safeguard::Away => Some(away(seen, machine)),
+        Safeguard::Peers => others_serve(facts),
+        Safeguard::LastWorker => Some(last_worker(facts, cluster)),
+        Safeguard::Duplicate => duplicate_cluster(cluster).map(PlanCheck::from),
+        Safeguard::Alone => {
+            let workers = facts
+                .machines
+                .iter()
+                .filter(|m| is_member(m) && !m.is_control_plane());
+            let is_repair = machine
+                .condition(NODE_READY)
+                .is_some_and(|c| c.status == ConditionStatus::False);
+            let check = alone(
+                machine,
+                &disrupted(facts.machines, &[]),
+                cluster,
+                workers.count(),
+            );
+            check.filter(|_| !is_repair).map(PlanCheck::from)
+        }
+    };
+    disruption
+        .safeguards(machine)
+        .iter()
+        .filter_map(evaluate)
+        .collect()
 }
 
 /// Reports why the agent cannot send requests to the machine, according to its last probe.

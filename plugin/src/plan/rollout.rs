@@ -17,6 +17,7 @@ use crate::resources::name_of;
 use crate::table::Table;
 use crate::view::advice::Advice;
 use crate::view::reachability::is_cut_off;
+use ichor_rules::membership::is_member;
 
 /// The result of `plan reboot` for several machines.
 #[derive(Debug, Serialize)]
@@ -33,11 +34,6 @@ pub struct RolloutPlan {
     /// What the plan could not check.
     #[serde(skip)]
     pub unseen: BTreeSet<String>,
-}
-
-/// Whether the machine has joined and is not being removed. A rollout skips all others.
-pub fn is_member(machine: &TalosMachine) -> bool {
-    !machine.is_being_deleted() && machine.identity().node_id.is_some()
 }
 
 fn workers(machines: &[TalosMachine]) -> impl Iterator<Item = &TalosMachine> {

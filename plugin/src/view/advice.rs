@@ -26,6 +26,7 @@ use crate::format::Format;
 use crate::resources::name_of;
 use crate::view::status::Group;
 use crate::view::trouble::{Subject, Trouble};
+use ichor_api::operation::OperationPhase;
 
 /// How to undo a patch while the webhook is unavailable.
 pub const EDIT_THE_PATCH: &str = "A kubelet, control plane or network patch that breaks a machine is reverted automatically within minutes. If a patch of any other setting stopped the agent, correct it with kubectl edit tcp, or in Git. While the webhook is unavailable, nobody can delete a patch, but GitOps accounts and users with the override verb can still edit it";
@@ -67,6 +68,17 @@ impl Advice {
     fn and(mut self, next: Command, here: &str) -> Self {
         self.command = self.command.map(|first| format!("{first} && {next}{here}"));
         self
+    }
+
+    /// Adds the resume that a paused operation needs after this advice has fixed its cause.
+    #[must_use]
+    pub fn then_resume(self, matter: &Trouble<'_>, group: &Group<'_>, format: &Format) -> Self {
+        match matter.subject {
+            Subject::Operation(operation) if operation.phase() == OperationPhase::Paused => {
+                Advisor::new(group, format).resume(operation, Some(self))
+            }
+            _ => self,
+        }
     }
 
     /// Each text, followed by its indented command.
@@ -161,10 +173,7 @@ pub fn of(matter: &Trouble<'_>, group: &Group<'_>, format: &Format) -> Advice {
         Subject::ControlPlane(machine) => advisor.control_plane_pods(machine),
         Subject::Configuration(machine) => advisor.configuration(machine, &matter.on.reason),
         Subject::Operation(operation) => advisor.operation(operation, matter),
-        Subject::Unbooted(machine) => advisor.run(
-            "Resume the upgrade, which verifies the boot. To boot the image without that check:",
-            ichor("reboot", name_of(&machine.metadata)).words("--override"),
-        ),
+        Subject::Unbooted(machine) => advisor.boot_image(name_of(&machine.metadata)),
         Subject::Rollouts => advisor.stopped_rollouts(&matter.on.reason),
         Subject::NotWiped(entry) => advisor.not_wiped(entry),
         Subject::Abandoned(entry) => advisor.abandoned(entry),

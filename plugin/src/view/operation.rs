@@ -12,6 +12,8 @@ use crate::resources::name_of;
 use crate::view::rollout;
 use crate::view::status::Group;
 use crate::view::trouble::{Activity, Subject, Trouble};
+use ichor_api::reason::{Class, Reason, is_obstacle};
+use std::time::Duration;
 
 /// The reason while a canceled automatic rollout is held.
 pub const HELD: &str = "RolloutHeld";
@@ -20,8 +22,8 @@ pub const CANCELED: &str = "RolloutCanceled";
 
 /// The agent notices within this many seconds that a machine is off.
 const NOTICED: i64 = 120;
-/// For how many seconds an outcome that needs no action is reported.
-const RECENT: i64 = 86_400;
+/// For how long an outcome that needs no action is reported.
+const RECENT: Duration = Duration::from_hours(24);
 
 /// The type of the operation in lowercase, such as `reboot`.
 pub fn action(operation: &TalosOperation) -> String {
@@ -44,7 +46,7 @@ pub fn reset_machine(operation: &TalosOperation) -> Option<&str> {
 }
 
 /// Whether `matter` belongs to the operation `name`, or explains why the machine `name` is waiting.
-pub fn concerns(matter: &Trouble<'_>, name: &str) -> bool {
+pub fn concerns(matter: &Trouble<'_>, name: &str, group: &Group<'_>) -> bool {
     let Subject::Operation(operation) = matter.subject else {
         return false;
     };
@@ -53,7 +55,7 @@ pub fn concerns(matter: &Trouble<'_>, name: &str) -> bool {
         .is_some_and(|entry| entry.phase != OperationPhase::Complete);
     own == name
         || single_machine(operation) == Some(name)
-        || (is_waiting && (matter.on.name == own || matter.wants_somebody()))
+        || (is_waiting && (matter.on.name == own || matter.needs_action(group)))
 }
 
 fn progressing(operation: &TalosOperation) -> Option<&Condition> {
@@ -102,9 +104,8 @@ fn overall<'a>(operation: &'a TalosOperation, name: &str) -> Trouble<'a> {
 }
 
 fn is_wait(reason: &str) -> bool {
-    BlockedReason::parse(reason).is_some()
-        || RolloutReason::parse(reason).is_some()
-        || ichor_upgrade::needs_action(reason)
+    let class = Reason::parse(reason).map(|reason| reason.class(Duration::ZERO));
+    class.is_some_and(|class| class != Class::Progressing)
 }
 
 /// Whether the machine is in flight, failed or blocked, and not just waiting for its turn.
@@ -113,7 +114,7 @@ fn stands_out(entry: &OperationMachine) -> bool {
         OperationPhase::Running | OperationPhase::Paused => true,
         OperationPhase::Pending => {
             BlockedReason::parse(&entry.reason).is_some()
-                || ichor_upgrade::needs_action(&entry.reason)
+                || (is_obstacle(&entry.reason) && RolloutReason::parse(&entry.reason).is_none())
         }
         OperationPhase::Complete | OperationPhase::Failed => false,
     }
@@ -228,7 +229,7 @@ pub fn matters<'a>(group: &Group<'a>) -> Vec<Trouble<'a>> {
                     group,
                     single_machine(operation),
                     operation.metadata.creation_timestamp.as_ref(),
-                ) && (matter.wants_somebody() || is_recent(group, matter.on.since.as_ref()))
+                ) && (matter.needs_action(group) || is_recent(group, matter.on.since.as_ref()))
             }
             _ => {
                 let mut machines = rollout::entries(operation)
@@ -269,11 +270,7 @@ fn is_superseded(group: &Group<'_>, machine: Option<&str>, at: Option<&Time>) ->
 
 /// Measures the age at the agent's last report.
 fn is_recent(group: &Group<'_>, at: Option<&Time>) -> bool {
-    let now = group
-        .cluster
-        .and_then(|c| c.status.as_ref()?.etcd.as_ref()?.observed_at.as_ref());
-    at.zip(now)
-        .is_none_or(|(at, now)| seconds_between(at, now.0) < RECENT)
+    group.age(at) < RECENT
 }
 
 fn stopped_rollouts<'a>(group: &Group<'a>) -> Vec<Trouble<'a>> {

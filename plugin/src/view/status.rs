@@ -26,6 +26,7 @@ use crate::table::Table;
 use crate::view::operation::{running_operation, single_machine};
 use crate::view::trouble::{self, Activity, Subject, Trouble};
 use crate::view::{advice, reachability, rollout};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 /// The age in seconds after which the reported etcd status is stale.
 pub const ETCD_STALE_AFTER: i64 = 120;
@@ -49,6 +50,14 @@ pub struct Group<'a> {
 }
 
 impl<'a> Group<'a> {
+    /// The time from `since` until the agent's last report, so that the local clock does not matter.
+    pub fn age(&self, since: Option<&Time>) -> std::time::Duration {
+        let etcd = self.cluster.and_then(|c| c.status.as_ref()?.etcd.as_ref());
+        let times = since.zip(etcd.and_then(|etcd| etcd.observed_at.as_ref()));
+        let age = times.and_then(|(since, now)| now.0.duration_since(since.0).try_into().ok());
+        age.unwrap_or_default()
+    }
+
     /// The work that is held after a possible etcd restore.
     pub fn held(&self) -> &'a [HeldWork] {
         let record = self.cluster.and_then(TalosCluster::restore_detection);
@@ -458,7 +467,7 @@ fn verdict(group: &Group<'_>, matters: &[Trouble<'_>], format: &Format) -> Strin
     }
     let (of_cluster, of_machines): (Vec<_>, Vec<_>) = matters
         .iter()
-        .filter(|matter| matter.wants_somebody())
+        .filter(|matter| matter.needs_action(group))
         .partition(|matter| matches!(matter.subject, Subject::Cluster));
     let mut names: Vec<&str> = of_machines.iter().map(|m| m.on.name.as_str()).collect();
     if names.is_empty() {
@@ -563,7 +572,7 @@ pub fn lines(groups: &[Group<'_>], format: &Format, wide: bool) -> Vec<String> {
             lines.push(String::new());
         }
         let all = trouble::matters(group);
-        let matters = trouble::merged(&all);
+        let matters = trouble::merged(&all, group);
         lines.push(verdict(group, &matters, format));
         lines.extend(group.cluster.and_then(super::upgrade::versions));
         for operation in group.operations.iter().filter(|o| rollout::is_active(o)) {
@@ -574,7 +583,7 @@ pub fn lines(groups: &[Group<'_>], format: &Format, wide: bool) -> Vec<String> {
         }
         let silent = group.agents_silence(format.clock).is_some();
         is_agent_silent |= silent;
-        if silent || matters.iter().any(Trouble::wants_somebody) {
+        if silent || matters.iter().any(|matter| matter.needs_action(group)) {
             trouble_in.push(group.namespace);
         }
         let shown = if wide { matters.len() } else { MATTERS };
@@ -620,7 +629,7 @@ pub fn lines(groups: &[Group<'_>], format: &Format, wide: bool) -> Vec<String> {
                 && is_ready(machine)
                 && !all.iter().any(|matter| {
                     matter.on.name == name
-                        && (matter.wants_somebody()
+                        && (matter.needs_action(group)
                             || !matches!(matter.subject, Subject::Configuration(_)))
                 })
         };

@@ -7,8 +7,6 @@ use ichor_api::conditions::{
     BlockedReason as Reason, CONFIG_APPLIED, ClusterReason, ConfigurationReason, HEALTHY, JOINING,
     MachineReadyReason, READY, REMOVAL, RESTORED, RolloutReason, TRANSITIONING,
 };
-use ichor_api::installation::InstallReason;
-use ichor_api::kubernetes::KubernetesReason;
 use ichor_api::machine::DrainStatus;
 use ichor_api::operation::OperationPhase;
 use ichor_api::restore::HeldWorkKind;
@@ -23,6 +21,7 @@ use crate::resources::name_of;
 use crate::view::drain;
 use crate::view::operation::{self, of_an_operation, running_operation};
 use crate::view::status::Group;
+use ichor_api::reason;
 
 /// Work that is in progress, or that is blocked for a reported reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -78,33 +77,6 @@ pub struct Trouble<'a> {
     pub subject: Subject<'a>,
 }
 
-fn goes_on_by_itself(reason: &str) -> bool {
-    // `Queued` is a machine that waits for its turn in a rollout.
-    reason == "Queued"
-        || reason == InstallReason::PullingInstaller.as_str()
-        || KubernetesReason::parse(reason).is_some_and(|reason| !reason.blocks())
-        || matches!(
-            RolloutReason::parse(reason),
-            Some(
-                RolloutReason::WindowClosed
-                    | RolloutReason::StorageRecovering
-                    | RolloutReason::WorkloadsNotReady
-                    | RolloutReason::Delay
-                    | RolloutReason::BackingUp
-            )
-        )
-        || matches!(
-            Reason::parse(reason),
-            Some(
-                Reason::ClusterLockHeld
-                    | Reason::Yielded
-                    | Reason::LearnerPresent
-                    | Reason::Rejoining
-                    | Reason::OutcomeUnknown
-            )
-        )
-}
-
 impl Trouble<'_> {
     /// Whether this is the hold after an etcd restore, or work that it holds.
     pub fn is_held(&self, group: &Group<'_>) -> bool {
@@ -125,37 +97,21 @@ impl Trouble<'_> {
     }
 
     /// Whether a user needs to act.
-    pub fn wants_somebody(&self) -> bool {
-        let by_itself = match self.subject {
-            Subject::Machine(machine) if machine.is_being_deleted() => {
-                goes_on_by_itself(&self.on.reason)
-            }
-            // The entry remains until a wipe, but needs attention only if the machine reappears.
-            Subject::NotWiped(entry) => entry.seen_again_at.is_none(),
-            Subject::Machine(machine) => machine.spec.rejected,
-            Subject::Configuration(_) => {
-                self.on.reason == ConfigurationReason::RebootPending.as_str()
-            }
-            Subject::Rollouts => true,
-            Subject::Operation(operation) => match operation.phase() {
-                OperationPhase::Complete => true,
-                // A single request that expired leaves nothing to repair.
-                OperationPhase::Failed => !operation.is_rollout() && !operation.is_automatic(),
-                _ if self.on.reason == RolloutReason::RolloutPaused.as_str() => true,
-                OperationPhase::Paused => false,
-                // A machine in flight will free a slot.
-                OperationPhase::Running
-                    if self.on.reason == RolloutReason::MaxUnavailable.as_str() =>
-                {
-                    true
-                }
-                OperationPhase::Pending | OperationPhase::Running => {
-                    goes_on_by_itself(&self.on.reason)
-                }
-            },
-            _ => false,
+    pub fn needs_action(&self, group: &Group<'_>) -> bool {
+        let needs_action = reason::needs_action(&self.on.reason, group.age(self.on.since.as_ref()));
+        let Subject::Operation(operation) = self.subject else {
+            return !self.on.moving && needs_action;
         };
-        !self.on.moving && !by_itself
+        let is_reason = |reason: RolloutReason| self.on.reason == reason.as_str();
+        !self.on.moving
+            && match operation.phase() {
+                // A single request that expired leaves nothing to repair.
+                OperationPhase::Failed => operation.is_rollout() || operation.is_automatic(),
+                OperationPhase::Paused => !is_reason(RolloutReason::RolloutPaused),
+                // A machine in flight will free a slot.
+                OperationPhase::Running if is_reason(RolloutReason::MaxUnavailable) => false,
+                _ => needs_action,
+            }
     }
 
     /// The cause in brief. For a blocked drain, counts replace the agent's full list of pods.
@@ -199,6 +155,8 @@ impl Trouble<'_> {
         };
         let reason = if self.is_withheld() {
             "change withheld"
+        } else if is_paused && self.on.reason == OperationPhase::Complete.as_str() {
+            "recovered"
         } else {
             &self.on.reason
         };
@@ -479,7 +437,7 @@ fn clusters_own<'a>(group: &Group<'a>) -> Vec<Trouble<'a>> {
 
 /// Lists each cause once, starting with those that need attention. A cause that the cluster
 /// reports is not repeated, and machines with the same configuration state share one entry.
-pub fn merged<'a>(matters: &[Trouble<'a>]) -> Vec<Trouble<'a>> {
+pub fn merged<'a>(matters: &[Trouble<'a>], group: &Group<'_>) -> Vec<Trouble<'a>> {
     let mut causes: Vec<(&Trouble<'a>, Vec<&str>)> = Vec::new();
     for matter in matters {
         let same = causes.iter_mut().find(|(first, _)| {
@@ -496,7 +454,7 @@ pub fn merged<'a>(matters: &[Trouble<'a>]) -> Vec<Trouble<'a>> {
             _ => causes.push((matter, vec![&matter.on.name])),
         }
     }
-    causes.sort_by_key(|(matter, _)| !matter.wants_somebody());
+    causes.sort_by_key(|(matter, _)| !matter.needs_action(group));
     let named = causes.into_iter().map(|(matter, names)| {
         let mut matter = matter.clone();
         matter.on.name = abridged(&names, 5);

@@ -6,7 +6,7 @@ use ichor_api::upgrade::Component;
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine};
 use ichor_rules::shell::Command;
 use ichor_rules::text::{count, printable};
-use ichor_upgrade::{Hop, Plan, running};
+use ichor_upgrade::{Hop, Plan};
 use serde::Serialize;
 
 use crate::format::{abridged, escaped};
@@ -14,6 +14,7 @@ use crate::resources::name_of;
 use crate::view::operation::of_an_operation;
 use crate::view::status::Group;
 use crate::view::trouble::{Activity, Subject, Trouble};
+use ichor_rules::membership::may_be_member;
 
 /// How many machines and blockers are listed without `-o wide`.
 const SHOWN: usize = 8;
@@ -36,7 +37,7 @@ impl Preview {
     /// Plans the upgrade. `here` holds the flags for suggested commands.
     pub fn new(cluster: &TalosCluster, machines: &[TalosMachine], here: &str) -> Self {
         let plan = ichor_upgrade::plan(cluster, machines);
-        let members: Vec<_> = machines.iter().filter(|m| running::is_member(m)).collect();
+        let members: Vec<_> = machines.iter().filter(|m| may_be_member(m)).collect();
         let (holds, notes) = if plan.hops.is_empty() {
             (Vec::new(), Vec::new())
         } else {

@@ -72,11 +72,11 @@ impl<'a> Report<'a> {
     /// Adds one item.
     pub fn add(&mut self, group: &Group<'a>, matter: Trouble<'a>, advice: Advice) {
         let is_hold = matches!(matter.subject, Subject::Cluster) && matter.is_held(group);
-        self.needs_attention |= matter.wants_somebody();
+        self.needs_attention |= matter.needs_action(group);
         self.items.push(Item {
             namespace: group.namespace,
             cluster: group.name,
-            needs_attention: matter.wants_somebody(),
+            needs_attention: matter.needs_action(group),
             operation: match matter.subject {
                 Subject::Operation(operation) => Some(name_of(&operation.metadata)),
                 _ => None,

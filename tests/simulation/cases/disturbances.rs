@@ -116,7 +116,9 @@ impl Disturbance {
     pub fn fits_phase(self, phase: &str) -> bool {
         let is_within_call = phase.starts_with("intent-") || phase.starts_with("call-");
         match self {
-            Self::LeaderCrash | Self::LeaderPowerCut | Self::ApiOutage => is_within_call || phase == "cordon",
+            Self::LeaderCrash | Self::LeaderPowerCut | Self::ApiOutage => {
+                is_within_call || phase == "cordon"
+            }
             Self::LostResponse => phase.starts_with("intent-"),
             Self::Pause | Self::Cancel | Self::CancelAndBootPatch if phase == super::START => false,
             _ => !is_within_call,
@@ -258,14 +260,17 @@ impl Disturbance {
                 let name = if self == Self::Death { subject } else { peer };
                 world.cut_power(name).await;
                 world.machine(name).disk_gone();
-                // The administrator provides a spare, and leaves the rest to the advice.
+                // The administrator adds capacity or provides a spare, and leaves the rest to the advice.
                 let spare = if world.machine(name).role == Role::Worker {
                     "worker-4"
                 } else {
                     "cp-4"
                 };
                 if world.object(MACHINE, spare).is_none() {
-                    world.declare(spare, false);
+                    match spare {
+                        "worker-4" => procedures::join(world, spare).await,
+                        _ => world.declare(spare, false),
+                    }
                 }
             }
             Self::InstallerFailsLate | Self::FallbackBoot => {

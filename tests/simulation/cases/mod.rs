@@ -196,7 +196,13 @@ fn enumerate() -> Vec<Case> {
             }));
         }
     }
-    if std::env::var("PHASES").is_ok() { std::fs::write("/tmp/l/cases", cases.iter().map(Case::name).collect::<Vec<_>>().join("\n")).unwrap(); }
+    if std::env::var("PHASES").is_ok() {
+        std::fs::write(
+            "/tmp/l/cases",
+            cases.iter().map(Case::name).collect::<Vec<_>>().join("\n"),
+        )
+        .unwrap();
+    }
     cases
 }
 

@@ -45,7 +45,9 @@ impl Request {
 
     pub fn fits(self, topology: Topology) -> bool {
         match self {
-            Self::RebootWorker | Self::ReplaceWorker | Self::ManualBootPatch => topology.has_workers(),
+            Self::RebootWorker | Self::ReplaceWorker | Self::ManualBootPatch => {
+                topology.has_workers()
+            }
             Self::RollingReboot | Self::ReplaceControlPlane => topology != Topology::Single,
             _ => true,
         }
@@ -76,7 +78,8 @@ impl Request {
             )),
             Self::ReplaceControlPlane => replace(world, "cp-3", "cp-4").await,
             Self::ReplaceWorker => replace(world, "worker-3", "worker-4").await,
-            Self::LivePatch => patch(role,
+            Self::LivePatch => patch(
+                role,
                 json!({"machine": {"sysctls": {format!("user.{name}"): value}}}),
             ),
             Self::KubeletPatch => patch(

@@ -25,7 +25,7 @@ pub struct Agents(Mutex<BTreeMap<String, Container>>);
 #[derive(Default)]
 struct Container {
     process: Option<Process>,
-    restarts: u32,
+    starts: u32,
     next_start: Duration,
 }
 
@@ -44,12 +44,9 @@ impl Agents {
         containers.get(pod_uid).is_some_and(|c| c.process.is_some())
     }
 
-    pub(super) fn restarts(&self, pod_uid: &str) -> u32 {
-        self.0
-            .lock()
-            .unwrap()
-            .get(pod_uid)
-            .map_or(0, |c| c.restarts)
+    /// How often an agent has started in the pod.
+    pub(super) fn starts(&self, pod_uid: &str) -> u32 {
+        self.0.lock().unwrap().get(pod_uid).map_or(0, |c| c.starts)
     }
 
     /// Kills the process in a pod. The kubelet starts it again.
@@ -117,7 +114,7 @@ impl World {
                 && self.has_kubelet(&state)
                 && clock::elapsed() >= container.next_start
             {
-                container.restarts += u32::from(!container.next_start.is_zero());
+                container.starts += 1;
                 container.process = Some(self.start_agent(pod, state.boot_id));
             }
         }
@@ -156,6 +153,7 @@ impl World {
             network,
             clock: Arc::new(clock::Monotonic),
             metrics: Arc::default(),
+            started_at: clock::now(),
         };
         let terminated = stop.clone();
         let task = tokio::task::spawn_local(async move {

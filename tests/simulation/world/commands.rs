@@ -165,7 +165,7 @@ impl World {
         match arguments {
             ["logs" | "dmesg", ..] | ["service", "etcd"] => {}
             ["service", "kubelet", "restart"] => {
-                { self.faults().hung_boots.remove(&machine.now().boot_id); }
+                self.faults().hung_boots.remove(&machine.now().boot_id);
             }
             ["reboot"] => {
                 self.cut_power(&machine.name).await;

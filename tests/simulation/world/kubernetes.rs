@@ -197,6 +197,11 @@ impl World {
     }
 
     fn run_deployment(&self, deployment: &Stored) {
+        if deployment["spec"]["replicas"].is_null() {
+            return self
+                .api
+                .patch(DEPLOYMENT, deployment, &json!({"spec": {"replicas": 1}}));
+        }
         let (pods, wanted) = (self.active_pods(deployment), replicas(deployment));
         for _ in pods.len()..wanted {
             self.create_pod(deployment, "ReplicaSet", None);
@@ -255,15 +260,16 @@ impl World {
                 let broken_on = pod["metadata"]["annotations"]["broken-on"].as_str();
                 broken_on.is_none_or(|version| machine.system().version != version)
             };
-            let restarts = self.agents.restarts(pod.uid());
-            let id = format!("containerd://{}-{restarts}", machine.now().boot_id);
+            let starts = self.agents.starts(pod.uid());
+            let id = format!("containerd://{}-{starts}", machine.now().boot_id);
             if pod.is_ready() != is_ready
                 || pod["status"]["containerStatuses"][0]["containerID"] != id
             {
                 let version = component_version(machine, "kube-apiserver").unwrap_or_default();
                 let container = json!({
                     "name": pod["spec"]["containers"][0]["name"], "image": format!("image:{version}"), "imageID": "",
-                    "containerID": id, "ready": is_ready, "restartCount": restarts,
+                    "containerID": id, "ready": is_ready, "restartCount": starts.saturating_sub(1),
+                    "state": {"running": {"startedAt": clock::stamp()}},
                 });
                 let ready = condition("Ready", if is_ready { "True" } else { "False" });
                 let status = json!({"phase": "Running", "conditions": [ready], "containerStatuses": [container]});

@@ -209,7 +209,8 @@ impl World {
             "default",
             json!({"metadata": {"name": "demo"}, "spec": spec}),
         );
-        let authority = encode("-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n".into());
+        let authority =
+            encode("-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n".into());
         for machine in self.sim.nodes() {
             machine.slow(Duration::from_millis(2));
             machine.set_kubeconfig(&ADMIN_KUBECONFIG.replace("AUTHORITY", &authority));

@@ -107,7 +107,9 @@ impl World {
         self.monitor().disrupted.retain(|name, disruption| {
             let machine = self.machine(name);
             let state = machine.now();
-            let has_recovered = disruption.boot_id.as_ref() != Some(&state.boot_id) && self.is_healthy(machine) && !machine.is_on_trial();
+            let has_recovered = disruption.boot_id.as_ref() != Some(&state.boot_id)
+                && self.is_healthy(machine)
+                && !machine.is_on_trial();
             clock::elapsed() < disruption.not_before || (state.configured && !has_recovered)
         });
     }
@@ -153,7 +155,10 @@ impl World {
             return;
         }
         let is_trial = call.request["mode"] == "TRY";
-        self.enter(format!("call-{}", if is_trial { "Trial" } else { method }), name);
+        self.enter(
+            format!("call-{}", if is_trial { "Trial" } else { method }),
+            name,
+        );
         self.forget_recovered();
         let machine = self.machine(name);
         let boot_id = machine.now().boot_id;
@@ -432,7 +437,13 @@ fn environment(config: &str) -> Vec<&str> {
 
 /// The call that a machine's status records as pending.
 fn step(status: &Value) -> Option<&str> {
-    let is_trial = items(&status["configuration"]).iter().any(|entry| entry["state"] == "Tried");
+    let is_trial = items(&status["configuration"])
+        .iter()
+        .any(|entry| entry["state"] == "Tried");
     let step = status["intent"]["step"].as_str()?;
-    Some(if is_trial && step == "Configure" { "Trial" } else { step })
+    Some(if is_trial && step == "Configure" {
+        "Trial"
+    } else {
+        step
+    })
 }

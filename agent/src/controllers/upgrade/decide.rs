@@ -19,9 +19,16 @@ use super::UpgradeCheck;
 use crate::rollout::planned;
 use crate::runtime::time;
 use crate::runtime::time::elapsed;
+use ichor_api::reason::needs_action;
+use ichor_rules::membership::may_be_member;
+use sha2::{Digest as _, Sha256};
+use std::collections::BTreeSet;
 
 /// The most machines that one TalosOperation can name. The next operation takes the rest.
 const MACHINE_LIMIT: usize = 256;
+/// How many minor versions a kubelet may be older than the API server.
+const KUBELET_SKEW: u64 = 3;
+
 /// How long the machines' status may lag behind a finished Kubernetes upgrade.
 const STATUS_LAG: Duration = Duration::from_mins(2);
 
@@ -45,6 +52,11 @@ impl Facts<'_> {
         status.hold.take_if(|hold| self.releases(hold));
         self.hold_for_reverts(&mut status);
         self.hold_for_vanished(&mut status);
+        if let Some(hold) = &mut status.hold {
+            hold.planned = Some(self.planned(hold));
+            let held = Component::ALL.into_iter().filter(|c| is_held(hold, *c));
+            hold.targets = held.map(|c| self.cluster.target_id(c)).collect();
+        }
         let active = self.operations.iter().find(|o| is_active(o, &status));
         status.operation = active.map(TalosOperation::name_any);
         status.due = active.is_some();
@@ -63,7 +75,7 @@ impl Facts<'_> {
     }
 
     fn members(&self) -> impl Iterator<Item = &TalosMachine> {
-        self.machines.iter().filter(|m| running::is_member(m))
+        self.machines.iter().filter(|m| may_be_member(m))
     }
 
     fn command(&self, words: &'static str, object: String) -> Command {
@@ -74,13 +86,52 @@ impl Facts<'_> {
 
     fn releases(&self, hold: &UpgradeHold) -> bool {
         self.cluster.annotation(names::RESUME_UPGRADE) == Some(&hold.token)
-            || Component::ALL
+            || (Component::ALL
                 .iter()
                 .all(|c| !hold.targets.contains(&self.cluster.target_id(*c)))
+                && hold.planned != Some(self.planned(hold)))
             || (!hold.machines.is_empty()
                 && self
                     .members()
                     .all(|m| !hold.machines.contains(&m.name_any())))
+    }
+
+    /// A digest of the held versions, and of the next image of each held machine.
+    fn planned(&self, hold: &UpgradeHold) -> String {
+        let plan = ichor_upgrade::plan(self.cluster, self.machines);
+        let mut digest = Sha256::new();
+        for component in Component::ALL.into_iter().filter(|c| is_held(hold, *c)) {
+            digest.update(format!("{:?}", self.cluster.target_version(component)));
+            let hop = plan.hops.iter().find(|hop| hop.component == component);
+            let next = hop.iter().flat_map(|hop| {
+                hop.machines
+                    .iter()
+                    .map(|m| (&m.name, &m.image, hop.to.to_string()))
+            });
+            let held =
+                next.filter(|(name, ..)| hold.machines.is_empty() || hold.machines.contains(name));
+            digest.update(format!("{:?}", held.collect::<BTreeSet<_>>()));
+        }
+        format!("{:.16x}", digest.finalize())
+    }
+
+    /// The plan for the other machines, if a hold is only about skipped workers whose versions allow that.
+    fn without_skipped(&self, hold: &UpgradeHold) -> Option<Plan> {
+        let (skipped, others): (Vec<_>, Vec<_>) = self
+            .members()
+            .partition(|m| hold.machines.contains(&m.name_any()));
+        let plan = ichor_upgrade::plan(self.cluster, others);
+        let hop = plan
+            .hops
+            .first()
+            .filter(|hop| hop.component == Component::Kubernetes)?;
+        let may_stay_behind = |m: &&TalosMachine| {
+            let kubelet = running::version(m, Component::Kubernetes);
+            !m.is_control_plane()
+                && kubelet.is_some_and(|v| v.minor().1 + KUBELET_SKEW >= hop.to.minor().1)
+        };
+        (!skipped.is_empty() && skipped.iter().all(may_stay_behind) && plan.blockers.is_empty())
+            .then_some(plan)
     }
 
     /// Covers what no operation records: `talosctl rollback`, the boot menu and a late fallback.
@@ -134,11 +185,22 @@ impl Facts<'_> {
     /// The condition while no upgrade is running. Sets `check.start` if one should.
     fn next(&self, check: &mut UpgradeCheck) -> (Reason, String) {
         let plan = ichor_upgrade::plan(self.cluster, self.machines);
+        let hold = check
+            .status
+            .hold
+            .as_ref()
+            .filter(|_| self.cluster.restore_hold().is_none());
+        let partial = hold
+            .and_then(|hold| self.without_skipped(hold))
+            .filter(|_| self.failed().is_none());
         if plan.is_up_to_date() {
             check.status.hold = None;
-        } else if let Some(stopped) = self.stopped(&plan, &mut check.status) {
+        } else if partial.is_none()
+            && let Some(stopped) = self.stopped(&plan, &mut check.status)
+        {
             return stopped;
         }
+        let plan = partial.unwrap_or(plan);
         let Some(hop) = plan.hops.first() else {
             return (
                 Reason::VersionsMatch,
@@ -151,6 +213,8 @@ impl Facts<'_> {
             .operations
             .iter()
             .find(|o| o.spec.reboot.is_some() && !o.phase().is_over())
+            // A reboot does not boot an installed image, so it may be waiting for the upgrade.
+            .filter(|_| self.members().all(|m| m.pending_installation().is_none()))
         {
             return (
                 Reason::UpgradeWaiting,
@@ -181,6 +245,16 @@ impl Facts<'_> {
         (Reason::Upgrading, format!("starting {subject}"))
     }
 
+    /// An operation for the current target that has failed. It blocks the upgrade until it is deleted.
+    fn failed(&self) -> Option<&TalosOperation> {
+        self.operations.iter().find(|o| {
+            let is_current = o
+                .planned_for()
+                .is_some_and(|(component, id)| id == self.cluster.target_id(component));
+            o.phase() == OperationPhase::Failed && is_current && !o.is_being_deleted()
+        })
+    }
+
     fn stopped(&self, plan: &Plan, status: &mut UpgradeStatus) -> Option<(Reason, String)> {
         let resume = self.command(
             "kubectl ichor resume",
@@ -194,18 +268,7 @@ impl Facts<'_> {
                 ),
             ));
         }
-        let has_failed = |o: &&TalosOperation| {
-            o.phase() == OperationPhase::Failed
-                && o.planned_for()
-                    .is_some_and(|(component, id)| id == self.cluster.target_id(component))
-                && !o.is_being_deleted()
-        };
-        if let Some(failed) = self
-            .operations
-            .iter()
-            .find(has_failed)
-            .filter(|_| status.hold.is_none())
-        {
+        if let Some(failed) = self.failed().filter(|_| status.hold.is_none()) {
             status.operation = Some(failed.name_any());
             let delete = self.command("kubectl delete talosoperation", failed.name_any());
             return Some((
@@ -214,15 +277,24 @@ impl Facts<'_> {
             ));
         }
         if let Some(hold) = &status.hold {
+            let held = Component::ALL.into_iter().filter(|c| is_held(hold, *c));
+            let held = held
+                .map(|c| c.to_string())
+                .collect::<Vec<_>>()
+                .join(" and ");
             return Some((
                 Reason::parse(&hold.reason).unwrap_or(Reason::UpgradeCanceled),
                 format!(
-                    "automatic upgrades are held until the target changes, because {}. To continue: {resume}",
+                    "automatic upgrades are held until the {held} target changes, because {}. To continue: {resume}",
                     hold.message
                 ),
             ));
         }
         let (first, others) = plan.blockers.split_first()?;
+        // A Kubernetes version that Talos does not support yet must not hold back a Talos release.
+        if plan.talos_is_independent {
+            return None;
+        }
         // This fact can be outdated just after a reboot, and staging more would never fix it.
         status.due = first.reason == Reason::ConfigurationStaged;
         let more = if others.is_empty() {
@@ -247,7 +319,8 @@ impl Facts<'_> {
                 o.kubernetes_target()
                     .is_some_and(|to| to.parse() == Ok(hop.to.clone()))
                     && o.phase() == OperationPhase::Complete
-                    && o.annotation(names::SKIP).is_none()
+                    && (o.annotation(names::SKIP).is_none()
+                        || self.cluster.upgrade_hold().is_some())
                     && self
                         .cluster
                         .upgrade_status()
@@ -286,6 +359,11 @@ impl Facts<'_> {
         operation
             .finalizers_mut()
             .push(names::OPERATION_FINALIZER.to_owned());
+        if let Some(hold) = &status.hold {
+            operation
+                .annotations_mut()
+                .insert(names::SKIP.to_owned(), hold.machines.join(","));
+        }
         if !plan.staged_reboots.is_empty() {
             operation.spec.reboot = Some(RebootOperation {
                 target: named(&plan.staged_reboots),
@@ -308,6 +386,12 @@ impl Facts<'_> {
         });
         operation
     }
+}
+
+fn is_held(hold: &UpgradeHold, component: Component) -> bool {
+    hold.targets
+        .iter()
+        .any(|target| target.starts_with(component.key()))
 }
 
 fn named<'a>(names: impl IntoIterator<Item = &'a String>) -> MachineTarget {
@@ -334,27 +418,19 @@ fn is_active(operation: &TalosOperation, status: &UpgradeStatus) -> bool {
 fn progress(operation: &TalosOperation) -> (Reason, String) {
     let status = operation.status.as_ref();
     let progressing = status.and_then(|s| find_condition(&s.conditions, PROGRESSING));
-    let reason = match (
-        operation.phase(),
-        progressing.and_then(|c| RolloutReason::parse(&c.reason)),
-    ) {
+    let cause = progressing.and_then(|c| ichor_api::reason::Reason::parse(&c.reason));
+    let needs_person =
+        progressing.is_some_and(|c| needs_action(&c.reason, elapsed(&c.last_transition_time)));
+    let reason = match operation.phase() {
         _ if operation.is_being_deleted() => Reason::Upgrading,
-        (_, Some(RolloutReason::WindowClosed | RolloutReason::RolloutPaused)) => {
+        _ if [RolloutReason::WindowClosed, RolloutReason::RolloutPaused]
+            .map(|r| Some(r.into()))
+            .contains(&cause) =>
+        {
             Reason::UpgradeWaiting
         }
-        (OperationPhase::Paused | OperationPhase::Failed, _)
-        | (
-            OperationPhase::Pending,
-            Some(
-                RolloutReason::HealthCheckFailed
-                | RolloutReason::HealthCheckForbidden
-                | RolloutReason::StorageUnknown
-                | RolloutReason::MaxUnavailable,
-            ),
-        ) => Reason::UpgradeStalled,
-        _ if progressing.is_some_and(|c| ichor_upgrade::needs_action(&c.reason)) => {
-            Reason::UpgradeStalled
-        }
+        OperationPhase::Paused | OperationPhase::Failed => Reason::UpgradeStalled,
+        _ if needs_person => Reason::UpgradeStalled,
         _ => Reason::Upgrading,
     };
     let message = status.map(|s| s.message.as_str()).filter(|m| !m.is_empty());

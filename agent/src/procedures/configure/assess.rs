@@ -21,6 +21,9 @@ use crate::cluster::key::Key;
 use crate::runtime::settings::Settings;
 use crate::runtime::time;
 
+/// How often a trial is repeated after something other than the change has ended it.
+const TRIAL_RETRIES: i32 = 3;
+
 const CONTENDED: &str = "waiting for a trial or staged change that was made outside Ichor. Patches are applied when that trial ends or the machine reboots";
 
 /// The facts for one decision, and the objects and connections to act on.
@@ -41,6 +44,8 @@ pub(super) struct Observed {
     pub is_restored: bool,
     /// The time until the patches count as settled.
     pub settles_in: Option<Duration>,
+    /// The machine's current boot, if it responded.
+    pub boot_id: Option<String>,
 }
 
 impl Observed {
@@ -65,6 +70,8 @@ pub(super) struct Readings<'a> {
     pub planned: Result<Planned, PlanError>,
     pub health: Result<(), Unhealthy>,
     pub boot_id: Option<&'a str>,
+    /// The machine has booted since its trial began. Talos does not reboot for a trial.
+    pub is_new_boot: bool,
     pub talos: Option<TalosClient>,
     pub is_restored: bool,
 }
@@ -94,6 +101,9 @@ pub(super) fn assess(
         now,
     );
     record.advance_failure(&machine, boot_id);
+    if super::record::is_trial_resumed(&machine) {
+        record.retry_failed();
+    }
     if let (Err(Unhealthy::Machine(cause)), Some(boot_id)) = (&health, boot_id)
         && booted_for >= Some(settings.configuration_boot)
     {
@@ -101,6 +111,15 @@ pub(super) fn assess(
     }
 
     let tries = plan.as_ref().is_ok_and(|plan| plan.trial == Trial::Runs);
+    if recorded.iter().any(|own| own.state == EntryState::Tried) {
+        state.is_excused |= read.is_new_boot || matches!(health, Err(Unhealthy::Peer(_)));
+    } else {
+        state.is_excused = false;
+    }
+    let retries = machine
+        .status
+        .as_ref()
+        .and_then(|status| Some(status.trial.as_ref()?.retries));
     let verdict = trial::assess(
         &mut state.timers,
         settings,
@@ -195,6 +214,7 @@ pub(super) fn assess(
             recorded,
             is_outdated: record != Record::of(&machine),
             is_reverting,
+            retries_trial: state.is_excused && retries < Some(TRIAL_RETRIES),
             is_held: hold.is_some(),
             plan,
             settled,
@@ -229,6 +249,7 @@ pub(super) fn assess(
         machine,
         talos: read.talos.zip(persistent),
         reverts,
+        boot_id: boot_id.map(str::to_owned),
         settles_in: Some(read.settles_in).filter(|left| !left.is_zero()),
     };
     (observed, is_starting)

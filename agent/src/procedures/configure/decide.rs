@@ -7,10 +7,11 @@ use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_machine_config::{Effect, Plan, Trial, title};
 use ichor_rules::deletion::list;
 
-use super::health::{Unhealthy, is_disruptive};
+use super::health::Unhealthy;
 use super::planning::PlanError;
 use crate::cluster::facts::IntentFacts;
 use crate::runtime::time::minutes;
+use ichor_machine_config::disruption::is_disruptive;
 
 const SETTLING: &str = "waiting for the patches to stay unchanged for spec.configuration.settle of the TalosCluster (default: 2 minutes, or 15 after the last patch is deleted)";
 
@@ -23,6 +24,8 @@ pub(super) struct Snapshot {
     pub is_outdated: bool,
     /// Whether a boot-time change is being reverted, which does not wait for health.
     pub is_reverting: bool,
+    /// Whether a trial that has ended is repeated, because the change did not cause its failure.
+    pub retries_trial: bool,
     /// Whether a boot-time change may not be staged yet.
     pub is_held: bool,
     /// The changes that the machine needs, or why they cannot be determined.
@@ -70,6 +73,8 @@ pub enum Step {
     Done,
     /// Record the progress in status.
     Record(Vec<ConfigurationEntry>),
+    /// Record that the trial of these entries is repeated.
+    Retry(Vec<ConfigurationEntry>),
     /// Store the new facts before acting on them.
     UpdateRecord,
     AcquireLock,
@@ -185,6 +190,12 @@ pub(super) fn next(s: &Snapshot) -> Step {
         own.state == EntryState::Tried && in_plan(own, ConfigurationEntry::is_open)
     };
     if s.recorded.iter().any(went_back) {
+        if let Err(why @ Unhealthy::Peer(_)) = &s.health {
+            let message = format!(
+                "the trial was reverted, and is repeated when the other control planes are healthy: {why}"
+            );
+            return Step::Blocked(Reason::Waiting, message);
+        }
         // A change that applies immediately may fix the machine, so it does not wait for health.
         if let Err(why) = &s.health
             && plan.effect != Effect::Live
@@ -196,10 +207,18 @@ pub(super) fn next(s: &Snapshot) -> Step {
         for own in &mut entries {
             if went_back(own) {
                 // Even if no agent saw the trial: the change itself may have stopped the agents.
-                own.state = EntryState::Failed;
+                own.state = if s.retries_trial {
+                    EntryState::Sending
+                } else {
+                    EntryState::Failed
+                };
             }
         }
-        return Step::Record(entries);
+        return if s.retries_trial {
+            Step::Retry(entries)
+        } else {
+            Step::Record(entries)
+        };
     }
     // A plan that marks an earlier change as applied must wait for its health check.
     let has_arrived = |own: &ConfigurationEntry| {
@@ -283,6 +302,7 @@ mod tests {
             recorded: Vec::new(),
             is_outdated: false,
             is_reverting: false,
+            retries_trial: false,
             is_held: false,
             plan: Ok(Plan {
                 entries: vec![entry(EntryState::Sending)],

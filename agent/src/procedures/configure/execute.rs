@@ -17,7 +17,7 @@ use super::state::{State, Timer};
 use crate::cluster::error::PassError;
 use crate::cluster::events;
 use crate::cluster::key::Key;
-use crate::cluster::overwrite::Overwritten;
+use crate::cluster::overwrite::{self, Overwritten};
 use crate::cluster::status::write;
 use crate::engine::Outcome;
 use crate::engine::procedure::{Pass, Procedure};
@@ -25,6 +25,7 @@ use crate::engine::send::{TALOS_REFUSED, Unsent, send};
 use crate::engine::steps::{Run, WhileWaiting};
 use crate::runtime::context::Context;
 use crate::runtime::failpoint;
+use crate::runtime::waiters::Priority;
 
 pub(super) struct Configure<'a>(pub &'a Key, pub &'static dyn Order);
 
@@ -88,12 +89,25 @@ impl Procedure for Configure<'_> {
                 run.state.was_late |= observed.is_in_trial();
                 let (reason, message) = verdict(&entries, machine, &observed.withheld);
                 let written = write(&ctx.client, machine, |status| {
+                    status.trial.take_if(|_| {
+                        !entries
+                            .iter()
+                            .any(ichor_api::machine::ConfigurationEntry::is_open)
+                    });
                     status.configuration = entries;
                     set_applied(status, machine.metadata.generation, reason, &message);
                 })
                 .await?;
                 announce_released(ctx, &observed, &written).await;
                 failpoint::hit("configure-after-record");
+                Ok(Outcome::Again)
+            }
+            Step::Retry(entries) => {
+                write(&ctx.client, machine, |status| {
+                    status.configuration = entries;
+                    status.trial.get_or_insert_default().retries += 1;
+                })
+                .await?;
                 Ok(Outcome::Again)
             }
             Step::UpdateRecord => {
@@ -110,7 +124,7 @@ impl Procedure for Configure<'_> {
                 }
                 Ok(Outcome::Again)
             }
-            Step::AcquireLock => match run.acquire(ctx, false).await {
+            Step::AcquireLock => match run.acquire(ctx, priority(machine), false).await {
                 // Confirming a trial is urgent. A new change checks its turn again under the lock.
                 Ok(()) if observed.is_in_trial() => {
                     observed.snapshot.lock_held = true;
@@ -172,6 +186,15 @@ impl Procedure for Configure<'_> {
     }
 }
 
+/// The place of the machine's next change in the queue for the cluster lock.
+fn priority(machine: &TalosMachine) -> Priority {
+    if is_in_progress(machine) || ichor_machine_config::boot::is_reverting(machine) {
+        Priority::InFlight
+    } else {
+        Priority::Configuration
+    }
+}
+
 async fn apply(
     ctx: &Context,
     key: &Key,
@@ -183,18 +206,11 @@ async fn apply(
         Ok((now, Some(overwritten))) => {
             let overwritten =
                 overwritten.map(|(ours, theirs)| Overwritten::new(machine, &ours, theirs));
-            let stored = match &overwritten {
-                Some(overwritten) => ctx
-                    .encryption_key()
-                    .await
-                    .ok()
-                    .and_then(|key| overwritten.encrypt(key)),
-                None => None,
-            };
             run.state.overwritten = overwritten;
             run.state
                 .timers
                 .note(&Timer::Monitored, false, ctx.clock.now());
+            let stored = overwrite::to_store(ctx, run.state.overwritten.as_ref()).await?;
             // Immediately, because the change may stop the API server.
             run.settle(ctx, &now.machine, |status| {
                 status.overwritten_configuration = stored;

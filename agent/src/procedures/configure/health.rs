@@ -35,7 +35,10 @@ pub(super) enum Unhealthy {
     /// The machine's health cannot be determined.
     #[error("{}", printable(.0))]
     Unknown(String),
-    /// A volume, a network service or another etcd member is failing.
+    /// Another control plane's etcd member is failing, which the change is unlikely to cause.
+    #[error("{}", printable(.0))]
+    Peer(String),
+    /// A volume or a network service is failing.
     #[error("{}", printable(.0))]
     Dependency(String),
 }
@@ -92,7 +95,7 @@ pub(super) fn check_machine(
         )),
         Some(own) if !own.healthy_voter() => Err(Unhealthy::Machine(message())),
         Some(_) if failing.is_empty() || recorded.iter().any(boot::is_verifying) => Ok(()),
-        Some(_) => Err(Unhealthy::Dependency(message())),
+        Some(_) => Err(Unhealthy::Peer(message())),
     }
 }
 
@@ -270,11 +273,4 @@ pub(super) fn restarts_one(own: &ConfigurationEntry) -> bool {
             Class::Network => risk(&own.map, &own.key, None).restarts,
             Class::Live | Class::Install | Class::ClusterWide => false,
         }
-}
-
-/// Whether the entry is on trial or is restarting a service. A staged entry is neither.
-pub fn is_disruptive(own: &ConfigurationEntry) -> bool {
-    let restarts =
-        own.is_open() && (boot::is_verifying(own) || risk(&own.map, &own.key, None).restarts);
-    own.state == EntryState::Tried || (own.boot_id.is_none() && restarts)
 }

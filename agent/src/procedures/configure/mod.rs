@@ -19,8 +19,7 @@ use ichor_api::TalosMachine;
 
 pub use self::contract::Order;
 use self::execute::{Configure, keeps_lock};
-pub use self::health::is_disruptive;
-pub use self::record::{is_in_progress, is_resumed, lacks, outstanding};
+pub use self::record::{is_in_progress, is_resumed, is_trial_resumed, lacks, outstanding};
 pub use self::report::{
     command, held_changes, held_reason, refusal, report, reported_reason, reports_held_change,
     reverted, titles, waits_for,

@@ -21,10 +21,16 @@ use crate::cluster::error::PassError;
 use crate::cluster::etcd::{self, ever_listed};
 use crate::cluster::facts::TargetFact;
 use crate::cluster::key::Key;
+use crate::cluster::peers;
 use crate::cluster::probe::{look, read_node};
+use crate::cluster::safeguards::Safeguards;
 use crate::engine::steps::Run;
 use crate::runtime::context::Context;
 use crate::runtime::seal;
+use ichor_api::TalosCluster;
+use ichor_rules::disruption::Disruption;
+use ichor_rules::reader::FreshMachines;
+use kube::ResourceExt as _;
 
 const STALE_PATCHES: &str = "waiting for the agent to load the latest patches. If this persists, check the agent's log for a TalosConfigPatch that it cannot read";
 
@@ -135,7 +141,16 @@ pub(super) async fn observe(
             )
         }
     };
+    let trial_boot = machine
+        .status
+        .as_ref()
+        .and_then(|s| s.trial.as_ref())
+        .map(|trial| trial.boot_id.as_str());
+    let is_new_boot = trial_boot
+        .zip(boot_id)
+        .is_some_and(|(tried, now)| tried != now);
     let readings = Readings {
+        is_new_boot,
         order,
         machine,
         all: &others,
@@ -161,6 +176,9 @@ pub(super) async fn observe(
     }
     if is_starting && snapshot.begins_restart() {
         snapshot.gate = order.holds_restart(ctx, &cluster, machine, &others).await;
+        if snapshot.gate.is_none() {
+            snapshot.gate = Box::pin(check_safeguards(ctx, &cluster, machine, &machines)).await?;
+        }
     }
     let own = run.operation.to_string();
     let ours = machine.intent().is_some_and(|i| i.operation == own);
@@ -168,6 +186,41 @@ pub(super) async fn observe(
     snapshot.intent = intent.map(|facts| (facts, ours));
     snapshot.lock_held = run.lock.is_held();
     Ok(observed)
+}
+
+/// Why the healthy `machine` may not restart its components now, if it may not.
+async fn check_safeguards(
+    ctx: &Context,
+    cluster: &TalosCluster,
+    machine: &TalosMachine,
+    machines: &FreshMachines,
+) -> Result<Option<String>, PassError> {
+    let mut leaving = Vec::new();
+    if machine.is_control_plane()
+        && let (Ok(client), Ok(config)) = (
+            ctx.credentials.kubernetes(cluster).await,
+            ctx.credentials.talos(cluster).await,
+        )
+    {
+        leaving = peers::leaving(ctx, &client, &config, machines, &machine.name_any()).await;
+    }
+    let safeguards = Safeguards {
+        cluster,
+        machine,
+        machines,
+        etcd: None,
+        member_id: None,
+        leaving: Some(&leaving),
+        allows_downtime: false,
+        waits_for_others: true,
+        requester: "",
+        lists_clusters: false,
+    };
+    let checks = safeguards.check(ctx, Disruption::Restart).await?;
+    Ok(checks
+        .iter()
+        .find(|check| !check.passes())
+        .map(ToString::to_string))
 }
 
 /// Whether the cached patches of `machine` match the API server. A watch can stall for minutes, and

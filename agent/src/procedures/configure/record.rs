@@ -71,6 +71,17 @@ impl Record {
         }
     }
 
+    /// Repeats the trials that have failed.
+    pub fn retry_failed(&mut self) {
+        for own in self
+            .entries
+            .iter_mut()
+            .filter(|own| own.state == EntryState::Failed)
+        {
+            own.state = EntryState::Sending;
+        }
+    }
+
     /// Follows a revert to its end, and forgets the failure once an administrator has resumed.
     pub fn advance_failure(&mut self, machine: &TalosMachine, boot_id: Option<&str>) {
         let Some(failure) = &mut self.failure else {
@@ -92,6 +103,13 @@ pub fn is_resumed(machine: &TalosMachine) -> bool {
     machine
         .boot_failure()
         .is_some_and(|failure| machine.annotation(names::RESUME) == Some(&failure.boot_id))
+}
+
+/// Whether an administrator has asked to repeat the machine's failed trial.
+pub fn is_trial_resumed(machine: &TalosMachine) -> bool {
+    machine
+        .failed_trial()
+        .is_some_and(|token| machine.annotation(names::RESUME) == Some(&token))
 }
 
 /// The changes that `machine` has neither received nor recorded as held or as waiting for a reboot.

@@ -194,7 +194,10 @@ pub fn refusal(entry: &ConfigurationEntry, machine: &TalosMachine) -> Option<(Re
             Some((
                 Reason::Refused,
                 format!(
-                    "the trial of {title} was reverted because the machine did not stay healthy, and the rollout is stopped. Fix TalosConfigPatch {patch}{others}. To retry the same value, delete the patch and create it again after this message clears"
+                    "the trial of {title} was reverted because the machine did not stay healthy, and the rollout is stopped. Fix TalosConfigPatch {patch}{others}. To retry the same value: {}",
+                    Command::new("kubectl ichor resume")
+                        .arg(format_args!("tcp/{patch}"))
+                        .namespace(machine.namespace().unwrap_or_default())
                 ),
             ))
         }

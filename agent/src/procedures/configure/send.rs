@@ -52,6 +52,13 @@ impl Request for Reconfigure {
     fn begin(&self, observed: &Observed, _: &mut Intent, status: &mut TalosMachineStatus) {
         if let Ok(plan) = &observed.snapshot.plan {
             status.configuration.clone_from(&plan.entries);
+            if let (Effect::Tried, Some(boot_id)) = (plan.effect, &observed.boot_id) {
+                status
+                    .trial
+                    .get_or_insert_default()
+                    .boot_id
+                    .clone_from(boot_id);
+            }
         }
     }
 

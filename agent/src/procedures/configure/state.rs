@@ -36,6 +36,8 @@ pub struct State {
     pub(super) untried: bool,
     /// A healthy trial is being repeated because it could not be confirmed in time.
     pub(super) was_late: bool,
+    /// Something other than the change has disturbed the current trial.
+    pub(super) is_excused: bool,
     /// The machine's name servers responded before the trial.
     pub(super) finds_names: bool,
 }
@@ -49,6 +51,7 @@ impl ObjectState for State {
             overwritten: None,
             untried: false,
             was_late: false,
+            is_excused: false,
             finds_names: true,
         }
     }

@@ -19,6 +19,7 @@ use crate::engine::send::{Unsent, send};
 use crate::engine::steps::{Run, WhileWaiting};
 use crate::runtime::context::Context;
 use crate::runtime::failpoint;
+use crate::runtime::waiters::Priority;
 
 pub(super) struct Join<'a>(pub &'a Key);
 
@@ -59,7 +60,7 @@ impl Procedure for Join<'_> {
                 }
                 Outcome::Done
             }
-            Step::AcquireLock => match run.acquire(ctx, true).await {
+            Step::AcquireLock => match run.acquire(ctx, Priority::Join, true).await {
                 Ok(()) => {
                     failpoint::hit("join-after-acquire");
                     let (reason, what) =

@@ -48,6 +48,8 @@ pub struct Orders {
     pub in_flight: bool,
     /// The operation is paused or canceled.
     pub is_held: bool,
+    /// The machine has paused an automatic upgrade, which continues once the machine is ready.
+    pub awaits_recovery: bool,
     /// Why the operation continues without the machine.
     pub skip: Option<String>,
     pub allows_downtime: bool,

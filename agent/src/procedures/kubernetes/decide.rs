@@ -29,6 +29,8 @@ pub struct Facts {
     /// A user skipped the machine, or it is leaving. Its result is then not awaited.
     pub is_abandoned: bool,
     pub is_held: bool,
+    /// The machine has paused an automatic upgrade, which continues once the machine is ready.
+    pub awaits_recovery: bool,
     pub in_flight: bool,
     pub lock_held: bool,
     pub pulled: bool,
@@ -46,6 +48,8 @@ pub enum Step {
     Pause(Block),
     /// Pause, because the components did not become ready.
     GiveUp(String),
+    /// Stay paused.
+    Paused,
     Skip(String),
     Pull,
     AcquireLock,
@@ -94,6 +98,8 @@ pub fn next(facts: &Facts) -> Step {
     }
     let block = |reason, message: &str| Step::Block(Block::new(reason, message));
     match &facts.found {
+        Found::Stable if facts.awaits_recovery => Step::Complete,
+        _ if facts.awaits_recovery => Step::Paused,
         _ if facts.is_held => block(
             RolloutReason::RolloutPaused.as_str(),
             "the rollout stopped before the request was sent",

@@ -15,7 +15,7 @@ use super::observe::{Observed, observe};
 use super::state::State;
 use crate::cluster::error::PassError;
 use crate::cluster::events;
-use crate::cluster::overwrite::Overwritten;
+use crate::cluster::overwrite::{self, Overwritten};
 use crate::cluster::status::write;
 use crate::engine::Outcome;
 use crate::engine::procedure::{Pass, Procedure};
@@ -24,6 +24,7 @@ use crate::engine::steps::{Run, WhileWaiting};
 use crate::runtime::context::Context;
 use crate::runtime::failpoint;
 use crate::runtime::time::minutes;
+use crate::runtime::waiters::Priority;
 
 /// A wait returns to the runner after this many polls, before the engine would delay it.
 const POLLS: usize = 30;
@@ -73,6 +74,10 @@ impl UpgradeComponents<'_> {
         let mut outcome = Outcome::After(ctx.settings.retry);
         // A step that yields a report gives up the machine's slot and the lock.
         let report = match step {
+            Step::Paused => {
+                run.release(ctx).await;
+                return Ok(Outcome::After(ctx.settings.retry / 3));
+            }
             Step::Block(why) => Report::Blocked(why),
             Step::Pause(why) => Report::Paused(why),
             Step::GiveUp(why) => {
@@ -88,15 +93,23 @@ impl UpgradeComponents<'_> {
             }
             Step::Pull => {
                 let inspection = observed.inspection.as_ref().ok_or(PassError::Gone)?;
-                let pulled = pull(ctx, &inspection.talos, &inspection.images, &orders.version);
-                let Some(Err(why)) = ctx.stopping.run_until_cancelled(pulled).await else {
+                let pulled = pull(
+                    ctx,
+                    &run.operation.uid,
+                    self.machine,
+                    &inspection.talos,
+                    &inspection.images,
+                    &orders.version,
+                );
+                let Err(why) = pulled.await else {
                     run.state.pulled = true;
                     return Ok(Outcome::Again);
                 };
+                outcome = Outcome::After(ctx.settings.retry / 6);
                 Report::Blocked(why)
             }
             Step::AcquireLock => {
-                let Err(refused) = run.acquire(ctx, false).await else {
+                let Err(refused) = run.acquire(ctx, Priority::Upgrade, false).await else {
                     return Ok(Outcome::Again);
                 };
                 outcome = Outcome::After(refused.again);
@@ -190,14 +203,7 @@ async fn settle(
     run: &mut Run<State>,
     machine: &TalosMachine,
 ) -> Result<Outcome, PassError> {
-    let stored = match &run.state.overwritten {
-        Some(edit) => ctx
-            .encryption_key()
-            .await
-            .ok()
-            .and_then(|key| edit.encrypt(key)),
-        None => None,
-    };
+    let stored = overwrite::to_store(ctx, run.state.overwritten.as_ref()).await?;
     let outcome = run
         .settle(ctx, machine, |status| {
             status.overwritten_configuration = stored;

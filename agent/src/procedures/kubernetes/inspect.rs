@@ -17,9 +17,11 @@ use kube::ResourceExt as _;
 use super::contract::Block;
 use crate::cluster::components::{self, ComponentError, Images};
 use crate::cluster::facts::{Answer, TargetFact};
-use crate::cluster::owner::duplicate_cluster;
 use crate::cluster::probe::look;
+use crate::engine::pull::{NotPulled, Pull};
 use crate::runtime::context::Context;
+use ichor_api::kubernetes::KubernetesReason::PullingImages;
+use ichor_rules::disruption::duplicate_cluster;
 
 /// Connects to the machine, and checks that it is the recorded one and has finished booting.
 pub async fn connect(
@@ -150,26 +152,29 @@ impl Inspection {
 /// Pulls `version` of each image. Talos skips those that it already has.
 pub async fn pull(
     ctx: &Context,
+    operation_uid: &str,
+    machine: &str,
     talos: &TalosClient,
     images: &Images,
     version: &Version,
 ) -> Result<(), Block> {
-    for (&component, image) in images {
+    let images = images.iter().map(|(&component, image)| {
         let namespace = if component == Component::Kubelet {
             Namespace::System
         } else {
             Namespace::Cri
         };
-        let image = retag(image, version);
-        if let Err(error) = talos
-            .pull_image(&image, namespace, ctx.settings.pull_deadline)
-            .await
-        {
-            let message = format!(
-                "failed to pull {image}: {error}. Check the version and the registry; the agent keeps retrying"
-            );
-            return Err(Block::new(ImageUnavailable.as_str(), printable(&message)));
+        (retag(image, version), namespace)
+    });
+    let polled = Pull::of(ctx, operation_uid, machine, images.collect())
+        .await
+        .poll(ctx, talos)
+        .await;
+    polled.map_err(|why| match why {
+        NotPulled::Pulling => Block::new(PullingImages.as_str(), format!("pulling the images of Kubernetes {version}")),
+        NotPulled::Failed(image, error) => {
+            let message = format!("failed to pull {image}: {error}. Check the version and the registry; the agent keeps retrying");
+            Block::new(ImageUnavailable.as_str(), printable(&message))
         }
-    }
-    Ok(())
+    })
 }

@@ -3,8 +3,8 @@
 use ichor_api::kubernetes::KubernetesReason::{ConfigurationInProgress, DowntimeNotAllowed};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_rules::DirectReader;
+use ichor_rules::membership::may_be_member;
 use ichor_upgrade::kubernetes::{Component, image_version};
-use ichor_upgrade::running::is_member;
 use kube::ResourceExt as _;
 
 use super::contract::{Block, Orders, Rollout, Subject};
@@ -49,7 +49,7 @@ pub(super) async fn observe(
     let machine = machines.iter().find(|m| m.name_any() == name).cloned();
     let is_peer = |m: &&TalosMachine| {
         m.is_control_plane()
-            && is_member(m)
+            && may_be_member(m)
             && m.name_any() != name
             && !operation.skips(&m.name_any())
     };
@@ -95,6 +95,7 @@ pub(super) async fn observe(
                 .as_ref()
                 .is_none_or(TalosMachine::is_being_deleted),
         is_held: orders.is_held,
+        awaits_recovery: orders.awaits_recovery,
         in_flight: orders.in_flight,
         lock_held: run.lock.is_held(),
         pulled: run.state.pulled,
@@ -121,6 +122,7 @@ pub(super) async fn observe(
     let is_stable = ready_for.is_some_and(|time| time >= ctx.settings.configuration_health / 12);
     // A new kubelet may replace the static pods, whose old status stays Ready for some seconds.
     let may_restart = observed.orders.components == Component::ALL
+        && !observed.orders.awaits_recovery
         && waited < Some(ctx.settings.configuration_health / 2);
     observed.facts.found = if is_stable && !may_restart {
         Found::Stable

@@ -13,6 +13,7 @@ fn in_flight(found: Found) -> Facts {
         skip: None,
         is_abandoned: false,
         is_held: false,
+        awaits_recovery: false,
         in_flight: true,
         lock_held: true,
         pulled: true,

@@ -2,14 +2,14 @@
 
 use ichor_api::operation::NodeOperation;
 use ichor_api::{TalosCluster, TalosMachine};
-use ichor_rules::Check;
 use ichor_rules::belonging::{Belonging, belonging};
-use ichor_rules::etcd::{LiveEtcd, Member, Target, away, nobody_else_leaves, why_unhealthy};
+use ichor_rules::etcd::{Member, why_unhealthy};
 use ichor_rules::shell::Command;
 
 use super::decide::{MemberError, Seen};
 use crate::cluster::etcd::Observation;
 use crate::cluster::facts::{NodeFact, TargetFact};
+use kube::ResourceExt as _;
 
 /// Why the machine cannot be rebooted or powered off, now or later.
 pub fn impossible(
@@ -58,12 +58,26 @@ pub fn node_ready(node: &NodeFact, target: &TargetFact) -> Option<bool> {
 pub fn identify(machine: &TalosMachine, target: TargetFact, node: &NodeFact) -> Seen {
     let recorded = machine.identity();
     let address = &machine.spec.address;
+    let expected = recorded.hardware_uuid.as_deref().unwrap_or_default();
     match (target, node) {
         (TargetFact::Answers(answer), _)
-            if recorded.node_id.as_ref() != Some(&answer.node_id)
-                || recorded.hardware_uuid.as_deref().unwrap_or_default()
-                    != answer.hardware_uuid =>
+            if recorded.node_id.as_ref() == Some(&answer.node_id)
+                && expected != answer.hardware_uuid =>
         {
+            let accept = Command::new("kubectl annotate tm")
+                .arg(machine.name_any())
+                .arg(format_args!(
+                    "{}={}",
+                    ichor_api::names::ACCEPT_HARDWARE,
+                    answer.hardware_uuid
+                ))
+                .namespace(machine.namespace().unwrap_or_default());
+            Seen::Other(format!(
+                "the machine at {address} has the recorded Talos node ID, but the hardware UUID {} instead of {expected}. If its mainboard or firmware has changed: {accept}",
+                answer.hardware_uuid
+            ))
+        }
+        (TargetFact::Answers(answer), _) if recorded.node_id.as_ref() != Some(&answer.node_id) => {
             Seen::Other(format!(
                 "the machine at {address} is a different one or was reinstalled (hardware UUID {}, Talos node ID {}). Check spec.address",
                 answer.hardware_uuid, answer.node_id
@@ -90,26 +104,4 @@ pub fn check_member(name: &str, observation: Option<&Observation>) -> Result<(),
         Some(member) => Err(MemberError::Unhealthy(why_unhealthy(&[member]))),
         None => Err(MemberError::NotListed),
     }
-}
-
-pub fn away_checks(
-    member_id: Option<u64>,
-    live: Option<&LiveEtcd>,
-    request: &NodeOperation,
-    leaving: &[String],
-) -> Vec<Check> {
-    let name = &request.machine_ref.name;
-    let target = Target {
-        machine: name,
-        member_id,
-        unhealthy_long: false,
-    };
-    let unknown = LiveEtcd::NoList {
-        endpoints: Vec::new(),
-        no_leader_for_long: false,
-    };
-    vec![
-        away(live.unwrap_or(&unknown), target, request.is_override()),
-        nobody_else_leaves(name, leaving),
-    ]
 }

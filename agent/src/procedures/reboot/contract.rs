@@ -8,6 +8,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use crate::cluster::error::PassError;
 use crate::runtime::context::Context;
 use crate::runtime::timers::Timers;
+use crate::runtime::waiters::Priority;
 
 // The reasons of a machine's progress that the rollout acts on.
 pub const STAGING: &str = "Staging";
@@ -37,7 +38,7 @@ pub trait Rollout: Sync {
         timer: &mut Timers<()>,
         subject: Subject<'_>,
         all: &[TalosMachine],
-    ) -> Option<String>;
+    ) -> Staging;
 
     fn after_reboot(&self, machine: &TalosMachine, ended_boot: &str) -> BootOutcome;
 
@@ -65,9 +66,19 @@ pub trait Rollout: Sync {
     ) -> kube::Result<TalosOperation>;
 }
 
+/// Whether the configuration changes that a reboot should apply are staged.
+pub enum Staging {
+    Settled,
+    Awaited(String),
+    /// The reboot exists only for changes that cannot be staged now, so the machine is skipped.
+    Impossible(String),
+}
+
 /// What the operation asks of one machine.
 pub struct Orders {
     pub request: NodeOperation,
+    /// The place in the queue for the cluster lock, unless the reboot is a repair.
+    pub priority: Priority,
     /// Whether the machine is in flight. `None` for an operation on a single machine.
     pub in_flight: Option<bool>,
     pub pause: Option<Pause>,
@@ -110,6 +121,7 @@ pub struct Progress<'a> {
     pub ended_boot: Option<&'a str>,
     /// Replaces the machine's recorded DaemonSets.
     pub daemon_sets: Option<&'a [AwaitedDaemonSet]>,
+    pub blocking_pod: Option<&'a ichor_api::machine::DrainPodStatus>,
 }
 
 /// The result of the boot-time changes that a reboot has activated.

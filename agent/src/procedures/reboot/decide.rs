@@ -94,8 +94,8 @@ pub struct Snapshot {
     /// Whether the Node was drained under this lock.
     pub drained: bool,
     pub drain: DrainFact,
-    /// A machine whose removal is waiting for the lock. Removals have priority.
-    pub removal_waits: Option<String>,
+    /// The work that a blocked drain yields the lock to.
+    pub rival: Option<String>,
     pub forfeit_tried: bool,
     /// How long a rule or the drain has blocked the operation.
     pub waited: Duration,
@@ -320,12 +320,6 @@ fn begin(s: &Snapshot) -> Step {
         let reason = check.reason.unwrap_or(BlockedReason::Held);
         return blocked(reason, check.to_string());
     }
-    if let Some(machine) = s.removal_waits.as_ref().filter(|_| !s.lock_held) {
-        return blocked(
-            BlockedReason::Yielded,
-            format!("waiting for the removal of {machine}, which has priority"),
-        );
-    }
     if let Some(message) = s.staging.clone() {
         return Step::AwaitStaging { message };
     }
@@ -340,12 +334,10 @@ fn begin(s: &Snapshot) -> Step {
             if s.waited >= s.limits.begin {
                 return blocked(BlockedReason::DrainFailed, message);
             }
-            if let Some(machine) = &s.removal_waits {
+            if let Some(rival) = &s.rival {
                 return blocked(
                     BlockedReason::Yielded,
-                    format!(
-                        "the drain is blocked, so the removal of {machine} runs first: {message}"
-                    ),
+                    format!("the drain is blocked, so {rival} runs first: {message}"),
                 );
             }
         }

@@ -85,9 +85,15 @@ pub(super) async fn drain(
             (pass, message)
         }
     };
+    let pods = &pass.status.pods;
+    observed.blocking_pod = pods
+        .iter()
+        .find(|pod| pod.budget.is_some())
+        .or(pods.first())
+        .cloned();
     report(ctx, observed, Running, "DrainFailed", &message, None).await?;
     let timed_out = matches!(run.state.drain.fact, DrainFact::TimedOut { .. });
-    Ok(if timed_out || observed.snapshot.removal_waits.is_some() {
+    Ok(if timed_out || observed.snapshot.rival.is_some() {
         // The next pass pauses or yields.
         Outcome::Again
     } else {

@@ -26,6 +26,7 @@ use crate::engine::send::{Unsent, send};
 use crate::engine::steps::{Run, WhileWaiting, forfeit, next_probe};
 use crate::runtime::context::Context;
 use crate::runtime::failpoint;
+use ichor_api::reason::Reason;
 
 /// Reboots or shuts down the named machine.
 pub struct Reboot<'a>(pub &'static dyn Rollout, pub &'a str);
@@ -84,6 +85,21 @@ async fn execute(
     let soon = Outcome::After(retry.min(Duration::from_secs(2)));
     let in_flight = observed.orders.in_flight == Some(true);
     match step {
+        Step::Blocked {
+            reason: BlockedReason::EtcdUnhealthy,
+            ..
+        } if observed.is_sole_voter && observed.operation.is_automatic() => {
+            let message = "this is the only control plane, so the Kubernetes API would be down too. To accept that, set spec.rollout.allowDowntime to true";
+            block(
+                ctx,
+                run,
+                observed,
+                Pending,
+                Reason::DowntimeNotAllowed.as_str(),
+                message,
+            )
+            .await
+        }
         Step::Blocked { reason, message } => {
             block(ctx, run, observed, Pending, reason.as_str(), &message).await
         }
@@ -146,7 +162,7 @@ async fn execute(
             Ok(soon)
         }
         Step::AcquireLock => {
-            let Err(refused) = run.acquire(ctx, false).await else {
+            let Err(refused) = run.acquire(ctx, observed.priority(), false).await else {
                 failpoint::hit("reboot-after-acquire");
                 return Ok(Outcome::Again);
             };
@@ -280,6 +296,7 @@ async fn note_daemon_sets(ctx: &Context, observed: &mut Observed) -> Result<bool
             message: "requesting the reboot",
             ended_boot: None,
             daemon_sets: Some(&running),
+            blocking_pod: None,
         };
         observed.operation = record(ctx, observed, progress).await?;
     }

@@ -20,7 +20,7 @@ mod tests;
 
 pub use contract::{
     AWAITING_DAEMON_SETS, BootOutcome, COMING_BACK, Checkpoint, DRAIN, Orders, Pause, Progress,
-    Refusal, Rollout, SKIPPED, STAGING, Subject,
+    Refusal, Rollout, SKIPPED, STAGING, Staging, Subject,
 };
 pub use execute::Reboot;
 pub use install::{has_work, prepare};

@@ -15,23 +15,27 @@ use ichor_talos::TalosClient;
 use ichor_talos::config::TalosConfig;
 use kube::Client;
 
-use super::assess::{away_checks, check_member, identify, impossible, node_ready};
+use super::assess::{check_member, identify, impossible, node_ready};
+use super::contract::Staging;
 use super::contract::{BootOutcome, Checkpoint, Orders, Pause, Rollout, Subject};
 use super::decide::{DaemonSetFact, InstallFact, Limits, Seen, Snapshot};
 use super::expiry::has_expired;
 use super::state::{State, Timer};
 use super::{daemon_sets, install};
-use crate::cluster::activity::waits_for_lock;
 use crate::cluster::error::PassError;
 use crate::cluster::etcd::{self, Observation, ever_listed};
 use crate::cluster::facts::{DrainFact, NodeFact};
-use crate::cluster::owner::{self, Owner, duplicate_cluster};
+use crate::cluster::owner::{self, Owner};
 use crate::cluster::peers::leaving;
 use crate::cluster::probe::{complete, look, node_name, read_node};
-use crate::cluster::{control_plane, last_worker, machines};
+use crate::cluster::safeguards::Safeguards;
+use crate::cluster::{control_plane, machines};
 use crate::engine::steps::Run;
 use crate::runtime::context::Context;
 use crate::runtime::time::elapsed;
+use crate::runtime::waiters::Priority;
+use ichor_rules::disruption::Disruption;
+use ichor_rules::reader::FreshMachines;
 
 /// Boxed, because every move of these objects takes several KiB of stack in an unoptimized build.
 pub type Observed = Box<Inputs>;
@@ -55,6 +59,8 @@ pub struct Inputs {
     pub install: Box<install::Details>,
     /// The DaemonSets that have not recovered from the reboot.
     pub lost: Vec<AwaitedDaemonSet>,
+    /// Set by a drain that is blocked.
+    pub blocking_pod: Option<ichor_api::machine::DrainPodStatus>,
 }
 
 impl Inputs {
@@ -62,6 +68,16 @@ impl Inputs {
     pub fn entry(&self) -> Option<&OperationMachine> {
         let mut entries = self.operation.status.as_ref()?.machines.iter();
         entries.find(|m| m.name == self.snapshot.machine)
+    }
+
+    pub fn priority(&self) -> Priority {
+        if self.snapshot.node_ready == Some(false)
+            || self.machine.as_ref().is_some_and(is_reverting)
+        {
+            Priority::Repair
+        } else {
+            self.orders.priority
+        }
     }
 
     pub fn is_paused_for(&self, reason: &str) -> bool {
@@ -164,11 +180,13 @@ pub(super) async fn observe(
         intent: None,
         drained: run.state.drained,
         drain: run.state.drain.fact.clone(),
-        removal_waits: None,
+        rival: None,
         forfeit_tried: run.state.forfeit_tried,
+        // Only a user's consent expires.
         waited: orders
             .blocked_since
             .as_ref()
+            .filter(|_| !operation.is_automatic())
             .map(elapsed)
             .unwrap_or_default(),
         away: lasted(run, Timer::Away, left_boot.is_some(), now),
@@ -193,9 +211,11 @@ pub(super) async fn observe(
         is_sole_voter: false,
         install: Box::default(),
         lost: Vec::new(),
+        blocking_pod: None,
     });
     Box::pin(probe(ctx, run, &mut observed, &machines, now)).await?;
     Box::pin(install::observe(ctx, &mut observed)).await;
+    observed.snapshot.rival = run.drain_rival(ctx, observed.priority(), &run.state.drain);
     if observed.snapshot.left_boot.is_some()
         && (recovered || observed.snapshot.node_ready == Some(true))
     {
@@ -220,7 +240,7 @@ async fn probe(
     ctx: &Context,
     run: &mut Run<State>,
     observed: &mut Observed,
-    machines: &[TalosMachine],
+    machines: &FreshMachines,
     now: Duration,
 ) -> Result<(), PassError> {
     let (Some(found), Some(of)) = (&observed.machine, &observed.cluster) else {
@@ -331,24 +351,30 @@ async fn probe(
     let facts = run.intents.observe(ctx, found, now).await?;
     snapshot.intent = facts.map(|facts| (facts, ours));
     if is_starting {
-        if found.is_control_plane() {
-            let live = observation.as_ref().map(|o| &o.live);
-            let own_member = match &snapshot.seen {
-                Seen::Machine(answer) => answer.member_id,
-                _ => None,
-            };
-            let own_member = own_member.or_else(|| member_id_of(found));
-            if !repairs_sole_voter {
-                snapshot.checks = away_checks(own_member, live, request, &leaving);
-            }
+        let member_id = match &snapshot.seen {
+            Seen::Machine(answer) => answer.member_id,
+            _ => None,
+        };
+        let may_be_last = is_repair || found.consents(names::ALLOW_LAST_WORKER);
+        let safeguards = Safeguards {
+            cluster: of,
+            machine: found,
+            machines,
+            etcd: observation.as_ref(),
+            member_id: member_id.or_else(|| member_id_of(found)),
+            leaving: Some(&leaving),
+            allows_downtime: request.is_override() || (may_be_last && !found.is_control_plane()),
+            waits_for_others: !operation.is_rollout()
+                && !is_repair
+                && snapshot.node_ready != Some(false),
+            requester: &run.operation.uid,
+            lists_clusters: false,
+        };
+        snapshot.checks = if repairs_sole_voter {
+            Vec::from_iter(ichor_rules::disruption::duplicate_cluster(of))
         } else {
-            let waived =
-                is_repair || request.is_override() || found.consents(names::ALLOW_LAST_WORKER);
-            let check = Box::pin(last_worker::check(ctx, of, machines, found, waived)).await;
-            let uid = &run.operation.uid;
-            snapshot.checks = vec![last_worker::or_queued(ctx, of, uid, check)];
-        }
-        snapshot.checks.extend(duplicate_cluster(of));
+            Box::pin(safeguards.check(ctx, Disruption::Reboot)).await?
+        };
         // The installer validates only the active configuration, so an upgrade stages nothing.
         if !snapshot.shutdown
             && !operation.installs_talos()
@@ -362,7 +388,13 @@ async fn probe(
                 machine: Some(found),
                 cluster: Some(of),
             };
-            snapshot.staging = rollout.before_reboot(ctx, timer, subject, machines);
+            match rollout.before_reboot(ctx, timer, subject, machines) {
+                Staging::Settled => {}
+                Staging::Awaited(message) => snapshot.staging = Some(message),
+                Staging::Impossible(message) => {
+                    snapshot.skip = snapshot.skip.take().or(Some(message))
+                }
+            }
         }
         let status = found.status.iter();
         let mut given = status.flat_map(|status| &status.configuration);
@@ -370,8 +402,6 @@ async fn probe(
         // Talos has ended an older trial, whatever the status says.
         let tried = lasted(run, Timer::Trial, tries, now);
         snapshot.tries = tries && tried < ctx.settings.configuration_trial;
-        let removal = machines.iter().find(|other| waits_for_lock(other));
-        snapshot.removal_waits = removal.and_then(|other| other.metadata.name.clone());
     }
     let members = observation.as_ref().and_then(Observation::members);
     observed.is_sole_voter = members.is_some_and(|members| members.voters().count() == 1);

@@ -28,6 +28,10 @@ pub(super) async fn report(
         ended_boot,
         // Only those that a finished machine has lost stay on record.
         daemon_sets: phase.is_over().then_some(&observed.lost),
+        blocking_pod: observed
+            .blocking_pod
+            .as_ref()
+            .filter(|_| reason == "DrainFailed"),
     };
     record(ctx, observed, progress).await
 }

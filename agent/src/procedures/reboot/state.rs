@@ -1,5 +1,6 @@
 //! The in-memory state of one machine's reboot. After a restart, every wait starts again.
 
+use crate::cluster::overwrite::Overwritten;
 use crate::engine::drain::DrainState;
 use crate::runtime::context::ObjectState;
 use crate::runtime::settings::Settings;
@@ -29,6 +30,8 @@ pub struct State {
     pub contested: bool,
     /// The operation was paused at the last pass.
     pub was_paused: bool,
+    /// A concurrent edit that pinning the images overwrote, until it is stored in the machine's status.
+    pub overwritten: Option<Overwritten>,
 }
 
 impl ObjectState for State {
@@ -43,6 +46,7 @@ impl ObjectState for State {
             forfeit_tried: false,
             contested: false,
             was_paused: false,
+            overwritten: None,
         }
     }
 }

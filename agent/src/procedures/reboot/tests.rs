@@ -57,7 +57,7 @@ pub fn ready() -> Snapshot {
         left_boot: None,
         drained: true,
         drain: DrainFact::Open,
-        removal_waits: None,
+        rival: None,
         forfeit_tried: false,
         waited: Duration::ZERO,
         away: Duration::ZERO,
@@ -310,13 +310,13 @@ fn removals_come_first() {
     let waits = Some("worker-2".to_owned());
     let free = Snapshot {
         lock_held: false,
-        removal_waits: waits.clone(),
+        rival: waits.clone(),
         ..ready()
     };
     let blocked = Snapshot {
         drain,
         drained: false,
-        removal_waits: waits,
+        rival: waits,
         ..ready()
     };
     for snapshot in [free, blocked] {

@@ -290,12 +290,13 @@ fn drain(s: &Snapshot) -> Step {
     match &s.drain {
         DrainFact::Blocked { message } => {
             if let Some(waiter) = &s.urgent_waiter {
-                return blocked(
-                    BlockedReason::Yielded,
-                    format!(
+                return Step::Blocked {
+                    reason: BlockedReason::Yielded,
+                    message: format!(
                         "the drain is blocked, so {waiter} runs first and this removal restarts afterward: {message}"
                     ),
-                );
+                    undo_cordon: true,
+                };
             }
         }
         DrainFact::TimedOut { .. } | DrainFact::Open => {}

@@ -318,7 +318,13 @@ async fn acquire(
     // A control plane's removal and a teardown may end a transition.
     let completes = observed.snapshot.machine.is_control_plane()
         || !matches!(observed.snapshot.governing, ClusterState::Cluster);
-    let lock = match run.request_lock(ctx, completes).await {
+    let cluster_uid = observed
+        .cluster
+        .as_ref()
+        .and_then(|c| c.metadata.uid.as_deref());
+    let priority =
+        super::waiting::priority(ctx, &observed.machine, cluster_uid.unwrap_or_default()).await;
+    let lock = match run.request_lock(ctx, priority, completes).await {
         Ok(lock) => lock,
         Err(refused) => {
             let (reason, message) = (refused.reason, &refused.message);
@@ -617,6 +623,7 @@ mod tests {
     #[test]
     fn intent_key_survives_serialization() {
         let intent = ichor_api::machine::Intent {
+            sender: None,
             step: "Reset".into(),
             operation: "removal/TalosMachine/cp-1/1".into(),
             instance: "pod".into(),

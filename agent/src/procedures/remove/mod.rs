@@ -4,7 +4,6 @@
 
 mod assess;
 mod cancel;
-mod checks;
 mod data;
 pub mod decide;
 mod drain;

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use ichor_api::conditions::{IntentStep, RemovalStep};
 use ichor_api::{TalosCluster, TalosMachine};
-use ichor_rules::etcd::nobody_else_leaves;
 use ichor_rules::reader::{FreshMachines, ReadError};
 use ichor_rules::taken_back::with_taken_back;
 use ichor_talos::TalosClient;
@@ -14,12 +13,11 @@ use k8s_openapi::api::core::v1::Namespace;
 use kube::Client;
 
 use super::assess::{Scope, cluster_state, counts_towards_hold, machine_facts};
-use super::checks::checks;
 use super::data;
 use super::facts::{ClusterState, DrainFact, Limits, MachineFacts, NodeFact, Snapshot, TargetFact};
 use super::identity::acted_on;
 use super::state::State;
-use super::waiting::{drain_moved, urgent_waiter};
+use super::waiting::{drain_moved, priority};
 use crate::cluster::error::PassError;
 use crate::cluster::etcd::{self, ever_listed};
 use crate::cluster::facts::IntentFacts;
@@ -29,10 +27,13 @@ use crate::cluster::machines::related;
 use crate::cluster::owner;
 use crate::cluster::peers::leaving;
 use crate::cluster::probe::{complete, look, read_node};
+use crate::cluster::safeguards::Safeguards;
 use crate::engine::steps::Run;
 use crate::runtime::context::Context;
 use crate::runtime::credentials::CredentialsError;
 use crate::runtime::time::elapsed;
+use ichor_rules::disruption::Disruption;
+use ichor_rules::owners::member_id_of;
 
 /// The facts for one decision, and the objects and connections to act on.
 pub struct Observed {
@@ -159,19 +160,32 @@ pub(super) async fn observe(
     let resetting = intent.as_ref().is_some_and(|i| i.call == IntentStep::Reset);
     let mut waits = run.state.note_probe(resetting, &target, now_after);
 
-    let mut checks = match (&governing, &cluster) {
-        (ClusterState::Cluster, Some(cluster)) => {
-            let (etcd, lock_held) = (observation.as_ref(), run.lock.is_held());
-            checks(ctx, &machine, &machines, cluster, etcd, lock_held).await?
-        }
-        _ => Vec::new(),
-    };
     // An unhealthy member may leave regardless of its peers, because that repairs the cluster.
     let members = observation.as_ref().and_then(|o| o.members());
     let mut members = members.into_iter().flat_map(|members| &members.all);
-    if scope.peers && members.any(|m| m.machine.as_ref() == Some(&key.name) && m.healthy_voter()) {
-        checks.push(nobody_else_leaves(&key.name, &leaving));
-    }
+    let votes = members.any(|m| m.machine.as_ref() == Some(&key.name) && m.healthy_voter());
+    let removal = machine.status.as_ref().and_then(|s| s.removal.as_ref());
+    let mut checks = match (&governing, &cluster) {
+        (ClusterState::Cluster, Some(cluster)) => {
+            let safeguards = Safeguards {
+                cluster,
+                machine: &machine,
+                machines: &machines,
+                etcd: observation.as_ref(),
+                member_id: member_id_of(&machine),
+                leaving: (scope.peers && votes).then_some(&leaving),
+                allows_downtime: machine.is_past_leave()
+                    || machine.consents(ichor_api::names::ALLOW_LAST_WORKER)
+                    || removal.is_some_and(|r| r.last_worker_waived_by.is_some()),
+                waits_for_others: node_down == Some(false) && !machine.is_past_leave(),
+                requester: &key.uid,
+                // The final check before a call also appears to have no lock.
+                lists_clusters: !run.lock.is_held(),
+            };
+            Box::pin(safeguards.check(ctx, Disruption::Remove)).await?
+        }
+        _ => Vec::new(),
+    };
     if let (ClusterState::Cluster, Some(cluster), TargetFact::Answers(_)) =
         (&governing, &cluster, &target)
     {
@@ -182,7 +196,6 @@ pub(super) async fn observe(
         checks.extend(kept.map(|kept| data::check(&machine, &kept)));
     }
     let is_refused = counts_towards_hold(&facts, &checks);
-    let removal = machine.status.as_ref().and_then(|s| s.removal.as_ref());
     let refused = removal.and_then(|r| r.blocked_since.as_ref()).map(elapsed);
     waits.refused = refused.filter(|_| !data::defers_hold(&machine, &checks));
     let timed_out = run.state.drain_key.as_deref();
@@ -191,8 +204,13 @@ pub(super) async fn observe(
     {
         run.state.drain.restart();
     }
-    let urgent_waiter =
-        urgent_waiter(ctx, &machine, &machines, cluster.as_ref(), &cluster_uid).await;
+    let priority = priority(ctx, &machine, &cluster_uid).await;
+    let urgent_waiter = match &cluster {
+        Some(cluster) if cluster.is_being_deleted() => {
+            Some("the deletion of the TalosCluster".into())
+        }
+        _ => run.drain_rival(ctx, priority, &run.state.drain),
+    };
     let mut snapshot = Snapshot {
         machine: facts,
         governing,

@@ -1,4 +1,4 @@
-//! Decides when a timed-out drain is retried, and which operations take priority over a blocked drain.
+//! Decides when a timed-out drain is retried, and how urgent a removal is.
 
 use ichor_api::machine::DrainPodStatus;
 use ichor_api::{TalosCluster, TalosMachine};
@@ -8,9 +8,9 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::Client;
 
-use crate::cluster::activity::{self, waits_for_lock};
 use crate::cluster::etcd;
 use crate::runtime::context::Context;
+use crate::runtime::waiters::Priority;
 
 /// A key for the inputs of a timed-out drain: its options, and the pods and PodDisruptionBudgets
 /// that blocked it.
@@ -67,42 +67,12 @@ pub(super) async fn drain_moved(
     key != Some(drain_key(machine, cluster, &pods).as_str())
 }
 
-/// Describes a more urgent operation that is waiting for the lock.
-pub(crate) async fn urgent_waiter(
-    ctx: &Context,
-    machine: &TalosMachine,
-    machines: &[TalosMachine],
-    cluster: Option<&TalosCluster>,
-    cluster_uid: &str,
-) -> Option<String> {
-    if cluster.is_some_and(TalosCluster::is_being_deleted) {
-        return Some("the deletion of the TalosCluster".into());
+/// The removal's place in the queue for the cluster lock.
+pub(super) async fn priority(ctx: &Context, machine: &TalosMachine, cluster_uid: &str) -> Priority {
+    match member_id_of(machine) {
+        _ if leave_confirmed(machine) => Priority::FinishingRemoval,
+        _ if !machine.is_control_plane() => Priority::WorkerRemoval,
+        Some(id) if etcd::has_failed(ctx, cluster_uid, id).await => Priority::FailedMemberRemoval,
+        _ => Priority::ControlPlaneRemoval,
     }
-    for other in machines {
-        if other.is_control_plane() && activity::is_joining(other) {
-            let name = other.metadata.name.as_deref().unwrap_or_default();
-            return Some(format!("the join of control plane {name}"));
-        }
-        if !waits_for_lock(other) || other.metadata.uid == machine.metadata.uid {
-            continue;
-        }
-        let name = other.metadata.name.as_deref().unwrap_or_default();
-        if leave_confirmed(other) {
-            return Some(format!(
-                "the removal of {name}, which has already left etcd,"
-            ));
-        }
-        if !other.is_control_plane() {
-            continue;
-        }
-        if !machine.is_control_plane() {
-            return Some(format!("the removal of control plane {name}"));
-        }
-        if let Some(id) = member_id_of(other)
-            && etcd::has_failed(ctx, cluster_uid, id).await
-        {
-            return Some(format!("the removal of the unhealthy control plane {name}"));
-        }
-    }
-    None
 }

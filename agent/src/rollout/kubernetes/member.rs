@@ -14,6 +14,7 @@ use crate::engine::steps::Run;
 use crate::procedures::kubernetes::{Block, Orders, Report, Rollout, Subject, UpgradeComponents};
 use crate::procedures::reboot::{self, Checkpoint, Progress, Rollout as _, SKIPPED};
 use crate::rollout::member::Member;
+use crate::rollout::progress::awaits_recovery;
 use crate::rollout::progress::entry;
 use crate::rollout::{boot_changes, requests};
 use crate::runtime::context::Context;
@@ -78,6 +79,7 @@ impl Rollout for StepMember {
                 subject.machine.is_some_and(TalosMachine::is_control_plane),
             ),
             in_flight: own.phase == Running,
+            awaits_recovery: awaits_recovery(operation, own),
             is_held: operation.is_being_deleted()
                 || requests::pause(operation, subject.cluster).is_some(),
             skip: requests::skip(subject)
@@ -127,6 +129,7 @@ impl Rollout for StepMember {
             message,
             ended_boot: None,
             daemon_sets: None,
+            blocking_pod: None,
         };
         let operation = Member.record(ctx, borrowed(subject), progress).await?;
         if matches!(report, Report::Paused(_) | Report::Skipped(_)) {

@@ -55,7 +55,7 @@ impl Upgrade<'_> {
         }
 
         // A retry must not hide the failure.
-        if !self.reports(ImageUnavailable) {
+        if !self.reports(ImageUnavailable) && !self.reports(PullingImages) {
             let message = format!(
                 "pulling the images of Kubernetes {} on {}",
                 self.version,
@@ -68,10 +68,16 @@ impl Upgrade<'_> {
             .included()
             .map(|machine| Box::pin(self.pull(machine, &images[&machine.name_any()])))
             .collect();
-        futures::stream::iter(pulls)
-            .buffered(CONCURRENCY)
-            .try_collect::<()>()
-            .await?;
+        let mut pulls = futures::stream::iter(pulls);
+        while let Some(batch) = pulls.by_ref().chunks(CONCURRENCY).next().await {
+            let unfinished = futures::future::join_all(batch)
+                .await
+                .into_iter()
+                .filter_map(Result::err);
+            if let Some(why) = unfinished.min_by_key(|why| why.reason == PullingImages.as_str()) {
+                return Err(why.into());
+            }
+        }
         Ok(from)
     }
 
@@ -94,7 +100,15 @@ impl Upgrade<'_> {
     async fn pull(&self, machine: &TalosMachine, images: &Images) -> Result<(), Block> {
         let pulled = async {
             let (_, talos) = connect(self.ctx, self.cluster, machine).await?;
-            pull(self.ctx, &talos, images, &self.version).await
+            pull(
+                self.ctx,
+                &self.operation.uid().unwrap_or_default(),
+                &machine.name_any(),
+                &talos,
+                images,
+                &self.version,
+            )
+            .await
         };
         Box::pin(pulled)
             .await
@@ -104,8 +118,9 @@ impl Upgrade<'_> {
     fn on_machine(&self, machine: &TalosMachine, why: Block) -> Block {
         let name = machine.name_any();
         let mut sentences = vec![format!("{name}: {}", why.message)];
-        sentences
-            .extend((!machine.is_control_plane()).then(|| skip_advice(&self.operation, &name)));
+        let is_skippable =
+            !machine.is_control_plane() && ichor_api::reason::is_obstacle(why.reason);
+        sentences.extend(is_skippable.then(|| skip_advice(&self.operation, &name)));
         Block::new(why.reason, sentences.join(". "))
     }
 
@@ -127,6 +142,7 @@ impl Upgrade<'_> {
                 && self
                     .machines
                     .iter()
+                    .chain(&self.leaving)
                     .all(|m| m.identity().node_name != node.metadata.name)
         });
         unmanaged.map_or(Ok(()), |node| {

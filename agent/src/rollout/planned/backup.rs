@@ -18,6 +18,7 @@ use crate::rollout::gates::Closed;
 use crate::rollout::progress::{entries, entry};
 use crate::runtime::context::Context;
 use crate::runtime::time::elapsed;
+use ichor_rules::membership::may_be_member;
 
 /// An older backup is taken again, for example in the next maintenance window.
 const FRESH: Duration = Duration::from_hours(1);
@@ -28,12 +29,14 @@ enum Before {
     LastControlPlane,
 }
 
-/// Whether `machine` may start. Call it after the other gates, so that the backup is recent.
+/// Whether `machine` may start. A backup is requested only once the machine `is_ready`, which means
+/// that it has passed all other checks. Otherwise a blocked upgrade would take one every hour.
 pub async fn backup_gate(
     ctx: &Context,
     cluster: &TalosCluster,
     operation: &TalosOperation,
     machine: &str,
+    is_ready: bool,
 ) -> Result<(), Closed> {
     if operation.spec.upgrade.is_none() || !cluster.requires_upgrade_backup() {
         return Ok(());
@@ -51,7 +54,7 @@ pub async fn backup_gate(
         message,
     };
     check_backup(cluster).map_err(|blocker| unavailable(blocker.message))?;
-    match Box::pin(request(ctx, cluster, operation, before)).await {
+    match Box::pin(request(ctx, cluster, operation, before, is_ready)).await {
         Ok(closed) => closed.map_or(Ok(()), Err),
         Err(error) => Err(unavailable(format!(
             "failed to request the etcd backup; retrying: {error}"
@@ -85,7 +88,7 @@ fn required(
     };
     let control_planes = machines
         .iter()
-        .filter(|m| m.is_control_plane() && running::is_member(m) && is_behind(m));
+        .filter(|m| m.is_control_plane() && may_be_member(m) && is_behind(m));
     if control_planes.map(|m| m.name_any()).eq([machine]) {
         return Some(Before::LastControlPlane);
     }
@@ -117,6 +120,7 @@ async fn request(
     cluster: &TalosCluster,
     operation: &TalosOperation,
     before: Before,
+    is_ready: bool,
 ) -> Result<Option<Closed>, PassError> {
     let (key, subject) = match before {
         Before::FirstMachine => ("first", "first machine"),
@@ -140,6 +144,9 @@ async fn request(
         .iter()
         .any(|b| is_within(b, ctx.settings.retry * 10))
     {
+        if !is_ready {
+            return Ok(None);
+        }
         let uids = backups.iter().filter_map(TalosOperation::uid).collect();
         let mut backup = super::marked(cluster, "upgrade-backup", &mark, uids);
         backup.spec.etcd_snapshot = Some(EtcdSnapshotOperation::default());

@@ -70,6 +70,7 @@ pub fn hold(
         message,
         targets,
         machines: Vec::new(),
+        planned: None,
         token: hold_token(&cluster.uid().unwrap_or_default()),
     });
 }
@@ -143,9 +144,13 @@ fn start(
         finished_at: None,
         outcome: None,
     });
-    status
-        .history
-        .drain(..status.history.len().saturating_sub(KEPT));
+    // An unfinished operation would add its record again.
+    let mut surplus = status.history.len().saturating_sub(KEPT);
+    status.history.retain(|record| {
+        let is_dropped = surplus > 0 && record.outcome.is_some();
+        surplus -= usize::from(is_dropped);
+        !is_dropped
+    });
     let target = cluster.target_version(component).map(str::parse::<Version>);
     let (reason, what) = match request.to() {
         Some(to) if operation.is_automatic() || target == Some(to.parse()) => return,

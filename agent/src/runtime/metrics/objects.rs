@@ -7,9 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use crate::runtime::time;
 use ichor_api::cluster::{OverrideRecord, TalosClusterStatus};
 use ichor_api::common::find_condition;
-use ichor_api::conditions::{
-    CONFIG_APPLIED, ConfigurationReason as Reason, HEALTHY, REMOVAL, RESTORED, UP_TO_DATE,
-};
+use ichor_api::conditions::{CONFIG_APPLIED, HEALTHY, REMOVAL, RESTORED, UP_TO_DATE};
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine};
 use jiff::SignedDuration;
 use kube::runtime::reflector::Store;
@@ -42,15 +40,7 @@ const CONFIGURATION: (&str, &str) = (
 
 fn unconfigured(machine: &TalosMachine) -> Option<Reading> {
     let told = machine.condition(CONFIG_APPLIED)?;
-    let wants_somebody = [
-        Reason::Conflict,
-        Reason::Refused,
-        Reason::NotWell,
-        Reason::Reverted,
-    ];
-    let is_stopped = wants_somebody
-        .iter()
-        .any(|reason| reason.as_str() == told.reason);
+    let is_stopped = ichor_api::reason::is_obstacle(&told.reason);
     let reason = Some(("reason", told.reason.clone()));
     is_stopped.then(|| (told.last_transition_time.0.as_second(), reason))
 }
@@ -137,7 +127,7 @@ const OF_UPGRADES: [(&str, &str, OfCluster); 4] = [
         "Unix time at which an upgrade began to need attention",
         |status| {
             let condition = find_condition(&status.conditions, UP_TO_DATE)
-                .filter(|c| ichor_upgrade::needs_action(&c.reason))?;
+                .filter(|c| ichor_api::reason::is_obstacle(&c.reason))?;
             Some((
                 condition.last_transition_time.0.as_second(),
                 Some(("reason", condition.reason.clone())),

@@ -129,7 +129,7 @@ impl Rollout {
             } else {
                 DrainFact::Open
             },
-            removal_waits: self.rival(world, Safeguard::YieldDrain),
+            rival: self.rival(world, Safeguard::YieldDrain),
             forfeit_tried: false,
             waited: Duration::ZERO,
             away: if node.power == Power::Dead {

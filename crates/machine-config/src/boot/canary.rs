@@ -45,7 +45,7 @@ impl Reboots {
         let mut reboots = Self::default();
         for operation in active {
             let mut machines = operation.status.iter().flat_map(|status| &status.machines);
-            if allow_downtime && operation.is_automatic() {
+            if allow_downtime && operation.is_automatic() && operation.upgrade_request().is_none() {
                 // A machine has a reason only once its turn has come.
                 let due = machines
                     .clone()
@@ -161,7 +161,11 @@ pub fn hold(
         return Some(Hold::Canary(name));
     }
     let is_staged = is_staged(group, &in_flight(on_record(machine)));
-    if reboots.upgrade_due && !is_staged {
+    // The installer validates only the active configuration. A reboot that is under way goes first.
+    let reboots_next = reboots.queue.contains(&name) || reboots.overridden.contains(&name);
+    let upgrades_next =
+        (reboots.upgrade_due && !reboots_next) || machine.pending_installation().is_some();
+    if upgrades_next && !is_staged {
         return Some(Hold::Upgrade);
     }
     let voters = all.iter().filter(|m| is_voter(m));

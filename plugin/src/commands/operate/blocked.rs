@@ -16,7 +16,7 @@ use kube::api::{DeleteParams, Preconditions};
 use super::progress::{has_report, message};
 use super::{Operate, is_power_cycle, verb};
 use crate::error::{Error, Request};
-use crate::plan::{PlanCheck, gather, rollout};
+use crate::plan::{PlanCheck, gather};
 use crate::resources::{self, OPERATIONS, name_of};
 
 const WHOLE_CLUSTER: &str = "Ichor preserves etcd quorum, so it cannot shut down a whole cluster. Use talosctl shutdown for that: https://github.com/maesh-dev/ichor/blob/main/docs/reboot.md#shut-down-a-whole-cluster";
@@ -54,7 +54,7 @@ impl Operate<'_> {
         let Some(machine) = self
             .machines
             .iter()
-            .find(|m| rollout::is_member(m))
+            .find(|m| ichor_rules::membership::is_member(m))
             .or(self.machines.first())
         else {
             return Ok(());

@@ -55,7 +55,7 @@ impl Advisor<'_> {
                 Advice::note("The agent continues when the other operation releases the cluster lock.")
             }
             Reason::Yielded => {
-                Advice::note("The agent continues after the more urgent removal finishes.")
+                Advice::note("The agent continues after the more urgent work finishes.")
             }
             Reason::LearnerPresent => {
                 Advice::note("The agent continues when the new etcd member becomes a voter.")
@@ -69,6 +69,7 @@ impl Advisor<'_> {
             Reason::LeaveFailed | Reason::ResetFailed | Reason::ReadsTooSlow => {
                 Advice::note("The agent retries every 30 seconds.")
             }
+            Reason::OutcomeUnknown if let Some(advice) = self.stop_sender(machine) => advice,
             Reason::OutcomeUnknown => {
                 Advice::note("No action is needed. Within a few minutes, the agent finds out whether Talos acted on its last request.")
             }

@@ -11,9 +11,17 @@ use super::etcd::{has_left_etcd, rejoin};
 use super::{AUTOMATIC, Advice, Advisor, EDIT_THE_PATCH, annotate, ichor, is_ready, talosctl};
 use crate::resources::{name_of, node_of};
 use crate::view::reachability::{self, is_cut_off};
+use ichor_api::machine::EntryState;
 
 pub(super) fn ready_reason(machine: &TalosMachine) -> Option<Ready> {
     Ready::parse(&machine.condition(READY)?.reason)
+}
+
+/// A patch whose trial has failed on the machine.
+fn failed_patch(machine: &TalosMachine) -> Option<&str> {
+    let mut entries = machine.status.as_ref()?.configuration.iter();
+    let failed = entries.find(|own| own.state == EntryState::Failed && !own.patch.is_empty());
+    failed.map(|own| own.patch.as_str())
 }
 
 impl Advisor<'_> {
@@ -62,8 +70,9 @@ impl Advisor<'_> {
                 Advice::run("Read the etcd log:", talosctl(address, "logs etcd"), "")
             }
             Some(Ready::Maintenance) => self.maintenance(machine),
-            Some(Ready::IdentityMismatch | Ready::DuplicateAddress) => {
-                self.run("Correct spec.address or spec.nodeName:", edit)
+            Some(Ready::DuplicateAddress) => self.run("Correct spec.address or spec.nodeName:", edit),
+            Some(Ready::IdentityMismatch) => {
+                self.run(format!("If the mainboard or firmware of {name} has changed, set the annotation {} to the new UUID. Otherwise, correct spec.address or spec.nodeName:", names::ACCEPT_HARDWARE), edit)
             }
             Some(Ready::DuplicateMachine | Ready::RoleMismatch) => {
                 delete_object("Delete this TalosMachine and leave the machine unchanged:")
@@ -163,6 +172,9 @@ impl Advisor<'_> {
 
     pub(super) fn configuration(&self, machine: &TalosMachine, reason: &str) -> Advice {
         match ConfigurationReason::parse(reason) {
+            Some(ConfigurationReason::RebootPending) if self.group.operations.iter().any(|o| o.spec.reboot.is_some() && !o.phase().is_over()) => {
+                Advice::note("A rolling reboot is under way. Any machine that still needs a reboot is reported when it ends.")
+            }
             Some(ConfigurationReason::RebootPending) => self.run(
                 "To reboot the machines that require it:",
                 reboot_command(&self.group.machines, TalosMachine::waits_for_boot),
@@ -172,6 +184,10 @@ impl Advisor<'_> {
                 Command::new("kubectl ichor config diff"),
             ),
             Some(ConfigurationReason::Reverted) => self.reverted(machine, &[]),
+            Some(ConfigurationReason::Refused) if let Some(patch) = failed_patch(machine) => self.run(
+                format!("Correct or delete TalosConfigPatch {patch}. If the patch did not cause the failure, retry the same value:"),
+                ichor("resume", &format!("tcp/{patch}")),
+            ),
             Some(ConfigurationReason::Refused | ConfigurationReason::NotWell) => self.run(
                 "Correct or delete the TalosConfigPatch. To list the patches:",
                 Command::new("kubectl get tcp"),

@@ -5,11 +5,18 @@ use ichor_api::conditions::{BlockedReason as Reason, RolloutReason};
 use ichor_api::operation::OperationPhase;
 use ichor_rules::shell::Command;
 
+use super::machine::ready_reason;
 use super::{Advice, Advisor, ichor};
 use crate::resources::name_of;
 use crate::view::operation::{action, reset_machine};
 use crate::view::rollout;
 use crate::view::trouble::Trouble;
+use ichor_api::TalosMachine;
+use ichor_api::conditions::MachineReadyReason;
+use ichor_api::reason::{Reason as Cause, Remedy};
+use ichor_rules::membership::is_member;
+use serde_json::json;
+use std::time::Duration;
 
 impl Advisor<'_> {
     pub(super) fn operation(&self, operation: &TalosOperation, matter: &Trouble<'_>) -> Advice {
@@ -32,7 +39,6 @@ impl Advisor<'_> {
         if let Some(gate) = RolloutReason::parse(&matter.on.reason) {
             return self.gate(gate, operation);
         }
-        let can_skip = operation.is_rollout() && rollout::entry(operation, machine).is_some();
         let reason = Reason::parse(&matter.on.reason);
         let control_planes = self
             .group
@@ -41,15 +47,19 @@ impl Advisor<'_> {
             .filter(|m| m.is_control_plane() && m.spec.approved);
         let protected = match reason {
             Some(Reason::LastWorker) => Some("last worker"),
+            _ if matter.on.reason == Cause::DowntimeNotAllowed.as_str() => {
+                Some("only control plane")
+            }
             Some(Reason::EtcdUnhealthy) if control_planes.count() == 1 => {
                 Some("only control plane")
             }
             _ => None,
         };
         if let Some(protected) = protected.filter(|_| operation.planned_for().is_some()) {
-            return Advice::note(format!(
-                "To allow an automatic upgrade of the {protected}, set spec.rollout.allowDowntime."
-            ));
+            return self.run(
+                format!("To allow an automatic upgrade of the {protected}, set spec.rollout.allowDowntime:"),
+                Command::new("kubectl patch tcl").arg(self.group.name).merge_patch(&json!({"spec": {"rollout": {"allowDowntime": true}}})),
+            );
         }
         if let Some(protected) = protected
             && operation.current().is_some_and(|node| !node.is_override())
@@ -62,45 +72,151 @@ impl Advisor<'_> {
             );
             return self.cancel_operation(&text, name);
         }
-        match operation.phase() {
-            OperationPhase::Complete => {
+        let is_stopped = matter.needs_action(self.group);
+        let remedy = Cause::parse(&matter.on.reason)
+            .and_then(Cause::remedy)
+            .filter(|_| is_stopped);
+        let fix = remedy.and_then(|remedy| self.remedy(remedy, operation, matter));
+        match (operation.phase(), fix) {
+            (OperationPhase::Complete, _) => {
                 Advice::note(format!("Power {machine} on to return it to service."))
             }
-            OperationPhase::Paused => Advice {
-                steps: (can_skip && !matter.on.moving)
-                    .then(|| self.skip(operation, machine))
-                    .into_iter()
-                    .chain([self.cancel_operation(
-                        &format!("To cancel the {action} if it is no longer needed"),
-                        name,
-                    )])
-                    .collect(),
-                ..self.run(
-                    format!("To continue the paused {action}, fix the cause, then resume:"),
-                    ichor("resume", name),
-                )
-            },
-            _ if can_skip && reason == Some(Reason::NodeUnreachable) => {
-                self.skip(operation, machine)
+            (OperationPhase::Paused, fix) => self.resume(operation, fix),
+            (_, Some(fix)) => fix,
+            _ if is_stopped => {
+                Advice::note(format!("The {action} continues when the cause is fixed."))
             }
-            _ if reason == Some(Reason::DrainFailed) => self.run(
-                "The agent keeps retrying the drain. To see how to unblock it:",
-                Command::new("kubectl ichor plan")
-                    .arg(if operation.is_rollout() {
-                        "reboot"
-                    } else {
-                        &action
-                    })
-                    .arg(machine),
-            ),
-            _ if matter.wants_somebody() => self.cancel_operation(
-                &format!("The {action} continues when the cause is fixed. To cancel it"),
-                name,
-            ),
             _ => self.cancel_operation(
                 &format!("The {action} continues automatically. To cancel it"),
                 name,
             ),
+        }
+    }
+
+    /// The step that removes the cause for which an operation has stopped, if a command can.
+    fn remedy(
+        &self,
+        remedy: Remedy,
+        operation: &TalosOperation,
+        matter: &Trouble<'_>,
+    ) -> Option<Advice> {
+        let name = &matter.on.name;
+        let machines = || self.group.machines.iter().copied();
+        let machine = machines().find(|m| name_of(&m.metadata) == name);
+        let is_broken = |m: &&TalosMachine| {
+            is_member(m) && ready_reason(m) != Some(MachineReadyReason::Healthy)
+        };
+        let broken_peer = || {
+            machines()
+                .filter(|m| name_of(&m.metadata) != name)
+                .find(is_broken)
+        };
+        let can_skip = operation.is_rollout() && rollout::entry(operation, name).is_some();
+        let skip = || can_skip.then(|| self.skip(operation, name));
+        match remedy {
+            Remedy::RepairMachine => {
+                match machine.filter(|m| is_broken(m) || m.unready_control_plane().is_some()) {
+                    Some(_)
+                        if can_skip
+                            && Cause::parse(&matter.on.reason) != Some(Cause::IdentityMismatch) =>
+                    {
+                        skip()
+                    }
+                    Some(machine) => Some(self.unready(machine)),
+                    None => broken_peer().map(|peer| self.unready(peer)),
+                }
+            }
+            Remedy::RepairPeer => broken_peer().map(|peer| self.unready(peer)),
+            Remedy::RepairCluster => Some(self.blocked(
+                Reason::parse(&matter.on.reason)?,
+                machine.or_else(|| machines().next())?,
+            )),
+            Remedy::UnblockDrain => Some(
+                self.run(
+                    "The agent keeps retrying the drain. To see how to unblock it:",
+                    Command::new("kubectl ichor plan")
+                        .arg(if operation.is_rollout() {
+                            "reboot".to_owned()
+                        } else {
+                            action(operation)
+                        })
+                        .arg(name),
+                ),
+            ),
+            Remedy::StopSender => machines().find_map(|m| self.stop_sender(m)),
+            Remedy::BootImage => Some(self.boot_image(name_of(&machine?.metadata))),
+            Remedy::CorrectUpgrade => {
+                match broken_peer().filter(|peer| !peer.is_control_plane() && machine.is_none()) {
+                    Some(peer) => Some(self.skip(operation, name_of(&peer.metadata))),
+                    None => Some(self.cancel_operation(
+                        "The operation continues when the cause is fixed. To cancel it",
+                        name_of(&operation.metadata),
+                    )),
+                }
+            }
+            Remedy::CheckAgent => Some(self.doctor("To check the agent and its TalosCluster:")),
+            // The caller handles gates, downtime and resumes. No operation reports the other three.
+            Remedy::FixGate
+            | Remedy::AllowDowntime
+            | Remedy::Resume
+            | Remedy::CorrectPatch
+            | Remedy::FixBackup
+            | Remedy::DecideRemoval => None,
+        }
+    }
+
+    /// Advice to resume a paused operation, after `fix`.
+    pub(super) fn resume(&self, operation: &TalosOperation, fix: Option<Advice>) -> Advice {
+        let name = name_of(&operation.metadata);
+        let text = format!(
+            "To cancel the paused {}, delete TalosOperation {name}. To continue it, fix the cause, then resume:",
+            action(operation)
+        );
+        Advice {
+            steps: Vec::from_iter(fix),
+            ..self.run(text, ichor("resume", name))
+        }
+    }
+
+    /// Advice to delete the pod whose call to `machine` is overdue, and blocks all other work.
+    pub(super) fn stop_sender(&self, machine: &TalosMachine) -> Option<Advice> {
+        let intent = machine
+            .intent()
+            .filter(|intent| self.group.age(Some(&intent.deadline)) > Duration::from_mins(5))?;
+        let sender = intent.sender.as_ref()?;
+        let text = format!(
+            "Pod {} may still send its request to {}. Make sure that its machine is off or that the pod is not running, then delete it:",
+            sender.pod,
+            name_of(&machine.metadata)
+        );
+        let delete = Command::new("kubectl delete")
+            .object("pod", &sender.pod)
+            .words("--force");
+        Some(Advice::run(
+            text,
+            delete,
+            &self.format.given.named(&sender.namespace),
+        ))
+    }
+
+    /// Advice for a machine that has installed an image, and has not booted it.
+    pub(super) fn boot_image(&self, machine: &str) -> Advice {
+        let is_held = self
+            .group
+            .cluster
+            .is_some_and(|c| c.upgrade_hold().is_some());
+        let resume = is_held.then(|| {
+            self.run(
+                "Resume the upgrade, which verifies the boot:",
+                ichor("resume", &format!("tcl/{}", self.group.name)),
+            )
+        });
+        Advice {
+            steps: Vec::from_iter(resume),
+            ..self.run(
+                "To boot the installed image outside an upgrade:",
+                ichor("reboot", machine).words("--override"),
+            )
         }
     }
 

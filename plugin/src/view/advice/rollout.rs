@@ -10,6 +10,9 @@ use super::{AUTOMATIC, Advice, Advisor, ichor};
 use crate::resources::name_of;
 use crate::view::operation::CANCELED;
 use crate::view::rollout;
+use ichor_api::conditions::NODE_READY;
+use ichor_api::{ConditionStatus, TalosMachine};
+use ichor_rules::membership::is_member;
 
 impl Advisor<'_> {
     pub(super) fn gate(&self, reason: Reason, operation: &TalosOperation) -> Advice {
@@ -39,11 +42,34 @@ impl Advisor<'_> {
             ),
             Reason::WorkloadsNotReady | Reason::Delay | Reason::BackingUp => Advice::note(AUTOMATIC),
             Reason::DaemonSetNotReady => self.daemon_set(operation),
-            Reason::MaxUnavailable => self.run(
-                "Raise spec.workers.maxUnavailable, or repair the unavailable workers. To stop counting one of them:",
-                ichor("resume", name).words("--skip MACHINE"),
-            ),
+            Reason::MaxUnavailable => self.unavailable_workers(operation),
         }
+    }
+
+    fn unavailable_workers(&self, operation: &TalosOperation) -> Advice {
+        let is_down = |m: &&&TalosMachine| {
+            let is_ready = m
+                .condition(NODE_READY)
+                .is_some_and(|c| c.status == ConditionStatus::True);
+            !m.is_control_plane()
+                && is_member(m)
+                && !is_ready
+                && !operation.skips(name_of(&m.metadata))
+        };
+        let down: Vec<_> = self
+            .group
+            .machines
+            .iter()
+            .filter(is_down)
+            .map(|m| name_of(&m.metadata))
+            .collect();
+        if down.is_empty() {
+            return Advice::note("Raise spec.workers.maxUnavailable of the TalosCluster.");
+        }
+        self.run(
+            "Raise spec.workers.maxUnavailable, or repair the unavailable workers. To stop counting them:",
+            ichor("resume", name_of(&operation.metadata)).flag("--skip", down.join(",")),
+        )
     }
 
     /// Offers the rollback if a Talos upgrade has broken a DaemonSet.

@@ -8,11 +8,11 @@ use ichor_rules::text::printable;
 use kube::{Api, ResourceExt as _};
 
 use super::decide::{Evidence, InstallStep};
-use super::pull::Pull;
+use super::prepare::{installer_pull, pull_installer};
 use super::send::{Install, PinImages};
 use crate::cluster::error::PassError;
 use crate::cluster::events;
-use crate::cluster::overwrite::Overwritten;
+use crate::cluster::overwrite::{self, Overwritten};
 use crate::cluster::status::write;
 use crate::engine::Outcome;
 use crate::engine::send::send;
@@ -24,6 +24,11 @@ use crate::procedures::reboot::report::report;
 use crate::procedures::reboot::{Refusal, State};
 use crate::runtime::context::Context;
 use crate::runtime::failpoint;
+use ichor_api::conditions::BlockedReason;
+
+/// Exit codes of the installer.
+const INVALID_INPUT: i32 = 2;
+const BAD_ENVIRONMENT: i32 = 4;
 
 /// Stores what the machine has booted, so that the planner never sees a finished operation with the old version.
 pub async fn store_boot(ctx: &Context, observed: &mut Observed) -> kube::Result<()> {
@@ -63,7 +68,7 @@ pub async fn execute(
         InstallStep::Pin => Box::pin(pin(ctx, run, observed)).await,
         InstallStep::Install => {
             // Talos may have deleted the image during the drain.
-            Pull::of(ctx, observed.subject(), &observed.install.planned.image)
+            installer_pull(ctx, observed.subject(), &observed.install.planned.image)
                 .await
                 .forget();
             if let Some(outcome) = pull(ctx, run, observed).await? {
@@ -90,7 +95,20 @@ pub async fn execute(
         }
         InstallStep::Await => {
             let message = "the request got no response; waiting for its result to appear on the machine, which can take several minutes";
-            let status = report(ctx, observed, Running, installing, message, None);
+            let intent = observed.snapshot.intent.as_ref();
+            let status = if intent.is_some_and(|(intent, _)| intent.sender_may_live) {
+                let message = "the request got no response, and the agent pod that sent it may still start the installer. The upgrade continues when that pod has restarted or is gone";
+                report(
+                    ctx,
+                    observed,
+                    Running,
+                    BlockedReason::OutcomeUnknown.as_str(),
+                    message,
+                    None,
+                )
+            } else {
+                report(ctx, observed, Running, installing, message, None)
+            };
             run.wait(ctx, status, WhileWaiting::Keep { completes: true })
                 .await?;
             // Talos logs every request, so the wait itself would push an old cursor out of the log.
@@ -117,10 +135,13 @@ async fn pull(
     observed: &Observed,
 ) -> Result<Option<Outcome>, PassError> {
     let talos = observed.talos.as_ref().ok_or(PassError::Gone)?;
-    let polled = Pull::of(ctx, observed.subject(), &observed.install.planned.image)
-        .await
-        .poll(ctx, talos)
-        .await;
+    let polled = pull_installer(
+        ctx,
+        observed.subject(),
+        talos,
+        &observed.install.planned.image,
+    )
+    .await;
     let Err(Refusal { reason, message }) = polled else {
         return Ok(None);
     };
@@ -147,22 +168,16 @@ async fn pin(
         Ok((_, None)) => return Ok(Outcome::Again),
         Err(unsent) => return not_sent(ctx, run, observed, unsent).await,
     };
-    let mut overwritten = None;
     if let (Some(theirs), Some(machine), Some((_, ours))) =
         (theirs, &now.machine, &now.install.pins)
     {
-        let key = ctx.encryption_key().await.ok();
-        overwritten = key.and_then(|key| Overwritten::new(machine, ours, theirs).encrypt(key));
         tracing::warn!(
             machine = machine.metadata.name,
-            restorable = overwritten.is_some(),
             "overwrote a concurrent configuration change"
         );
+        run.state.overwritten = Some(Overwritten::new(machine, ours, theirs));
     }
-    settle(ctx, run, &now, |status| {
-        status.overwritten_configuration = overwritten;
-    })
-    .await
+    settle(ctx, run, &now, |_| {}).await
 }
 
 /// Reads the machine again, because its status usually changes while an installer runs.
@@ -183,7 +198,14 @@ async fn settle(
     if machine.intent() != observed.machine.as_ref().and_then(TalosMachine::intent) {
         return Ok(Outcome::Again);
     }
-    run.settle(ctx, &machine, change).await
+    let overwritten = overwrite::to_store(ctx, run.state.overwritten.as_ref()).await?;
+    let settled = run.settle(ctx, &machine, |status| {
+        status.overwritten_configuration = overwritten.or(status.overwritten_configuration.take());
+        change(status);
+    });
+    let outcome = settled.await?;
+    run.state.overwritten = None;
+    Ok(outcome)
 }
 
 fn conclude(status: &mut TalosMachineStatus, evidence: Evidence, output: &str) {
@@ -202,8 +224,14 @@ fn conclude(status: &mut TalosMachineStatus, evidence: Evidence, output: &str) {
             } else {
                 format!(" ({})", printable(&one_line(output, 512)))
             };
+            // The installer validates its input and its environment before it writes anything.
+            let state = if matches!(code, INVALID_INPUT | BAD_ENVIRONMENT) {
+                InstallationState::Failed
+            } else {
+                InstallationState::Unconfirmed
+            };
             (
-                InstallationState::Failed,
+                state,
                 format!("the installer exited with code {code}{output}"),
             )
         }

@@ -92,6 +92,14 @@ pub fn failure(machine: &TalosMachine, record: &Installation) -> Option<Refusal>
                 record.message
             ),
         ),
+        InstallationState::Unconfirmed if !record.message.is_empty() => refusal(
+            InstallReason::InstallFailed,
+            format!(
+                "failed to install {image}: {}. The installer may already have changed the boot entry, so the next boot runs either version. \
+                 Check \"{log}\". Resuming reboots the machine without installing again, and checks what it boots",
+                record.message
+            ),
+        ),
         InstallationState::Installing | InstallationState::Unconfirmed => refusal(
             InstallReason::InstallUnconfirmed,
             format!(

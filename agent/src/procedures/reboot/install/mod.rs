@@ -8,7 +8,6 @@ mod execute;
 mod messages;
 mod observe;
 mod prepare;
-mod pull;
 mod send;
 mod target;
 #[cfg(test)]

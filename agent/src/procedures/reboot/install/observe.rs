@@ -12,7 +12,7 @@ use kube::ResourceExt as _;
 use super::decide::{Evidence, InstallFact, is_install_call};
 use super::messages::{failure, fell_back, pending, refusal, unreadable};
 use super::prepare::Live;
-use super::pull::Pull;
+use super::prepare::installer_pull;
 use super::target::running_image;
 use crate::cluster::components::pinned;
 use crate::cluster::installation::{System, bounded};
@@ -154,7 +154,7 @@ async fn before_upgrade(
     }
     check_idle(talos).await?;
     details.planned.image.clone_from(&target.image);
-    let resolved = Pull::of(ctx, observed.subject(), &target.image)
+    let resolved = installer_pull(ctx, observed.subject(), &target.image)
         .await
         .resolved(ctx)
         .map(str::to_owned);

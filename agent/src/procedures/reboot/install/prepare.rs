@@ -7,16 +7,19 @@ use ichor_talos::TalosClient;
 use ichor_upgrade::{Blocker, Installer, Version, check_install, running};
 use kube::ResourceExt as _;
 
+use super::messages::refusal;
 use super::messages::{pending, unreadable};
-use super::pull::Pull;
 use super::target::resolve;
 use crate::cluster::facts::NodeFact;
 use crate::cluster::installation::{System, storage_version};
 use crate::cluster::probe::look;
+use crate::engine::pull::{NotPulled, Pull};
 use crate::procedures::reboot::assess::identify;
 use crate::procedures::reboot::decide::Seen;
 use crate::procedures::reboot::{Refusal, Subject};
 use crate::runtime::context::Context;
+use ichor_api::installation::InstallReason;
+use ichor_talos::lifecycle::Namespace;
 
 /// A machine as it is now.
 pub struct Live {
@@ -123,11 +126,41 @@ pub async fn prepare(ctx: &Context, subject: Subject<'_>) -> Result<(), Refusal>
     let mut live = Live::read(&talos, machine, &answer.boot_id).await?;
     match live.target(ctx, subject, cluster).await? {
         Some(target) if live.machine.pending_installation().is_none() => {
-            Pull::of(ctx, subject, &target.image)
-                .await
-                .poll(ctx, &talos)
-                .await
+            pull_installer(ctx, subject, &talos, &target.image).await
         }
         _ => Ok(()),
     }
+}
+
+/// The pull of the installer `image` on the subject's machine.
+pub async fn installer_pull(
+    ctx: &Context,
+    subject: Subject<'_>,
+    image: &str,
+) -> tokio::sync::OwnedMutexGuard<Pull> {
+    let (uid, images) = (
+        subject.operation.uid().unwrap_or_default(),
+        vec![(image.to_owned(), Namespace::System)],
+    );
+    Pull::of(ctx, &uid, subject.name, images).await
+}
+
+/// Continues that pull, and fails until it has finished.
+pub async fn pull_installer(
+    ctx: &Context,
+    subject: Subject<'_>,
+    talos: &TalosClient,
+    image: &str,
+) -> Result<(), Refusal> {
+    let polled = installer_pull(ctx, subject, image)
+        .await
+        .poll(ctx, talos)
+        .await;
+    polled.map_err(|why| match why {
+        NotPulled::Pulling => refusal(InstallReason::PullingInstaller, format!("pulling {image}")),
+        NotPulled::Failed(_, error) => refusal(
+            InstallReason::InstallerUnavailable,
+            format!("cannot pull {image}: {error}. Ichor keeps trying. Check that the version is published and that the machine can reach the registry"),
+        ),
+    })
 }

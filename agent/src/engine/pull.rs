@@ -1,28 +1,34 @@
-//! Pulls a machine's installer in the background, so that a slow registry delays no pause or cancellation.
+//! Pulls images on a machine in the background, so that a slow registry delays no pause or cancellation.
 
 use std::time::Duration;
 
-use ichor_api::installation::InstallReason;
 use ichor_talos::lifecycle::Namespace;
 use ichor_talos::{CallError, TalosClient};
-use kube::ResourceExt as _;
 use tokio::sync::OwnedMutexGuard;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::messages::refusal;
-use crate::procedures::reboot::{Refusal, Subject};
 use crate::runtime::context::{Context, ObjectState, part_key};
 use crate::runtime::settings::Settings;
 
 /// Talos deletes an unused image after about an hour.
 const KEPT_FOR: Duration = Duration::from_mins(20);
 
+/// The last image's name with its digest, or the image that failed.
+type Pulled = Result<String, (String, CallError)>;
+
+/// Why the machine does not have the images yet.
+pub enum NotPulled {
+    Pulling,
+    /// The last attempt failed on this image. It is retried.
+    Failed(String, CallError),
+}
+
 #[derive(Default)]
 pub struct Pull {
-    image: String,
-    task: Option<AbortOnDropHandle<Result<String, CallError>>>,
+    images: Vec<(String, Namespace)>,
+    task: Option<AbortOnDropHandle<Pulled>>,
     /// When the last attempt ended, and its result.
-    last: Option<(Duration, Result<String, CallError>)>,
+    last: Option<(Duration, Pulled)>,
 }
 
 impl ObjectState for Pull {
@@ -32,20 +38,27 @@ impl ObjectState for Pull {
 }
 
 impl Pull {
-    /// The pull of `image` on the subject's machine. A pull of another image is canceled.
-    pub async fn of(ctx: &Context, subject: Subject<'_>, image: &str) -> OwnedMutexGuard<Self> {
-        let key = part_key(&subject.operation.uid().unwrap_or_default(), subject.name);
-        let mut pull = ctx.state::<Self>(&key).lock_owned().await;
-        if pull.image != image {
+    /// An operation's pull of `images` on `machine`. Its pull of other images is canceled.
+    pub async fn of(
+        ctx: &Context,
+        operation_uid: &str,
+        machine: &str,
+        images: Vec<(String, Namespace)>,
+    ) -> OwnedMutexGuard<Self> {
+        let mut pull = ctx
+            .state::<Self>(&part_key(operation_uid, machine))
+            .lock_owned()
+            .await;
+        if pull.images != images {
             *pull = Self {
-                image: image.to_owned(),
+                images,
                 ..Self::default()
             };
         }
         pull
     }
 
-    /// The image's name with its digest, if it was pulled recently.
+    /// The last image's name with its digest, if all images were pulled recently.
     pub fn resolved(&self, ctx: &Context) -> Option<&str> {
         let (at, result) = self.last.as_ref()?;
         result
@@ -60,19 +73,22 @@ impl Pull {
     }
 
     /// Starts or retries the pull if that is due, and waits briefly for it.
-    pub async fn poll(&mut self, ctx: &Context, talos: &TalosClient) -> Result<(), Refusal> {
+    pub async fn poll(&mut self, ctx: &Context, talos: &TalosClient) -> Result<(), NotPulled> {
         let backs_off = matches!(&self.last, Some((at, Err(_))) if ctx.clock.now().saturating_sub(*at) < ctx.settings.retry);
         if self.task.is_none() && !backs_off && self.resolved(ctx).is_none() {
-            let (talos, image, deadline) = (
+            let (talos, images, deadline) = (
                 talos.clone(),
-                self.image.clone(),
+                self.images.clone(),
                 ctx.settings.pull_deadline,
             );
-            let task =
-                tokio::spawn(
-                    async move { talos.pull_image(&image, Namespace::System, deadline).await },
-                );
-            self.task = Some(AbortOnDropHandle::new(task));
+            self.task = Some(AbortOnDropHandle::new(tokio::spawn(async move {
+                let mut resolved = String::new();
+                for (image, namespace) in images {
+                    let pulled = talos.pull_image(&image, namespace, deadline).await;
+                    resolved = pulled.map_err(|error| (image, error))?;
+                }
+                Ok(resolved)
+            })));
         }
         if let Some(task) = &mut self.task
             && let Ok(ended) = tokio::time::timeout(ctx.settings.etcd_deadline, task).await
@@ -80,19 +96,10 @@ impl Pull {
             self.task = None;
             self.last = ended.ok().map(|result| (ctx.clock.now(), result));
         }
-        let image = &self.image;
         match &self.last {
             _ if self.resolved(ctx).is_some() => Ok(()),
-            Some((_, Err(error))) => Err(refusal(
-                InstallReason::InstallerUnavailable,
-                format!(
-                    "cannot pull {image}: {error}. Ichor keeps trying. Check that the version is published and that the machine can reach the registry"
-                ),
-            )),
-            _ => Err(refusal(
-                InstallReason::PullingInstaller,
-                format!("pulling {image}"),
-            )),
+            Some((_, Err((image, error)))) => Err(NotPulled::Failed(image.clone(), error.clone())),
+            _ => Err(NotPulled::Pulling),
         }
     }
 }

@@ -1,0 +1,146 @@
+//! Evaluates the checks of `ichor_rules::disruption` on direct reads, for every procedure.
+
+use ichor_api::{TalosCluster, TalosMachine};
+use ichor_machine_config::disruption::disrupted;
+use ichor_rules::Check;
+use ichor_rules::belonging::duplicate_of;
+use ichor_rules::count::{Basis, count};
+use ichor_rules::deletion::{self, TargetHealth};
+use ichor_rules::disruption::{Disruption, Safeguard, alone, duplicate, duplicate_cluster};
+use ichor_rules::etcd::{LiveEtcd, Target, away, live_etcd, member_owners, nobody_else_leaves};
+use ichor_rules::membership::is_member;
+use ichor_rules::reader::{FreshMachines, ReadError};
+use kube::ResourceExt as _;
+
+use super::etcd::{self, Observation};
+use super::last_worker;
+use crate::runtime::context::Context;
+
+/// The reads on which a disruption of `machine` is checked.
+pub struct Safeguards<'a> {
+    pub cluster: &'a TalosCluster,
+    pub machine: &'a TalosMachine,
+    /// At least the control planes.
+    pub machines: &'a FreshMachines,
+    pub etcd: Option<&'a Observation>,
+    pub member_id: Option<u64>,
+    /// The result of `peers::leaving`, or `None` if the machine may go down regardless of its peers.
+    pub leaving: Option<&'a [String]>,
+    /// Whether the only control plane, or the last worker, may go down.
+    pub allows_downtime: bool,
+    /// False for a repair, and for a machine whose rollout applies the limits itself.
+    pub waits_for_others: bool,
+    /// The UID of the object that requests the disruption.
+    pub requester: &'a str,
+    /// Whether a removal also looks for a duplicate TalosCluster that is not reported yet.
+    pub lists_clusters: bool,
+}
+
+impl Safeguards<'_> {
+    pub async fn check(
+        &self,
+        ctx: &Context,
+        disruption: Disruption,
+    ) -> Result<Vec<Check>, ReadError> {
+        let (cluster, name) = (self.cluster, &self.machine.name_any());
+        let no_list = LiveEtcd::NoList {
+            endpoints: vec![("Talos".into(), "the credentials cannot be used".into())],
+            no_leader_for_long: false,
+        };
+        let live = self.etcd.map_or(&no_list, |observation| &observation.live);
+        let members = self.etcd.and_then(Observation::members);
+        let unhealthy_long = match self.member_id.filter(|_| disruption == Disruption::Remove) {
+            Some(id) => etcd::has_failed(ctx, &cluster.uid().unwrap_or_default(), id).await,
+            None => false,
+        };
+        let target = Target {
+            machine: name,
+            member_id: self.member_id,
+            unhealthy_long,
+        };
+        let voters = members.map(|members| members.voting_machines());
+        let counted = || {
+            count(
+                self.machines,
+                name,
+                Basis::UnderLock {
+                    voters: voters.as_ref(),
+                },
+            )
+        };
+        let declared = cluster.spec.control_plane.count;
+        let mut checks = Vec::new();
+        for safeguard in disruption.safeguards(self.machine) {
+            checks.extend(match safeguard {
+                Safeguard::Quorum => Some(deletion::quorum(&counted(), name)),
+                Safeguard::MemberOwners => members
+                    .zip(self.etcd)
+                    .map(|(members, etcd)| member_owners(members, target, &etcd.contested)),
+                Safeguard::LiveEtcd => Some(live_etcd(live, target, declared)),
+                Safeguard::DeclaredCount => {
+                    let health = if unhealthy_long {
+                        TargetHealth::UnhealthyLong
+                    } else {
+                        TargetHealth::Healthy
+                    };
+                    Some(deletion::declared_count(&counted(), name, declared, health))
+                }
+                Safeguard::Away => Some(away(live, target, self.allows_downtime)),
+                Safeguard::Peers => self
+                    .leaving
+                    .map(|leaving| nobody_else_leaves(name, leaving)),
+                Safeguard::LastWorker => {
+                    let check = last_worker::check(
+                        ctx,
+                        cluster,
+                        self.machines,
+                        self.machine,
+                        self.allows_downtime,
+                    );
+                    Some(last_worker::or_queued(
+                        ctx,
+                        cluster,
+                        self.requester,
+                        Box::pin(check).await,
+                    ))
+                }
+                Safeguard::Duplicate
+                    if disruption == Disruption::Remove && self.machine.is_control_plane() =>
+                {
+                    match members.filter(|_| self.lists_clusters) {
+                        Some(members) => {
+                            let clusters = ctx.reader.list_all::<TalosCluster>().await?;
+                            duplicate_of(&clusters, cluster, members).map(duplicate)
+                        }
+                        None => None,
+                    }
+                }
+                Safeguard::Duplicate => duplicate_cluster(cluster),
+                Safeguard::Alone => self.alone(ctx).filter(|_| self.waits_for_others),
+            });
+        }
+        Ok(checks)
+    }
+
+    fn alone(&self, ctx: &Context) -> Option<Check> {
+        let (namespace, name) = (
+            self.cluster.namespace().unwrap_or_default(),
+            self.cluster.name_any(),
+        );
+        let (machines, operations) = (
+            ctx.watched_of(&namespace, &name),
+            ctx.watched_operations(&namespace, &name),
+        );
+        let machines = || machines.iter().map(AsRef::as_ref);
+        let operations: Vec<_> = operations.iter().map(AsRef::as_ref).collect();
+        let workers = machines()
+            .filter(|m: &&TalosMachine| is_member(m) && !m.is_control_plane())
+            .count();
+        alone(
+            self.machine,
+            &disrupted(machines(), &operations),
+            self.cluster,
+            workers,
+        )
+    }
+}

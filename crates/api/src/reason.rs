@@ -1,0 +1,215 @@
+//! Every reason that Ichor reports, and whether it needs a person.
+//!
+//! The enums in [`crate::conditions`] list the reasons of each condition. Each converts to
+//! [`Reason`], so a new reason does not compile until it has a row in this table:
+//!
+//! ```
+//! use ichor_api::conditions::BlockedReason;
+//! use ichor_api::reason::{Class, Reason, Remedy};
+//!
+//! let class = Reason::from(BlockedReason::DrainFailed).class(std::time::Duration::ZERO);
+//! assert_eq!(class, Class::NeedsAction(Remedy::UnblockDrain));
+//! ```
+//!
+//! A reason cannot need action without a remedy:
+//!
+//! ```compile_fail,E0308
+//! let _: ichor_api::reason::Class = ichor_api::reason::Class::NeedsAction;
+//! ```
+
+use std::time::Duration;
+
+/// What a reason means for an administrator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Class {
+    /// The work is in progress, or has finished.
+    Progressing,
+    /// The wait ends without a person, or a person chose it.
+    Waiting,
+    /// The work does not continue until a person acts.
+    NeedsAction(Remedy),
+}
+
+/// What resolves a reason. `kubectl ichor why` prints the commands for it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Remedy {
+    /// Repair the machine, or continue without it.
+    RepairMachine,
+    /// Repair another machine.
+    RepairPeer,
+    /// Fix etcd, the control plane's membership or the credentials.
+    RepairCluster,
+    /// Check the agent and its TalosCluster.
+    CheckAgent,
+    /// Make the pod that blocks the drain evictable.
+    UnblockDrain,
+    /// Accept that the last control plane or worker goes down.
+    AllowDowntime,
+    /// Fix the condition that a rollout checks between machines.
+    FixGate,
+    /// Confirm that the work continues.
+    Resume,
+    /// Delete the agent pod that may still be sending a call.
+    StopSender,
+    /// Boot the image that is installed.
+    BootImage,
+    /// Correct the upgrade's versions, installers or preconditions.
+    CorrectUpgrade,
+    /// Correct a TalosConfigPatch.
+    CorrectPatch,
+    /// Fix the backup's settings or its bucket.
+    FixBackup,
+    /// Decide how a removal ends.
+    DecideRemoval,
+}
+
+enum Kind {
+    Fine,
+    /// A state that a person chose, or that a maintenance window or a delay bounds.
+    Chosen,
+    /// A wait behind other work, which reports its own state.
+    Behind,
+    /// A wait that needs action after this many minutes.
+    Waits(u64, Remedy),
+    Needs(Remedy),
+}
+
+macro_rules! table {
+    ($($kind:expr => $($name:ident)+;)+) => {
+        /// The reason of a condition, of a machine in an operation, or of an item in `kubectl ichor why`.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+        #[non_exhaustive]
+        #[allow(missing_docs, reason = "the enum of each condition documents its reasons")]
+        pub enum Reason {
+            $($($name,)+)+
+        }
+
+        impl Reason {
+            /// The reason as objects store it.
+            pub fn as_str(self) -> &'static str {
+                match self {
+                    $($(Self::$name => stringify!($name),)+)+
+                }
+            }
+
+            /// Returns `None` for a reason of a newer release.
+            pub fn parse(text: &str) -> Option<Self> {
+                match text {
+                    $($(stringify!($name) => Some(Self::$name),)+)+
+                    _ => None,
+                }
+            }
+
+            #[allow(clippy::enum_glob_use, clippy::match_same_arms, reason = "a table")]
+            fn kind(self) -> Kind {
+                use {Kind::*, Remedy::*};
+                match self {
+                    $($(Self::$name)|+ => $kind,)+
+                }
+            }
+        }
+    };
+}
+
+table! {
+    Fine =>
+        Healthy AllHealthy Applied VersionsMatch Verified Acknowledged AcceptsPods Cordoned Tainted
+        KubeletReady StaticPodsReady StableControlPlaneCount TalosRules UnchangedSinceUpgrade
+        Complete Skipped;
+    Fine =>
+        Pending Running Lock Check Drain LeaveEtcd Reset Confirm Finish Sending Starting CatchingUp
+        Staging Sent ComingBack AwaitingDaemonSets APIDowntime Upgrading Installing PullingInstaller
+        PullingImages UpgradingComponent ApplyingManifests BackingUp TearingDown Teardown;
+    Chosen =>
+        RolloutPaused WindowClosed Delay RebootPending Rejected RolloutHeld RolloutCanceled
+        PoweredOff NotWiped;
+    Behind =>
+        ClusterLockHeld Yielded Queued Waiting UpgradeWaiting;
+    Waits(10, RepairPeer) =>
+        OtherMayLeave WorkloadsNotReady;
+    Waits(10, RepairMachine) =>
+        ConfigurationInProgress;
+    Waits(20, RepairCluster) =>
+        LearnerPresent Rejoining;
+    Waits(20, StopSender) =>
+        OutcomeUnknown;
+    Waits(60, FixGate) =>
+        StorageRecovering;
+    Needs(RepairMachine) =>
+        NodeUnreachable NodeNotReady KubeletNotReady IdentityMismatch DuplicateMachine
+        DuplicateAddress RoleMismatch NodeUnknown NoHardwareUUID Maintenance NotApproved
+        AwaitingPowerOn StaticPodNotReady StaticPodsUnknown ComponentNotReady NeverVoter MemberGone
+        NameTaken NotSeen FingerprintChanged NoConfiguration TakesLong MachineUnknown;
+    Needs(RepairCluster) =>
+        ClusterTransitioning EvenControlPlaneCount EvenVoterCount ControlPlaneMissing
+        LastControlPlane QuorumWouldBreak BelowDeclaredCount EtcdUnhealthy EtcdUnreachable
+        QuorumLost UnknownMember CredentialsInvalid ReadsTooSlow;
+    Needs(CheckAgent) =>
+        AgentNotReporting Deleting DuplicateCluster OwnCluster KubernetesUnreachable NoMachines
+        ClusterMissing ClusterReplaced;
+    Needs(UnblockDrain) =>
+        DrainFailed;
+    Needs(AllowDowntime) =>
+        DowntimeNotAllowed LastWorker;
+    Needs(FixGate) =>
+        HealthCheckFailed HealthCheckForbidden StorageUnknown MaxUnavailable BackupUnavailable
+        DaemonSetNotReady;
+    Needs(Resume) =>
+        Held Failed Paused Restored RaftIndexDecreased AllControlPlanesRebooted
+        ControlPlanesUnreachable UpgradeStalled UpgradeCanceled MachineSkipped RolledBack
+        ExplicitUpgrade InstallFailed InstallUnconfirmed FallbackBoot ManifestFailed;
+    Needs(BootImage) =>
+        UpgradePending;
+    Needs(CorrectUpgrade) =>
+        UnknownVersion UnsupportedPair MinorSkipped Downgrade EtcdDowngrade NotUpgradable
+        InstallerUnknown InstallerMismatch KernelArgsEndangered ConfigurationStaged BackupRequired
+        EtcdIncompatible InstallerUnavailable NoPreviousImage PreflightFailed RemovedFeatureInUse
+        ImageUnavailable;
+    Needs(CorrectPatch) =>
+        Conflict Refused NeedsUpgrade NeedsFile NotWell Reverted Unusable NotActedOn;
+    Needs(FixBackup) =>
+        PruneFailed NoBackup BackupNotConfigured BackupCredentialsInvalid BucketUnavailable
+        UploadFailed SnapshotFailed DatabaseDamaged SpoolUnavailable ReadBackFailed BackupTimedOut;
+    Needs(DecideRemoval) =>
+        LocalData LeaveFailed ResetFailed Reinstalled NoPartitions Rejoined AwaitingWipe
+        SkipResetNeeded CannotRejoin AbandonedRemoval Abandoned NotWipedSeenAgain SeenAgain
+        ForeignFinalizer;
+}
+
+impl Reason {
+    /// The class of a state that has had this reason for `age`.
+    pub fn class(self, age: Duration) -> Class {
+        match self.kind() {
+            Kind::Fine => Class::Progressing,
+            Kind::Waits(minutes, remedy) if age >= Duration::from_mins(minutes) => {
+                Class::NeedsAction(remedy)
+            }
+            Kind::Chosen | Kind::Behind | Kind::Waits(..) => Class::Waiting,
+            Kind::Needs(remedy) => Class::NeedsAction(remedy),
+        }
+    }
+
+    /// The remedy that this reason has, or will have if it lasts.
+    pub fn remedy(self) -> Option<Remedy> {
+        match self.class(Duration::MAX) {
+            Class::NeedsAction(remedy) => Some(remedy),
+            Class::Progressing | Class::Waiting => None,
+        }
+    }
+}
+
+/// Whether a state that has had `reason` for `age` needs a person. An unknown reason does.
+pub fn needs_action(reason: &str, age: Duration) -> bool {
+    Reason::parse(reason).is_none_or(|reason| matches!(reason.class(age), Class::NeedsAction(_)))
+}
+
+/// Whether `reason` needs a person if it lasts. An empty reason does not.
+pub fn is_obstacle(reason: &str) -> bool {
+    Reason::parse(reason).and_then(Reason::remedy).is_some()
+}
+
+impl std::fmt::Display for Reason {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(self.as_str())
+    }
+}

@@ -1,0 +1,25 @@
+//! Which machines a configuration change is disrupting.
+
+use ichor_api::machine::{ConfigurationEntry, EntryState};
+use ichor_api::{TalosMachine, TalosOperation};
+
+use crate::{boot, on_record, risk::risk};
+
+/// Whether the entry is on trial or is restarting a service. A staged entry is neither.
+pub fn is_disruptive(own: &ConfigurationEntry) -> bool {
+    let restarts =
+        own.is_open() && (boot::is_verifying(own) || risk(&own.map, &own.key, None).restarts);
+    own.state == EntryState::Tried || (own.boot_id.is_none() && restarts)
+}
+
+/// The machines that are recovering from a configuration change, or from one of `operations`.
+pub fn disrupted<'m>(
+    machines: impl IntoIterator<Item = &'m TalosMachine>,
+    operations: &[&TalosOperation],
+) -> Vec<&'m TalosMachine> {
+    let is_disrupted = |machine: &&TalosMachine| {
+        let is_restarting = on_record(machine).iter().any(is_disruptive);
+        ichor_rules::disruption::is_disrupted(machine, is_restarting, operations.iter().copied())
+    };
+    machines.into_iter().filter(is_disrupted).collect()
+}

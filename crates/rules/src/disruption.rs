@@ -1,0 +1,135 @@
+//! Which checks a machine must pass before Ichor disrupts it, and in which order.
+//!
+//! The agent evaluates the list on direct reads, and `kubectl ichor plan` evaluates it on status.
+
+use ichor_api::common::find_condition;
+use ichor_api::conditions::{
+    BlockedReason, CONFIG_APPLIED, ClusterReason, ConfigurationReason, HEALTHY,
+};
+use ichor_api::operation::OperationPhase;
+use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
+use kube::ResourceExt as _;
+
+use crate::membership::is_member;
+use crate::{Check, Rule};
+
+/// A way to take down a machine, or a part of it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Disruption {
+    /// Restarts the kubelet or a control plane component.
+    Restart,
+    /// Reboots the machine, or powers it off.
+    Reboot,
+    /// Removes the machine from the cluster.
+    Remove,
+}
+
+/// One check in the list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Safeguard {
+    /// The remaining control planes are a majority.
+    Quorum,
+    /// Every etcd member has a TalosMachine.
+    MemberOwners,
+    /// etcd stays healthy after the member has left.
+    LiveEtcd,
+    /// Enough control planes remain for `spec.controlPlane.count`.
+    DeclaredCount,
+    /// etcd keeps its quorum while the member is down.
+    Away,
+    /// The other control planes are running, and their components are ready.
+    Peers,
+    /// Another machine can run workloads.
+    LastWorker,
+    /// No other TalosCluster manages the same etcd.
+    Duplicate,
+    /// See [`alone`].
+    Alone,
+}
+
+impl Disruption {
+    /// The checks for `machine`. The first one that fails is reported.
+    pub fn safeguards(self, machine: &TalosMachine) -> &'static [Safeguard] {
+        #[allow(clippy::enum_glob_use, reason = "a table")]
+        use Safeguard::*;
+        match (self, machine.is_control_plane()) {
+            // A member without a machine cannot be probed, so `LiveEtcd` would report it as
+            // unhealthy and suggest the wrong fix.
+            (Self::Remove, true) => &[
+                Quorum,
+                MemberOwners,
+                LiveEtcd,
+                DeclaredCount,
+                Duplicate,
+                Peers,
+                Alone,
+            ],
+            (Self::Reboot, true) => &[Away, Peers, Duplicate, Alone],
+            (Self::Restart, true) => &[Peers, Duplicate, Alone],
+            (Self::Remove | Self::Reboot, false) => &[LastWorker, Duplicate, Alone],
+            (Self::Restart, false) => &[Duplicate, Alone],
+        }
+    }
+}
+
+/// Whether Ichor has disrupted `machine` without holding the cluster lock, and expects it to
+/// recover: `is_restarting` holds for its configuration, or it awaits its DaemonSets after a reboot.
+pub fn is_disrupted<'a>(
+    machine: &TalosMachine,
+    is_restarting: bool,
+    operations: impl IntoIterator<Item = &'a TalosOperation>,
+) -> bool {
+    let applied = machine.condition(CONFIG_APPLIED);
+    let has_failed = applied.is_some_and(|c| c.reason == ConfigurationReason::NotWell.as_str());
+    let unfinished = operations.into_iter().filter(|o| !o.phase().is_over());
+    let mut entries = unfinished
+        .flat_map(|o| &o.status)
+        .flat_map(|status| &status.machines);
+    is_member(machine)
+        && ((is_restarting && !has_failed)
+            || entries.any(|entry| {
+                entry.phase == OperationPhase::Running
+                    && entry.recovered_at.is_some()
+                    && machine.metadata.name.as_ref() == Some(&entry.name)
+            }))
+}
+
+/// Makes `target` wait while it would exceed the limits together with the `disrupted` machines. A
+/// control plane goes down alone, and at most `spec.workers.maxUnavailable` workers go down together.
+pub fn alone(
+    target: &TalosMachine,
+    disrupted: &[&TalosMachine],
+    cluster: &TalosCluster,
+    workers: usize,
+) -> Option<Check> {
+    let others = || {
+        disrupted
+            .iter()
+            .filter(|other| other.metadata.name != target.metadata.name)
+    };
+    let is_full = others().count() >= cluster.max_unavailable(workers);
+    let other =
+        others().find(|other| is_full || target.is_control_plane() || other.is_control_plane())?;
+    let message = format!(
+        "waiting for {} to recover from a configuration change or a reboot",
+        other.name_any()
+    );
+    Some(Check::wait(
+        Rule::Alone,
+        BlockedReason::Yielded,
+        None,
+        message,
+    ))
+}
+
+/// Blocks a disruption, because another TalosCluster manages the same etcd cluster.
+pub fn duplicate(message: String) -> Check {
+    Check::refuse(Rule::MemberOwners, BlockedReason::Held, None, message)
+}
+
+/// [`duplicate`], if the cluster's status reports one.
+pub fn duplicate_cluster(cluster: &TalosCluster) -> Option<Check> {
+    let healthy = find_condition(&cluster.status.as_ref()?.conditions, HEALTHY)?;
+    (healthy.reason == ClusterReason::DuplicateCluster.as_str())
+        .then(|| duplicate(healthy.message.clone()))
+}
