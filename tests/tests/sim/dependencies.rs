@@ -161,7 +161,9 @@ fn crate_dependencies_follow_the_layering() {
         ("ichor-rules", "ichor-machine-config"),
         ("ichor-rules", "ichor-yaml-edit"),
         ("ichor-gitops", "ichor-machine-config"),
+        ("ichor-import", "kubectl-ichor"),
         ("ichor-machine-config", "ichor-gitops"),
+        ("ichor-machine-config", "ichor-import"),
         ("ichor-yaml-edit", "ichor-api"),
         ("ichor-yaml-edit", "ichor-rules"),
         ("ichor-lock", "kube"),
@@ -171,6 +173,7 @@ fn crate_dependencies_follow_the_layering() {
         ("kubectl-ichor", "ichor-agent"),
         ("kubectl-ichor", "ichor-gates"),
         ("kubectl-ichor", "ichor-talos"),
+        ("ichor-agent", "ichor-import"),
         ("ichor-agent", "kubectl-ichor"),
     ] {
         assert!(!uses(who, whom), "{who} depends on {whom}");

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ichor_machine_config::{Sensitivity, yaml};
 
-use super::files::Text;
-use super::problem::Problem;
-use super::tree::{Node, Tree as _};
+use crate::files::Text;
+use crate::problem::Problem;
+use crate::tree::{Node, Tree as _};
 
 #[derive(Default)]
 pub struct Variables {

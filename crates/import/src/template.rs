@@ -7,8 +7,8 @@ use ichor_api::config_patch::PATCH_LIMIT;
 
 use self::functions::{is_truthy, print};
 use self::syntax::{Keyword, Operand, Part, Pipeline};
-use super::tree::{Node, plain, quoted};
-use super::variables::Variables;
+use crate::tree::{Node, plain, quoted};
+use crate::variables::Variables;
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TemplateError {

@@ -11,8 +11,8 @@ use ichor_machine_config::patch_text::limits::Limit;
 use ichor_rules::shell::Command;
 use ichor_rules::text::decode;
 
-use super::problem::Problem;
-use crate::io::Env;
+use crate::Env;
+use crate::problem::Problem;
 
 /// The most bytes that are read. The limit of a patch applies after decoding.
 pub const MAX_BYTES: u64 = 4 * PATCH_LIMIT as u64;
@@ -52,7 +52,7 @@ pub fn read(path: &Path, env: &Env) -> Result<Text, Problem> {
     let decrypted = std::process::Command::new("sops")
         .arg("--decrypt")
         .arg(std::path::absolute(path)?)
-        .envs(&env.vars)
+        .envs(env)
         .stdin(Stdio::inherit())
         .output()
         .map_err(Problem::NoSops)?;

@@ -8,10 +8,10 @@ use ichor_machine_config::{Entries, Entry, Sensitivity, patch, read, yaml};
 use ichor_rules::credentials::Purpose;
 use serde_json::{Value, json};
 
-use super::naming::{describe, slug};
-use super::problem::Problem;
-use super::project::{Project, ROLES, Scope, Source};
-use super::tree::{Node, identity};
+use crate::naming::{describe, slug};
+use crate::problem::Problem;
+use crate::project::{Project, ROLES, Scope, Source};
+use crate::tree::{Node, identity};
 
 /// The TalosMachine label that selects the members of an Omni machine set.
 const MACHINE_SET: &str = "machine-set";

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::project::{Project, Scope};
-use super::tree::{Node, Tree as _, identity};
+use crate::project::{Project, Scope};
+use crate::tree::{Node, Tree as _, identity};
 
 /// Converts a file name, title or camel-case identifier to a part of an object name.
 pub fn slug(text: &str) -> String {

@@ -6,10 +6,10 @@ use std::path::Path;
 use ichor_api::MachineRole;
 use ichor_machine_config::yaml;
 
-use super::files;
-use super::problem::Problem;
-use super::project::{Content, Project, Scope};
-use super::tree::{Node, Tree as _, identity, reencode};
+use crate::files;
+use crate::problem::Problem;
+use crate::project::{Content, Project, Scope};
+use crate::tree::{Node, Tree as _, identity, reencode};
 
 const KINDS: [&str; 4] = ["Cluster", "ControlPlane", "Workers", "Machine"];
 

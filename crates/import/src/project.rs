@@ -7,12 +7,12 @@ use std::path::Path;
 use ichor_api::MachineRole;
 use ichor_machine_config::yaml;
 
-use super::problem::Problem;
-use super::tree::{Node, Tree as _, reencode};
-use super::variables::Variables;
-use super::verify::Configuration;
-use super::{files, json_patch};
-use crate::io::Env;
+use crate::Env;
+use crate::problem::Problem;
+use crate::tree::{Node, Tree as _, reencode};
+use crate::variables::Variables;
+use crate::verify::Configuration;
+use crate::{files, json_patch};
 
 pub const ROLES: [MachineRole; 2] = [MachineRole::ControlPlane, MachineRole::Worker];
 
@@ -102,7 +102,7 @@ impl<'a> Project<'a> {
     pub fn new(env: &'a Env) -> Self {
         Self {
             env,
-            variables: Variables::new(env.vars.clone()),
+            variables: Variables::new(env.clone()),
             configurations: Vec::new(),
             cluster: None,
             sources: Vec::new(),

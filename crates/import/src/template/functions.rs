@@ -3,9 +3,9 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-use super::super::tree::{Node, Tree as _, plain, quoted};
-use super::super::variables::Variables;
 use super::{Result, TemplateError};
+use crate::tree::{Node, Tree as _, plain, quoted};
+use crate::variables::Variables;
 
 pub fn is_truthy(value: &Node) -> bool {
     !value.is_blank() && *value != plain(false) && *value != plain(0)

@@ -10,10 +10,10 @@ use ichor_api::MachineRole;
 use ichor_machine_config::{Sensitivity, yaml};
 
 use self::fields::Patch;
-use super::problem::Problem;
-use super::project::{Content, Project, ROLES, Scope};
-use super::tree::{Node, Tree as _, quoted, reencode};
-use super::{files, template};
+use crate::problem::Problem;
+use crate::project::{Content, Project, ROLES, Scope};
+use crate::tree::{Node, Tree as _, quoted, reencode};
+use crate::{files, template};
 
 /// The files from which talhelper loads variables by default. Later files take precedence.
 pub const ENV_FILES: [&str; 4] = [

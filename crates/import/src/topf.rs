@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use ichor_api::MachineRole;
 use ichor_machine_config::yaml;
 
-use super::problem::Problem;
-use super::project::{Content, Project, ROLES, Scope};
-use super::tree::{Node, Tree as _, identity, map, quoted, reencode};
-use super::{files, template};
+use crate::problem::Problem;
+use crate::project::{Content, Project, ROLES, Scope};
+use crate::tree::{Node, Tree as _, identity, map, quoted, reencode};
+use crate::{files, template};
 
 pub fn is_config(document: &Node) -> bool {
     document.get("clusterName").is_some() && document.get("clusterEndpoint").is_some()

@@ -1,8 +1,8 @@
 //! Parses a Go template.
 
-use super::super::tree::{Node, plain, quoted};
 use super::Result;
 use super::TemplateError::Syntax;
+use crate::tree::{Node, plain, quoted};
 
 const MAX_DEPTH: usize = 32;
 

@@ -1,7 +1,7 @@
 //! Converts the RFC 6902 operations whose result does not depend on the machine's configuration.
 
-use super::problem::Problem;
-use super::tree::{Node, Tree as _, map, quoted};
+use crate::problem::Problem;
+use crate::tree::{Node, Tree as _, map, quoted};
 
 /// Adds `operation` to the strategic merge patch `patch`. `earlier` holds the documents of the
 /// patches that the same machines receive first.

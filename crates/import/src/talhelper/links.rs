@@ -3,9 +3,9 @@
 
 use std::net::SocketAddr;
 
-use super::super::problem::Problem;
-use super::super::tree::{Node, Tree as _, document, map, plain, quoted};
 use super::fields::list;
+use crate::problem::Problem;
+use crate::tree::{Node, Tree as _, document, map, plain, quoted};
 
 /// The fields of a device that [`documents`] converts.
 pub const DEVICE_FIELDS: [&str; 12] = [

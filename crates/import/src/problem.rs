@@ -2,7 +2,7 @@
 
 use ichor_machine_config::patch_text::PatchError;
 
-use super::template::TemplateError;
+use crate::template::TemplateError;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Problem {

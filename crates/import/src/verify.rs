@@ -9,12 +9,12 @@ use ichor_api::{MachineRole, TalosMachine};
 use ichor_machine_config::{Context, Said, Seal, merge_all, secrets, title, wanted, yaml};
 use serde_json::json;
 
-use super::files;
-use super::manifests::Imported;
-use super::problem::Problem;
-use super::project::{Project, Scope};
-use super::tree::{Node, Tree as _, identity};
-use crate::io::Env;
+use crate::Env;
+use crate::files;
+use crate::manifests::Imported;
+use crate::problem::Problem;
+use crate::project::{Project, Scope};
+use crate::tree::{Node, Tree as _, identity};
 
 /// The complete configuration of one machine.
 pub struct Configuration {

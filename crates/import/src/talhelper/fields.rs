@@ -2,10 +2,10 @@
 
 use ichor_api::MachineRole;
 
-use super::super::problem::Problem;
-use super::super::project::Content;
-use super::super::tree::{Node, Tree as _, document, map, plain, quoted};
 use super::links;
+use crate::problem::Problem;
+use crate::project::Content;
+use crate::tree::{Node, Tree as _, document, map, plain, quoted};
 
 pub struct Patch {
     pub has_network_documents: bool,

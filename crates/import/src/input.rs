@@ -1,0 +1,142 @@
+//! Reads the input files, and passes each to the reader of its format.
+
+use std::path::Path;
+
+use ichor_api::MachineRole;
+use ichor_machine_config::patch_text::{PatchError, limits};
+use ichor_machine_config::{Sensitivity, yaml};
+
+use crate::files::{self, Text};
+use crate::problem::Problem;
+use crate::project::{Content, Project, Scope};
+use crate::tree::{Node, Tree as _};
+use crate::{Error, Options, Stdin, omni, talhelper, topf, verify};
+
+fn in_file(path: &Path) -> impl Fn(Problem) -> Error {
+    move |problem| Error::Input {
+        path: path.to_owned(),
+        problem: Box::new(problem),
+    }
+}
+
+pub fn read(
+    project: &mut Project<'_>,
+    options: &Options<'_>,
+    stdin: &mut Stdin<'_>,
+) -> Result<(), Error> {
+    if let Some(directory) = options.against {
+        project.configurations =
+            verify::load(directory, project.env).map_err(in_file(directory))?;
+    }
+    for path in options.env_files {
+        load_variables(project, path)?;
+    }
+    let result = options
+        .files
+        .iter()
+        .try_for_each(|path| read_file(project, path, options, stdin));
+    // A missing variable is the likely cause of any other error.
+    let unresolved = &project.variables.unresolved;
+    if unresolved.is_empty() {
+        return result;
+    }
+    Err(Error::Unresolved(unresolved.iter().cloned().collect()))
+}
+
+fn load_variables(project: &mut Project<'_>, path: &Path) -> Result<(), Error> {
+    let text = files::read(path, project.env).map_err(in_file(path))?;
+    project.variables.load(&text).map_err(in_file(path))
+}
+
+/// Detects the format of a file by its content.
+fn read_file(
+    project: &mut Project<'_>,
+    path: &Path,
+    options: &Options<'_>,
+    stdin: &mut Stdin<'_>,
+) -> Result<(), Error> {
+    let text = if path == Path::new("-") {
+        stdin(files::MAX_BYTES)
+            .map_err(Problem::from)
+            .and_then(|bytes| Text::of(&bytes))
+    } else {
+        files::read(path, project.env)
+    };
+    let text = text.map_err(in_file(path))?;
+    limits::check(&text.content)
+        .map_err(|limit| in_file(path)(PatchError::Exceeds(limit).into()))?;
+    let documents = yaml::parse(&text.content)
+        .map_err(Problem::from)
+        .map_err(in_file(path))?;
+    let first = documents.first().cloned().unwrap_or(Node::Null);
+    if !(topf::is_config(&first) || talhelper::is_config(&first) || omni::is_template(&first)) {
+        if let Err(error @ PatchError::Exceeds(_)) = ichor_machine_config::read(&text.content) {
+            return Err(in_file(path)(error.into()));
+        }
+        let content = Content {
+            documents,
+            was_encrypted: text.ciphertext.is_some(),
+        };
+        add_plain(project, path, content, options);
+        return Ok(());
+    }
+    if project.cluster.is_some() || (documents.len() > 1 && !omni::is_template(&first)) {
+        return Err(in_file(path)(Problem::Expected(
+            "only one cluster in an import",
+        )));
+    }
+    if let Some(ciphertext) = &text.ciphertext {
+        let stored = Node::List(yaml::parse(ciphertext).unwrap_or_default());
+        let public = stored.scalars();
+        for value in documents
+            .iter()
+            .flat_map(Node::scalars)
+            .filter(|value| !public.contains(value))
+        {
+            project.variables.mark(value, Sensitivity::Secret);
+        }
+    }
+    let folder = path.parent().unwrap_or(Path::new(""));
+    let result = if omni::is_template(&first) {
+        omni::read(project, folder, documents)
+    } else if topf::is_config(&first) {
+        topf::read(project, folder, first)
+    } else {
+        for path in talhelper::ENV_FILES.map(|name| folder.join(name)) {
+            if options.env_files.is_empty() && path.exists() {
+                load_variables(project, &path)?;
+            }
+        }
+        talhelper::read(project, folder, first)
+    };
+    result.map_err(in_file(path))
+}
+
+/// Adds a patch for `talosctl`, which substitutes nothing.
+fn add_plain(project: &mut Project<'_>, path: &Path, mut content: Content, options: &Options<'_>) {
+    for document in &mut content.documents {
+        if !options.env_files.is_empty() {
+            project.variables.substitute(document);
+        } else if document
+            .scalars()
+            .iter()
+            .any(|text| text.contains("${") || text.contains("{{"))
+        {
+            project.warnings.insert(format!(
+                "{} contains ${{ or {{{{, which is kept literally, as talosctl does. To substitute variables, add --env-file.",
+                path.display()
+            ));
+        }
+    }
+    project.hosts.extend(options.machines.iter().cloned());
+    let scope = match options.role {
+        // Every setting applies to control planes, so none is dropped if the role is unknown.
+        role if !options.machines.is_empty() => Scope::Hosts(
+            role.unwrap_or(MachineRole::ControlPlane),
+            options.machines.to_vec(),
+        ),
+        Some(role) => Scope::Role(role),
+        None => Scope::All,
+    };
+    project.add(&files::stem(path), path.display(), scope, Ok(content));
+}

@@ -1,0 +1,207 @@
+//! Converts the patches of `talosctl`, talhelper, topf and Omni to TalosConfigPatches.
+//!
+//! [`convert`] reads the input, and [`Conversion::manifests`] returns the result if it passes all
+//! checks. The crate reads files and runs `sops`, but writes nothing and uses no cluster.
+
+mod files;
+mod input;
+mod json_patch;
+mod manifests;
+mod naming;
+mod omni;
+mod problem;
+mod project;
+mod talhelper;
+mod template;
+mod topf;
+mod tree;
+mod variables;
+mod verify;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use ichor_api::MachineRole;
+use serde_json::Value;
+
+use crate::manifests::Imported;
+use crate::problem::Problem;
+use crate::project::Project;
+
+/// The highest `spec.priority` that the API accepts.
+const MAX_PRIORITY: i32 = 1000;
+
+/// Environment variables, for substitution and for `sops`.
+pub type Env = BTreeMap<String, String>;
+
+/// Reads standard input. It may stop after the given number of bytes.
+pub type Stdin<'a> = dyn FnMut(u64) -> std::io::Result<Vec<u8>> + 'a;
+
+/// What to import.
+#[derive(Clone, Copy, Debug)]
+pub struct Options<'a> {
+    /// The input files, in the order in which they apply. `-` is standard input.
+    pub files: &'a [PathBuf],
+    /// The name of the TalosCluster. Defaults to the name in the input.
+    pub cluster: Option<&'a str>,
+    /// The role that plain patch files target.
+    pub role: Option<MachineRole>,
+    /// The TalosMachines that plain patch files target.
+    pub machines: &'a [String],
+    /// Hosts, each with the name of its TalosMachine.
+    pub rename: &'a [(String, String)],
+    /// Files with variables.
+    pub env_files: &'a [PathBuf],
+    /// A directory of machine configurations that the patches must not change.
+    pub against: Option<&'a Path>,
+    /// The priority of the first patch.
+    pub priority: i32,
+    /// The start of every object's name.
+    pub prefix: Option<&'a str>,
+    /// Whether to accept a result that omits settings.
+    pub partial: bool,
+}
+
+/// Why nothing was imported. Messages may contain unprintable characters from the input.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// A file or directory is unreadable or invalid.
+    #[error("{}: {problem}", path.display())]
+    Input {
+        /// The file or directory.
+        path: PathBuf,
+        /// The cause.
+        problem: Box<Problem>,
+    },
+    /// The input uses variables that have no value.
+    #[error("these variables are unset or empty: {}", .0.join(", "))]
+    Unresolved(Vec<String>),
+    /// Neither the options nor the input name the cluster.
+    #[error("the TalosCluster name is required")]
+    NoCluster,
+    /// [`Options::rename`] names a host that is not in the input.
+    #[error("the input has no host {0}")]
+    UnknownHost(String),
+    /// Settings were omitted, and [`Options::partial`] is not set.
+    #[error("some settings cannot be converted")]
+    Partial,
+    /// The result has no patches.
+    #[error("the input has no settings that Ichor can manage")]
+    Empty,
+    /// A priority exceeds the API's limit.
+    #[error("the patches need priorities above {MAX_PRIORITY}")]
+    Priority,
+    /// The patches would change a configuration of [`Options::against`]. Holds one line for each
+    /// difference.
+    #[error("the patches do not match the machine configurations")]
+    Mismatch(Vec<String>),
+}
+
+/// The converted input, before it is checked.
+pub struct Conversion<'a> {
+    options: Options<'a>,
+    project: Project<'a>,
+    cluster: String,
+    patches: Vec<Imported>,
+}
+
+/// The result of an import.
+pub struct Manifests {
+    /// The name of the TalosCluster.
+    pub cluster: String,
+    /// The Secrets that the patches refer to, in plain text.
+    pub secrets: Vec<Value>,
+    /// The TalosConfigPatches.
+    pub patches: Vec<Value>,
+    /// How many machine configurations the patches were checked against, if that was requested.
+    pub checked: Option<usize>,
+}
+
+/// Reads and converts the input.
+pub fn convert<'a>(
+    options: Options<'a>,
+    env: &'a Env,
+    stdin: &mut Stdin<'_>,
+) -> Result<Conversion<'a>, Error> {
+    let mut project = Project::new(env);
+    input::read(&mut project, &options, stdin)?;
+    let cluster = options
+        .cluster
+        .map(str::to_owned)
+        .or_else(|| project.cluster.as_deref().map(naming::cluster))
+        .ok_or(Error::NoCluster)?;
+    let mut machines = naming::machines(&project);
+    for (host, machine) in options.rename {
+        if !project.hosts.contains(host) {
+            return Err(Error::UnknownHost(host.clone()));
+        }
+        machines.insert(host.clone(), machine.clone());
+    }
+    machines.extend(
+        options
+            .machines
+            .iter()
+            .map(|name| (name.clone(), name.clone())),
+    );
+    let mut patches = manifests::build(&mut project, &machines, options.priority);
+    if let Some(prefix) = options.prefix {
+        for patch in &mut patches {
+            patch.name = format!("{prefix}-{}", patch.name);
+        }
+    }
+    Ok(Conversion {
+        options,
+        project,
+        cluster,
+        patches,
+    })
+}
+
+impl Conversion<'_> {
+    /// Fields that do not belong in a patch, by the advice for them.
+    pub fn unmanaged(&self) -> &BTreeMap<&'static str, BTreeSet<String>> {
+        &self.project.unmanaged
+    }
+
+    /// Settings that could not be converted, each with the reason.
+    pub fn omitted(&self) -> &BTreeSet<String> {
+        &self.project.omitted
+    }
+
+    /// Warnings that do not fail the import.
+    pub fn warnings(&self) -> &BTreeSet<String> {
+        &self.project.warnings
+    }
+
+    /// Checks the patches and returns their manifests.
+    pub fn manifests(self) -> Result<Manifests, Error> {
+        let Self {
+            options,
+            project,
+            cluster,
+            patches,
+        } = self;
+        if !project.omitted.is_empty() && !options.partial {
+            return Err(Error::Partial);
+        }
+        if patches.is_empty() {
+            return Err(Error::Empty);
+        }
+        if patches.iter().any(|patch| patch.priority > MAX_PRIORITY) {
+            return Err(Error::Priority);
+        }
+        let changes = options.against.map(|_| verify::changes(&project, &patches));
+        if let Some(changes) = changes.filter(|changes| !changes.is_empty()) {
+            return Err(Error::Mismatch(changes));
+        }
+        Ok(Manifests {
+            secrets: patches.iter().filter_map(Imported::secret).collect(),
+            patches: patches
+                .iter()
+                .map(|patch| patch.manifest(&cluster))
+                .collect(),
+            checked: options.against.map(|_| project.configurations.len()),
+            cluster,
+        })
+    }
+}
