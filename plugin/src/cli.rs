@@ -2,6 +2,7 @@
 //! `docs/reference/cli.md`.
 
 mod backup;
+pub(crate) mod complete;
 mod config;
 mod operations;
 mod parse;
@@ -19,6 +20,10 @@ use clap::{ArgAction, Args, FromArgMatches as _, Parser, Subcommand, ValueEnum};
 use clap_complete::engine::ArgValueCompleter;
 
 pub use self::backup::{BackupAction, BackupTarget};
+use self::complete::{
+    complete_cluster_or_machine, complete_context, complete_machine, complete_machine_or_node,
+    complete_namespace, complete_object,
+};
 use self::config::or_patch;
 pub use self::config::{ConfigPlanArgs, ImportArgs, Named};
 pub use self::operations::{Mode, OperateArgs, PauseArgs, ResumeArgs, SelectionArgs, Target};
@@ -31,10 +36,6 @@ pub use self::writes::{
     DeletePatchArgs, DeletePatchWriteArgs, GatedArgs, GatedWriteArgs, RemoveArgs, RemoveWriteArgs,
     ReplaceArgs, UpdatePatchArgs, UpdatePatchWriteArgs,
 };
-use crate::commands::completion::{
-    complete_cluster_or_machine, complete_context, complete_machine,
-};
-use crate::commands::completion::{complete_machine_or_node, complete_namespace, complete_object};
 
 /// What `-o` takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

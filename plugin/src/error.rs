@@ -5,6 +5,9 @@ use ichor_rules::reader::ReadError;
 use ichor_rules::text::printable;
 use kube::core::Status;
 
+/// How to undo a patch while the webhook is unavailable.
+pub const EDIT_THE_PATCH: &str = "A kubelet, control plane or network patch that breaks a machine is reverted automatically within minutes. If a patch of any other setting stopped the agent, correct it with kubectl edit tcp, or in Git. While the webhook is unavailable, nobody can delete a patch, but GitOps accounts and users with the override verb can still edit it";
+
 /// Exit codes.
 pub mod exit {
     /// Success. For `plan`, the action would complete.
@@ -258,28 +261,18 @@ impl Error {
         }
     }
 
-    /// A cluster that has lost quorum cannot report `QuorumLost`, because its API server is down.
-    pub(crate) fn suggest_restore(self) -> Self {
-        let is_outage = matches!(self, Self::Timeout { .. })
+    /// Whether the API server is unreachable or failing.
+    pub(crate) fn is_outage(&self) -> bool {
+        matches!(self, Self::Timeout { .. })
             || self.code().is_some_and(|code| code >= 500)
             || matches!(
                 self.kube(),
                 Some(kube::Error::Service(_) | kube::Error::HyperError(_))
-            );
-        match self.next() {
-            Some(next) if is_outage => Self::Failed {
-                what: self.to_string(),
-                next: format!(
-                    "{next}\nIf etcd may have lost quorum, check it and preview a restore:\n  {}",
-                    crate::view::advice::restore_command(&[], None)
-                ),
-            },
-            _ => self,
-        }
+            )
     }
 
     /// The suggested next step, if there is one.
-    fn next(&self) -> Option<String> {
+    pub(crate) fn next(&self) -> Option<String> {
         match self {
             Self::Failed { next, .. } => Some(next.clone()).filter(|next| !next.is_empty()),
             Self::NotFound {
@@ -299,8 +292,7 @@ impl Error {
                     && self.is_webhook_unavailable() =>
             {
                 Some(format!(
-                    "{}. To find the cause: kubectl ichor doctor",
-                    crate::view::advice::EDIT_THE_PATCH
+                    "{EDIT_THE_PATCH}. To find the cause: kubectl ichor doctor"
                 ))
             }
             _ => self.kube().and_then(next_for).map(str::to_owned),

@@ -15,6 +15,8 @@ pub mod hold;
 pub(crate) mod interrupt;
 pub mod io;
 pub mod kubeconfig;
+#[cfg(test)]
+mod layers;
 pub mod output;
 pub mod percent;
 pub mod plan;
@@ -183,7 +185,7 @@ pub async fn dispatch(
         } => {
             let machine = machine.as_ref();
             let explained = Box::pin(why::run(&session, machine, *all_namespaces, output, io));
-            explained.await.map_err(Error::suggest_restore)
+            explained.await.map_err(why::suggest_restore)
         }
         Command::Plan { action, machine } => {
             let default = PlanAction::Remove {

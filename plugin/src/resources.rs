@@ -374,6 +374,11 @@ pub fn agent_container(agent: &Deployment) -> Option<&Container> {
     pod.containers.first()
 }
 
+/// Whether the operation is a rollout that has neither ended nor been canceled.
+pub fn is_active_rollout(operation: &TalosOperation) -> bool {
+    operation.is_rollout() && !operation.phase().is_over() && !operation.is_being_deleted()
+}
+
 /// The machine's Node name, from the status or else from the spec.
 pub fn node_of(machine: &TalosMachine) -> Option<String> {
     machine

@@ -3,8 +3,8 @@
 use clap::{Args, Subcommand};
 use clap_complete::engine::ArgValueCompleter;
 
+use super::complete::complete_cluster;
 use super::parse::parse_cluster;
-use crate::commands::completion::complete_cluster;
 
 /// The subcommands of `backup`.
 #[derive(Subcommand, Debug)]

@@ -4,8 +4,8 @@ use clap::{Args, ValueEnum};
 use clap_complete::engine::ArgValueCompleter;
 
 use super::DryRun;
+use super::complete::{complete_machine_or_node, complete_object, complete_rollout};
 use super::parse::{parse_machine_or_node, parse_pause_target, parse_resume_target};
-use crate::commands::completion::{complete_machine_or_node, complete_object, complete_rollout};
 
 /// The machines of `reboot` and `plan reboot`.
 #[derive(Args, Debug)]

@@ -6,10 +6,10 @@ use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 
 use super::DryRun;
+use super::complete::{complete_config_patch, complete_machine};
 use super::parse::{
     parse_config_patch, parse_machine, parse_machine_or_node, parse_server_dry_run,
 };
-use crate::commands::completion::{complete_config_patch, complete_machine};
 
 /// What is removed, and how.
 #[derive(Args, Clone, Debug)]

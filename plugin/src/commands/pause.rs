@@ -11,9 +11,8 @@ use crate::cli::{Output, PauseArgs, Target};
 use crate::error::{Error, exit};
 use crate::io::{Env, Io};
 use crate::output;
-use crate::resources::{self, name_of};
+use crate::resources::{self, is_active_rollout, name_of};
 use crate::session::Session;
-use crate::view::rollout;
 use crate::write::gather::ARGOCD_VARIABLE;
 
 /// Pauses the target. Repeating the command changes nothing.
@@ -80,7 +79,7 @@ pub(super) fn require_rollout(
     operation: &TalosOperation,
     verb: &str,
 ) -> Result<(), Error> {
-    if rollout::is_active(operation) {
+    if is_active_rollout(operation) {
         return Ok(());
     }
     let name = name_of(&operation.metadata);
@@ -157,7 +156,7 @@ pub(super) async fn set_paused(
 async fn warn_of_requested_rollouts(session: &Session, cluster: &str, io: &mut Io<'_>) {
     let operations = resources::operations(session, Some(&session.namespace)).await;
     for operation in operations.iter().flatten() {
-        if rollout::is_active(operation)
+        if is_active_rollout(operation)
             && operation.spec.cluster_ref.name == cluster
             && operation.phase() != OperationPhase::Paused
             && !operation.is_automatic()

@@ -12,7 +12,7 @@ use crate::cli::Output;
 use crate::error::{Error, exit};
 use crate::io::Io;
 use crate::output;
-use crate::resources::{self, name_of};
+use crate::resources::{self, is_active_rollout, name_of};
 use crate::session::Session;
 use crate::view::rollout;
 
@@ -41,7 +41,7 @@ pub(super) async fn run(
         }
         None => resources::operations(session, Some(&session.namespace)).await?,
     };
-    candidates.retain(|o| rollout::is_active(o) && machines.iter().all(|m| affects(m, o)));
+    candidates.retain(|o| is_active_rollout(o) && machines.iter().all(|m| affects(m, o)));
     let here = session.given.at(&session.namespace);
     let operation = match &candidates[..] {
         [operation] => operation,

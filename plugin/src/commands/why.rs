@@ -20,6 +20,20 @@ use crate::view::status::{Group, group_all};
 use crate::view::trouble::{self, Subject, Trouble};
 use crate::view::{operation, why};
 
+/// A cluster that has lost quorum cannot report `QuorumLost`, because its API server is down.
+pub(crate) fn suggest_restore(error: Error) -> Error {
+    match error.next() {
+        Some(next) if error.is_outage() => Error::Failed {
+            what: error.to_string(),
+            next: format!(
+                "{next}\nIf etcd may have lost quorum, check it and preview a restore:\n  {}",
+                advice::restore_command(&[], None)
+            ),
+        },
+        _ => error,
+    }
+}
+
 /// Exits with 4 if anything needs attention.
 pub async fn run(
     session: &Session,

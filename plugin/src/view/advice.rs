@@ -22,14 +22,12 @@ pub use self::cluster::{is_ready, new_talosconfig};
 pub use self::etcd::{restore_command, silent};
 pub use self::eviction::{Hold, drain};
 pub use self::membership::pending;
+pub use crate::error::EDIT_THE_PATCH;
 use crate::format::Format;
 use crate::resources::name_of;
 use crate::view::status::Group;
 use crate::view::trouble::{Subject, Trouble};
 use ichor_api::operation::OperationPhase;
-
-/// How to undo a patch while the webhook is unavailable.
-pub const EDIT_THE_PATCH: &str = "A kubelet, control plane or network patch that breaks a machine is reverted automatically within minutes. If a patch of any other setting stopped the agent, correct it with kubectl edit tcp, or in Git. While the webhook is unavailable, nobody can delete a patch, but GitOps accounts and users with the override verb can still edit it";
 
 pub(super) const AUTOMATIC: &str = "No action is needed. The agent continues automatically.";
 

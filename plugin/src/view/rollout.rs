@@ -12,18 +12,13 @@ use serde::Serialize;
 
 use crate::age::{Clock, human, seconds_between};
 use crate::format::{Format, abridged};
-use crate::resources::name_of;
+use crate::resources::{is_active_rollout, name_of};
 
 const BAR_WIDTH: usize = 20;
 
-/// Whether the operation is a rollout that has neither ended nor been canceled.
-pub fn is_active(operation: &TalosOperation) -> bool {
-    operation.is_rollout() && !operation.phase().is_over() && !operation.is_being_deleted()
-}
-
 /// Whether `kubectl ichor pause` has paused the rollout.
 pub fn is_paused_by_user(operation: &TalosOperation) -> bool {
-    is_active(operation) && operation.annotation(names::PAUSE) == Some("true")
+    is_active_rollout(operation) && operation.annotation(names::PAUSE) == Some("true")
 }
 
 /// The hold after an automatic rollout was canceled.

@@ -21,7 +21,7 @@ use serde::Serialize;
 
 use crate::age::{Clock, seconds_between};
 use crate::format::{Format, Given, abridged, escaped};
-use crate::resources::{name_of, namespace_of, node_of};
+use crate::resources::{is_active_rollout, name_of, namespace_of, node_of};
 use crate::table::Table;
 use crate::view::operation::{running_operation, single_machine};
 use crate::view::trouble::{self, Activity, Subject, Trouble};
@@ -575,7 +575,7 @@ pub fn lines(groups: &[Group<'_>], format: &Format, wide: bool) -> Vec<String> {
         let matters = trouble::merged(&all, group);
         lines.push(verdict(group, &matters, format));
         lines.extend(group.cluster.and_then(super::upgrade::versions));
-        for operation in group.operations.iter().filter(|o| rollout::is_active(o)) {
+        for operation in group.operations.iter().filter(|o| is_active_rollout(o)) {
             let bar = rollout::progress(operation, group.machines.iter().copied(), format.clock);
             lines.extend(
                 bar.map(|bar| format.cut(format!("  {}: {bar}", name_of(&operation.metadata)))),
@@ -773,7 +773,7 @@ fn cluster_report<'a>(group: &'a Group<'a>) -> ClusterReport<'a> {
         rollouts: group
             .operations
             .iter()
-            .filter(|o| rollout::is_active(o))
+            .filter(|o| is_active_rollout(o))
             .map(|o| RolloutReport {
                 name: name_of(&o.metadata),
                 phase: o.phase(),
