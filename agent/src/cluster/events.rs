@@ -1,14 +1,12 @@
 //! Records the agent's Kubernetes Events (events.k8s.io/v1).
 
-use ichor_api::common::{NOTE, find_condition, one_line};
+use ichor_api::common::find_condition;
 use ichor_api::conditions::{REMOVAL, RESTORED, RemovalStep};
 use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
+use ichor_rules::event::{NewEvent, Writer};
 use k8s_openapi::api::core::v1::ObjectReference;
-use k8s_openapi::api::events::v1::Event;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
 use kube::Resource as _;
-use kube::api::{Api, ObjectMeta, PostParams};
 
 use super::key::Key;
 use crate::cluster::history;
@@ -306,39 +304,15 @@ pub async fn ended(ctx: &Context, cluster: &TalosCluster, key: &Key) {
     record(ctx, cluster.object_ref(&()), event).await;
 }
 
-struct NewEvent<'s> {
-    /// Events are deduplicated by name.
-    name: String,
-    type_: &'s str,
-    action: &'s str,
-    reason: &'s str,
-    note: &'s str,
-}
-
 async fn record(ctx: &Context, regarding: ObjectReference, event: NewEvent<'_>) {
-    // Events about cluster-scoped objects are stored in `default`.
-    let namespace = regarding.namespace.clone().unwrap_or("default".into());
-    let event = Event {
-        metadata: ObjectMeta {
-            name: Some(event.name),
-            namespace: Some(namespace.clone()),
-            ..ObjectMeta::default()
-        },
-        event_time: Some(MicroTime(time::now())),
-        reporting_controller: Some("ichor.maesh.dev/agent".into()),
-        reporting_instance: Some(ctx.instance.pod_name.clone()),
-        type_: Some(event.type_.into()),
-        action: Some(event.action.into()),
-        reason: Some(event.reason.into()),
-        note: Some(one_line(event.note, NOTE)),
-        regarding: Some(regarding),
-        ..Event::default()
+    let writer = Writer {
+        client: &ctx.client,
+        component: "agent",
+        instance: &ctx.instance.pod_name,
+        field_manager: None,
     };
-    let api: Api<Event> = Api::namespaced(ctx.client.clone(), &namespace);
-    match api.create(&PostParams::default(), &event).await {
-        Ok(_) => {}
-        Err(kube::Error::Api(status)) if status.is_already_exists() => {}
-        Err(error) => tracing::warn!(error = %error, "failed to record an Event"),
+    if let Err(error) = writer.create(&event, &regarding, None, time::now()).await {
+        tracing::warn!(error = %error, "failed to record an Event");
     }
 }
 

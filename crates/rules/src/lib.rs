@@ -1,6 +1,6 @@
 //! The safety rules that the webhook, the agent and the plugin share.
 //!
-//! Rules are pure functions. Only [`reader`], [`connect`] and the functions that take a
+//! Rules are pure functions. Only [`reader`], [`connect`], [`event`] and the functions that take a
 //! [`DirectReader`] perform I/O. The quorum rule accepts only a count from [`mod@count`], so a cached
 //! number cannot reach it.
 
@@ -12,6 +12,7 @@ pub mod deletion;
 pub mod disruption;
 pub mod drain;
 pub mod etcd;
+pub mod event;
 pub mod local_data;
 pub mod membership;
 pub mod owners;

@@ -2,16 +2,14 @@
 
 use std::time::Duration;
 
+use ichor_api::TalosCluster;
 use ichor_api::cluster::OverrideRecord;
-use ichor_api::common::{NOTE, one_line};
 use ichor_api::operation::OperationAdmission;
-use ichor_api::{TalosCluster, names};
+use ichor_rules::event::{NewEvent, Writer};
 use ichor_rules::text::printable;
 use k8s_openapi::api::core::v1::ObjectReference;
-use k8s_openapi::api::events::v1::Event;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
 use k8s_openapi::jiff::Timestamp;
-use kube::api::{Api, DynamicObject, ObjectMeta, Patch, PatchParams, PostParams};
+use kube::api::{Api, DynamicObject, Patch, PatchParams};
 use serde_json::{Value, json};
 
 use crate::judge::Judge;
@@ -63,33 +61,25 @@ pub(super) struct Warning<'w> {
 impl Warning<'_> {
     /// Creates the Event. Returns false if another review has created it.
     pub(super) async fn emit(self, judge: &Judge) -> Result<bool, kube::Error> {
-        let namespace = self.regarding.namespace.clone().unwrap_or_default();
-        let api: Api<Event> = Api::namespaced(judge.client.clone(), &namespace);
-        let event = Event {
-            metadata: ObjectMeta {
-                name: Some(self.name),
-                namespace: Some(namespace),
-                ..ObjectMeta::default()
-            },
-            event_time: Some(MicroTime(Timestamp::now())),
-            type_: Some("Warning".into()),
-            reason: Some(self.reason.to_owned()),
-            action: Some(self.action.to_owned()),
-            note: Some(one_line(&printable(self.note), NOTE)),
-            regarding: Some(self.regarding),
-            related: self.related,
-            reporting_controller: Some(format!("{}/webhook", names::GROUP)),
-            reporting_instance: Some(judge.pod_name.chars().take(128).collect()),
-            ..Event::default()
+        let writer = Writer {
+            client: &judge.client,
+            component: "webhook",
+            instance: &judge.pod_name,
+            field_manager: None,
         };
+        let event = NewEvent {
+            name: self.name,
+            type_: "Warning",
+            action: self.action,
+            reason: self.reason,
+            note: &printable(self.note),
+        };
+        let (related, now) = (self.related.as_ref(), Timestamp::now());
         let mut backoff = Backoff::default();
         loop {
-            match api.create(&PostParams::default(), &event).await {
-                Ok(_) => return Ok(true),
+            match writer.create(&event, &self.regarding, related, now).await {
                 // After a lost response, the existing Event is probably this one.
-                Err(kube::Error::Api(status)) if status.is_already_exists() => {
-                    return Ok(backoff.retries > 0);
-                }
+                Ok(created) => return Ok(created || backoff.retries > 0),
                 Err(error) => backoff.after(error).await?,
             }
         }

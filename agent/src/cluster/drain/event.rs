@@ -1,28 +1,20 @@
 //! Records one Warning Event each time a drain becomes blocked.
-//!
-//! kube's recorder would repeat the Event after a restart. Here the Event's name is derived from
-//! the occurrence, so the API server rejects a duplicate.
 
 use std::fmt::Write as _;
 
 use ichor_api::TalosMachine;
+use ichor_api::common::NOTE;
 use ichor_api::machine::DrainStatus;
+use ichor_rules::event::{NewEvent, Writer};
 use ichor_rules::text::{count, printable};
 use k8s_openapi::api::core::v1::ObjectReference;
-use k8s_openapi::api::events::v1::Event;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use k8s_openapi::jiff::Timestamp;
-use kube::api::{Api, PostParams};
 use kube::{Client, Resource as _, ResourceExt as _};
 use sha2::{Digest as _, Sha256};
 
 use super::calls::bounded;
 use super::{DrainError, DrainLimits, FIELD_MANAGER};
 
-/// The API server's limit for an Event's note, in bytes.
-const NOTE: usize = 1024;
-/// The API server's limit for `reportingInstance`, in bytes.
-const INSTANCE: usize = 128;
 const REASON: &str = "DrainBlocked";
 
 /// The Event note for a blocked drain, at most 1,024 bytes. It lists as many remaining pods as fit
@@ -80,20 +72,26 @@ pub async fn announce_blocked(
     now: Timestamp,
     limits: &DrainLimits,
 ) -> Result<(), DrainError> {
-    let event = event(machine, episode, note, instance, now);
-    let namespace = machine.namespace().unwrap_or_default();
-    let events: Api<Event> = Api::namespaced(client.clone(), &namespace);
-    let params = PostParams {
-        field_manager: Some(FIELD_MANAGER.to_owned()),
-        ..PostParams::default()
+    let writer = Writer {
+        client,
+        component: "agent",
+        instance,
+        field_manager: Some(FIELD_MANAGER),
+    };
+    let event = NewEvent {
+        name: event_name(machine, episode),
+        type_: "Warning",
+        action: "Drain",
+        reason: REASON,
+        note,
+    };
+    let regarding = ObjectReference {
+        resource_version: machine.resource_version(),
+        ..machine.object_ref(&())
     };
     let what = || format!("record the Event {REASON} on {}", machine.name_any());
-    match bounded(what, limits.read, events.create(&params, &event)).await {
-        Err(DrainError::Api { source, .. }) if matches!(&*source, kube::Error::Api(status) if status.is_already_exists()) => {
-            Ok(())
-        }
-        result => result.map(|_| ()),
-    }
+    let create = writer.create(&event, &regarding, None, now);
+    bounded(what, limits.read, create).await.map(drop)
 }
 
 fn cut(text: &str, limit: usize) -> &str {
@@ -104,13 +102,7 @@ fn cut(text: &str, limit: usize) -> &str {
     &text[..end]
 }
 
-fn event(
-    machine: &TalosMachine,
-    episode: &str,
-    note: &str,
-    instance: &str,
-    now: Timestamp,
-) -> Event {
+fn event_name(machine: &TalosMachine, episode: &str) -> String {
     let name = machine.name_any();
     let uid = machine.uid();
     let digest = Sha256::new()
@@ -124,31 +116,5 @@ fn event(
         let _ = write!(hash, "{byte:02x}");
         hash
     });
-    Event {
-        metadata: ObjectMeta {
-            name: Some(format!(
-                "{}.{hash}",
-                cut(&name, 230).trim_end_matches(['.', '-'])
-            )),
-            namespace: machine.namespace(),
-            ..ObjectMeta::default()
-        },
-        event_time: Some(MicroTime(now)),
-        action: Some("Drain".to_owned()),
-        reason: Some(REASON.to_owned()),
-        type_: Some("Warning".to_owned()),
-        note: Some(cut(note, NOTE).to_owned()),
-        regarding: Some(ObjectReference {
-            api_version: Some(TalosMachine::api_version(&()).into_owned()),
-            kind: Some(TalosMachine::kind(&()).into_owned()),
-            name: Some(name),
-            namespace: machine.namespace(),
-            uid,
-            resource_version: machine.resource_version(),
-            ..ObjectReference::default()
-        }),
-        reporting_controller: Some(format!("{}/agent", ichor_api::names::GROUP)),
-        reporting_instance: Some(cut(instance, INSTANCE).to_owned()),
-        ..Event::default()
-    }
+    format!("{}.{hash}", cut(&name, 230).trim_end_matches(['.', '-']))
 }
