@@ -8,7 +8,7 @@ FILTER ?=
 # Options for the test harness: make e2e TEST_FLAGS=--include-ignored
 TEST_FLAGS ?=
 
-.PHONY: help test fmt lint deny programs unit sim e2e extended demo proof bench crds generate control-plane gitops install image package install-test
+.PHONY: help test fmt lint deny programs unit sim simulation e2e extended demo proof bench crds generate control-plane gitops install image package install-test
 # The test tiers must not compete for the CPU.
 .NOTPARALLEL:
 
@@ -36,7 +36,7 @@ gitops:
 	@command -v git > /dev/null || { echo "error: git is not installed: Gitea and Argo CD work with it"; exit 1; }
 	@for part in gitea argocd flux; do tests/go/build-gitops.sh $$part > /dev/null || exit 1; done
 
-test: fmt lint unit sim e2e
+test: fmt lint unit sim simulation e2e
 
 fmt:
 	$(CARGO) fmt --all --check
@@ -78,6 +78,12 @@ sim: control-plane
 	@tests/go/build.sh conformance > /dev/null
 	$(TESTS) --test sim -- --test-threads=6 $(FILTER) $(TEST_FLAGS) $(REPORT)
 
+# The agent in virtual time. To run one case: make simulation CASE=NAME
+# The long tests are worth the time of an optimized build.
+simulation: control-plane
+	ICHOR_CASE="$(CASE)" $(TESTS) --test simulation $(if $(findstring ignored,$(TEST_FLAGS)),--profile simulation) \
+		-- $(if $(CASE),sample_ --nocapture) $(FILTER) $(TEST_FLAGS) $(REPORT)
+
 # Every test gets a thread, and tests/src/shared.rs runs ICHOR_BEDS of them at a time.
 # The Go settings trade memory for less garbage collection in the API servers and kubectl.
 e2e: export GOGC := 400
@@ -98,7 +104,7 @@ demo: control-plane
 	target/debug/demo
 
 # Runs one tier at a time and continues after a failure. Logs are in target/proof.
-PROOF_TIERS ?= unit sim e2e extended real-talos cluster-test
+PROOF_TIERS ?= unit sim simulation e2e extended real-talos cluster-test
 proof:
 	@rm -rf target/proof; mkdir -p target/proof; failed=; \
 	for tier in $(PROOF_TIERS); do \

@@ -51,9 +51,12 @@ pub fn stamp() -> String {
     format!("{:.0}", now())
 }
 
-/// Sets the wall clock forward, which passes idle days without simulating every health check.
-pub fn skip(by: Duration) {
-    SKIPPED.set(SKIPPED.get() + by);
+/// Sets the wall clock forward to the next time that is `offset` into a `period`. This passes idle
+/// days without simulating every health check.
+pub fn skip_to_next(period: Duration, offset: Duration) {
+    let since_epoch = (elapsed() + SKIPPED.get()).as_secs();
+    let into_period = (since_epoch + period.as_secs() - offset.as_secs()) % period.as_secs();
+    SKIPPED.set(SKIPPED.get() + Duration::from_secs(period.as_secs() - into_period));
 }
 
 pub async fn seconds(count: u64) {

@@ -6,4 +6,5 @@
 mod api;
 mod cases;
 mod clock;
+mod scenarios;
 mod world;

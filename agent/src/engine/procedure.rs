@@ -74,6 +74,7 @@ pub async fn drive<P: Procedure>(
             }
             P::on_unlocked(&mut run.state);
         }
+        run.is_waiting = false;
         let observed = match previous.take() {
             Some(known) if run.lock.is_held() && P::can_reuse(&P::decide(&known)) => *known,
             _ => match Box::pin(procedure.observe(ctx, run)).await {
@@ -83,7 +84,6 @@ pub async fn drive<P: Procedure>(
         };
         let step = P::decide(&observed);
         tracing::debug!(operation = %run.operation, ?step, "pass");
-        run.is_waiting = false;
         let executed = Box::pin(procedure.execute(ctx, run, observed, step)).await;
         run.leave_queue(ctx);
         match executed {

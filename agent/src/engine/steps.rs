@@ -21,6 +21,7 @@ use crate::cluster::status::write;
 use crate::runtime::context::{Context, ObjectState, part_key};
 use crate::runtime::waiters::{Priority, Ticket};
 use ichor_api::conditions::BlockedReason;
+use ichor_rules::{Check, Rule};
 
 /// Exclusive access to an operation's in-memory state, for one reconcile.
 pub struct Run<S> {
@@ -143,6 +144,19 @@ impl<S: ObjectState> Run<S> {
         }
         self.leave_queue(ctx);
         result
+    }
+
+    /// Keeps a place in the queue if only another machine's recovery blocks the work. Otherwise a
+    /// rollout would always start its next machine first.
+    pub fn queue_behind_recovery(&mut self, ctx: &Context, priority: Priority, checks: &[Check]) {
+        if checks
+            .iter()
+            .find(|check| !check.passes())
+            .is_some_and(|check| check.rule == Rule::Alone)
+        {
+            self.is_waiting = true;
+            ctx.waiters().join(self.ticket(ctx, priority), &self.part);
+        }
     }
 
     fn ticket(&self, ctx: &Context, priority: Priority) -> Ticket<'_> {

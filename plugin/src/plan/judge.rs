@@ -522,7 +522,7 @@ fn transitioning(facts: &Facts<'_>, seen: &Seen) -> PlanCheck {
         LiveEtcd::Listed(members) if seen.too_old.is_none() => Some(members),
         _ => None,
     };
-    let completes = facts.machine.is_control_plane();
+    let completes = facts.machine.is_control_plane() && !facts.reboot;
     let check = transition::may_disrupt(approved, members, completes);
     if check.passes()
         && !completes

@@ -90,7 +90,15 @@ fn respond(store: &mut Store, request: &Request<Value>) -> Result<(u16, Body), F
         ["namespaces", namespace, plural, rest @ ..] => (*namespace, *plural, rest),
         [plural, rest @ ..] => ("", *plural, rest),
     };
-    let resource = Resource::find(&api_version, plural).ok_or_else(|| Failure::not_found(path))?;
+    let Some(resource) = Resource::find(&api_version, plural) else {
+        return Ok((
+            404,
+            whole(
+                "404 page not found
+",
+            ),
+        ));
+    };
     let query = request.uri().query().unwrap_or_default().as_bytes();
     let query: HashMap<String, String> = url::form_urlencoded::parse(query).into_owned().collect();
     if (request.method(), rest) == (&Method::GET, &[][..]) {
@@ -180,6 +188,7 @@ fn list(
             .map(|event| Ok(Frame::data(event)));
         return StreamBody::new(events).boxed_unsync();
     }
+    *store.lists.entry(resource).or_default() += 1;
     let objects = store.list(resource);
     let selected = objects.iter().filter(|object| selector.matches(object));
     whole(format!(

@@ -78,6 +78,11 @@ impl Api {
         });
     }
 
+    /// How often clients have listed `resource`.
+    pub fn lists(&self, resource: Resource) -> usize {
+        self.with(|store| store.lists.get(&resource).copied().unwrap_or_default())
+    }
+
     pub fn close_watches(&self) {
         self.with(Store::close_watches);
     }

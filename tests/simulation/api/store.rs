@@ -138,6 +138,8 @@ pub struct Store {
     pub is_dry_run: bool,
     /// The writes that no observer has seen yet.
     pub unobserved: Vec<Change>,
+    /// How often clients have listed each resource.
+    pub lists: BTreeMap<Resource, usize>,
     collections: BTreeMap<Resource, Collection>,
 }
 

@@ -5,7 +5,7 @@ use ichor_tests::sim::{Fault, Role};
 use serde_json::json;
 
 use super::procedures::{self, Request};
-use crate::api::resources::{BUDGET, MACHINE, OPERATION, POD};
+use crate::api::resources::{MACHINE, OPERATION, POD};
 use crate::api::text;
 use crate::clock;
 use crate::world::{Topology, World};
@@ -245,17 +245,7 @@ impl Disturbance {
                 clock::minutes(2).await;
                 procedures::reboot(world, "repair", name);
             }
-            Self::BlockedBudget => {
-                let budget = world.object(BUDGET, "db").unwrap();
-                world
-                    .api
-                    .patch(BUDGET, &budget, &json!({"spec": {"maxUnavailable": 0}}));
-                world.api.patch(
-                    BUDGET,
-                    &budget,
-                    &json!({"status": {"disruptionsAllowed": 0}}),
-                );
-            }
+            Self::BlockedBudget => world.set_budget(0),
             Self::Death | Self::PeerDeath => {
                 let name = if self == Self::Death { subject } else { peer };
                 world.cut_power(name).await;

@@ -4,8 +4,13 @@ pub mod disturbances;
 pub mod procedures;
 
 use std::collections::BTreeMap;
+use std::io::Write as _;
 use std::sync::Mutex;
 use std::time::Duration;
+
+use rand::SeedableRng as _;
+use rand::rngs::StdRng;
+use rand::seq::SliceRandom as _;
 
 use self::disturbances::Disturbance;
 use self::procedures::Request;
@@ -98,7 +103,7 @@ impl Case {
                         }
                     }
                 };
-                match tokio::time::timeout(Duration::from_hours(1), reached).await {
+                match tokio::time::timeout(Duration::from_mins(20), reached).await {
                     Ok(machine) => subject = machine,
                     Err(_) => return world.violate("the procedure never reached the phase"),
                 }
@@ -181,9 +186,13 @@ fn enumerate() -> Vec<Case> {
     }
     let phases = in_parallel(&plain, |case| case.run().phases);
     let mut cases = plain.clone();
-    for (case, phases) in plain.iter().zip(phases) {
-        if std::env::var("PHASES").is_ok() {
-            println!("{} {phases:?}", case.name());
+    for (case, mut phases) in plain.iter().zip(phases) {
+        // A machine verifies a boot-time change meanwhile, so timing decides whether this wait shows.
+        if matches!(
+            case.procedure,
+            Request::BootPatch | Request::ManualBootPatch
+        ) {
+            phases.retain(|phase| phase != "AwaitingDaemonSets");
         }
         for phase in [START.to_owned()].into_iter().chain(phases) {
             let fitting = Disturbance::all()
@@ -196,63 +205,42 @@ fn enumerate() -> Vec<Case> {
             }));
         }
     }
-    if std::env::var("PHASES").is_ok() {
-        std::fs::write(
-            "/tmp/l/cases",
-            cases.iter().map(Case::name).collect::<Vec<_>>().join("\n"),
-        )
-        .unwrap();
-    }
     cases
 }
 
 /// Runs the cases, prints a summary, and fails if any of them violates an invariant.
 fn check(cases: &[Case]) {
     let outcomes = in_parallel(cases, |case| {
-        let began = std::time::Instant::now();
         let outcome = case.run();
-        if let Ok(directory) = std::env::var("ICHOR_JOURNALS")
+        if let Some(violation) = outcome.violations.first() {
+            println!("{}: {violation}", case.name());
+        }
+        if cases.len() == 1 {
+            println!("{}", outcome.journal);
+        } else if let Ok(directory) = std::env::var("ICHOR_JOURNALS")
             && !outcome.violations.is_empty()
         {
-            std::fs::write(
-                format!("{directory}/{}", case.name().replace('/', "_")),
-                &outcome.journal,
-            )
-            .unwrap();
+            let name = case.name().replace('/', "_");
+            std::fs::write(format!("{directory}/{name}"), &outcome.journal).unwrap();
         }
-        if std::env::var("PHASES").is_ok() {
-            eprintln!(
-                "{} {:?} {} {:?}",
-                case.name(),
-                began.elapsed(),
-                outcome
-                    .journal
-                    .lines()
-                    .last()
-                    .unwrap_or_default()
-                    .get(..8)
-                    .unwrap_or_default(),
-                outcome.violations
-            );
-        }
-        outcome
+        (!outcome.commands.is_empty(), outcome.violations)
     });
     let needed_person = outcomes
         .iter()
-        .filter(|outcome| !outcome.commands.is_empty())
+        .filter(|(has_commands, _)| *has_commands)
         .count();
-    println!(
+    // The test harness captures `println!`, and the summary is wanted after a success too.
+    writeln!(
+        std::io::stderr(),
         "simulation: {} cases, of which {needed_person} needed a command from a person",
         cases.len()
-    );
+    )
+    .unwrap();
     let mut failures = BTreeMap::<&str, Vec<String>>::new();
-    for (case, outcome) in cases.iter().zip(&outcomes) {
-        if let Some(violation) = outcome.violations.first() {
+    for (case, (_, violations)) in cases.iter().zip(&outcomes) {
+        if let Some(violation) = violations.first() {
             failures.entry(violation).or_default().push(case.name());
         }
-    }
-    if let [outcome] = &outcomes[..] {
-        println!("{}", outcome.journal);
     }
     assert!(
         failures.is_empty(),
@@ -260,27 +248,33 @@ fn check(cases: &[Case]) {
     );
 }
 
-/// Runs the cases that `ICHOR_CASE` names, or else a fixed sample.
+/// Runs the cases that `ICHOR_CASE` names, or else those in `sample.txt`.
 #[test]
 fn sample_keeps_the_invariants() {
-    match std::env::var("ICHOR_CASE") {
-        Ok(names) if !names.is_empty() => check(
-            &names
-                .split_whitespace()
-                .map(Case::parse)
-                .collect::<Vec<_>>(),
-        ),
-        _ => check(
-            &enumerate()
-                .into_iter()
-                .step_by(std::env::var("STEP").map_or(97, |s| s.parse().unwrap()))
-                .collect::<Vec<_>>(),
-        ),
-    }
+    let named = std::env::var("ICHOR_CASE")
+        .ok()
+        .filter(|names| !names.is_empty());
+    let lines = named
+        .as_deref()
+        .unwrap_or(include_str!("sample.txt"))
+        .lines();
+    let names = lines
+        .filter(|line| !line.starts_with('#'))
+        .flat_map(str::split_whitespace);
+    check(&names.map(Case::parse).collect::<Vec<_>>());
 }
 
+/// `ICHOR_CASES` selects the cases whose names contain its value.
 #[test]
 #[ignore = "the full enumeration"]
 fn every_case_keeps_the_invariants() {
-    check(&enumerate());
+    let (mut cases, part) = (
+        enumerate(),
+        std::env::var("ICHOR_CASES").unwrap_or_default(),
+    );
+    assert!(cases.len() >= 2000, "only {} cases", cases.len());
+    cases.retain(|case| case.name().contains(&part));
+    // A run that is stopped early has then covered every procedure.
+    cases.shuffle(&mut StdRng::seed_from_u64(0));
+    check(&cases);
 }

@@ -8,10 +8,10 @@ use ichor_tests::sim::{Node, NodeState, Role};
 use serde_json::{Value, json};
 
 use super::World;
-use super::safety::component_version;
 use crate::api::resources::{BUDGET, DAEMON_SET, DEPLOYMENT, NODE, POD, Resource};
 use crate::api::{Stored, items, selects, text};
 use crate::clock;
+use ichor_upgrade::kubernetes::Component;
 
 /// How long a kubelet may be silent before its Node is NotReady.
 const NODE_GRACE: Duration = Duration::from_secs(40);
@@ -262,12 +262,18 @@ impl World {
             };
             let starts = self.agents.starts(pod.uid());
             let id = format!("containerd://{}-{starts}", machine.now().boot_id);
+            let image = machine
+                .running_image(Component::ApiServer)
+                .filter(|_| is_mirror(pod))
+                .unwrap_or_default()
+                .0;
+            let reported = &pod["status"]["containerStatuses"][0];
             if pod.is_ready() != is_ready
-                || pod["status"]["containerStatuses"][0]["containerID"] != id
+                || reported["containerID"] != id
+                || reported["image"] != image
             {
-                let version = component_version(machine, "kube-apiserver").unwrap_or_default();
                 let container = json!({
-                    "name": pod["spec"]["containers"][0]["name"], "image": format!("image:{version}"), "imageID": "",
+                    "name": pod["spec"]["containers"][0]["name"], "image": image, "imageID": "",
                     "containerID": id, "ready": is_ready, "restartCount": starts.saturating_sub(1),
                     "state": {"running": {"startedAt": clock::stamp()}},
                 });

@@ -180,6 +180,11 @@ impl World {
                 json!({"metadata": metadata, "data": data}),
             );
         }
+        self.api.create(
+            SECRET,
+            AGENT_NAMESPACE,
+            json!({"metadata": {"name": "ichor-records"}}),
+        );
         let mut agent = workload(AGENT_APP, Some(2));
         agent["spec"]["template"]["spec"]["tolerations"] = json!([{"operator": "Exists"}]);
         self.api.create(DEPLOYMENT, AGENT_NAMESPACE, agent);

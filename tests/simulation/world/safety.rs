@@ -68,6 +68,16 @@ impl World {
         calls.map(|call| call.node.clone()).collect()
     }
 
+    /// The machines that have begun a configuration trial, in order.
+    pub fn trials(&self) -> Vec<String> {
+        let monitor = self.monitor();
+        let calls = monitor
+            .calls
+            .iter()
+            .filter(|call| call.request["mode"] == "TRY");
+        calls.map(|call| call.node.clone()).collect()
+    }
+
     /// Whether everything on the machine works.
     pub fn is_healthy(&self, machine: &Node) -> bool {
         let state = machine.now();

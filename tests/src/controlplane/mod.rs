@@ -295,6 +295,11 @@ impl ControlPlane {
         }
     }
 
+    /// Stops the controller manager, and leaves the API server running.
+    pub async fn stop_controllers(&self) -> Result<()> {
+        self.controller_manager.kill().await
+    }
+
     /// Stops everything, the API server before its etcd.
     pub async fn stop(&self) -> Result<()> {
         self.controller_manager.kill().await?;

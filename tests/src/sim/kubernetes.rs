@@ -66,7 +66,7 @@ impl Node {
     }
 
     /// The image that a static pod runs, and whether that image has started.
-    pub(super) fn running_image(&self, component: Component) -> Option<(String, bool)> {
+    pub fn running_image(&self, component: Component) -> Option<(String, bool)> {
         let (state, restart) = (lock(&self.kubernetes), self.timings().static_pod_restart);
         let Process { image, replaced } = state
             .components

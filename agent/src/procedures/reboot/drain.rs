@@ -59,7 +59,8 @@ pub(super) async fn drain(
         node,
         operation_uid: &run.operation.uid,
         options: cluster.drain_options(machine),
-        dead: false,
+        // A kubelet that is down cannot finish a deletion, and the reboot may be its repair.
+        dead: observed.snapshot.node_ready == Some(false),
         agent_namespace: own_namespace(ctx, Some(cluster)),
         previous: run.state.drain.progress.clone(),
         state: &mut run.state.drain,

@@ -215,6 +215,7 @@ pub(super) async fn observe(
     });
     Box::pin(probe(ctx, run, &mut observed, &machines, now)).await?;
     Box::pin(install::observe(ctx, &mut observed)).await;
+    run.queue_behind_recovery(ctx, observed.priority(), &observed.snapshot.checks);
     observed.snapshot.rival = run.drain_rival(ctx, observed.priority(), &run.state.drain);
     if observed.snapshot.left_boot.is_some()
         && (recovered || observed.snapshot.node_ready == Some(true))

@@ -205,6 +205,7 @@ pub(super) async fn observe(
         run.state.drain.restart();
     }
     let priority = priority(ctx, &machine, &cluster_uid).await;
+    run.queue_behind_recovery(ctx, priority, &checks);
     let urgent_waiter = match &cluster {
         Some(cluster) if cluster.is_being_deleted() => {
             Some("the deletion of the TalosCluster".into())

@@ -159,6 +159,12 @@ fn settle_answering(s: &Snapshot, intent: &IntentFacts, answer: &Answer) -> Step
             .still_running
             .is_some_and(|d| d >= s.limits.reset_not_started)
     {
+        if intent.sender_may_live {
+            return blocked(
+                BlockedReason::OutcomeUnknown,
+                "another agent pod may still send the reset. The removal continues when that pod has restarted or is gone",
+            );
+        }
         return Step::WithdrawIntent {
             leave_by_id: s.machine.leave_by_id,
             why: "the machine kept running, so the reset did not start".into(),

@@ -1,0 +1,113 @@
+//! Waiting for the cluster lock, and for calls whose sender is gone.
+
+use serde_json::json;
+
+use super::scenario;
+use crate::api::resources::{LEASE, MACHINE, POD};
+use crate::api::text;
+use crate::cases::procedures::{Request, join, reboot, remove};
+use crate::clock;
+use crate::world::Topology::Dedicated;
+
+#[test]
+fn release_wakes_a_waiting_operation() {
+    scenario(Dedicated, async |world| {
+        world.set_budget(0);
+        reboot(world, "first", "worker-1");
+        world.operation_with("DrainFailed").await;
+        reboot(world, "second", "cp-1");
+        world.operation_with("ClusterLockHeld").await;
+        world.types("kubectl delete talosoperation first").await;
+        let holder = || {
+            text(&world.object(LEASE, "ichor-demo").unwrap()["spec"]["holderIdentity"]).to_owned()
+        };
+        world
+            .until(1, "the lock is released", || !holder().contains("/first/"))
+            .await;
+        clock::seconds(1).await;
+        assert!(holder().contains("/second/"));
+    });
+}
+
+#[test]
+fn operation_does_not_name_itself_as_the_holder_after_a_crash() {
+    scenario(Dedicated, async |world| {
+        world.set_budget(0);
+        reboot(world, "first", "worker-1");
+        world.operation_with("DrainFailed").await;
+        let leader = world.leader().unwrap();
+        world.agents.crash(leader.uid());
+        world.api.delete(POD, &leader, true);
+        let waiting = world.operation_with("ClusterLockHeld").await;
+        assert!(
+            text(&waiting["status"]["message"])
+                .contains("a previous agent's lock for this operation expires within 5 minutes")
+        );
+    });
+}
+
+#[test]
+fn blocked_reboot_yields_to_a_join_and_to_a_patch() {
+    scenario(Dedicated, async |world| {
+        world.set_budget(0);
+        reboot(world, "first", "worker-1");
+        world.operation_with("DrainFailed").await;
+        join(world, "worker-4").await;
+        world.machine_with("worker-4", "Ready", "Healthy").await;
+        world.create_patch(
+            "live",
+            "worker-2",
+            &json!({"machine": {"sysctls": {"user.live": "1"}}}),
+        );
+        world
+            .machine_with("worker-2", "ConfigApplied", "Applied")
+            .await;
+        world.operation_with("DrainFailed").await;
+        assert!(
+            world
+                .follow_advice("DrainFailed")
+                .await
+                .starts_with("kubectl patch pdb db")
+        );
+        world.settle().await;
+    });
+}
+
+#[test]
+fn why_names_the_pod_that_may_still_send_a_call() {
+    scenario(Dedicated, async |world| {
+        let leader = world.leader().unwrap();
+        remove(world, "worker-3");
+        world.reach("intent-Reset", "worker-3").await;
+        world.cut_power(text(&leader["spec"]["nodeName"])).await;
+        clock::minutes(30).await;
+        assert_eq!(world.calls("Reset"), [""; 0]);
+        let command = world.follow_advice("OutcomeUnknown").await;
+        assert_eq!(
+            command,
+            format!(
+                "kubectl delete pod {} --force -n ichor-system",
+                leader.name()
+            )
+        );
+        world
+            .until(10, "the removal has ended", || {
+                world.object(MACHINE, "worker-3").is_none()
+            })
+            .await;
+    });
+}
+
+#[test]
+fn requested_reboot_goes_before_the_next_machine_of_an_upgrade() {
+    scenario(Dedicated, async |world| {
+        Request::TalosUpgrade.make(world, "").await;
+        world.reach("call-Reboot", "worker-1").await;
+        reboot(world, "urgent", "cp-1");
+        world.settle().await;
+        assert_eq!(
+            world.calls("Reboot")[3..],
+            ["worker-1", "cp-1", "worker-2", "worker-3"]
+        );
+    });
+}

@@ -1,0 +1,137 @@
+//! Scenarios that need only the agent's logic. Each also checks all safety invariants.
+
+mod agreement;
+mod locks;
+mod patches;
+mod unattended;
+mod upgrades;
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+
+use crate::api::resources::{BUDGET, MACHINE, OPERATION};
+use crate::api::{Stored, text};
+use crate::clock::simulate;
+use crate::world::{Topology, World};
+
+/// Prints the record of events if the test fails.
+struct Report(Arc<World>);
+
+impl Drop for Report {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            println!("{}", self.0.journal());
+        }
+    }
+}
+
+/// Runs `test` on a new, healthy cluster.
+fn scenario(topology: Topology, test: impl AsyncFnOnce(&World) + Send) {
+    simulate(async || {
+        let report = Report(World::start(topology).await);
+        test(&report.0).await;
+        assert_eq!(report.0.violations(), [""; 0]);
+    });
+}
+
+/// A maintenance window that stays closed for months.
+fn closed_window() -> Value {
+    json!({"windows": [{"schedule": "0 3 1 7 *", "duration": "1h"}]})
+}
+
+impl World {
+    /// Waits until all work is done, and fails if that takes a command.
+    async fn settle(&self) {
+        let commands = self.converge().await;
+        assert!(
+            commands.is_empty() && self.violations().is_empty(),
+            "{commands:?}"
+        );
+    }
+
+    /// Waits for an unfinished operation with this reason.
+    async fn operation_with(&self, reason: &str) -> Stored {
+        let find = || {
+            self.unfinished_operations()
+                .into_iter()
+                .find(|o| o.reason("Progressing") == reason)
+        };
+        self.until(30, &format!("an operation is {reason}"), || {
+            find().is_some()
+        })
+        .await;
+        find().unwrap()
+    }
+
+    /// Waits for an operation to end, and returns its phase and message.
+    async fn end_of(&self, name: &str) -> String {
+        let has_ended = || {
+            self.unfinished_operations()
+                .iter()
+                .all(|o| o.name() != name)
+        };
+        self.until(30, &format!("{name} has ended"), has_ended)
+            .await;
+        let status = &self.object(OPERATION, name).unwrap()["status"];
+        format!("{}: {}", text(&status["phase"]), text(&status["message"]))
+    }
+
+    /// Waits until the cluster's `UpToDate` has this reason, and returns its message.
+    async fn up_to_date(&self, reason: &str) -> String {
+        self.until(30, &format!("UpToDate is {reason}"), || {
+            self.cluster().reason("UpToDate") == reason
+        })
+        .await;
+        text(&self.cluster().condition("UpToDate")["message"]).to_owned()
+    }
+
+    async fn machine_with(&self, name: &str, condition: &str, reason: &str) {
+        let has = || {
+            self.object(MACHINE, name)
+                .is_some_and(|m| m.reason(condition) == reason)
+        };
+        self.until(30, &format!("{condition} of {name} is {reason}"), has)
+            .await;
+    }
+
+    /// Returns at the moment when `machine` next enters `phase`.
+    async fn reach(&self, phase: &str, machine: &str) {
+        let mut phases = self.phases.subscribe();
+        let reached = async {
+            while phases
+                .recv()
+                .await
+                .is_ok_and(|p| p.name != phase || p.machine != machine)
+            {}
+        };
+        tokio::time::timeout(std::time::Duration::from_mins(30), reached)
+            .await
+            .expect(phase);
+    }
+
+    /// Sets how many of the workload's pods may be unavailable.
+    pub fn set_budget(&self, most: u32) {
+        let budget = self.object(BUDGET, "db").unwrap();
+        self.api
+            .patch(BUDGET, &budget, &json!({"spec": {"maxUnavailable": most}}));
+        self.api.patch(
+            BUDGET,
+            &budget,
+            &json!({"status": {"disruptionsAllowed": most}}),
+        );
+    }
+
+    /// Runs the first command that `why` prints for `reason`, and returns it.
+    async fn follow_advice(&self, reason: &str) -> String {
+        self.run_command("kubectl ichor why").await;
+        let (_, found) = self.why().await;
+        let advice = &found
+            .iter()
+            .find(|item| item["reason"] == reason)
+            .expect(reason)["advice"];
+        let command = text(&advice["steps"].get(0).unwrap_or(advice)["command"]);
+        self.types(command).await;
+        command.to_owned()
+    }
+}

@@ -1,0 +1,113 @@
+//! Trials that fail, and reboots for configuration.
+
+use serde_json::json;
+
+use super::{closed_window, scenario};
+use crate::api::resources::{MACHINE, OPERATION};
+use crate::cases::procedures::{Request, remove};
+use crate::clock;
+use crate::world::Topology::{AllPurpose, Dedicated};
+
+#[test]
+fn broken_patch_is_tried_once_and_again_only_on_resume() {
+    scenario(Dedicated, async |world| {
+        world.create_patch(
+            "typo",
+            "worker",
+            &json!({"machine": {"kubelet": {"extraArgs": {"max-podz": "150"}}}}),
+        );
+        clock::minutes(10).await;
+        assert_eq!(world.trials().len(), 1);
+        assert_eq!(
+            world.follow_advice("Refused").await,
+            "kubectl ichor resume tcp/typo"
+        );
+        clock::minutes(10).await;
+        assert_eq!(world.trials().len(), 2);
+        assert_eq!(world.why().await.0, 4);
+    });
+}
+
+#[test]
+fn disturbed_trial_is_repeated_at_most_three_times() {
+    scenario(Dedicated, async |world| {
+        world.create_patch(
+            "pods",
+            "worker-1",
+            &json!({"machine": {"kubelet": {"extraArgs": {"max-pods": "150"}}}}),
+        );
+        for _ in 0..4 {
+            world.reach("after-Trial", "worker-1").await;
+            world.cut_power("worker-1").await;
+            world.restore_power("worker-1").await;
+        }
+        world
+            .machine_with("worker-1", "ConfigApplied", "Refused")
+            .await;
+        assert_eq!(world.trials().len(), 4);
+    });
+}
+
+#[test]
+fn trial_waits_for_the_other_api_servers() {
+    scenario(AllPurpose, async |world| {
+        world.machine("cp-2").hold_api_server(true);
+        clock::minutes(1).await;
+        Request::ApiServerPatch.make(world, "limit").await;
+        clock::minutes(5).await;
+        assert_eq!(world.trials(), [""; 0]);
+        world.machine("cp-2").hold_api_server(false);
+        world.settle().await;
+    });
+}
+
+#[test]
+fn pending_reboot_applies_the_patch_while_an_upgrade_waits() {
+    scenario(Dedicated, async |world| {
+        world.edit_cluster(json!({"rollout": closed_window(), "talos": {"version": "v1.14.2"}}));
+        world.up_to_date("UpgradeWaiting").await;
+        Request::ManualBootPatch.make(world, "proxy").await;
+        clock::minutes(1).await;
+        world.follow_advice("RebootPending").await;
+        for name in ["worker-1", "worker-2", "worker-3"] {
+            world.machine_with(name, "ConfigApplied", "Applied").await;
+            assert!(world.booted_config(name).contains("BOOT_proxy"));
+        }
+        assert_eq!(world.calls("Reboot").len(), 3);
+    });
+}
+
+#[test]
+fn canceled_removal_keeps_the_rollback_and_repeats_the_trial() {
+    scenario(Dedicated, async |world| {
+        let target = json!({"machines": ["worker-1"]});
+        world.create(
+            OPERATION,
+            "up",
+            json!({"upgrade": {"talos": "v1.14.2", "target": target}}),
+        );
+        world.end_of("up").await;
+        world.set_budget(0);
+        world.create_patch(
+            "pods",
+            "worker-1",
+            &json!({"machine": {"kubelet": {"extraArgs": {"max-pods": "150"}}}}),
+        );
+        world.reach("after-Trial", "worker-1").await;
+        remove(world, "worker-1");
+        clock::minutes(7).await;
+        world.types("kubectl ichor remove worker-1 --cancel").await;
+        world
+            .until(5, "the machine is back", || {
+                world
+                    .object(MACHINE, "worker-1")
+                    .is_some_and(|m| !m.is_deleted())
+            })
+            .await;
+        world.set_budget(1);
+        world.settle().await;
+        world.create(OPERATION, "back", json!({"rollback": {"target": target}}));
+        assert!(world.end_of("back").await.starts_with("Complete"));
+        assert_eq!(world.machine("worker-1").system().version, "v1.14.1");
+    });
+}

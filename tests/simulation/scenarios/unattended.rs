@@ -1,0 +1,146 @@
+//! Long runs in which nobody watches the cluster.
+
+use std::time::Duration;
+
+use rand::rngs::StdRng;
+use rand::seq::{IndexedRandom as _, SliceRandom as _};
+use rand::{Rng as _, SeedableRng as _};
+use serde_json::json;
+
+use super::scenario;
+use crate::cases::disturbances::Disturbance::{
+    ApiOutage, LeaderCrash, LeaderEviction, LeaderPowerCut, LostResponse, PeerDeath, PeerPowerCut,
+    PowerCut,
+};
+use crate::cases::in_parallel;
+use crate::cases::procedures::Request;
+use crate::clock;
+use crate::world::Topology;
+
+const WEEK: Duration = Duration::from_hours(7 * 24);
+/// The window opens on Saturday at 03:00. The simulation begins on a Monday.
+const OPENS_AFTER: Duration = Duration::from_hours(5 * 24 + 3);
+
+#[test]
+#[ignore = "long"]
+fn a_year_needs_a_person_only_to_replace_a_dead_control_plane() {
+    scenario(Topology::Dedicated, async |world| {
+        let windows = json!([{"schedule": "0 3 * * 6", "duration": "4h"}]);
+        world.edit_cluster(
+            json!({"rollout": {"windows": windows}, "configuration": {"reboots": "Automatic"}}),
+        );
+        let (began, mut commands) = (clock::now(), Vec::new());
+        for month in 1..=12_usize {
+            let reboots = world.calls("Reboot").len();
+            world.edit_cluster(match month % 2 {
+                1 => json!({"talos": {"version": format!("v1.14.{}", month + 1)}}),
+                _ => json!({"kubernetes": {"version": format!("v1.{}.{}", 36 + month / 8, month + 3)}}),
+            });
+            let patches = [
+                Request::LivePatch,
+                Request::KubeletPatch,
+                Request::BootPatch,
+                Request::ApiServerPatch,
+            ];
+            if month % 3 == 0 {
+                patches[month / 3 - 1]
+                    .make(world, &format!("month{month}"))
+                    .await;
+            }
+            clock::minutes(2).await;
+            assert_eq!(
+                world.calls("Reboot").len(),
+                reboots,
+                "a reboot outside the window"
+            );
+            assert_eq!(world.run_command("kubectl ichor why").await.code, 0);
+            clock::skip_to_next(WEEK, OPENS_AFTER);
+            clock::seconds(70 + 9 * month as u64).await;
+            let faults = [
+                LeaderCrash,
+                PowerCut,
+                ApiOutage,
+                LeaderPowerCut,
+                PeerPowerCut,
+            ];
+            let fault = if month == 11 {
+                PeerDeath
+            } else {
+                faults[month % faults.len()]
+            };
+            fault.cause(world, "worker-1").await;
+            commands.extend(
+                world
+                    .converge()
+                    .await
+                    .into_iter()
+                    .map(|step| (month, step.command)),
+            );
+            // Four or five weeks pass, until the Monday before the next bump.
+            for _ in 0..4 + month % 2 {
+                clock::skip_to_next(WEEK, Duration::ZERO);
+            }
+            clock::minutes(1).await;
+        }
+        assert!(clock::now().duration_since(began).as_hours() >= 365 * 24);
+        let replacement = [
+            "kubectl ichor replace cp-2 --with cp-4",
+            "kubectl annotate tm cp-2 ichor.maesh.dev/skip-reset=true",
+        ];
+        assert_eq!(
+            commands,
+            replacement.map(|command| (11, command.to_owned()))
+        );
+    });
+}
+
+/// Makes the requests in a random order, with a transient fault after each.
+fn run_randomly(seed: u64) {
+    let topology = [Topology::AllPurpose, Topology::Dedicated][usize::from(seed.is_multiple_of(2))];
+    scenario(topology, async |world| {
+        world.note(format_args!("to rerun this test, set ICHOR_SEED={seed}"));
+        let mut random = StdRng::seed_from_u64(seed);
+        let mut requests = Request::ALL.to_vec();
+        let replaces = [Request::ReplaceControlPlane, Request::ReplaceWorker];
+        requests.retain(|request| {
+            request.fits(topology) && !request.needs_person() && !replaces.contains(request)
+        });
+        requests.shuffle(&mut random);
+        let faults = [
+            LeaderCrash,
+            LeaderEviction,
+            LeaderPowerCut,
+            ApiOutage,
+            LostResponse,
+            PowerCut,
+        ];
+        for (index, request) in requests.into_iter().enumerate() {
+            request.make(world, &format!("request{index}")).await;
+            clock::seconds(random.random_range(0..120)).await;
+            world
+                .until(30, "an agent leads", || {
+                    world.serves_api() && world.leader().is_some()
+                })
+                .await;
+            let machine = if topology.has_workers() {
+                "worker-2"
+            } else {
+                "cp-2"
+            };
+            faults
+                .choose(&mut random)
+                .unwrap()
+                .cause(world, machine)
+                .await;
+        }
+        world.converge().await;
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn random_runs_keep_the_invariants() {
+    let seeds =
+        std::env::var("ICHOR_SEED").map_or((0..16).collect(), |seed| vec![seed.parse().unwrap()]);
+    in_parallel(&seeds, |seed| run_randomly(*seed));
+}
