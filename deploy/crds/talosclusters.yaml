@@ -1259,6 +1259,67 @@ spec:
                           nullable: true
                           type: string
                       type: object
+                    installation:
+                      description: The machine's last Talos installation, which a rollback needs.
+                      nullable: true
+                      properties:
+                        bootID:
+                          description: The boot in which the installer ran.
+                          type: string
+                        image:
+                          description: The installer image.
+                          type: string
+                        logCursor:
+                          description: >-
+                            The end of Talos' log before the request. After a lost response, the agent
+                            looks for the installer's result from there.
+                          type: string
+                        message:
+                          description: Why the installer failed.
+                          type: string
+                        operationUID:
+                          description: The UID of the TalosOperation that installs or boots the image.
+                          type: string
+                        previousImage:
+                          description: The image that the machine ran before. A rollback installs it.
+                          nullable: true
+                          type: string
+                        reported:
+                          description: >-
+                            Whether an operation has paused for this installation's failure, so that a
+                            resume or a new operation may continue.
+                          type: boolean
+                        resolvedImage:
+                          description: The image's repository and digest, as the machine pulled it.
+                          type: string
+                        rollback:
+                          description: Whether a rollback requested the installation.
+                          type: boolean
+                        state:
+                          description: "`Installing`, then `Installed`, `Failed` or `Unconfirmed`. After the next boot, `Booted` or `FellBack`."
+                          enum:
+                          - Installing
+                          - Installed
+                          - Unconfirmed
+                          - Failed
+                          - Booted
+                          - FellBack
+                          type: string
+                        unmetConditions:
+                          description: >-
+                            Talos' readiness conditions that were already unmet before the installation.
+                            They are not awaited after the boot.
+                          items:
+                            type: string
+                          type: array
+                      required:
+                      - bootID
+                      - image
+                      - logCursor
+                      - operationUID
+                      - resolvedImage
+                      - state
+                      type: object
                     labels:
                       additionalProperties:
                         type: string
@@ -1384,6 +1445,12 @@ spec:
                         type: array
                       message:
                         description: What caused the hold.
+                        type: string
+                      planned:
+                        description: >-
+                          A digest of the images that are planned for the held machines. An edit of the
+                          target ends the hold only if it changes them.
+                        nullable: true
                         type: string
                       reason:
                         description: The reason of the `UpToDate` condition during the hold.

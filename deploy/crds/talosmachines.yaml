@@ -783,6 +783,26 @@ spec:
                     default: false
                     description: Whether the machine reboots after the reset instead of powering off.
                     type: boolean
+                  sender:
+                    description: The agent container that makes the call.
+                    nullable: true
+                    properties:
+                      containerID:
+                        description: >-
+                          The ID of the container. Once the pod reports another ID, the call can no
+                          longer be sent. Absent if the pod had not reported the ID yet.
+                        nullable: true
+                        type: string
+                      namespace:
+                        description: The namespace of the agent's pod.
+                        type: string
+                      pod:
+                        description: The name of the agent's pod.
+                        type: string
+                    required:
+                    - namespace
+                    - pod
+                    type: object
                   servicesStopped:
                     description: >-
                       Whether the agent observed the reset stopping the machine's services, which
@@ -1007,6 +1027,23 @@ spec:
                 description: The Talos version that the machine reports.
                 nullable: true
                 type: string
+              trial:
+                description: The machine's last configuration trial.
+                nullable: true
+                properties:
+                  bootID:
+                    description: The boot in which the trial began.
+                    type: string
+                  retries:
+                    default: 0
+                    description: >-
+                      How often the trial was repeated because something other than the change ended
+                      it, such as a power failure. The limit is 3.
+                    format: int32
+                    type: integer
+                required:
+                - bootID
+                type: object
             type: object
         required:
         - spec

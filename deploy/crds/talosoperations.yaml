@@ -739,6 +739,59 @@ spec:
                       format: date-time
                       nullable: true
                       type: string
+                    blockingPod:
+                      description: A pod that blocks the machine's drain.
+                      nullable: true
+                      properties:
+                        budget:
+                          description: The PodDisruptionBudget that blocks the pod's eviction.
+                          nullable: true
+                          properties:
+                            allowed:
+                              default: 0
+                              description: The number of disruptions that are currently allowed.
+                              format: int32
+                              type: integer
+                            current:
+                              default: 0
+                              description: The current number of healthy pods.
+                              format: int32
+                              type: integer
+                            desired:
+                              default: 0
+                              description: The required number of healthy pods.
+                              format: int32
+                              type: integer
+                            name:
+                              description: The name of the PodDisruptionBudget, in the pod's namespace.
+                              type: string
+                          required:
+                          - name
+                          type: object
+                        message:
+                          description: A human-readable explanation of the reason.
+                          type: string
+                        name:
+                          description: The name of the pod.
+                          type: string
+                        namespace:
+                          description: The namespace of the pod.
+                          type: string
+                        reason:
+                          description: >-
+                            Why the pod remains, such as `Budget` (a PodDisruptionBudget), `Terminating`,
+                            `Finalizer`, `Unmanaged`, `EmptyDir`, `Throttled` or `Error`.
+                          type: string
+                        since:
+                          description: When the drain started waiting for the pod.
+                          format: date-time
+                          nullable: true
+                          type: string
+                      required:
+                      - name
+                      - namespace
+                      - reason
+                      type: object
                     bootID:
                       description: >-
                         The machine's boot ID when the reboot or shutdown was sent. This prevents the
@@ -781,6 +834,11 @@ spec:
                     message:
                       description: A description of the current step, or of the cause of a delay or failure.
                       type: string
+                    missedWindows:
+                      description: How many maintenance windows closed while the machine's drain was blocked.
+                      format: int32
+                      nullable: true
+                      type: integer
                     name:
                       description: The name of the TalosMachine.
                       type: string

@@ -108,9 +108,9 @@ fn surplus_control_plane_can_be_removed() {
             "adopted",
             "allow-delete",
             "quorum",
-            "declared-count",
-            "live-etcd",
             "member-owners",
+            "live-etcd",
+            "declared-count",
             "transitioning",
             "lock"
         ]

@@ -320,6 +320,12 @@ fn begin(s: &Snapshot) -> Step {
         let reason = check.reason.unwrap_or(BlockedReason::Held);
         return blocked(reason, check.to_string());
     }
+    if let Some(rival) = s.rival.as_ref().filter(|_| !s.lock_held) {
+        return blocked(
+            BlockedReason::Yielded,
+            format!("waiting for {rival}, which has priority"),
+        );
+    }
     if let Some(message) = s.staging.clone() {
         return Step::AwaitStaging { message };
     }

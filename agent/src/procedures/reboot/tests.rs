@@ -303,7 +303,7 @@ fn permanently_blocked_drain_pauses_the_operation() {
 }
 
 #[test]
-fn removals_come_first() {
+fn blocked_drain_yields_to_its_rival() {
     let drain = DrainFact::Blocked {
         message: "budget web".to_owned(),
     };

@@ -169,8 +169,10 @@ impl Advisor<'_> {
     pub(super) fn resume(&self, operation: &TalosOperation, fix: Option<Advice>) -> Advice {
         let name = name_of(&operation.metadata);
         let text = format!(
-            "To cancel the paused {}, delete TalosOperation {name}. To continue it, fix the cause, then resume:",
-            action(operation)
+            "To cancel the paused {}, run \"{}{}\". To continue it, fix the cause, then resume:",
+            action(operation),
+            Command::new("kubectl delete").object("talosoperation", name),
+            self.here
         );
         Advice {
             steps: Vec::from_iter(fix),

@@ -58,7 +58,9 @@ fn why_gives_the_cause_of_every_wait() {
     let cluster = cluster();
     let mut advice = Vec::new();
     for reason in RolloutReason::ALL {
-        cluster.roll(rollout("Pending", reason.as_str(), &[]));
+        let mut status = rollout("Pending", reason.as_str(), &[]);
+        status["conditions"][0]["lastTransitionTime"] = json!(ago(60));
+        cluster.roll(status);
         let needs_action = [
             HealthCheckFailed,
             HealthCheckForbidden,
@@ -83,8 +85,24 @@ fn why_gives_the_cause_of_every_wait() {
 }
 
 #[test]
+fn a_wait_needs_action_after_its_bound() {
+    let cluster = cluster();
+    for (reason, seconds, code) in [
+        ("StorageRecovering", 3000, 0),
+        ("StorageRecovering", 4000, 4),
+        ("WindowClosed", 400_000, 0),
+    ] {
+        let mut status = rollout("Pending", reason, &[]);
+        status["conditions"][0]["lastTransitionTime"] = json!(ago(seconds));
+        cluster.roll(status);
+        cluster.exits(code, "why");
+    }
+}
+
+#[test]
 fn an_unreachable_machine_can_be_skipped_as_advised() {
     let cluster = cluster();
+    power_off(&cluster, "w-2");
     for phase in ["Pending", "Paused"] {
         cluster.roll(rollout(
             phase,

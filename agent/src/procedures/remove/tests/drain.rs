@@ -15,7 +15,7 @@ fn blocked_drain_is_retried_under_the_lock() {
 }
 
 #[test]
-fn blocked_drain_yields_to_urgent_work_and_keeps_the_cordon() {
+fn blocked_drain_yields_to_urgent_work_and_uncordons() {
     let s = with(at(Phase::Locked), |s| {
         s.drain = blocked();
         s.urgent_waiter = Some("the removal of the unhealthy control plane cp-3".into());
@@ -27,7 +27,7 @@ fn blocked_drain_yields_to_urgent_work_and_keeps_the_cordon() {
             undo_cordon,
         } => {
             assert_eq!(reason, BlockedReason::Yielded);
-            assert!(!undo_cordon);
+            assert!(undo_cordon);
             assert!(message.contains("cp-3") && message.contains("budget web"));
         }
         other => panic!("{other:?}"),
