@@ -244,6 +244,9 @@ pub struct TrialStatus {
     /// How often the trial was repeated because something other than the change ended it, such as a power failure. The limit is 3.
     #[serde(default)]
     pub retries: i32,
+    /// Whether the machine runs its previous configuration, and the trial waits to be repeated.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub waiting: bool,
 }
 
 /// One run of the agent's container.
@@ -723,6 +726,15 @@ impl TalosMachine {
         let mut entries = self.status.as_ref()?.configuration.iter();
         let has_failed = entries.any(|entry| entry.state == EntryState::Failed);
         has_failed.then(|| format!("trial-{}", applied.last_transition_time.0.as_second()))
+    }
+
+    /// Whether a reverted trial waits to be repeated. The repetition starts like a new change.
+    pub fn awaits_trial(&self) -> bool {
+        let trial = self
+            .status
+            .as_ref()
+            .and_then(|status| status.trial.as_ref());
+        trial.is_some_and(|trial| trial.waiting)
     }
 
     /// The reset for which the agent removes this machine.

@@ -12,14 +12,22 @@ pub fn is_disruptive(own: &ConfigurationEntry) -> bool {
     own.state == EntryState::Tried || (own.boot_id.is_none() && restarts)
 }
 
+/// Whether a configuration change is disrupting `machine` now.
+pub fn is_restarting(machine: &TalosMachine) -> bool {
+    !machine.awaits_trial() && on_record(machine).iter().any(is_disruptive)
+}
+
 /// The machines that are recovering from a configuration change, or from one of `operations`.
 pub fn disrupted<'m>(
     machines: impl IntoIterator<Item = &'m TalosMachine>,
     operations: &[&TalosOperation],
 ) -> Vec<&'m TalosMachine> {
     let is_disrupted = |machine: &&TalosMachine| {
-        let is_restarting = on_record(machine).iter().any(is_disruptive);
-        ichor_rules::disruption::is_disrupted(machine, is_restarting, operations.iter().copied())
+        ichor_rules::disruption::is_disrupted(
+            machine,
+            is_restarting(machine),
+            operations.iter().copied(),
+        )
     };
     machines.into_iter().filter(is_disrupted).collect()
 }

@@ -87,6 +87,7 @@ pub(super) fn assess(
     let (machine, recorded, mut record) = (read.machine, read.recorded, read.record);
     let (order, planned, health, boot_id) = (read.order, read.planned, read.health, read.boot_id);
     let is_reverting = boot::is_reverting(&machine);
+    let awaits_trial = machine.awaits_trial();
     let is_verifying = recorded.iter().any(boot::is_verifying);
     let is_contended = planned.as_ref().is_ok_and(|planned| planned.is_contended);
     let (mut plan, persistent, revert, hold, mut warning) = match planned {
@@ -147,7 +148,8 @@ pub(super) fn assess(
             }
             None => {}
         }
-        repairs = may_repair(plan, &recorded, &health);
+        repairs =
+            may_repair(plan, &recorded, &health) && !(awaits_trial && plan.effect == Effect::Tried);
         let is_replaced = |own: &ConfigurationEntry| {
             plan.entries
                 .iter()
@@ -155,12 +157,12 @@ pub(super) fn assess(
         };
         replaces_unverified = recorded.iter().any(|own| own.is_open() && is_replaced(own));
         // These plans are carried out without a health check, because they may be the repair.
-        let is_gated = health.is_ok() && begins_restart(plan, &recorded);
+        let is_gated = health.is_ok() && begins_restart(plan, &recorded, awaits_trial);
         if is_reverting || (plan.text.is_some() && plan.effect == Effect::Live && !is_gated) {
             plan.keep_unverified(&recorded);
         }
     }
-    let given = on_record(&machine).iter().any(ConfigurationEntry::is_open);
+    let given = !awaits_trial && on_record(&machine).iter().any(ConfigurationEntry::is_open);
     let settled = read.settled || (health.is_err() && replaces_unverified);
     let sent = plan.as_ref().ok().and_then(|plan| plan.text.as_ref());
     let is_trial = plan.as_ref().is_ok_and(|plan| plan.trial != Trial::None);
@@ -214,7 +216,9 @@ pub(super) fn assess(
             recorded,
             is_outdated: record != Record::of(&machine),
             is_reverting,
-            retries_trial: state.is_excused && retries < Some(TRIAL_RETRIES),
+            // An outdated CRD drops the count.
+            retries_trial: state.is_excused && retries.is_some_and(|count| count < TRIAL_RETRIES),
+            awaits_trial,
             is_held: hold.is_some(),
             plan,
             settled,

@@ -26,6 +26,8 @@ pub(super) struct Snapshot {
     pub is_reverting: bool,
     /// Whether a trial that has ended is repeated, because the change did not cause its failure.
     pub retries_trial: bool,
+    /// Whether the open entries were reverted, and their trial has not been repeated yet.
+    pub awaits_trial: bool,
     /// Whether a boot-time change may not be staged yet.
     pub is_held: bool,
     /// The changes that the machine needs, or why they cannot be determined.
@@ -58,14 +60,18 @@ impl Snapshot {
             && self
                 .plan
                 .as_ref()
-                .is_ok_and(|plan| begins_restart(plan, &self.recorded))
+                .is_ok_and(|plan| begins_restart(plan, &self.recorded, self.awaits_trial))
     }
 }
 
-pub(super) fn begins_restart(plan: &Plan, recorded: &[ConfigurationEntry]) -> bool {
+pub(super) fn begins_restart(
+    plan: &Plan,
+    recorded: &[ConfigurationEntry],
+    awaits_trial: bool,
+) -> bool {
     plan.effect != Effect::AtBoot
         && plan.entries.iter().any(is_disruptive)
-        && !recorded.iter().any(is_disruptive)
+        && (awaits_trial || !recorded.iter().any(is_disruptive))
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -88,7 +94,7 @@ pub enum Step {
 }
 
 pub(super) fn next(s: &Snapshot) -> Step {
-    let given = s.recorded.iter().any(ConfigurationEntry::is_open);
+    let given = !s.awaits_trial && s.recorded.iter().any(ConfigurationEntry::is_open);
     let unhealthy = |why: &dyn std::error::Error| {
         if s.waited < s.patience {
             return Step::Wait(format!(
@@ -190,14 +196,10 @@ pub(super) fn next(s: &Snapshot) -> Step {
         own.state == EntryState::Tried && in_plan(own, ConfigurationEntry::is_open)
     };
     if s.recorded.iter().any(went_back) {
-        if let Err(why @ Unhealthy::Peer(_)) = &s.health {
-            let message = format!(
-                "the trial was reverted, and is repeated when the other control planes are healthy: {why}"
-            );
-            return Step::Blocked(Reason::Waiting, message);
-        }
         // A change that applies immediately may fix the machine, so it does not wait for health.
+        // Waiting for another control plane would block its repair.
         if let Err(why) = &s.health
+            && !matches!(why, Unhealthy::Peer(_))
             && plan.effect != Effect::Live
             && !s.is_reverting
         {
@@ -303,6 +305,7 @@ mod tests {
             is_outdated: false,
             is_reverting: false,
             retries_trial: false,
+            awaits_trial: false,
             is_held: false,
             plan: Ok(Plan {
                 entries: vec![entry(EntryState::Sending)],
@@ -432,6 +435,32 @@ mod tests {
         assert!(matches!(next(&back(unhealthy)), Step::Wait(_)));
         let failed = vec![entry(EntryState::Failed)];
         assert_eq!(next(&back(tries)), Step::Record(failed));
+    }
+
+    #[test]
+    fn a_trial_that_a_peer_ended_stops_disrupting_and_is_gated_again() {
+        let reverted = Snapshot {
+            recorded: vec![entry(EntryState::Tried)],
+            plan: Ok(Plan {
+                entries: vec![entry(EntryState::Tried)],
+                effect: Effect::Tried,
+                ..lacks().plan.unwrap()
+            }),
+            health: Err(Unhealthy::Peer("cp-2".to_owned())),
+            retries_trial: true,
+            ..lacks()
+        };
+        assert_eq!(
+            next(&reverted),
+            Step::Retry(vec![entry(EntryState::Sending)])
+        );
+        let waiting = Snapshot {
+            recorded: vec![entry(EntryState::Sending)],
+            awaits_trial: true,
+            health: Ok(()),
+            ..reverted
+        };
+        assert!(waiting.begins_restart());
     }
 
     #[test]

@@ -105,7 +105,9 @@ impl Procedure for Configure<'_> {
             Step::Retry(entries) => {
                 write(&ctx.client, machine, |status| {
                     status.configuration = entries;
-                    status.trial.get_or_insert_default().retries += 1;
+                    let trial = status.trial.get_or_insert_default();
+                    trial.retries += 1;
+                    trial.waiting = true;
                 })
                 .await?;
                 Ok(Outcome::Again)
@@ -188,7 +190,9 @@ impl Procedure for Configure<'_> {
 
 /// The place of the machine's next change in the queue for the cluster lock.
 fn priority(machine: &TalosMachine) -> Priority {
-    if is_in_progress(machine) || ichor_machine_config::boot::is_reverting(machine) {
+    if (is_in_progress(machine) && !machine.awaits_trial())
+        || ichor_machine_config::boot::is_reverting(machine)
+    {
         Priority::InFlight
     } else {
         Priority::Configuration

@@ -20,6 +20,7 @@ pub(super) struct Record {
     pub held: Vec<HeldChange>,
     pub failure: Option<BootFailure>,
     pub overwritten: Option<String>,
+    pub awaits_trial: bool,
 }
 
 /// A Warning Event to emit once the record is written.
@@ -37,6 +38,7 @@ impl Record {
             held: status.held_changes,
             failure: status.boot_failure,
             overwritten: status.overwritten_configuration,
+            awaits_trial: machine.awaits_trial(),
         }
     }
 
@@ -48,6 +50,9 @@ impl Record {
         status
             .overwritten_configuration
             .clone_from(&self.overwritten);
+        if self.awaits_trial {
+            status.trial.get_or_insert_default().waiting = true;
+        }
     }
 
     /// Records that the boot `boot_id` has failed, which starts the revert.
@@ -79,6 +84,7 @@ impl Record {
             .filter(|own| own.state == EntryState::Failed)
         {
             own.state = EntryState::Sending;
+            self.awaits_trial = true;
         }
     }
 

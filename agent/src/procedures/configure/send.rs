@@ -52,6 +52,9 @@ impl Request for Reconfigure {
     fn begin(&self, observed: &Observed, _: &mut Intent, status: &mut TalosMachineStatus) {
         if let Ok(plan) = &observed.snapshot.plan {
             status.configuration.clone_from(&plan.entries);
+            if let Some(trial) = &mut status.trial {
+                trial.waiting = false;
+            }
             if let (Effect::Tried, Some(boot_id)) = (plan.effect, &observed.boot_id) {
                 status
                     .trial
