@@ -581,7 +581,7 @@ fn secret_patch_reaches_the_machines_without_leaking() {
         until(stage, "any", "Applied").await;
         assert!(worker.config().contains(&sealed) && !worker.config().contains(MARK));
         delete(stage, "any").await;
-        until_as_before(stage, &["worker-1"], &[copied]).await;
+        until_as_before(stage, &workers, &[copied, before[1].clone()]).await;
         worker.reconfigure(before[0].clone(), ApplyMode::Now);
         stage.until_unlocked().await;
     });

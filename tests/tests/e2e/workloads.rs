@@ -215,7 +215,8 @@ fn the_next_worker_waits_for_the_daemon_sets_of_the_previous_one() {
 
         // The machine also fills the slot of another rollout.
         let other = reboot(stage, "worker-2 cp-1").await;
-        until_reason(stage, &other, "MaxUnavailable").await;
+        until_reason(stage, &other, "Queued").await;
+        stays_at(stage, "the other rollout waits", &["worker-1"]).await;
         kubectl(stage, &format!("delete top {other}")).await;
 
         // A new agent continues the wait.

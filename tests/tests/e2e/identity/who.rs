@@ -56,11 +56,12 @@ fn identity_mismatch_blocks_the_removal_until_the_address_is_corrected() {
         stage
             .patch("worker-1", json!({"spec": {"address": moved}}))
             .await;
-        stage.gone("worker-1").await;
-        assert_eq!(stage.changing_calls(), ["Reset of worker-1"]);
+        // While worker-2 is unreachable, worker-1 is the last worker.
         stage
             .patch("worker-2", json!({"spec": {"address": old.to_string()}}))
             .await;
+        stage.gone("worker-1").await;
+        assert_eq!(stage.changing_calls(), ["Reset of worker-1"]);
         stage
             .until_condition("worker-2", READY, ConditionStatus::True, "Healthy")
             .await;
