@@ -6,7 +6,6 @@ mod config_patch;
 mod machine;
 mod operation;
 mod reset;
-mod upgrade;
 
 use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;

@@ -3,8 +3,9 @@
 use std::path::Path;
 
 /// From lowest to highest.
-const LAYERS: [&str; 6] = [
+const LAYERS: [&str; 7] = [
     "runtime",
+    "drain",
     "cluster",
     "engine",
     "procedures",

@@ -3,6 +3,7 @@
 
 mod cluster;
 mod controllers;
+pub mod drain;
 mod engine;
 #[cfg(test)]
 mod layers;
@@ -13,7 +14,6 @@ mod rollout;
 pub mod run;
 mod runtime;
 
-pub use cluster::drain;
 pub use leading::lead;
 pub use procedures::remove;
 pub use rollout::schedule;
@@ -24,5 +24,6 @@ pub use runtime::{election, errors, failpoint, time};
 
 /// The decisions of a reboot, for the model checker.
 pub mod reboot {
-    pub use crate::procedures::reboot::{BootOutcome, decide};
+    pub use crate::engine::rollout::BootOutcome;
+    pub use crate::procedures::reboot::decide;
 }

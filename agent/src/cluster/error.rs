@@ -2,7 +2,7 @@
 
 use ichor_rules::reader::ReadError;
 
-use super::drain::DrainError;
+use crate::drain::DrainError;
 
 /// Why a pass failed. A write whose response was lost may have succeeded, so the next pass reads again.
 #[derive(Debug, thiserror::Error)]

@@ -18,7 +18,7 @@ use ichor_talos::error::CallError;
 use ichor_talos::maintenance;
 use ichor_talos::model::{EtcdAlarm, EtcdMember};
 
-use crate::cluster::commands::talosctl;
+use crate::runtime::commands::talosctl;
 use crate::runtime::context::{Context, ObjectState, talos_options};
 use crate::runtime::settings::Settings;
 use crate::runtime::timers::Timers;

@@ -248,9 +248,10 @@ pub async fn rollout_warning(
     ctx: &Context,
     operation: &TalosOperation,
     machine: &str,
-    reason: &str,
+    reason: ichor_api::reason::Reason,
     note: &str,
 ) {
+    let reason = reason.as_str();
     let uid = operation.metadata.uid.as_deref().unwrap_or_default();
     let event = NewEvent {
         name: format!("ichor-{}.{uid}.{machine}", reason.to_lowercase()),

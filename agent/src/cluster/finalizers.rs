@@ -1,7 +1,7 @@
 //! Adds and removes Ichor's finalizers, conditional on the resourceVersion that was read.
 
 use ichor_api::names;
-use kube::api::{Api, DeleteParams, Patch, PatchParams, Preconditions};
+use kube::api::{Api, Patch, PatchParams};
 use kube::core::NamespaceResourceScope;
 use kube::{Client, Resource};
 use serde::de::DeserializeOwned;
@@ -44,12 +44,4 @@ where
         Err(error) if is_not_found(&error) => Ok(None),
         stored => stored.map(Some),
     }
-}
-
-/// Parameters that delete only the object with `uid`, and never a new one with the same name.
-pub fn delete_by_uid(uid: Option<String>) -> DeleteParams {
-    DeleteParams::default().preconditions(Preconditions {
-        uid,
-        resource_version: None,
-    })
 }

@@ -1,12 +1,9 @@
-//! Reads the managed cluster and writes its records. Nothing here takes the cluster lock.
+//! Probes machines, Nodes and etcd, and writes what was found to status and Events.
 
-pub mod abandoned;
 pub mod activity;
 pub mod authority;
-pub mod commands;
 pub mod components;
 pub mod control_plane;
-pub mod drain;
 pub mod error;
 pub mod etcd;
 pub mod events;
@@ -14,18 +11,15 @@ pub mod facts;
 pub mod finalizers;
 pub mod history;
 pub mod installation;
-pub mod join_config;
 pub mod key;
 pub mod last_worker;
 pub mod machines;
-pub mod manifests;
 pub mod node;
 pub mod overrides;
 pub mod overwrite;
 pub mod owner;
 pub mod peers;
 pub mod probe;
-pub mod recreate;
 pub mod removal_status;
 pub mod restore;
 pub mod safeguards;

@@ -13,9 +13,9 @@ use k8s_openapi::api::core::v1::Node;
 use kube::{Client, ResourceExt as _};
 use tokio::time::timeout;
 
-use crate::cluster::commands::cancel_removal;
 use crate::cluster::etcd::Observation;
 use crate::cluster::facts::{Answer, NodeFact, TargetFact};
+use crate::runtime::commands::cancel_removal;
 use crate::runtime::context::Context;
 use crate::runtime::credentials::CredentialsError;
 

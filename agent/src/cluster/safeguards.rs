@@ -1,4 +1,6 @@
-//! Evaluates the checks of `ichor_rules::disruption` on direct reads, for every procedure.
+//! Evaluates the checks of `ichor_rules::disruption` for every procedure.
+//!
+//! All checks use direct reads, except `Alone`, which limits disruption and never protects quorum.
 
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_machine_config::disruption::disrupted;
@@ -69,6 +71,14 @@ impl Safeguards<'_> {
             )
         };
         let declared = cluster.spec.control_plane.count;
+        // A configuration change cannot finish before etcd is repaired, or back at its declared size.
+        let restores_etcd = members.is_some_and(|members| {
+            let is_surplus = usize::try_from(declared).is_ok_and(|n| members.all.len() > n);
+            members.all.iter().any(|member| {
+                member.machine.as_ref() == Some(name)
+                    && (!member.healthy_voter() || (is_surplus && disruption == Disruption::Remove))
+            })
+        });
         let mut checks = Vec::new();
         for safeguard in disruption.safeguards(self.machine) {
             checks.extend(match safeguard {
@@ -116,7 +126,9 @@ impl Safeguards<'_> {
                     }
                 }
                 Safeguard::Duplicate => duplicate_cluster(cluster),
-                Safeguard::Alone => self.alone(ctx).filter(|_| self.waits_for_others),
+                Safeguard::Alone => self
+                    .alone(ctx)
+                    .filter(|_| self.waits_for_others && !restores_etcd),
             });
         }
         Ok(checks)

@@ -24,16 +24,16 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use self::hold::RestoreCheck;
-use super::upgrade::UpgradeCheck;
-use crate::cluster::abandoned::{self, Abandoned};
-use crate::cluster::commands::talosctl;
 use crate::cluster::error::PassError;
 use crate::cluster::etcd::{self, Observation, ever_listed};
-use crate::cluster::recreate::recreate_all;
 use crate::cluster::status::{Conditions, is_true, write};
 use crate::cluster::{activity, finalizers, overrides};
+use crate::engine::abandoned::{self, Abandoned};
 use crate::engine::orphans::clear_vanished;
+use crate::engine::recreate::recreate_all;
 use crate::rollout;
+use crate::rollout::upgrade::planner::UpgradeCheck;
+use crate::runtime::commands::talosctl;
 use crate::runtime::context::Context;
 use crate::runtime::time;
 

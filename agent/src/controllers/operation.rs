@@ -13,11 +13,12 @@ use kube::runtime::controller::Controller;
 
 use super::{changed, drive, on_error, pass, reset, watched};
 use crate::cluster::error::PassError;
-use crate::cluster::finalizers::{self, delete_by_uid};
+use crate::cluster::finalizers;
 use crate::cluster::status::write;
 use crate::engine::Outcome;
 use crate::rollout;
 use crate::runtime::context::Context;
+use crate::runtime::deletion::delete_by_uid;
 use crate::runtime::errors::is_not_found;
 use crate::runtime::time;
 use crate::runtime::time::elapsed;

@@ -1,18 +1,24 @@
 //! Runs procedures, and implements the steps that they share: lock, drain, send, settle, wait and block.
 
+pub mod abandoned;
 mod backoff;
+mod blocked;
 pub mod drain;
 pub mod intent;
+pub mod join_config;
 pub mod lock;
 pub mod orphans;
 mod own_pods;
 pub mod procedure;
 pub mod pull;
+pub mod recreate;
+pub mod rollout;
 pub mod send;
 mod share;
 pub mod steps;
 mod view;
 
+pub use blocked::Blocked;
 pub use own_pods::is_rescheduled;
 use std::time::Duration;
 

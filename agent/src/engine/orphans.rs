@@ -6,10 +6,10 @@ use ichor_lock::{Holder, LeaseRecord, Operation};
 use super::intent::IntentLog;
 use super::lock::LockState;
 use super::view::ClusterView;
-use crate::cluster::abandoned::vanished_holder;
 use crate::cluster::activity;
 use crate::cluster::error::PassError;
 use crate::cluster::key::Key;
+use crate::engine::abandoned::vanished_holder;
 use crate::runtime::context::{Context, part_key};
 
 /// Releases the lock of a finished or force-deleted operation. An abandoned removal must be recorded first.

@@ -1,37 +1,25 @@
 //! Asks the scheduler and the gates whether a machine of a rollout may start.
 
-use ichor_api::conditions::{BlockedReason, RolloutReason};
+use ichor_api::conditions::BlockedReason;
 use ichor_api::{TalosCluster, TalosOperation};
 use kube::{Client, ResourceExt as _};
 
-use super::gates::{self, Closed};
+use super::gates;
 use super::progress::skip_advice;
-use super::schedule::{Schedule, Start, Wait};
+use super::schedule::{Health, Schedule, Start, Wait};
 use super::survey::Reads;
 use super::survey::Survey;
-use crate::procedures::reboot::Refusal;
+use crate::engine::Blocked;
 use crate::runtime::context::Context;
 use crate::runtime::time;
-use crate::runtime::waiters::Ticket;
-
-/// The reason of a machine that waits for another machine of its rollout.
-const QUEUED: &str = "Queued";
-
-impl From<Closed> for Refusal {
-    fn from(closed: Closed) -> Self {
-        Self {
-            reason: closed.reason.as_str(),
-            message: closed.message,
-        }
-    }
-}
+use crate::runtime::waiters::{Priority, Ticket};
+use ichor_api::reason::Reason;
 
 /// The live facts on which machines are started.
 pub struct Admission<'a> {
     pub survey: Survey,
     /// The client of the managed cluster.
     pub managed: Client,
-    rival: Option<String>,
     reads: Reads,
     cluster: &'a TalosCluster,
 }
@@ -40,32 +28,21 @@ impl<'a> Admission<'a> {
     pub async fn read(
         ctx: &Context,
         cluster: &'a TalosCluster,
-        operation: &TalosOperation,
         reads: Reads,
-    ) -> Result<Self, Refusal> {
+    ) -> Result<Self, Blocked> {
         let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
         let mut survey = Survey::watched(ctx, &namespace, &name);
         let managed = survey.read_nodes(ctx, cluster, reads).await?;
-        let rival = ctx.waiters().ahead(Ticket {
-            operation: &super::operation::lock_operation(operation),
-            cluster: &name,
-            priority: super::requests::priority(operation),
-            now: ctx.clock.now(),
-        });
         Ok(Self {
             survey,
             managed,
             reads,
-            rival,
             cluster,
         })
     }
 
     pub fn schedule(&self, operation: &TalosOperation) -> Schedule {
-        Schedule {
-            rival: self.rival.clone(),
-            ..self.survey.schedule(operation, Some(self.cluster))
-        }
+        self.survey.schedule(operation, Some(self.cluster))
     }
 
     /// Whether the machine at index `at` may start now.
@@ -74,21 +51,54 @@ impl<'a> Admission<'a> {
         ctx: &Context,
         operation: &TalosOperation,
         at: usize,
-    ) -> Result<Start, Refusal> {
+    ) -> Result<Start, Blocked> {
+        let mut schedule = self.schedule(operation);
+        let machine = schedule.machines[at].clone();
+        let ticket = Ticket {
+            operation: &super::operation::lock_operation(operation),
+            cluster: &self.cluster.name_any(),
+            priority: match machine.health {
+                Health::Unavailable => Priority::Repair,
+                _ => super::requests::priority(operation),
+            },
+            now: ctx.clock.now(),
+        };
+        let start = self.check_gates(ctx, operation, at).await;
+        // A machine that waits only for the lock needs a place in the queue, so that a blocked
+        // drain can yield to it. It keeps the place until it starts under the lock.
+        let place = format!("start/{}", machine.name);
+        {
+            let mut waiters = ctx.waiters();
+            schedule.rival = waiters.ahead(ticket);
+            if start.is_err() || (schedule.rival.is_none() && self.reads == Reads::Direct) {
+                waiters.leave(ticket.operation, &place);
+            } else if schedule.rival.is_some() {
+                waiters.join(ticket, &place);
+            }
+        }
+        let start = start?;
+        schedule
+            .may_start(at)
+            .map_err(|wait| refusal(operation, &wait))?;
+        // A new minor version is irreversible on a broken control plane too.
+        if start == Start::Gated || machine.control_plane {
+            let is_direct = self.reads == Reads::Direct;
+            let gate =
+                super::upgrade::backup_gate(ctx, self.cluster, operation, &machine.name, is_direct);
+            Box::pin(gate).await?;
+        }
+        Ok(start)
+    }
+
+    /// Checks everything except the queue for the lock and the backup.
+    async fn check_gates(
+        &mut self,
+        ctx: &Context,
+        operation: &TalosOperation,
+        at: usize,
+    ) -> Result<Start, Blocked> {
         let start = self.schedule(operation).may_start(at);
         if start == Ok(Start::Repair) {
-            // A new minor version is irreversible on a broken control plane too.
-            let machine = self.schedule(operation).machines.swap_remove(at);
-            if machine.control_plane {
-                let gate = super::planned::backup_gate(
-                    ctx,
-                    self.cluster,
-                    operation,
-                    &machine.name,
-                    self.reads == Reads::Direct,
-                );
-                Box::pin(gate).await?;
-            }
             return Ok(Start::Repair);
         }
         if super::requests::obeys_schedule(operation) {
@@ -100,38 +110,26 @@ impl<'a> Admission<'a> {
             .pass_gates(ctx, &self.managed, self.cluster, Some(operation))
             .await?;
         // Only now is it known which machines restart alone.
-        let schedule = self.schedule(operation);
-        let start = schedule
+        self.schedule(operation)
             .may_start(at)
-            .map_err(|wait| refusal(operation, &wait))?;
-        Box::pin(super::planned::backup_gate(
-            ctx,
-            self.cluster,
-            operation,
-            &schedule.machines[at].name,
-            self.reads == Reads::Direct,
-        ))
-        .await?;
-        Ok(start)
+            .map_err(|wait| refusal(operation, &wait))
     }
 }
 
-fn refusal(operation: &TalosOperation, wait: &Wait) -> Refusal {
+fn refusal(operation: &TalosOperation, wait: &Wait) -> Blocked {
     let reason = match wait {
-        Wait::Held(_) => RolloutReason::RolloutPaused.as_str(),
-        Wait::Yielded(_) => BlockedReason::Yielded.as_str(),
-        Wait::Delay(_) => RolloutReason::Delay.as_str(),
+        Wait::Held(_) => Reason::RolloutPaused,
+        Wait::Yielded(_) => Reason::Yielded,
+        Wait::Delay(_) => Reason::Delay,
         Wait::Full(_)
             if !super::progress::entries(operation)
                 .iter()
                 .any(super::progress::is_active) =>
         {
-            QUEUED
+            Reason::Queued
         }
-        Wait::ZeroLimit | Wait::Full(_) | Wait::Unavailable(_) => {
-            RolloutReason::MaxUnavailable.as_str()
-        }
-        _ => QUEUED,
+        Wait::ZeroLimit | Wait::Full(_) | Wait::Unavailable(_) => Reason::MaxUnavailable,
+        _ => Reason::Queued,
     };
     let message = match wait {
         Wait::Unavailable(names) if let Some(first) = names.first() => {
@@ -139,15 +137,15 @@ fn refusal(operation: &TalosOperation, wait: &Wait) -> Refusal {
         }
         _ => wait.to_string(),
     };
-    Refusal { reason, message }
+    Blocked { reason, message }
 }
 
 /// A drain that was still blocked at the end of two windows needs a person.
-fn missed_windows(operation: &TalosOperation, closed: Closed) -> Refusal {
+fn missed_windows(operation: &TalosOperation, closed: Blocked) -> Blocked {
     let mut entries = super::progress::entries(operation).iter();
     match entries.find(|m| !m.phase.is_over() && m.missed_windows >= Some(2)) {
-        Some(machine) if closed.reason == RolloutReason::WindowClosed => Refusal {
-            reason: BlockedReason::DrainFailed.as_str(),
+        Some(machine) if closed.reason == Reason::WindowClosed => Blocked {
+            reason: BlockedReason::DrainFailed.into(),
             message: format!(
                 "the drain of {} was blocked when the last maintenance windows closed; {}",
                 machine.name, closed.message

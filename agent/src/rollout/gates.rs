@@ -10,8 +10,6 @@ mod workloads;
 
 use std::time::Duration;
 
-use ichor_api::conditions::RolloutReason;
-
 pub use health::health_checks;
 pub use placement::{agent_nodes, zone};
 pub use storage::Storage;
@@ -19,17 +17,3 @@ pub use windows::schedule;
 pub use workloads::{Replacements, replacements, workloads_on};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Why no machine may start.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Closed {
-    pub reason: RolloutReason,
-    /// Contains no countdown, so that waiting causes no status writes.
-    pub message: String,
-}
-
-impl Closed {
-    fn new(reason: RolloutReason, message: String) -> Self {
-        Self { reason, message }
-    }
-}

@@ -1,9 +1,7 @@
-//! Connects the reboot of one machine to its operation.
+//! Connects the reboot or upgrade of one machine to its operation.
 
 use std::sync::Arc;
 
-use ichor_api::conditions::RolloutReason;
-use ichor_api::kubernetes::KubernetesReason;
 use ichor_api::operation::OperationPhase::Running;
 use ichor_api::operation::{MachineReference, NodeAction, NodeOperation, TalosOperationStatus};
 use ichor_api::{TalosMachine, TalosOperation};
@@ -18,15 +16,15 @@ use super::survey::{is_sending, unreadable};
 use super::{boot_changes, gates, ledger, requests};
 use crate::cluster::error::PassError;
 use crate::cluster::status::write;
-use crate::procedures::reboot::Staging;
-use crate::procedures::reboot::{
-    BootOutcome, Checkpoint, DRAIN, Orders, Pause, Progress, Refusal, Rollout, Subject,
-};
+use crate::engine::Blocked;
+use crate::engine::rollout::Staging;
+use crate::engine::rollout::{BootOutcome, Checkpoint, Orders, Pause, Progress, Rollout, Subject};
 use crate::runtime::context::{Context, ObjectState, part_key};
 use crate::runtime::settings::Settings;
 use crate::runtime::time;
 use crate::runtime::timers::Timers;
 use ichor_api::operation::OperationPhase;
+use ichor_api::reason::Reason;
 
 /// Tells the runner that a machine has taken its slot, so that the next one can be considered.
 pub struct Started(Arc<Notify>);
@@ -80,6 +78,7 @@ impl Rollout for Member {
                 pause: is_paused.then_some(Pause::AfterFailure),
                 skip: None,
                 call_waits: None,
+                awaits_recovery: false,
                 blocked_since: operation
                     .status
                     .as_ref()
@@ -104,7 +103,7 @@ impl Rollout for Member {
                     .and_then(|reboot| reboot.mode),
                 // A user needs the verb `override` to create an upgrade or a rollback.
                 override_rules: boot_changes::allows_downtime(subject)
-                    || (operation.installs_talos() && !operation.is_automatic()),
+                    || (operation.upgrade_request().is_some() && !operation.is_automatic()),
                 override_reason: None,
                 break_glass_reason: None,
             },
@@ -114,6 +113,7 @@ impl Rollout for Member {
             skip: requests::skip(subject),
             call_waits: sending.map(|other| Wait::Call(other.name.clone()).to_string()),
             blocked_since: own.blocked_since.clone(),
+            awaits_recovery: progress::awaits_recovery(operation, own),
         })
     }
 
@@ -135,7 +135,7 @@ impl Rollout for Member {
         &self,
         ctx: &Context,
         subject: Subject<'_>,
-    ) -> Result<Result<(), Refusal>, PassError> {
+    ) -> Result<Result<(), Blocked>, PassError> {
         let Subject {
             operation, name, ..
         } = subject;
@@ -144,27 +144,24 @@ impl Rollout for Member {
             .zip(position(subject))
             .ok_or(PassError::Gone)?;
         let (reason, message) = match operation.kubernetes_target() {
-            Some(_) => (
-                KubernetesReason::UpgradingComponent.as_str(),
-                "setting the image",
-            ),
-            None => (DRAIN, "draining the Node"),
+            Some(_) => (Reason::UpgradingComponent, "setting the image"),
+            None => (Reason::Drain, "draining the Node"),
         };
         let checked = async {
-            let mut admission = Admission::read(ctx, cluster, operation, Reads::Direct).await?;
+            let mut admission = Admission::read(ctx, cluster, Reads::Direct).await?;
             let start = admission.check(ctx, operation, at).await?;
             ungated(ctx, subject).await.0 = start == Start::Repair;
             let workloads = match admission
                 .survey
                 .node_of(name)
-                .filter(|_| start == Start::Gated && reason == DRAIN)
+                .filter(|_| start == Start::Gated && reason == Reason::Drain)
             {
                 Some(node) => gates::workloads_on(&admission.managed, &node)
                     .await
                     .map_err(|e| unreadable(&e))?,
                 None => Vec::new(),
             };
-            Ok::<_, Refusal>((admission, workloads))
+            Ok::<_, Blocked>((admission, workloads))
         };
         let (admission, workloads) = match checked.await {
             Ok(checked) => checked,
@@ -174,15 +171,7 @@ impl Rollout for Member {
             is_unchanged(subject, latest) && admission.schedule(latest).may_start(at).is_ok()
         };
         ledger::update(ctx, operation, is_valid, |status| {
-            let new = Progress {
-                machine: name,
-                phase: Running,
-                reason,
-                message,
-                ended_boot: None,
-                daemon_sets: None,
-                blocking_pod: None,
-            };
+            let new = Progress::new(name, Running, reason, message);
             apply(status, subject, new);
             // An earlier attempt has already evicted some of them.
             if status.machines[at].workloads.is_empty() {
@@ -205,6 +194,7 @@ impl Rollout for Member {
         let own = position(subject).filter(|_| subject.operation.is_rollout())?;
         if at == Checkpoint::BlockedDrain
             && requests::obeys_schedule(subject.operation)
+            && !ungated(ctx, subject).await.0
             && let Err(closed) = gates::schedule(subject.cluster?, time::now())
         {
             return Some(format!(
@@ -217,8 +207,7 @@ impl Rollout for Member {
         } else {
             Reads::Cached
         };
-        let admission = match Admission::read(ctx, subject.cluster?, subject.operation, reads).await
-        {
+        let admission = match Admission::read(ctx, subject.cluster?, reads).await {
             Ok(admission) => admission,
             Err(refusal) => return Some(refusal.message),
         };
@@ -280,7 +269,7 @@ fn apply(status: &mut TalosOperationStatus, subject: Subject<'_>, new: Progress<
     if requests::obeys_schedule(subject.operation)
         && closed
             .as_ref()
-            .is_some_and(|closed| closed.reason == RolloutReason::WindowClosed)
+            .is_some_and(|closed| closed.reason == Reason::WindowClosed)
         && let Some(entry) = status.machines.iter_mut().find(|m| m.name == subject.name)
         && entry.blocking_pod.is_some()
         && entry.phase == Running
@@ -293,7 +282,7 @@ fn apply(status: &mut TalosOperationStatus, subject: Subject<'_>, new: Progress<
         && let Some(closed) = closed
     {
         let ignored = match closed.reason {
-            RolloutReason::RolloutPaused => "spec.rollout.paused",
+            Reason::RolloutPaused => "spec.rollout.paused",
             _ => "the closed maintenance window",
         };
         status.notice =

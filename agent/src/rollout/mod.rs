@@ -5,13 +5,10 @@ mod boot_changes;
 mod cancel;
 pub mod configuration;
 mod gates;
-mod kubernetes;
 mod ledger;
 mod member;
 pub mod operation;
 mod order;
-pub mod planned;
-mod preflight;
 mod progress;
 mod requests;
 mod restarts;
@@ -21,6 +18,7 @@ mod survey;
 mod targets;
 #[cfg(test)]
 mod tests;
+pub mod upgrade;
 
 pub use boot_changes::reboot_pending;
 pub(crate) use progress::{describe, works_on};

@@ -4,7 +4,7 @@ use ichor_api::{TalosOperation, names};
 use ichor_lock::Operation;
 
 use super::member::Member;
-use super::{planned, progress, runner, targets};
+use super::{progress, runner, targets, upgrade};
 use crate::cluster::error::PassError;
 use crate::cluster::finalizers;
 use crate::engine::Outcome;
@@ -18,7 +18,7 @@ pub async fn run(ctx: &Context, operation: &TalosOperation) -> Result<Outcome, P
     if operation.phase().is_over() {
         return end(ctx, operation).await;
     }
-    Box::pin(planned::record(ctx, operation)).await?;
+    Box::pin(upgrade::record(ctx, operation)).await?;
     if operation.is_rollout()
         && operation.kubernetes_target().is_none()
         && progress::entries(operation).is_empty()
@@ -50,7 +50,7 @@ pub async fn run(ctx: &Context, operation: &TalosOperation) -> Result<Outcome, P
 }
 
 async fn end(ctx: &Context, operation: &TalosOperation) -> Result<Outcome, PassError> {
-    Box::pin(planned::record(ctx, operation)).await?;
+    Box::pin(upgrade::record(ctx, operation)).await?;
     finalizers::set(&ctx.client, operation, names::OPERATION_FINALIZER, false).await?;
     Ok(Outcome::Done)
 }

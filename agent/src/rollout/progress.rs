@@ -14,7 +14,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
 use crate::cluster::status::Conditions;
-use crate::procedures::reboot::{AWAITING_DAEMON_SETS, Progress, Refusal, SKIPPED, STAGING};
+use crate::engine::Blocked;
+use crate::engine::rollout::Progress;
 use crate::runtime::time;
 use crate::runtime::time::{deadline, elapsed, minutes};
 use ichor_api::reason::{Reason, Remedy, is_obstacle};
@@ -74,7 +75,7 @@ pub fn record(status: &mut TalosOperationStatus, operation: &TalosOperation, new
     let (name, reason) = (new.machine, new.reason);
     let is_rollout = operation.is_rollout();
     // In a rollout, `Running` means that the machine holds a slot.
-    let phase = if is_rollout && reason == STAGING {
+    let phase = if is_rollout && reason == Reason::Staging {
         Pending
     } else {
         new.phase
@@ -95,7 +96,7 @@ pub fn record(status: &mut TalosOperationStatus, operation: &TalosOperation, new
     if is_rollout
         && phase == Pending
         && machine.phase == Pending
-        && machine.reason == reason
+        && machine.reason == reason.as_str()
         && machine.message.starts_with(new.message)
         && (machine.blocked_since.is_some() || is_at_gate)
     {
@@ -103,11 +104,11 @@ pub fn record(status: &mut TalosOperationStatus, operation: &TalosOperation, new
         return;
     }
     let was_paused = machine.phase == Paused;
-    let has_recovered = machine.phase == Paused && phase == Complete && reason != SKIPPED;
+    let has_recovered = machine.phase == Paused && phase == Complete && reason != Reason::Skipped;
     let has_failed = phase == Paused || (phase == Failed && machine.boot_id.is_some());
     machine.phase = phase;
-    machine.skipped = reason == SKIPPED;
-    reason.clone_into(&mut machine.reason);
+    machine.skipped = reason == Reason::Skipped;
+    reason.as_str().clone_into(&mut machine.reason);
     let mut sentences = vec![new.message.to_owned()];
     // Automatic work needs no consent to continue once the cause of its pause is gone.
     let pauses_rollout = has_failed || (has_recovered && !operation.is_automatic());
@@ -117,7 +118,7 @@ pub fn record(status: &mut TalosOperationStatus, operation: &TalosOperation, new
     }
     // Skipping a machine helps only if the obstacle is on that machine.
     let is_own = matches!(
-        Reason::parse(reason).and_then(Reason::remedy),
+        reason.remedy(),
         Some(
             Remedy::RepairMachine
                 | Remedy::UnblockDrain
@@ -125,6 +126,8 @@ pub fn record(status: &mut TalosOperationStatus, operation: &TalosOperation, new
                 | Remedy::BootImage
         )
     );
+    // Before its own upgrade, a control plane waits only for the components of the others.
+    let is_own = is_own && reason != Reason::ComponentNotReady;
     if is_rollout && (has_failed || (phase == Pending && is_own)) {
         sentences.push(skip_advice(operation, name));
     }
@@ -147,14 +150,14 @@ pub fn record(status: &mut TalosOperationStatus, operation: &TalosOperation, new
     }
     // The pod explains a missed window until the next drain begins.
     let is_waiting = phase == Pending && machine.missed_windows.is_some();
-    if new.blocking_pod.is_some() || (reason != Reason::DrainFailed.as_str() && !is_waiting) {
+    if new.blocking_pod.is_some() || (reason != Reason::DrainFailed && !is_waiting) {
         machine.blocking_pod = new.blocking_pod.cloned();
     }
-    if reason == AWAITING_DAEMON_SETS {
+    if reason == Reason::AwaitingDaemonSets {
         machine.recovered_at.get_or_insert(now.clone());
     }
     if is_rollout {
-        note_blocked(&mut machine.blocked_since, phase, reason);
+        note_blocked(&mut machine.blocked_since, phase, reason.as_str());
     }
     let has_failures = machines.iter().any(|m| matches!(m.phase, Paused | Failed));
     if was_paused && phase == Complete && operation.is_automatic() && !has_failures {
@@ -166,13 +169,13 @@ pub fn record(status: &mut TalosOperationStatus, operation: &TalosOperation, new
     let generation = operation.metadata.generation;
     if !is_rollout {
         status.finished_at = phase.is_over().then_some(now);
-        describe(status, generation, phase, reason, &message);
+        describe(status, generation, phase, reason.as_str(), &message);
     } else if pauses && !machines.iter().all(|m| m.phase.is_over()) {
         describe(
             status,
             generation,
             Paused,
-            reason,
+            reason.as_str(),
             &format!("{name}: {message}"),
         );
     } else {
@@ -184,10 +187,10 @@ pub fn record(status: &mut TalosOperationStatus, operation: &TalosOperation, new
 pub fn note_refusal(
     status: &mut TalosOperationStatus,
     operation: &TalosOperation,
-    refusal: &Refusal,
+    refusal: &Blocked,
     limit: Duration,
 ) {
-    if !counts_as_blocked(refusal.reason) || operation.is_automatic() {
+    if !counts_as_blocked(refusal.reason.as_str()) || operation.is_automatic() {
         return restart_waits(status);
     }
     let Some(next) = status.machines.iter_mut().find(|m| m.phase == Pending) else {
@@ -204,7 +207,7 @@ pub fn note_refusal(
             status,
             operation.metadata.generation,
             Paused,
-            refusal.reason,
+            refusal.reason.as_str(),
             &message,
         );
     }
@@ -220,7 +223,7 @@ fn restart_waits(status: &mut TalosOperationStatus) {
 pub fn summarize(
     status: &mut TalosOperationStatus,
     operation: &TalosOperation,
-    next: Option<&Refusal>,
+    next: Option<&Blocked>,
 ) {
     // The failure stays visible until it is resumed.
     if status.hold.is_some() {
@@ -237,7 +240,7 @@ pub fn summarize(
     }
     let machines = &status.machines;
     // A blocked repair explains an exhausted limit, but must not hide a gate.
-    let gate = next.and_then(|next| RolloutReason::parse(next.reason));
+    let gate = next.and_then(|next| RolloutReason::parse(next.reason.as_str()));
     let is_gated = gate.is_some_and(|reason| reason != RolloutReason::MaxUnavailable);
     let current = machines
         .iter()
@@ -250,7 +253,7 @@ pub fn summarize(
         );
         (Paused, RolloutReason::RolloutPaused.as_str(), message)
     } else if let Some(machine) = current.filter(|_| in_flight > 0 || !is_gated) {
-        let phase = if in_flight > 0 || machine.reason == STAGING {
+        let phase = if in_flight > 0 || machine.reason == Reason::Staging.as_str() {
             Running
         } else {
             Pending
@@ -266,7 +269,7 @@ pub fn summarize(
             format!("{others}{}: {}", machine.name, machine.message),
         )
     } else if let Some(next) = next {
-        (Pending, next.reason, next.message.clone())
+        (Pending, next.reason.as_str(), next.message.clone())
     } else {
         let phase = if status.started_at.is_some() {
             Running

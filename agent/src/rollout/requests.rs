@@ -9,11 +9,12 @@ use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 
 use super::progress;
 use crate::cluster::status::is_true;
+use crate::engine::rollout::{Pause, Progress, Subject};
 use crate::procedures::reboot::has_work;
-use crate::procedures::reboot::{COMING_BACK, Pause, Progress, SKIPPED, Subject};
 use crate::runtime::time::deadline;
 use crate::runtime::waiters::Priority;
 use ichor_api::conditions::READY;
+use ichor_api::reason::Reason;
 use ichor_api::upgrade::Component;
 
 /// The token of the failure that paused the operation.
@@ -182,7 +183,7 @@ pub fn apply(status: &mut TalosOperationStatus, operation: &TalosOperation) -> V
         let new = Progress {
             machine,
             phase: Complete,
-            reason: SKIPPED,
+            reason: Reason::Skipped,
             message,
             ended_boot: None,
             daemon_sets: Some(&[]),
@@ -200,7 +201,7 @@ pub fn apply(status: &mut TalosOperationStatus, operation: &TalosOperation) -> V
                         .recovered_at
                         .take()
                         .map(|_| deadline(Duration::ZERO));
-                    COMING_BACK.clone_into(&mut machine.reason);
+                    Reason::ComingBack.as_str().clone_into(&mut machine.reason);
                     "resumed; waiting for the machine".clone_into(&mut machine.message);
                 }
                 // An earlier release has already continued past its failures.

@@ -2,18 +2,17 @@
 
 use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason};
 use ichor_api::{TalosCluster, TalosMachine};
-use ichor_machine_config::on_record;
 use kube::ResourceExt as _;
 
 use super::gates;
 use super::schedule::{Health, Machine, Schedule, State, Wait};
 use super::survey::{Survey, is_delaying};
+use crate::engine::Blocked;
 use crate::procedures::configure::reported_reason;
-use crate::procedures::reboot::Refusal;
 use crate::runtime::context::Context;
 use crate::runtime::time;
 use crate::runtime::time::elapsed;
-use ichor_machine_config::disruption::is_disruptive;
+use ichor_machine_config::disruption::is_restarting;
 
 /// Checks that the healthy `machine` may receive such a change now. `all` must be a direct read.
 pub async fn check(
@@ -21,7 +20,7 @@ pub async fn check(
     cluster: &TalosCluster,
     machine: &TalosMachine,
     all: &[&TalosMachine],
-) -> Result<(), Refusal> {
+) -> Result<(), Blocked> {
     gates::schedule(cluster, time::now())?;
     let mut survey = Survey::watched(
         ctx,
@@ -42,7 +41,7 @@ fn may_start(
     cluster: &TalosCluster,
     machine: &TalosMachine,
     all: &[&TalosMachine],
-) -> Result<(), Refusal> {
+) -> Result<(), Blocked> {
     let name = machine.name_any();
     let mut machines = vec![Machine {
         health: Health::Available,
@@ -66,8 +65,8 @@ fn may_start(
         hold: None,
         rival: None,
     };
-    schedule.may_start(0).map(drop).map_err(|wait| Refusal {
-        reason: ConfigurationReason::Waiting.as_str(),
+    schedule.may_start(0).map(drop).map_err(|wait| Blocked {
+        reason: ConfigurationReason::Waiting.into(),
         message: match wait {
             Wait::Unavailable(_) => format!("{wait}. Repair or remove them, or raise the limit"),
             _ => wait.to_string(),
@@ -79,7 +78,7 @@ fn state(machine: &TalosMachine, cluster: &TalosCluster) -> State {
     if reported_reason(machine) == Some(ConfigurationReason::NotWell) {
         return State::Failed;
     }
-    if on_record(machine).iter().any(is_disruptive) {
+    if is_restarting(machine) {
         return State::Booting;
     }
     // The transition time changes with the reason, so it marks the end of the last trial.

@@ -5,7 +5,6 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
-use ichor_api::conditions::{BlockedReason, RolloutReason};
 use ichor_api::operation::OperationPhase::{Complete, Pending, Running};
 use ichor_api::{TalosCluster, TalosOperation};
 use ichor_lock::Operation;
@@ -19,19 +18,24 @@ use super::progress::{self, entries, entry, is_active};
 use super::schedule::{Hold, Schedule, Start, State};
 use super::survey::Reads;
 use super::survey::Survey;
-use super::{cancel, kubernetes, ledger, preflight, requests};
+use super::upgrade::{kubernetes, preflight};
+use super::{cancel, ledger, requests};
 use crate::cluster::error::PassError;
 use crate::cluster::events;
 use crate::cluster::status::write;
+use crate::engine::Blocked;
 use crate::engine::Outcome;
 use crate::engine::procedure::drive;
+use crate::engine::rollout::Subject;
 use crate::engine::steps::Run;
-use crate::procedures::reboot::{self, Reboot, Refusal, SKIPPED, Subject};
+use crate::procedures::kubernetes::UpgradeComponents;
+use crate::procedures::reboot::{self, Reboot};
 use crate::runtime::context::{Context, ObjectState};
 use crate::runtime::errors::{chain, is_conflict};
 use crate::runtime::settings::Settings;
 use crate::runtime::time;
 use crate::runtime::waiters::Priority;
+use ichor_api::reason::Reason;
 
 /// The most machines that are skipped or failed in one round.
 const BATCH: usize = 8;
@@ -63,7 +67,7 @@ struct Runner<'c> {
 struct Proposal {
     machines: Vec<String>,
     /// Why the next machine cannot start.
-    refusal: Option<Refusal>,
+    refusal: Option<Blocked>,
     /// The machines whose evicted workloads are no longer awaited.
     recovered: Vec<String>,
 }
@@ -144,6 +148,10 @@ impl Runner<'_> {
             self.run.release(ctx).await;
             return Ok(Outcome::Gone);
         };
+        if operation.is_being_deleted() {
+            // The cancellation clears the operation's hold, which the record needs.
+            Box::pin(super::upgrade::record(ctx, &operation)).await?;
+        }
         let operation = store_requests(ctx, &operation).await?;
         let survey = Survey::watched(ctx, &holder.namespace, &self.run.cluster);
         let schedule = survey.schedule(&operation, cluster.as_ref());
@@ -187,10 +195,9 @@ impl Runner<'_> {
                 self.spawn(&operation, machine);
             }
             if let Some(refusal) = proposal.refusal {
-                pause = match RolloutReason::parse(refusal.reason) {
-                    Some(RolloutReason::WindowClosed | RolloutReason::RolloutPaused) => pause,
-                    None if refusal.reason == BlockedReason::DrainFailed.as_str() => pause,
-                    Some(RolloutReason::WorkloadsNotReady) => ctx.settings.wipe_poll,
+                pause = match refusal.reason {
+                    Reason::WindowClosed | Reason::RolloutPaused | Reason::DrainFailed => pause,
+                    Reason::WorkloadsNotReady => ctx.settings.wipe_poll,
                     _ => self.poll(),
                 };
             }
@@ -256,8 +263,8 @@ impl Runner<'_> {
                     }
                     // A sole control plane may stage only while it has a reason, so that survives a yield to its own staging.
                     let refusal = proposal.refusal.as_ref().map(|refusal| refusal.reason);
-                    let is_staging = machine.reason == reboot::STAGING
-                        && refusal == Some(BlockedReason::Yielded.as_str());
+                    let is_staging = machine.reason == Reason::Staging.as_str()
+                        && refusal == Some(Reason::Yielded);
                     if machine.phase == Pending
                         && !is_staging
                         && !wanted.contains(&machine.name)
@@ -298,7 +305,12 @@ impl Runner<'_> {
         let (operation, cluster) = (self.run.operation.clone(), self.run.cluster.clone());
         let task = self.tasks.spawn(async move {
             if is_kubernetes {
-                return Box::pin(kubernetes::drive_machine(&ctx, operation, &cluster, &name)).await;
+                let mut run = Run::open_machine(&ctx, operation, &cluster, &name).await;
+                let procedure = UpgradeComponents {
+                    rollout: &Member,
+                    machine: &name,
+                };
+                return Box::pin(drive(&ctx, &procedure, &mut run)).await;
             }
             let mut run = Run::open_machine(&ctx, operation, &cluster, &name).await;
             drive(&ctx, &Reboot(&Member, &name), &mut run).await
@@ -342,7 +354,7 @@ async fn store_requests(ctx: &Context, operation: &TalosOperation) -> kube::Resu
             ctx,
             operation,
             &machine,
-            SKIPPED,
+            Reason::Skipped,
             &requests::skipped_by_user(&machine),
         )
         .await;
@@ -381,7 +393,7 @@ async fn propose(
     };
     let admission = async {
         preflight::check(ctx, operation, cluster, survey).await?;
-        Admission::read(ctx, cluster, operation, Reads::Cached).await
+        Admission::read(ctx, cluster, Reads::Cached).await
     };
     let mut admission = match Box::pin(admission).await {
         Ok(admission) => admission,
@@ -413,7 +425,7 @@ async fn await_workloads(
     managed: &Client,
     operation: &TalosOperation,
     recovered: &mut Vec<String>,
-) -> Result<(), Refusal> {
+) -> Result<(), Blocked> {
     for machine in entries(operation) {
         if machine.phase != Complete || machine.workloads.is_empty() {
             continue;
@@ -422,7 +434,7 @@ async fn await_workloads(
             Replacements::Ready => {}
             Replacements::Waiting(closed) => return Err(closed.into()),
             Replacements::TimedOut(note) => {
-                let reason = RolloutReason::WorkloadsNotReady.as_str();
+                let reason = Reason::WorkloadsNotReady;
                 events::rollout_warning(ctx, operation, &machine.name, reason, &note).await;
             }
         }

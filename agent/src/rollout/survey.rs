@@ -15,13 +15,15 @@ use super::schedule::{Health, Hold, Machine, Schedule, State};
 use super::{gates, progress, requests};
 use crate::cluster::node::is_ready;
 use crate::cluster::status::is_true;
-use crate::procedures::reboot::{COMING_BACK, Pause, Refusal};
+use crate::engine::Blocked;
+use crate::engine::rollout::Pause;
 use crate::runtime::context::Context;
 use crate::runtime::context::ObjectState;
 use crate::runtime::errors::chain;
 use crate::runtime::settings::Settings;
 use crate::runtime::time::elapsed;
 use ichor_api::conditions::NODE_READY;
+use ichor_api::reason::Reason;
 use ichor_machine_config::disruption::disrupted;
 use ichor_rules::membership::{Membership, is_member, membership};
 
@@ -53,13 +55,15 @@ pub struct Survey {
     nodes: Option<Nodes>,
     /// The machines that recover from a disruption for which nobody holds the lock.
     disrupted: BTreeSet<String>,
+    /// The machines whose DaemonSets have paused a rollout. They count towards the worker limit.
+    degraded: BTreeSet<String>,
     /// The Nodes that restart alone.
     alone: BTreeSet<String>,
 }
 
-pub fn unreadable(error: &dyn std::error::Error) -> Refusal {
-    Refusal {
-        reason: BlockedReason::NodeUnknown.as_str(),
+pub fn unreadable(error: &dyn std::error::Error) -> Blocked {
+    Blocked {
+        reason: BlockedReason::NodeUnknown.into(),
         message: format!(
             "cannot check whether another machine may restart: {}",
             chain(error)
@@ -76,7 +80,16 @@ impl Survey {
         );
         let operations: Vec<_> = operations.iter().map(AsRef::as_ref).collect();
         let disrupted = disrupted(machines.iter().map(AsRef::as_ref), &operations);
+        let unfinished = operations.iter().filter(|o| !o.phase().is_over());
+        let degraded = unfinished
+            .flat_map(|o| progress::entries(o))
+            .filter(|entry| {
+                entry.phase == OperationPhase::Paused
+                    && entry.recovered_at.is_some()
+                    && !requests::has_fallen_back(entry)
+            });
         Self {
+            degraded: degraded.map(|entry| entry.name.clone()).collect(),
             disrupted: disrupted.iter().map(|m| m.name_any()).collect(),
             machines: machines.into_iter().map(|m| (m.name_any(), m)).collect(),
             ..Self::default()
@@ -89,7 +102,7 @@ impl Survey {
         ctx: &Context,
         cluster: &TalosCluster,
         reads: Reads,
-    ) -> Result<Client, Refusal> {
+    ) -> Result<Client, Blocked> {
         let client = ctx
             .credentials
             .kubernetes(cluster)
@@ -136,7 +149,7 @@ impl Survey {
         managed: &Client,
         cluster: &TalosCluster,
         operation: Option<&TalosOperation>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Blocked> {
         let (healthy, storage, agents) = tokio::join!(
             Box::pin(gates::health_checks(managed, cluster)),
             Box::pin(gates::Storage::read(managed, cluster, operation)),
@@ -183,9 +196,14 @@ impl Survey {
             // A machine that has not joined, or is leaving, is not missing from the cluster.
             health: match self.machine(name).map(membership) {
                 Some(Membership::Member)
-                    if health == Health::Available && self.disrupted.contains(name) =>
+                    if health != Health::Unknown && self.disrupted.contains(name) =>
                 {
                     Health::Disrupted
+                }
+                Some(Membership::Member)
+                    if health == Health::Available && self.degraded.contains(name) =>
+                {
+                    Health::Unknown
                 }
                 Some(Membership::Member | Membership::Unconfigured) => health,
                 _ => Health::Available,
@@ -288,7 +306,7 @@ impl Survey {
 
 /// Whether the machine's call got no response, and its outcome is still unknown.
 pub fn is_sending(entry: &OperationMachine) -> bool {
-    entry.boot_id.is_none() && entry.reason == COMING_BACK
+    entry.boot_id.is_none() && entry.reason == Reason::ComingBack.as_str()
 }
 
 /// Stored times are truncated to seconds, which must not shorten the delay.

@@ -12,9 +12,10 @@ use super::progress::{self, entries};
 use super::schedule::State;
 use super::survey::Survey;
 use super::{cancel, requests};
-use crate::procedures::reboot::{
-    COMING_BACK, Pause, Progress, Refusal, Rollout as _, STAGING, Subject,
-};
+use crate::engine::Blocked;
+use crate::engine::rollout::Rollout as _;
+use crate::engine::rollout::{Pause, Progress, Subject};
+use ichor_api::reason::Reason;
 
 /// Machines a and b are rebooting, and c waits.
 fn rollout() -> TalosOperation {
@@ -30,7 +31,7 @@ fn rollout() -> TalosOperation {
     .unwrap()
 }
 
-fn report(operation: &mut TalosOperation, machine: &str, phase: OperationPhase, reason: &str) {
+fn report(operation: &mut TalosOperation, machine: &str, phase: OperationPhase, reason: Reason) {
     let before = operation.clone();
     let new = Progress {
         machine,
@@ -62,19 +63,19 @@ fn states(operation: &TalosOperation) -> Vec<State> {
 #[test]
 fn another_machines_progress_does_not_end_a_pause() {
     let mut operation = rollout();
-    report(&mut operation, "a", Paused, "NodeUnreachable");
+    report(&mut operation, "a", Paused, Reason::NodeUnreachable);
     let first = token(&operation);
-    report(&mut operation, "b", Running, COMING_BACK);
-    report(&mut operation, "b", Complete, "Complete");
+    report(&mut operation, "b", Running, Reason::ComingBack);
+    report(&mut operation, "b", Complete, Reason::Complete);
     assert_eq!((operation.phase(), token(&operation)), (Paused, first));
 }
 
 #[test]
 fn a_resume_retries_only_the_failures_that_the_user_saw() {
     let mut operation = rollout();
-    report(&mut operation, "a", Paused, "NodeUnreachable");
+    report(&mut operation, "a", Paused, Reason::NodeUnreachable);
     let first = token(&operation);
-    report(&mut operation, "b", Failed, "Failed");
+    report(&mut operation, "b", Failed, Reason::Failed);
     annotate(&mut operation, names::RESUME, &first);
     assert_eq!(operation.phase(), Paused);
     let second = token(&operation);
@@ -89,8 +90,8 @@ fn a_resume_retries_only_the_failures_that_the_user_saw() {
 #[test]
 fn a_skip_requires_a_new_canary() {
     let mut operation = rollout();
-    report(&mut operation, "a", Complete, "Complete");
-    report(&mut operation, "b", Paused, "NodeUnreachable");
+    report(&mut operation, "a", Complete, Reason::Complete);
+    report(&mut operation, "b", Paused, Reason::NodeUnreachable);
     let healthy = |proves| State::Healthy {
         proves,
         delaying: false,
@@ -106,29 +107,29 @@ fn a_skip_requires_a_new_canary() {
 #[test]
 fn blocked_time_belongs_to_one_machine_and_staging_takes_no_slot() {
     let mut operation = rollout();
-    report(&mut operation, "b", Running, "DrainFailed");
-    report(&mut operation, "c", Pending, "NodeUnreachable");
-    report(&mut operation, "a", Running, COMING_BACK);
+    report(&mut operation, "b", Running, Reason::DrainFailed);
+    report(&mut operation, "c", Pending, Reason::NodeUnreachable);
+    report(&mut operation, "a", Running, Reason::ComingBack);
     assert_eq!(
         progress::names(entries(&operation), |m| m.blocked_since.is_some()),
         ["b"]
     );
-    report(&mut operation, "c", Running, STAGING);
+    report(&mut operation, "c", Running, Reason::Staging);
     assert_eq!(states(&operation)[2], State::Waiting);
 }
 
 #[test]
 fn consent_expires_behind_a_failing_gate_but_not_while_waiting_for_a_turn() {
     for (reason, pauses) in [
-        ("HealthCheckFailed", true),
-        ("MaxUnavailable", true),
-        ("NodeUnknown", true),
-        ("Delay", false),
-        ("Yielded", false),
-        ("RolloutPaused", false),
+        (Reason::HealthCheckFailed, true),
+        (Reason::MaxUnavailable, true),
+        (Reason::NodeUnknown, true),
+        (Reason::Delay, false),
+        (Reason::Yielded, false),
+        (Reason::RolloutPaused, false),
     ] {
         let mut status = rollout().status.unwrap();
-        let refusal = Refusal {
+        let refusal = Blocked {
             reason,
             message: String::new(),
         };
@@ -182,17 +183,17 @@ fn a_hold_outlasts_manual_reboots_but_not_a_new_change() {
 #[test]
 fn a_dead_worker_neither_hides_a_closed_window_nor_pauses_the_rollout_during_it() {
     let mut operation = rollout();
-    report(&mut operation, "a", Complete, "Skipped");
+    report(&mut operation, "a", Complete, Reason::Skipped);
     assert_eq!(states(&operation)[0], State::Outside);
-    report(&mut operation, "b", Complete, "Complete");
-    report(&mut operation, "c", Pending, "NodeUnreachable");
-    let closed = Refusal {
-        reason: "WindowClosed",
+    report(&mut operation, "b", Complete, Reason::Complete);
+    report(&mut operation, "c", Pending, Reason::NodeUnreachable);
+    let closed = Blocked {
+        reason: Reason::WindowClosed,
         message: String::new(),
     };
     let mut status = operation.status.clone().unwrap();
     progress::note_refusal(&mut status, &operation, &closed, Duration::ZERO);
     progress::summarize(&mut status, &operation, Some(&closed));
-    assert_eq!(status.conditions[0].reason, closed.reason);
+    assert_eq!(status.conditions[0].reason, closed.reason.as_str());
     assert_eq!(status.blocked_since, None);
 }

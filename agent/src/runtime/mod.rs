@@ -1,7 +1,9 @@
 //! The process environment: clients, credentials, settings, timers, leader election and metrics.
 
+pub(crate) mod commands;
 pub mod context;
 pub mod credentials;
+pub mod deletion;
 pub mod election;
 pub mod errors;
 pub mod failpoint;

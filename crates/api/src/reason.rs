@@ -17,6 +17,7 @@
 //! let _: ichor_api::reason::Class = ichor_api::reason::Class::NeedsAction;
 //! ```
 
+use crate::operation::OperationPhase;
 use std::time::Duration;
 
 /// What a reason means for an administrator.
@@ -206,6 +207,18 @@ pub fn needs_action(reason: &str, age: Duration) -> bool {
 /// Whether `reason` needs a person if it lasts. An empty reason does not.
 pub fn is_obstacle(reason: &str) -> bool {
     Reason::parse(reason).and_then(Reason::remedy).is_some()
+}
+
+impl From<OperationPhase> for Reason {
+    fn from(phase: OperationPhase) -> Self {
+        match phase {
+            OperationPhase::Pending => Self::Pending,
+            OperationPhase::Running => Self::Running,
+            OperationPhase::Paused => Self::Paused,
+            OperationPhase::Complete => Self::Complete,
+            OperationPhase::Failed => Self::Failed,
+        }
+    }
 }
 
 impl std::fmt::Display for Reason {

@@ -187,9 +187,12 @@ pub struct UpgradeHold {
     pub machines: Vec<String>,
     /// To continue, set the annotation `ichor.maesh.dev/resume-upgrade` to this token.
     pub token: String,
-    /// A digest of the images that are planned for the held machines. An edit of the target ends the hold only if it changes them.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub planned: Option<String>,
+    /// For each held component, a digest of the planned images. An edit of the target counts as a change only if it changes them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub planned: Vec<String>,
+    /// Whether Kubernetes upgrades continue without the skipped workers.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub continues: bool,
 }
 
 /// How an upgrade ended.

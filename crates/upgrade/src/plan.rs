@@ -25,7 +25,7 @@ pub struct Plan {
     /// What prevents the upgrade.
     pub blockers: Vec<Blocker>,
     /// Whether the first hop is a Talos patch release that can run, because only a later hop is blocked.
-    #[serde(skip)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub talos_is_independent: bool,
 }
 

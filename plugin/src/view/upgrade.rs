@@ -75,7 +75,11 @@ impl Preview {
             ));
         }
         steps.extend(plan.hops.iter().map(|hop| step(hop, shown)));
-        let mut lines = vec![if self.is_blocked() {
+        let mut lines = vec![if plan.talos_is_independent && self.holds.is_empty() {
+            format!(
+                "The upgrade of {name} is blocked after its Talos patch release, which is installed first."
+            )
+        } else if self.is_blocked() {
             format!("The upgrade of {name} is blocked.")
         } else {
             format!(
@@ -166,6 +170,9 @@ fn holds(
             format!("Automatic upgrades are held, because {cause}. To continue: {resume}{here}")
         })
         .collect();
+    if hold.is_some_and(|hold| hold.continues) {
+        holds.push("Kubernetes upgrades continue without skipped workers, within the kubelet's version skew".to_owned());
+    }
     let control_planes: Vec<_> = members
         .iter()
         .filter(|m| m.is_control_plane())

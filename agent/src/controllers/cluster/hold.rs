@@ -13,8 +13,8 @@ use crate::cluster::restore::{self, Assessment};
 use crate::cluster::status::write;
 use crate::cluster::{activity, events};
 use crate::controllers::config_patch::parser::Parser;
-use crate::controllers::upgrade;
 use crate::rollout;
+use crate::rollout::upgrade::planner;
 use crate::runtime::context::Context;
 
 /// One restore check, ready to be written to the cluster's status.
@@ -121,7 +121,7 @@ async fn pending_work(
         .filter(|o| o.spec.etcd_snapshot.is_none())
         .map(|o| (HeldWorkKind::Operation, o.name_any()));
     let upgrade =
-        upgrade::is_pending(cluster, machines).then(|| (HeldWorkKind::Upgrade, name.clone()));
+        planner::is_pending(cluster, machines).then(|| (HeldWorkKind::Upgrade, name.clone()));
     let work = on_machines.chain(operations).chain(upgrade);
     let mut work: Vec<_> = work.map(|(kind, name)| HeldWork { kind, name }).collect();
     work.sort();

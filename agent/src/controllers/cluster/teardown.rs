@@ -14,9 +14,10 @@ use kube::api::Api;
 
 use crate::cluster::activity;
 use crate::cluster::error::PassError;
-use crate::cluster::finalizers::{self, delete_by_uid};
+use crate::cluster::finalizers;
 use crate::cluster::status::{Conditions, write};
 use crate::runtime::context::Context;
+use crate::runtime::deletion::delete_by_uid;
 use crate::runtime::errors::{is_conflict, is_not_found};
 use crate::runtime::time;
 

@@ -15,12 +15,12 @@ use super::state::State;
 use crate::cluster::error::PassError;
 use crate::cluster::etcd::{self, Observation, ever_listed};
 use crate::cluster::facts::{NodeFact, TargetFact};
-use crate::cluster::join_config::{api_access, prepare};
 use crate::cluster::key::Key;
 use crate::cluster::machines::related;
 use crate::cluster::owner;
 use crate::cluster::probe::{NoAnswer, node_name, read_node, who};
-use crate::cluster::recreate::reset_by;
+use crate::engine::join_config::{api_access, prepare};
+use crate::engine::recreate::reset_by;
 use crate::engine::steps::Run;
 use crate::runtime::context::Context;
 

@@ -1,17 +1,18 @@
 //! Decides the next step of one machine's Kubernetes upgrade. No I/O.
 
-use ichor_api::conditions::{BlockedReason, RolloutReason};
+use ichor_api::conditions::BlockedReason;
 
-use super::contract::Block;
 use crate::cluster::facts::IntentFacts;
+use crate::engine::Blocked;
+use ichor_api::reason::Reason;
 
 /// How far the machine is from the target version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Found {
     /// The machine cannot be read.
-    Unknown(Block),
+    Unknown(Blocked),
     /// Its configuration needs a change, which an obstacle may prevent.
-    Outdated(Option<Block>),
+    Outdated(Option<Blocked>),
     /// Its configuration has the images, but a component is not ready with them.
     Starting(String),
     /// Ready, but not yet for long enough to rule out a crash loop.
@@ -43,9 +44,9 @@ pub struct Facts {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Release the lock and the slot, and retry later.
-    Block(Block),
+    Block(Blocked),
     /// Like `Block`, but only a resume continues.
-    Pause(Block),
+    Pause(Blocked),
     /// Pause, because the components did not become ready.
     GiveUp(String),
     /// Stay paused.
@@ -78,7 +79,7 @@ pub fn next(facts: &Facts) -> Step {
     // Neither a pause nor a cancellation releases the lock while a component may be restarting.
     if facts.in_flight && !facts.is_abandoned {
         match &facts.found {
-            Found::Unknown(Block { message, .. }) | Found::Starting(message) => {
+            Found::Unknown(Blocked { message, .. }) | Found::Starting(message) => {
                 let step = if facts.is_overdue {
                     Step::GiveUp
                 } else {
@@ -96,24 +97,24 @@ pub fn next(facts: &Facts) -> Step {
     if let Some(why) = &facts.skip {
         return Step::Skip(why.clone());
     }
-    let block = |reason, message: &str| Step::Block(Block::new(reason, message));
+    let block = |reason, message: &str| Step::Block(Blocked::new(reason, message));
     match &facts.found {
         Found::Stable if facts.awaits_recovery => Step::Complete,
         _ if facts.awaits_recovery => Step::Paused,
         _ if facts.is_held => block(
-            RolloutReason::RolloutPaused.as_str(),
+            Reason::RolloutPaused,
             "the rollout stopped before the request was sent",
         ),
         Found::Unknown(why) | Found::Outdated(Some(why)) if facts.has_expired => {
             Step::Pause(why.clone())
         }
         Found::Unknown(why) | Found::Outdated(Some(why)) => Step::Block(why.clone()),
-        _ if facts.has_expired => Step::Pause(Block::new(
-            BlockedReason::Held.as_str(),
+        _ if facts.has_expired => Step::Pause(Blocked::new(
+            BlockedReason::Held,
             "the request was blocked for too long and needs to be confirmed again",
         )),
         _ if facts.intent.is_some() => block(
-            BlockedReason::OutcomeUnknown.as_str(),
+            Reason::OutcomeUnknown,
             "waiting to learn the outcome of another operation's request to this machine",
         ),
         _ if !is_configured && !facts.pulled && !facts.in_flight => Step::Pull,

@@ -7,18 +7,20 @@ use ichor_api::conditions::BlockedReason;
 use ichor_rules::shell::Command;
 use ichor_upgrade::kubernetes::Component;
 
-use super::contract::{Block, Report, Rollout};
 use super::decide::{Step, next};
 use super::health::not_ready;
 use super::inspect::pull;
 use super::observe::{Observed, observe};
+use super::orders::Report;
 use super::state::State;
 use crate::cluster::error::PassError;
 use crate::cluster::events;
 use crate::cluster::overwrite::{self, Overwritten};
 use crate::cluster::status::write;
+use crate::engine::Blocked;
 use crate::engine::Outcome;
 use crate::engine::procedure::{Pass, Procedure};
+use crate::engine::rollout::Rollout;
 use crate::engine::send::{TALOS_REFUSED, Unsent, send};
 use crate::engine::steps::{Run, WhileWaiting};
 use crate::runtime::context::Context;
@@ -117,11 +119,11 @@ impl UpgradeComponents<'_> {
                     // The holder may be another agent that is about to send the call, so the slot stays taken.
                     Report::Running(refused.message)
                 } else {
-                    Report::Blocked(Block::new(refused.reason.as_str(), refused.message))
+                    Report::Blocked(Blocked::new(refused.reason, refused.message))
                 }
             }
             Step::Start => {
-                let Err(why) = self.rollout.start(ctx, subject).await? else {
+                let Err(why) = self.rollout.start(ctx, subject.subject()).await? else {
                     failpoint::hit("kubernetes-after-start");
                     return Ok(Outcome::Again);
                 };
@@ -141,15 +143,13 @@ impl UpgradeComponents<'_> {
                             .await;
                     }
                     Ok((_, None)) | Err(Unsent::Changed(_)) => return Ok(Outcome::Again),
-                    Err(Unsent::Refused(TALOS_REFUSED, why)) => Report::Paused(Block::check(why)),
-                    Err(Unsent::Refused(reason, why)) => {
-                        Report::Blocked(Block::new(reason.as_str(), why))
-                    }
+                    Err(Unsent::Refused(TALOS_REFUSED, why)) => Report::Paused(Blocked::check(why)),
+                    Err(Unsent::Refused(reason, why)) => Report::Blocked(Blocked::new(reason, why)),
                 }
             }
             Step::Settle => return settle(ctx, run, machine?).await,
             Step::Wait(message) => {
-                let report = self.rollout.record(ctx, subject, Report::Running(message));
+                let report = subject.record(ctx, self.rollout, Report::Running(message));
                 run.wait(ctx, report, WhileWaiting::Keep { completes: true })
                     .await?;
                 // Polling here spares the runner from checking the whole cluster every second.
@@ -178,7 +178,7 @@ impl UpgradeComponents<'_> {
                 Report::Complete(format!("the components are ready with {version}"))
             }
         };
-        run.block(ctx, self.rollout.record(ctx, subject, report))
+        run.block(ctx, subject.record(ctx, self.rollout, report))
             .await?;
         run.state.pulled = false;
         run.state.timers.retain(|_| false);

@@ -1,24 +1,24 @@
 //! Determines which version a component actually runs, and whether it is ready.
 
-use ichor_api::kubernetes::KubernetesReason::ComponentNotReady;
 use ichor_rules::DirectReader;
 use ichor_rules::text::printable;
 use ichor_upgrade::Version;
 use ichor_upgrade::kubernetes::{Component, image_version};
 use k8s_openapi::api::core::v1::{Node, Pod};
 
-use super::contract::Block;
 use super::inspect::Inspection;
 use crate::cluster::node::is_ready;
+use crate::engine::Blocked;
 use crate::runtime::errors::chain;
+use ichor_api::reason::Reason;
 
 pub(super) struct Running {
     pub version: Option<Version>,
     pub is_ready: bool,
 }
 
-pub(super) fn not_ready(message: &str) -> Block {
-    Block::new(ComponentNotReady.as_str(), printable(message))
+pub(super) fn not_ready(message: &str) -> Blocked {
+    Blocked::new(Reason::ComponentNotReady, printable(message))
 }
 
 /// Checks that the enabled `components` are ready, and run `version` if one is given.
@@ -27,7 +27,7 @@ pub(super) async fn check(
     machine: &Inspection,
     components: &[Component],
     version: Option<&Version>,
-) -> Result<(), Block> {
+) -> Result<(), Blocked> {
     for &component in components.iter().filter(|c| machine.images.contains_key(c)) {
         let running = running(reader, machine, component).await?;
         if let Some(version) = version.filter(|v| running.version.as_ref() != Some(v)) {
@@ -46,7 +46,7 @@ pub(super) async fn running(
     reader: &DirectReader,
     machine: &Inspection,
     component: Component,
-) -> Result<Running, Block> {
+) -> Result<Running, Blocked> {
     let unknown = |error: &dyn std::error::Error| {
         not_ready(&format!("cannot check {component}: {}", chain(error)))
     };

@@ -14,10 +14,10 @@ use ichor_upgrade::Version;
 use ichor_upgrade::kubernetes::{Component, PathError, image_version, removed, retag};
 use kube::ResourceExt as _;
 
-use super::contract::Block;
 use crate::cluster::components::{self, ComponentError, Images};
 use crate::cluster::facts::{Answer, TargetFact};
 use crate::cluster::probe::look;
+use crate::engine::Blocked;
 use crate::engine::pull::{NotPulled, Pull};
 use crate::runtime::context::Context;
 use ichor_api::kubernetes::KubernetesReason::PullingImages;
@@ -28,10 +28,10 @@ pub async fn connect(
     ctx: &Context,
     cluster: &TalosCluster,
     machine: &TalosMachine,
-) -> Result<(Box<Answer>, TalosClient), Block> {
+) -> Result<(Box<Answer>, TalosClient), Blocked> {
     use BlockedReason::{CredentialsInvalid, IdentityMismatch, NodeUnreachable, OtherMayLeave};
     if let Some(duplicate) = duplicate_cluster(cluster) {
-        return Err(Block::check(duplicate));
+        return Err(Blocked::check(duplicate));
     }
     let is_managed =
         machine.has_finalizer() && belonging(machine, Some(cluster)) == Belonging::Governed;
@@ -62,7 +62,7 @@ pub async fn connect(
             )
         }
     };
-    Err(Block::new(reason.as_str(), printable(&message)))
+    Err(Blocked::new(reason, printable(&message)))
 }
 
 /// One machine's configuration and images. It contains keys, so it has no `Debug`.
@@ -81,7 +81,7 @@ impl Inspection {
         ctx: &Context,
         cluster: &TalosCluster,
         machine: &TalosMachine,
-    ) -> Result<Self, Block> {
+    ) -> Result<Self, Blocked> {
         let (answer, talos) = connect(ctx, cluster, machine).await?;
         let (configuration, persistent) =
             talos.configurations().await.map_err(ComponentError::from)?;
@@ -112,7 +112,7 @@ impl Inspection {
     }
 
     /// Talos replaces the whole configuration, which would discard a staged one or keep a trial.
-    pub(super) fn check_settled(&self) -> Result<(), Block> {
+    pub(super) fn check_settled(&self) -> Result<(), Blocked> {
         if !self.has_pending_change {
             return Ok(());
         }
@@ -120,11 +120,11 @@ impl Inspection {
             "the machine has a staged configuration or runs a trial. A trial ends within minutes. To apply a staged configuration: {}",
             self.reboot
         );
-        Err(Block::new(ConfigurationInProgress.as_str(), message))
+        Err(Blocked::new(ConfigurationInProgress, message))
     }
 
     /// Checks that every component can change to `version`. Only a user may lower a patch version.
-    pub fn check(&self, version: &Version, is_automatic: bool) -> Result<(), Block> {
+    pub fn check(&self, version: &Version, is_automatic: bool) -> Result<(), Blocked> {
         self.check_settled()?;
         let documents = components::documents(&self.configuration)?;
         let mut settings = Vec::new();
@@ -132,9 +132,9 @@ impl Inspection {
             let current = image_version(image).ok_or(ComponentError::Untagged(component))?;
             component
                 .check_path(&current, version)
-                .map_err(Block::check)?;
+                .map_err(Blocked::check)?;
             if is_automatic && current > *version {
-                return Err(Block::check(PathError::Downgrade(component, current)));
+                return Err(Blocked::check(PathError::Downgrade(component, current)));
             }
             settings.extend(removed::settings(&documents, component, &current, version));
         }
@@ -145,7 +145,7 @@ impl Inspection {
             "Kubernetes {version} does not support these settings: {}. Remove them from the machine configuration",
             settings.join(", ")
         );
-        Err(Block::new(RemovedFeatureInUse.as_str(), message))
+        Err(Blocked::new(RemovedFeatureInUse, message))
     }
 }
 
@@ -157,7 +157,7 @@ pub async fn pull(
     talos: &TalosClient,
     images: &Images,
     version: &Version,
-) -> Result<(), Block> {
+) -> Result<(), Blocked> {
     let images = images.iter().map(|(&component, image)| {
         let namespace = if component == Component::Kubelet {
             Namespace::System
@@ -171,10 +171,10 @@ pub async fn pull(
         .poll(ctx, talos)
         .await;
     polled.map_err(|why| match why {
-        NotPulled::Pulling => Block::new(PullingImages.as_str(), format!("pulling the images of Kubernetes {version}")),
+        NotPulled::Pulling => Blocked::new(PullingImages, format!("pulling the images of Kubernetes {version}")),
         NotPulled::Failed(image, error) => {
             let message = format!("failed to pull {image}: {error}. Check the version and the registry; the agent keeps retrying");
-            Block::new(ImageUnavailable.as_str(), printable(&message))
+            Blocked::new(ImageUnavailable, printable(&message))
         }
     })
 }

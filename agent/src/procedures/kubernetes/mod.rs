@@ -1,16 +1,16 @@
 //! Upgrades Kubernetes components on one machine: set their images, then wait until they run them.
 
-mod contract;
 mod decide;
 mod execute;
 mod health;
 mod inspect;
 mod observe;
+mod orders;
 mod send;
 mod state;
 #[cfg(test)]
 mod tests;
 
-pub use contract::{Block, Orders, Report, Rollout, Subject};
 pub use execute::UpgradeComponents;
 pub use inspect::{Inspection, connect, pull};
+pub use orders::components;

@@ -7,21 +7,23 @@ use ichor_rules::membership::may_be_member;
 use ichor_upgrade::kubernetes::{Component, image_version};
 use kube::ResourceExt as _;
 
-use super::contract::{Block, Orders, Rollout, Subject};
 use super::decide::{Facts, Found};
 use super::health::{self, not_ready};
 use super::inspect::Inspection;
+use super::orders::{Objects, Orders};
 use super::state::{State, Timer};
 use crate::cluster::error::PassError;
 use crate::cluster::overwrite::{Overwritten, overwritten};
 use crate::cluster::{components, machines};
+use crate::engine::Blocked;
+use crate::engine::rollout::Rollout;
 use crate::engine::steps::Run;
 use crate::runtime::context::Context;
 
 /// The facts for one decision, and the objects and connections to act on.
 pub struct Observed {
     pub facts: Facts,
-    pub subject: Subject,
+    pub subject: Objects,
     pub orders: Orders,
     pub inspection: Option<Inspection>,
     /// The configuration to send.
@@ -54,13 +56,13 @@ pub(super) async fn observe(
             && !operation.skips(&m.name_any())
     };
     let peers = machines.iter().filter(is_peer).cloned().collect();
-    let subject = Subject {
+    let subject = Objects {
         operation,
         name: name.to_owned(),
         machine,
         cluster,
     };
-    let orders = rollout.orders(&subject).ok_or(PassError::Gone)?;
+    let orders = subject.orders(rollout).ok_or(PassError::Gone)?;
 
     let now = ctx.clock.now();
     let mut intent = None;
@@ -132,10 +134,14 @@ pub(super) async fn observe(
     Ok(observed)
 }
 
-async fn probe(ctx: &Context, observed: &mut Observed, state: &mut State) -> Result<Found, Block> {
+async fn probe(
+    ctx: &Context,
+    observed: &mut Observed,
+    state: &mut State,
+) -> Result<Found, Blocked> {
     let (Some(machine), Some(cluster)) = (&observed.subject.machine, &observed.subject.cluster)
     else {
-        return Err(Block::check(
+        return Err(Blocked::check(
             "the TalosMachine or its TalosCluster does not exist",
         ));
     };
@@ -148,7 +154,7 @@ async fn probe(ctx: &Context, observed: &mut Observed, state: &mut State) -> Res
         ctx.credentials
             .kubernetes(cluster)
             .await
-            .map_err(Block::check)?,
+            .map_err(Blocked::check)?,
     );
     let inspection = Inspection::read(ctx, cluster, machine).await?;
     let active = &inspection.configuration;
@@ -181,7 +187,7 @@ async fn probe(ctx: &Context, observed: &mut Observed, state: &mut State) -> Res
             if machine.is_control_plane() {
                 check_peers(ctx, &reader, cluster, observed).await?;
             }
-            Ok::<_, Block>(())
+            Ok::<_, Blocked>(())
         };
         Found::Outdated(checked.await.err())
     };
@@ -193,10 +199,10 @@ async fn check_machine(
     reader: &DirectReader,
     machine: &TalosMachine,
     inspection: &Inspection,
-) -> Result<(), Block> {
+) -> Result<(), Blocked> {
     if overwritten(machine).is_some() {
-        return Err(Block::new(
-            ConfigurationInProgress.as_str(),
+        return Err(Blocked::new(
+            ConfigurationInProgress,
             "waiting for the agent to restore another client's configuration change",
         ));
     }
@@ -220,10 +226,10 @@ async fn check_peers(
     reader: &DirectReader,
     cluster: &TalosCluster,
     observed: &Observed,
-) -> Result<(), Block> {
+) -> Result<(), Blocked> {
     if observed.peers.is_empty() && !observed.orders.allows_downtime {
         let message = "the upgrade would restart the only API server. To accept that, set spec.rollout.allowDowntime to true";
-        return Err(Block::new(DowntimeNotAllowed.as_str(), message));
+        return Err(Blocked::new(DowntimeNotAllowed, message));
     }
     for peer in &observed.peers {
         let checked = async {

@@ -45,7 +45,15 @@ impl Request for UpgradeComponents<'_> {
         _: &Observed,
     ) -> Rechecked<Observed, Self::Ready> {
         let mut now = Box::pin(observe(ctx, self.rollout, self.machine, run)).await?;
-        if let Some(why) = self.rollout.gives_way(ctx, &now.subject).await {
+        if let Some(why) = self
+            .rollout
+            .gives_way(
+                ctx,
+                now.subject.subject(),
+                crate::engine::rollout::Checkpoint::Call,
+            )
+            .await
+        {
             return Ok((now, Err(Unsent::Refused(BlockedReason::Yielded, why))));
         }
         now.facts.intent = None;

@@ -2,9 +2,9 @@
 
 use ichor_api::conditions::IntentStep;
 
-use super::contract::Block;
 use super::decide::{Facts, Found, Step, next};
 use crate::cluster::facts::IntentFacts;
+use crate::engine::Blocked;
 
 fn in_flight(found: Found) -> Facts {
     Facts {
@@ -49,7 +49,7 @@ fn a_lost_call_is_settled_only_when_it_has_arrived_or_cannot_arrive() {
     assert!(settles(Found::Outdated(None), true, false));
     assert!(!settles(Found::Outdated(None), true, true));
     assert!(!settles(Found::Outdated(None), false, false));
-    assert!(!settles(Found::Unknown(Block::check("")), false, false));
+    assert!(!settles(Found::Unknown(Blocked::check("")), false, false));
 }
 
 #[test]
@@ -64,7 +64,7 @@ fn a_pause_prevents_the_call_but_not_its_verification() {
     for found in [
         Found::Starting(String::new()),
         Found::Ready,
-        Found::Unknown(Block::check("")),
+        Found::Unknown(Blocked::check("")),
     ] {
         assert!(matches!(paused(found), Step::Wait(_)));
     }

@@ -17,7 +17,7 @@ use sha2::{Digest as _, Sha256};
 use super::decide::DaemonSetFact;
 use super::observe::Observed;
 use super::state::State;
-use crate::cluster::drain::{self, DrainError};
+use crate::drain::{self, DrainError};
 use crate::engine::drain::limits;
 use crate::runtime::context::Context;
 use crate::runtime::settings::Settings;

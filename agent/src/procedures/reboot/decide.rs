@@ -9,10 +9,10 @@ use ichor_api::operation::OperationPhase;
 use ichor_rules::Check;
 use ichor_talos::Stage;
 
-use super::contract::BootOutcome;
 pub use super::install::decide::InstallFact;
 use super::install::decide::{self as install, Evidence, InstallStep};
 use crate::cluster::facts::{Answer, DrainFact, IntentFacts};
+use crate::engine::rollout::BootOutcome;
 use crate::runtime::time::minutes;
 
 /// What responds at the machine's address.

@@ -10,6 +10,7 @@ use super::report::report;
 use crate::cluster::events;
 use crate::cluster::node::own_namespace;
 use crate::runtime::context::Context;
+use ichor_api::reason::Reason;
 
 /// The warning for the administrator, if the operation stops the agent's own API server.
 pub(super) fn notice(ctx: &Context, observed: &Observed) -> Option<String> {
@@ -43,7 +44,8 @@ pub(super) fn notice(ctx: &Context, observed: &Observed) -> Option<String> {
 pub(super) async fn announce(ctx: &Context, observed: &mut Observed) -> Result<(), kube::Error> {
     if let (Some(message), Some(machine)) = (notice(ctx, observed), &observed.machine) {
         let phase = OperationPhase::Running;
-        observed.operation = report(ctx, observed, phase, "APIDowntime", &message, None).await?;
+        observed.operation =
+            report(ctx, observed, phase, Reason::APIDowntime, &message, None).await?;
         events::api_downtime(ctx, machine, &observed.operation, &message).await;
     }
     Ok(())

@@ -5,18 +5,18 @@ use std::time::Duration;
 use ichor_api::operation::OperationPhase::Running;
 use ichor_rules::text::count;
 
-use super::contract::DRAIN;
 use super::observe::Observed;
 use super::report::report;
 use super::state::State;
-use crate::cluster::drain::{self, DrainPass};
 use crate::cluster::error::PassError;
 use crate::cluster::facts::DrainFact;
 use crate::cluster::node::own_namespace;
+use crate::drain::{self, DrainPass};
 use crate::engine::drain::{Drain, DrainReport, Drained, limits};
 use crate::engine::steps::Run;
 use crate::engine::{Outcome, is_rescheduled};
 use crate::runtime::context::Context;
+use ichor_api::reason::Reason;
 
 impl DrainReport for Observed {
     const FAIL_POINT: &str = "reboot-after-cordon";
@@ -33,7 +33,7 @@ impl DrainReport for Observed {
             let remaining = count(pass.status.remaining, "pod");
             format!("draining Node {node}: {remaining} left")
         });
-        self.operation = report(ctx, self, Running, DRAIN, &message, None).await?;
+        self.operation = report(ctx, self, Running, Reason::Drain, &message, None).await?;
         Ok(())
     }
 }
@@ -92,7 +92,7 @@ pub(super) async fn drain(
         .find(|pod| pod.budget.is_some())
         .or(pods.first())
         .cloned();
-    report(ctx, observed, Running, "DrainFailed", &message, None).await?;
+    report(ctx, observed, Running, Reason::DrainFailed, &message, None).await?;
     let timed_out = matches!(run.state.drain.fact, DrainFact::TimedOut { .. });
     Ok(if timed_out || observed.snapshot.rival.is_some() {
         // The next pass pauses or yields.

@@ -2,13 +2,10 @@
 
 use std::time::Duration;
 
-use ichor_api::conditions::{BlockedReason, RolloutReason};
+use ichor_api::conditions::BlockedReason;
 use ichor_api::operation::OperationPhase::{self, Complete, Paused, Pending, Running};
 
 use super::assess::node_ready;
-use super::contract::{
-    AWAITING_DAEMON_SETS, COMING_BACK, DRAIN, Progress, Rollout, SKIPPED, STAGING,
-};
 use super::decide::{DaemonSetFact, Seen, Step, next};
 use super::drain::{drain, undo_cordon};
 use super::observe::{Observed, observe};
@@ -22,6 +19,7 @@ use crate::cluster::facts::{Answer, TargetFact};
 use crate::cluster::probe::{look, node_fact};
 use crate::engine::Outcome;
 use crate::engine::procedure::{Pass, Procedure};
+use crate::engine::rollout::{Progress, Rollout};
 use crate::engine::send::{Unsent, send};
 use crate::engine::steps::{Run, WhileWaiting, forfeit, next_probe};
 use crate::runtime::context::Context;
@@ -95,16 +93,16 @@ async fn execute(
                 run,
                 observed,
                 Pending,
-                Reason::DowntimeNotAllowed.as_str(),
+                Reason::DowntimeNotAllowed,
                 message,
             )
             .await
         }
         Step::Blocked { reason, message } => {
-            block(ctx, run, observed, Pending, reason.as_str(), &message).await
+            block(ctx, run, observed, Pending, reason.into(), &message).await
         }
         Step::Pause { reason, message } => {
-            block(ctx, run, observed, Paused, reason.as_str(), &message).await
+            block(ctx, run, observed, Paused, reason.into(), &message).await
         }
         Step::Paused if in_flight => {
             let (phase, message) = match observed.snapshot.left_boot {
@@ -114,15 +112,7 @@ async fn execute(
                     "the rollout was paused before the request was sent",
                 ),
             };
-            block(
-                ctx,
-                run,
-                observed,
-                phase,
-                RolloutReason::RolloutPaused.as_str(),
-                message,
-            )
-            .await
+            block(ctx, run, observed, phase, Reason::RolloutPaused, message).await
         }
         Step::Paused => {
             run.release(ctx).await;
@@ -146,19 +136,19 @@ async fn execute(
             Ok(soon)
         }
         Step::Skip { message } => {
-            block(ctx, run, observed, Complete, SKIPPED, &message).await?;
+            block(ctx, run, observed, Complete, Reason::Skipped, &message).await?;
             events::rollout_warning(
                 ctx,
                 &observed.operation,
                 &observed.snapshot.machine,
-                SKIPPED,
+                Reason::Skipped,
                 &message,
             )
             .await;
             Ok(Outcome::Done)
         }
         Step::AwaitStaging { message } => {
-            block(ctx, run, observed, Running, STAGING, &message).await?;
+            block(ctx, run, observed, Running, Reason::Staging, &message).await?;
             Ok(soon)
         }
         Step::AcquireLock => {
@@ -166,7 +156,7 @@ async fn execute(
                 failpoint::hit("reboot-after-acquire");
                 return Ok(Outcome::Again);
             };
-            let reason = refused.reason.as_str();
+            let reason = refused.reason.into();
             if in_flight && refused.reason == BlockedReason::ClusterLockHeld {
                 // The holder may be another agent that is about to reboot this machine, so it keeps its slot.
                 report(ctx, observed, Running, reason, &refused.message, None).await?;
@@ -188,11 +178,11 @@ async fn execute(
             if let Some(message) = &observed.orders.call_waits {
                 // Pods that have returned are checked just before the call.
                 run.state.drained = false;
-                report(ctx, observed, Running, DRAIN, message, None).await?;
+                report(ctx, observed, Running, Reason::Drain, message, None).await?;
                 return Ok(soon);
             }
             if !note_daemon_sets(ctx, observed).await? {
-                let reason = BlockedReason::OutcomeUnknown.as_str();
+                let reason = Reason::OutcomeUnknown;
                 return block(ctx, run, observed, Paused, reason, OUTDATED_CRD).await;
             }
             downtime::announce(ctx, observed).await?;
@@ -220,7 +210,7 @@ async fn execute(
             run.settle(ctx, machine, |_| {}).await
         }
         Step::Wait { message } => {
-            let status = report(ctx, observed, Running, COMING_BACK, &message, None);
+            let status = report(ctx, observed, Running, Reason::ComingBack, &message, None);
             run.wait(ctx, status, WhileWaiting::Keep { completes: true })
                 .await?;
             let intent = observed.snapshot.intent.as_ref();
@@ -230,7 +220,14 @@ async fn execute(
         }
         Step::AwaitDaemonSets { message } => {
             undo_cordon(observed).await?;
-            let status = report(ctx, observed, Running, AWAITING_DAEMON_SETS, &message, None);
+            let status = report(
+                ctx,
+                observed,
+                Running,
+                Reason::AwaitingDaemonSets,
+                &message,
+                None,
+            );
             run.wait(ctx, status, WhileWaiting::Release).await?;
             let pause = observed.snapshot.away / 50;
             Ok(Outcome::After(
@@ -242,7 +239,7 @@ async fn execute(
             Box::pin(execute(ctx, run, observed, Step::Paused)).await
         }
         Step::PauseForDaemonSet { message } => {
-            let reason = RolloutReason::DaemonSetNotReady.as_str();
+            let reason = Reason::DaemonSetNotReady;
             block(ctx, run, observed, Paused, reason, &message).await
         }
         Step::End {
@@ -261,11 +258,11 @@ async fn execute(
                 Box::pin(refresh::statuses(ctx, observed)).await;
                 if let DaemonSetFact::Excused(why) = &observed.snapshot.daemon_sets {
                     let (operation, name) = (&observed.operation, &observed.snapshot.machine);
-                    let reason = RolloutReason::DaemonSetNotReady.as_str();
+                    let reason = Reason::DaemonSetNotReady;
                     events::rollout_warning(ctx, operation, name, reason, why).await;
                 }
             }
-            report(ctx, observed, phase, phase.as_str(), &message, None).await?;
+            report(ctx, observed, phase, phase.into(), &message, None).await?;
             if let Some(machine) = &observed.machine {
                 events::operation_ended(ctx, machine, &observed.operation, phase, &message).await;
                 ctx.wake(machine);
@@ -292,7 +289,7 @@ async fn note_daemon_sets(ctx: &Context, observed: &mut Observed) -> Result<bool
         let progress = Progress {
             machine: &observed.snapshot.machine,
             phase: Running,
-            reason: DRAIN,
+            reason: Reason::Drain,
             message: "requesting the reboot",
             ended_boot: None,
             daemon_sets: Some(&running),
@@ -318,7 +315,7 @@ pub(super) async fn not_sent(
         BlockedReason::Restored | BlockedReason::Yielded => Pending,
         _ => Paused,
     };
-    block(ctx, run, observed, phase, reason.as_str(), &why).await
+    block(ctx, run, observed, phase, reason.into(), &why).await
 }
 
 /// Records that the call took effect and ends the boot `boot_id`.
@@ -331,7 +328,15 @@ async fn record_sent(
     let message = downtime::notice(ctx, observed)
         .unwrap_or_else(|| "request sent; waiting for the machine".to_owned());
     // Before the intent is cleared, because it is the only other record of the call.
-    report(ctx, observed, Running, "Sent", &message, Some(boot_id)).await?;
+    report(
+        ctx,
+        observed,
+        Running,
+        Reason::Sent,
+        &message,
+        Some(boot_id),
+    )
+    .await?;
     failpoint::hit("reboot-after-left");
     if let Some(machine) = &observed.machine {
         run.settle(ctx, machine, |_| {}).await?;
@@ -345,7 +350,7 @@ pub(super) async fn block(
     run: &mut Run<State>,
     observed: &Observed,
     phase: OperationPhase,
-    reason: &str,
+    reason: Reason,
     message: &str,
 ) -> Result<Outcome, PassError> {
     let is_unsent = observed.snapshot.left_boot.is_none() && observed.snapshot.intent.is_none();

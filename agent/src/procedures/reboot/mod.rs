@@ -2,7 +2,6 @@
 //! A Talos upgrade is a reboot with the additional steps of `install`.
 
 mod assess;
-mod contract;
 mod daemon_sets;
 pub mod decide;
 mod downtime;
@@ -18,10 +17,6 @@ mod state;
 #[cfg(test)]
 mod tests;
 
-pub use contract::{
-    AWAITING_DAEMON_SETS, BootOutcome, COMING_BACK, Checkpoint, DRAIN, Orders, Pause, Progress,
-    Refusal, Rollout, SKIPPED, STAGING, Staging, Subject,
-};
 pub use execute::Reboot;
 pub use install::{has_work, prepare};
 pub use state::State;

@@ -16,8 +16,6 @@ use ichor_talos::config::TalosConfig;
 use kube::Client;
 
 use super::assess::{check_member, identify, impossible, node_ready};
-use super::contract::Staging;
-use super::contract::{BootOutcome, Checkpoint, Orders, Pause, Rollout, Subject};
 use super::decide::{DaemonSetFact, InstallFact, Limits, Seen, Snapshot};
 use super::expiry::has_expired;
 use super::state::{State, Timer};
@@ -30,10 +28,13 @@ use crate::cluster::peers::leaving;
 use crate::cluster::probe::{complete, look, node_name, read_node};
 use crate::cluster::safeguards::Safeguards;
 use crate::cluster::{control_plane, machines};
+use crate::engine::rollout::Staging;
+use crate::engine::rollout::{BootOutcome, Checkpoint, Orders, Pause, Rollout, Subject};
 use crate::engine::steps::Run;
 use crate::runtime::context::Context;
 use crate::runtime::time::elapsed;
 use crate::runtime::waiters::Priority;
+use ichor_api::reason::Reason;
 use ichor_rules::disruption::Disruption;
 use ichor_rules::reader::FreshMachines;
 
@@ -80,9 +81,9 @@ impl Inputs {
         }
     }
 
-    pub fn is_paused_for(&self, reason: &str) -> bool {
+    pub fn is_paused_for(&self, reason: Reason) -> bool {
         self.entry()
-            .is_some_and(|m| m.phase == OperationPhase::Paused && m.reason == reason)
+            .is_some_and(|m| m.phase == OperationPhase::Paused && m.reason == reason.as_str())
     }
 
     pub fn subject(&self) -> Subject<'_> {

@@ -3,15 +3,16 @@
 use ichor_api::TalosOperation;
 use ichor_api::operation::OperationPhase;
 
-use super::contract::Progress;
 use super::observe::Observed;
+use crate::engine::rollout::Progress;
 use crate::runtime::context::Context;
+use ichor_api::reason::Reason;
 
 pub(super) async fn report(
     ctx: &Context,
     observed: &Observed,
     phase: OperationPhase,
-    reason: &str,
+    reason: Reason,
     message: &str,
     ended_boot: Option<&str>,
 ) -> kube::Result<TalosOperation> {
@@ -31,7 +32,7 @@ pub(super) async fn report(
         blocking_pod: observed
             .blocking_pod
             .as_ref()
-            .filter(|_| reason == "DrainFailed"),
+            .filter(|_| reason == Reason::DrainFailed),
     };
     record(ctx, observed, progress).await
 }

@@ -9,10 +9,10 @@ use ichor_api::operation::{NodeAction, NodeOperation, RebootMode};
 use ichor_lock::Permit;
 use ichor_talos::{CallError, TalosClient};
 
-use super::contract::Checkpoint;
 use super::decide::{Seen, Step, next};
 use super::observe::{Observed, observe};
 use super::state::State;
+use crate::engine::rollout::Checkpoint;
 use crate::engine::send::{Rechecked, Request, Unsent};
 use crate::engine::steps::Run;
 use crate::runtime::context::Context;

@@ -51,7 +51,7 @@ pub fn ready() -> Snapshot {
         tries: false,
         staging: None,
         install: super::decide::InstallFact::Settled,
-        boot: super::BootOutcome::Settled,
+        boot: crate::engine::rollout::BootOutcome::Settled,
         checks: vec![Check::proceed(Rule::Away, None, "two are left")],
         intent: None,
         left_boot: None,

@@ -41,7 +41,10 @@ impl Scope {
 /// Whether this time counts towards the hold. Time on hold does not: the limit restarts afterward.
 pub(super) fn counts_towards_hold(facts: &MachineFacts, checks: &[Check]) -> bool {
     let is_held = facts.hold.is_some() && facts.hold != facts.consent.continue_token;
-    !is_held && checks.iter().any(|c| !c.passes())
+    !is_held
+        && checks
+            .iter()
+            .any(|c| !c.passes() && c.rule != ichor_rules::Rule::Alone)
 }
 
 pub(super) fn cluster_state(

@@ -17,7 +17,7 @@ use super::members::{
 };
 use super::settle::{configured_again, settle, skip_reset_ignored};
 use super::step::{LetGo, Step, blocked};
-use crate::cluster::commands::{annotate, talosctl};
+use crate::runtime::commands::{annotate, talosctl};
 use crate::runtime::time::minutes;
 
 fn let_go(s: &Snapshot, why: LetGo) -> Step {

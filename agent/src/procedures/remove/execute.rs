@@ -21,20 +21,22 @@ use super::report::update_ready;
 use super::send::send_call;
 use super::state::State;
 use super::step::{LetGo, Step};
-use crate::cluster::abandoned::{record_not_wiped, record_predecessor};
 use crate::cluster::error::PassError;
-use crate::cluster::finalizers::{self, delete_by_uid};
+use crate::cluster::finalizers;
 use crate::cluster::key::Key;
 use crate::cluster::probe::{look, node_name};
 use crate::cluster::removal_status::{
     begin, finish, record_left, reopen, set_blocked, set_progressing,
 };
 use crate::cluster::status::write;
-use crate::cluster::{events, history, recreate};
+use crate::cluster::{events, history};
 use crate::engine::Outcome;
+use crate::engine::abandoned::{record_not_wiped, record_predecessor};
 use crate::engine::procedure::{Pass, Procedure};
+use crate::engine::recreate;
 use crate::engine::steps::{Run, forfeit, next_probe};
 use crate::runtime::context::Context;
+use crate::runtime::deletion::delete_by_uid;
 use crate::runtime::errors::{is_conflict, is_not_found};
 use crate::runtime::failpoint;
 use crate::runtime::time::{deadline, hold_token};
@@ -302,8 +304,7 @@ async fn uncordon(key: &Key, observed: &Observed) -> Result<(), PassError> {
         _ => node_name(&observed.machine, None),
     };
     if let Some(name) = name {
-        crate::cluster::drain::uncordon(client, &name, None, &key.uid, Duration::from_secs(10))
-            .await?;
+        crate::drain::uncordon(client, &name, None, &key.uid, Duration::from_secs(10)).await?;
     }
     Ok(())
 }

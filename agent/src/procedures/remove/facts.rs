@@ -8,8 +8,8 @@ use ichor_api::machine::MachineIdentity;
 use ichor_rules::Check;
 use ichor_rules::etcd::LiveEtcd;
 
-use crate::cluster::commands;
 pub use crate::cluster::facts::{Answer, DrainFact, IntentFacts, NodeFact, TargetFact};
+use crate::runtime::commands;
 
 /// The current state of the TalosMachine.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -10,8 +10,8 @@ use super::facts::{
 };
 use super::members::{listed_members, own_member};
 use super::step::{Step, blocked};
-use crate::cluster::commands::talosctl;
 use crate::cluster::owner::uuid_override;
+use crate::runtime::commands::talosctl;
 
 /// What a removal acts on, for comparison with other TalosMachines: the machine, its Node and, if
 /// the machine was never seen, the etcd member at its address.

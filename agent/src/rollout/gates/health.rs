@@ -16,7 +16,8 @@ use kube::Client;
 use kube::api::{Api, DynamicObject, ListParams};
 use serde_json::json;
 
-use super::{Closed, TIMEOUT};
+use super::TIMEOUT;
+use crate::engine::Blocked;
 
 /// Only one page of objects is in memory at a time.
 const PAGE: u32 = 100;
@@ -55,7 +56,7 @@ impl From<kube::Error> for Failure {
 }
 
 /// Runs the checks in order, and reports the first that does not pass.
-pub async fn health_checks(managed: &Client, cluster: &TalosCluster) -> Result<(), Closed> {
+pub async fn health_checks(managed: &Client, cluster: &TalosCluster) -> Result<(), Blocked> {
     for (index, check) in cluster.rollout().health_checks.iter().enumerate() {
         let result = tokio::time::timeout(TIMEOUT, Box::pin(run(managed, check))).await;
         let Err(failure) = result.unwrap_or(Err(Failure::Unfinished)) else {
@@ -69,7 +70,7 @@ pub async fn health_checks(managed: &Client, cluster: &TalosCluster) -> Result<(
         let message = format!(
             "waiting for health check spec.rollout.healthChecks[{index}] ({check}): {failure}. {advice}"
         );
-        return Err(Closed::new(reason, printable(&message).into_owned()));
+        return Err(Blocked::new(reason, printable(&message).into_owned()));
     }
     Ok(())
 }

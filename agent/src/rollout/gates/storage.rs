@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::engine::Blocked;
 use ichor_api::conditions::RolloutReason::{StorageRecovering, StorageUnknown};
 use ichor_api::names::SKIP_STORAGE_WAIT;
 use ichor_api::{TalosCluster, TalosOperation};
@@ -11,13 +12,11 @@ use ichor_rules::shell::Command;
 use ichor_rules::text::printable;
 use kube::{Client, ResourceExt as _};
 
-use super::Closed;
-
 /// One reading of Longhorn, Ceph and Mayastor.
 pub struct Storage {
     /// The Nodes that hold data, or `None` if any Node may.
     nodes: Option<BTreeSet<String>>,
-    closed: Option<Closed>,
+    closed: Option<Blocked>,
 }
 
 impl Storage {
@@ -43,7 +42,7 @@ impl Storage {
         }
     }
 
-    pub fn recovered(&self) -> Result<(), Closed> {
+    pub fn recovered(&self) -> Result<(), Blocked> {
         self.closed.clone().map_or(Ok(()), Err)
     }
 
@@ -57,7 +56,7 @@ fn describe(
     problem: &Unrecovered,
     cluster: &TalosCluster,
     operation: Option<&TalosOperation>,
-) -> Closed {
+) -> Blocked {
     let (reason, result, cause) = match problem {
         Unrecovered::Degraded(cause) => (
             StorageRecovering,
@@ -77,7 +76,7 @@ fn describe(
         .namespace(cluster.namespace().unwrap_or_default())
         .arg(format_args!("{SKIP_STORAGE_WAIT}=true"));
     let cause = printable(cause);
-    Closed::new(
+    Blocked::new(
         reason,
         format!("{result}: {cause}. To continue although volumes may go offline: {waive}"),
     )

@@ -1,5 +1,6 @@
 //! Applies `spec.rollout.paused` and the maintenance windows.
 
+use crate::engine::Blocked;
 use ichor_api::TalosCluster;
 use ichor_api::conditions::RolloutReason::{RolloutPaused, WindowClosed};
 use ichor_gates::window::closed_until;
@@ -7,10 +8,8 @@ use ichor_rules::shell::Command;
 use jiff::Timestamp;
 use kube::ResourceExt as _;
 
-use super::Closed;
-
 /// Whether the agent may start automatic work at `now`.
-pub fn schedule(cluster: &TalosCluster, now: Timestamp) -> Result<(), Closed> {
+pub fn schedule(cluster: &TalosCluster, now: Timestamp) -> Result<(), Blocked> {
     let (name, rollout) = (cluster.name_any(), cluster.rollout());
     if rollout.paused {
         let resume = Command::new("kubectl ichor resume")
@@ -19,13 +18,13 @@ pub fn schedule(cluster: &TalosCluster, now: Timestamp) -> Result<(), Closed> {
         let message = format!(
             "automatic rollouts are paused by spec.rollout.paused of TalosCluster {name}. To continue: {resume}"
         );
-        return Err(Closed::new(RolloutPaused, message));
+        return Err(Blocked::new(RolloutPaused, message));
     }
     let mut openings = Vec::new();
     for (index, window) in rollout.windows.iter().enumerate() {
         openings.push(closed_until(window, now).map_err(|error| {
             let message = format!("the maintenance windows stay closed until TalosCluster {name} is corrected: spec.rollout.windows[{index}].{error}");
-            Closed::new(WindowClosed, message)
+            Blocked::new(WindowClosed, message)
         })?);
     }
     // An open window is `None`, which sorts first.
@@ -36,7 +35,7 @@ pub fn schedule(cluster: &TalosCluster, now: Timestamp) -> Result<(), Closed> {
         "waiting for the next maintenance window, which opens on {}. To start earlier, add a window to spec.rollout.windows of TalosCluster {name}",
         next.strftime("%a %Y-%m-%d at %H:%M %Q"),
     );
-    Err(Closed::new(WindowClosed, message))
+    Err(Blocked::new(WindowClosed, message))
 }
 
 #[cfg(test)]
@@ -63,7 +62,11 @@ mod tests {
             }}))
             .unwrap();
             let closed = schedule(&cluster, noon).err();
-            assert_eq!(closed.as_ref().map(|c| c.reason), reason, "{hours:?}");
+            assert_eq!(
+                closed.as_ref().map(|c| c.reason),
+                reason.map(Into::into),
+                "{hours:?}"
+            );
             assert!(
                 closed.is_none_or(|c| c.message.contains(subject)),
                 "{hours:?}"

@@ -17,7 +17,8 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, ListParams};
 use kube::{Client, ResourceExt as _};
 
-use super::{Closed, TIMEOUT};
+use super::TIMEOUT;
+use crate::engine::Blocked;
 
 const LIMIT: SignedDuration = SignedDuration::from_mins(5);
 
@@ -33,7 +34,7 @@ const REPLACING: [&str; 3] = ["ReplicaSet", "StatefulSet", "ReplicationControlle
 #[derive(Debug, PartialEq, Eq)]
 pub enum Replacements {
     Ready,
-    Waiting(Closed),
+    Waiting(Blocked),
     /// The rollout continues, with this note in a Warning Event.
     TimedOut(String),
 }
@@ -112,7 +113,7 @@ pub async fn replacements(
         let message = format!(
             "waiting up to {minutes} minutes for the pods evicted from {name} to have Ready replacements: {cause}"
         );
-        Replacements::Waiting(Closed::new(WorkloadsNotReady, message))
+        Replacements::Waiting(Blocked::new(WorkloadsNotReady, message))
     } else {
         Replacements::TimedOut(format!(
             "the rollout continues after waiting {minutes} minutes for the pods evicted from {name} to have Ready replacements: {cause}"

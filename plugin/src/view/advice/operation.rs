@@ -57,7 +57,7 @@ impl Advisor<'_> {
         };
         if let Some(protected) = protected.filter(|_| operation.planned_for().is_some()) {
             return self.run(
-                format!("To allow an automatic upgrade of the {protected}, set spec.rollout.allowDowntime:"),
+                format!("To allow an automatic upgrade of the {protected}, set spec.rollout.allowDowntime in Git or, without Git, run:"),
                 Command::new("kubectl patch tcl").arg(self.group.name).merge_patch(&json!({"spec": {"rollout": {"allowDowntime": true}}})),
             );
         }

@@ -5,7 +5,7 @@
 use ichor_api::conditions::IntentStep;
 
 use crate::cluster::facts::IntentFacts;
-use crate::procedures::reboot::Refusal;
+use crate::engine::Blocked;
 
 /// How far a machine's installation has got.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -16,7 +16,7 @@ pub enum InstallFact {
     /// The machine already runs the requested image.
     Unnecessary,
     /// The next step, or the verification of the boot, has to wait.
-    Blocked(Refusal),
+    Blocked(Blocked),
     NeedsPull,
     /// The configuration omits Kubernetes images, which would follow the new Talos' defaults.
     NeedsPins,
@@ -24,7 +24,7 @@ pub enum InstallFact {
     /// The operation has an intent for one of the two calls.
     Sent(Evidence),
     /// The operation has not paused for this failure yet.
-    Failed(Refusal),
+    Failed(Blocked),
     /// The machine booted the image without the operation's request, and so ended this boot.
     Booted(String),
     /// The operation has paused, because the machine booted another image.
@@ -47,11 +47,11 @@ pub enum Evidence {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum InstallStep {
     /// Release the lock, uncordon the Node and retry later.
-    Block(Refusal),
+    Block(Blocked),
     /// Like `Block`, but only a resume continues.
-    Expire(Refusal),
+    Expire(Blocked),
     /// Pause for a failed installation, and record that on the machine.
-    Pause(Refusal),
+    Pause(Blocked),
     Pull,
     Pin,
     Install,

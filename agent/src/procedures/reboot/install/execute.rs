@@ -1,7 +1,7 @@
 //! Executes one step of an installation.
 
 use ichor_api::common::one_line;
-use ichor_api::installation::{InstallReason, InstallationState};
+use ichor_api::installation::InstallationState;
 use ichor_api::operation::OperationPhase::{Paused, Pending, Running};
 use ichor_api::{TalosMachine, TalosMachineStatus};
 use ichor_rules::text::printable;
@@ -14,17 +14,18 @@ use crate::cluster::error::PassError;
 use crate::cluster::events;
 use crate::cluster::overwrite::{self, Overwritten};
 use crate::cluster::status::write;
+use crate::engine::Blocked;
 use crate::engine::Outcome;
 use crate::engine::send::send;
 use crate::engine::steps::{Run, WhileWaiting};
+use crate::procedures::reboot::State;
 use crate::procedures::reboot::drain::undo_cordon;
 use crate::procedures::reboot::execute::{block, not_sent};
 use crate::procedures::reboot::observe::Observed;
 use crate::procedures::reboot::report::report;
-use crate::procedures::reboot::{Refusal, State};
 use crate::runtime::context::Context;
 use crate::runtime::failpoint;
-use ichor_api::conditions::BlockedReason;
+use ichor_api::reason::Reason;
 
 /// Exit codes of the installer.
 const INVALID_INPUT: i32 = 2;
@@ -44,7 +45,7 @@ pub async fn execute(
     observed: &mut Observed,
     step: InstallStep,
 ) -> Result<Outcome, PassError> {
-    let installing = InstallReason::Installing.as_str();
+    let installing = Reason::Installing;
     match step {
         InstallStep::Block(refusal) => {
             block(
@@ -102,7 +103,7 @@ pub async fn execute(
                     ctx,
                     observed,
                     Running,
-                    BlockedReason::OutcomeUnknown.as_str(),
+                    Reason::OutcomeUnknown,
                     message,
                     None,
                 )
@@ -142,10 +143,10 @@ async fn pull(
         &observed.install.planned.image,
     )
     .await;
-    let Err(Refusal { reason, message }) = polled else {
+    let Err(Blocked { reason, message }) = polled else {
         return Ok(None);
     };
-    if reason != InstallReason::PullingInstaller.as_str() {
+    if reason != Reason::PullingInstaller {
         return block(ctx, run, observed, Pending, reason, &message)
             .await
             .map(Some);
@@ -252,11 +253,11 @@ async fn pause(
     ctx: &Context,
     run: &mut Run<State>,
     observed: &Observed,
-    failure: &Refusal,
+    failure: &Blocked,
 ) -> Result<Outcome, PassError> {
-    let Refusal { reason, message } = failure;
-    if !observed.is_paused_for(reason) {
-        block(ctx, run, observed, Paused, reason, message).await?;
+    let Blocked { reason, message } = failure;
+    if !observed.is_paused_for(*reason) {
+        block(ctx, run, observed, Paused, *reason, message).await?;
     }
     undo_cordon(observed).await?;
     let seen = observed
@@ -277,7 +278,7 @@ async fn pause(
         ctx,
         &observed.operation,
         &observed.snapshot.machine,
-        reason,
+        *reason,
         message,
     )
     .await;

@@ -8,29 +8,30 @@ use ichor_rules::shell::Command;
 use ichor_rules::text::printable;
 use kube::ResourceExt as _;
 
-use crate::procedures::reboot::{Refusal, Subject};
+use crate::engine::Blocked;
+use crate::engine::rollout::Subject;
 
 /// `message` may quote the machine.
-pub fn refusal(reason: InstallReason, message: String) -> Refusal {
-    Refusal {
-        reason: reason.as_str(),
+pub fn refusal(reason: InstallReason, message: String) -> Blocked {
+    Blocked {
+        reason: reason.into(),
         message: one_line(&printable(&message), MESSAGE),
     }
 }
 
-pub fn unreadable(error: impl std::error::Error) -> Refusal {
+pub fn unreadable(error: impl std::error::Error) -> Blocked {
     let message = format!(
         "cannot check the machine's installation: {}",
         one_line(&printable(&error.to_string()), 400)
     );
-    Refusal {
-        reason: BlockedReason::NodeUnreachable.as_str(),
+    Blocked {
+        reason: BlockedReason::NodeUnreachable.into(),
         message,
     }
 }
 
 /// Why nothing else may be installed on the machine, and why it does not simply reboot.
-pub fn pending(machine: &TalosMachine, image: &str) -> Refusal {
+pub fn pending(machine: &TalosMachine, image: &str) -> Blocked {
     let reboot = Command::new("kubectl ichor reboot")
         .arg(machine.name_any())
         .words("--override")
@@ -58,7 +59,7 @@ pub fn with_pending(subject: Subject<'_>, message: &str) -> String {
     }
 }
 
-pub fn fell_back(machine: &TalosMachine) -> Refusal {
+pub fn fell_back(machine: &TalosMachine) -> Blocked {
     let version = machine
         .status
         .as_ref()
@@ -80,7 +81,7 @@ pub fn fell_back(machine: &TalosMachine) -> Refusal {
 }
 
 /// The failure that `record` describes, if any.
-pub fn failure(machine: &TalosMachine, record: &Installation) -> Option<Refusal> {
+pub fn failure(machine: &TalosMachine, record: &Installation) -> Option<Blocked> {
     let (image, log) = (&record.image, talosctl(machine).words("logs machined"));
     Some(match record.state {
         InstallationState::Installed | InstallationState::Booted => return None,

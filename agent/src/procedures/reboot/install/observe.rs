@@ -16,9 +16,10 @@ use super::prepare::installer_pull;
 use super::target::running_image;
 use crate::cluster::components::pinned;
 use crate::cluster::installation::{System, bounded};
+use crate::engine::Blocked;
+use crate::engine::rollout::BootOutcome;
 use crate::procedures::reboot::decide::Seen;
 use crate::procedures::reboot::observe::Observed;
-use crate::procedures::reboot::{BootOutcome, Refusal};
 use crate::runtime::context::Context;
 
 /// What the installation's steps act on.
@@ -106,7 +107,7 @@ async fn before_reboot(
     observed: &Observed,
     talos: &TalosClient,
     machine: &TalosMachine,
-) -> Result<InstallFact, Refusal> {
+) -> Result<InstallFact, Blocked> {
     if let Some(record) = machine.pending_installation() {
         check_idle(talos).await?;
         let is_override = observed
@@ -129,7 +130,7 @@ async fn before_upgrade(
     talos: &TalosClient,
     live: &mut Live,
     details: &mut Details,
-) -> Result<InstallFact, Refusal> {
+) -> Result<InstallFact, Blocked> {
     let unreported = live
         .machine
         .installation()
@@ -202,7 +203,7 @@ async fn before_upgrade(
     Ok(InstallFact::NeedsInstall)
 }
 
-async fn check_idle(talos: &TalosClient) -> Result<(), Refusal> {
+async fn check_idle(talos: &TalosClient) -> Result<(), Blocked> {
     if talos.is_installing().await.map_err(unreadable)? {
         return Err(refusal(
             InstallReason::Installing,
@@ -217,7 +218,7 @@ async fn evidence(
     live: &Live,
     call: IntentStep,
     details: &mut Details,
-) -> Result<Evidence, Refusal> {
+) -> Result<Evidence, Blocked> {
     if call == IntentStep::PinImages {
         let missing = pinned(talos, &live.configuration)
             .await
@@ -247,7 +248,7 @@ async fn verify(
     observed: &Observed,
     talos: &TalosClient,
     machine: &TalosMachine,
-) -> Result<InstallFact, Refusal> {
+) -> Result<InstallFact, Blocked> {
     let Some(record) =
         own_record(observed, machine).filter(|record| record.state == InstallationState::Booted)
     else {

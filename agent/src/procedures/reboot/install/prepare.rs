@@ -13,10 +13,11 @@ use super::target::resolve;
 use crate::cluster::facts::NodeFact;
 use crate::cluster::installation::{System, storage_version};
 use crate::cluster::probe::look;
+use crate::engine::Blocked;
 use crate::engine::pull::{NotPulled, Pull};
+use crate::engine::rollout::Subject;
 use crate::procedures::reboot::assess::identify;
 use crate::procedures::reboot::decide::Seen;
-use crate::procedures::reboot::{Refusal, Subject};
 use crate::runtime::context::Context;
 use ichor_api::installation::InstallReason;
 use ichor_talos::lifecycle::Namespace;
@@ -35,7 +36,7 @@ impl Live {
         talos: &TalosClient,
         machine: &TalosMachine,
         boot_id: &str,
-    ) -> Result<Box<Self>, Refusal> {
+    ) -> Result<Box<Self>, Blocked> {
         let (system, configuration) = System::read(talos, boot_id).await.map_err(unreadable)?;
         let mut machine = machine.clone();
         system.store(machine.status.get_or_insert_default());
@@ -52,7 +53,7 @@ impl Live {
         ctx: &Context,
         subject: Subject<'_>,
         cluster: &TalosCluster,
-    ) -> Result<Option<Installer>, Refusal> {
+    ) -> Result<Option<Installer>, Blocked> {
         let target = resolve(subject.operation, cluster, &self.machine);
         let target = match self.machine.pending_installation() {
             // A changed spec cannot undo what this operation has installed.
@@ -112,7 +113,7 @@ async fn highest_storage_version(ctx: &Context, cluster: &TalosCluster) -> Optio
 }
 
 /// Checks a machine and pulls its installer ahead of its turn. An unreachable one is left to its turn.
-pub async fn prepare(ctx: &Context, subject: Subject<'_>) -> Result<(), Refusal> {
+pub async fn prepare(ctx: &Context, subject: Subject<'_>) -> Result<(), Blocked> {
     let (Some(machine), Some(cluster)) = (subject.machine, subject.cluster) else {
         return Ok(());
     };
@@ -151,7 +152,7 @@ pub async fn pull_installer(
     subject: Subject<'_>,
     talos: &TalosClient,
     image: &str,
-) -> Result<(), Refusal> {
+) -> Result<(), Blocked> {
     let polled = installer_pull(ctx, subject, image)
         .await
         .poll(ctx, talos)

@@ -8,23 +8,15 @@ use ichor_upgrade::{Blocker, Installer, Version, installer, needs_install, runni
 use kube::ResourceExt as _;
 
 use super::messages::refusal;
-use crate::procedures::reboot::Refusal;
-
-impl From<Blocker> for Refusal {
-    fn from(blocker: Blocker) -> Self {
-        Self {
-            reason: blocker.reason.as_str(),
-            message: blocker.message,
-        }
-    }
-}
+use crate::engine::Blocked;
+use ichor_api::reason::Reason;
 
 /// The image to install, or `None` if the machine already runs it.
 pub fn resolve(
     operation: &TalosOperation,
     cluster: &TalosCluster,
     machine: &TalosMachine,
-) -> Result<Option<Installer>, Refusal> {
+) -> Result<Option<Installer>, Blocked> {
     // A pending image would replace the running one at the next boot.
     let is_stable = machine.pending_installation().is_none();
     let image = match operation.upgrade_request() {
@@ -68,7 +60,7 @@ pub fn has_work(
     }
     match resolve(operation, cluster, machine) {
         Ok(target) => target.is_some(),
-        Err(refusal) => refusal.reason != InstallReason::NoPreviousImage.as_str(),
+        Err(refusal) => refusal.reason != Reason::NoPreviousImage,
     }
 }
 

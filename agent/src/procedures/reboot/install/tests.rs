@@ -4,13 +4,13 @@ use ichor_api::conditions::{BlockedReason, IntentStep};
 use ichor_rules::{Check, Rule};
 
 use super::decide::{Evidence, InstallFact, InstallStep};
-use crate::procedures::reboot::Refusal;
+use crate::engine::Blocked;
 use crate::procedures::reboot::decide::{Snapshot, Step, next};
 use crate::procedures::reboot::tests::{answers, ready, sent, told};
 
-fn refusal() -> Refusal {
-    Refusal {
-        reason: "Reason",
+fn refusal() -> Blocked {
+    Blocked {
+        reason: ichor_api::reason::Reason::InstallFailed,
         message: String::new(),
     }
 }

@@ -3,16 +3,18 @@
 use std::collections::HashSet;
 
 use futures::future::join_all;
-use ichor_api::installation::InstallReason;
 use ichor_api::{TalosCluster, TalosOperation};
 use kube::ResourceExt as _;
 
-use super::progress::{self, entries, skip_advice};
-use super::requests;
-use super::survey::Survey;
-use crate::procedures::reboot::{Refusal, Subject, prepare};
+use crate::engine::Blocked;
+use crate::engine::rollout::Subject;
+use crate::procedures::reboot::prepare;
+use crate::rollout::progress::{self, entries, skip_advice};
+use crate::rollout::requests;
+use crate::rollout::survey::Survey;
 use crate::runtime::context::{Context, ObjectState};
 use crate::runtime::settings::Settings;
+use ichor_api::reason::Reason;
 
 /// The most machines that pull at the same time.
 const PARALLEL: usize = 16;
@@ -31,7 +33,7 @@ pub async fn check(
     operation: &TalosOperation,
     cluster: &TalosCluster,
     survey: &Survey,
-) -> Result<(), Refusal> {
+) -> Result<(), Blocked> {
     let has_started = operation
         .status
         .as_ref()
@@ -69,17 +71,15 @@ pub async fn check(
                 Ok(()) => {
                     passed.0.insert(name.clone());
                 }
-                Err(Refusal { reason, message })
-                    if reason == InstallReason::PullingInstaller.as_str() =>
-                {
-                    pulling.get_or_insert(Refusal {
+                Err(Blocked { reason, message }) if reason == Reason::PullingInstaller => {
+                    pulling.get_or_insert(Blocked {
                         reason,
                         message: format!("{name}: {message}"),
                     });
                 }
-                Err(Refusal { reason, message }) => {
+                Err(Blocked { reason, message }) => {
                     let message = format!("{name}: {message}. {}", skip_advice(operation, name));
-                    blocked.get_or_insert(Refusal { reason, message });
+                    blocked.get_or_insert(Blocked { reason, message });
                 }
             }
         }

@@ -127,6 +127,50 @@ fn a_rollback_outside_ichor_holds_once_and_a_kubernetes_change_does_not_release_
 }
 
 #[test]
+fn a_hold_on_both_components_ends_after_each_target_has_changed() {
+    let mut world = World::new(Some("v1.14.2"));
+    world.cluster.spec.kubernetes.as_mut().unwrap().version = Some("v1.36.4".into());
+    let cluster = world.cluster.clone();
+    let status = world
+        .cluster
+        .status
+        .get_or_insert_default()
+        .upgrade
+        .get_or_insert_default();
+    for component in Component::ALL {
+        crate::rollout::upgrade::hold(
+            status,
+            &cluster,
+            component,
+            Reason::UpgradeCanceled,
+            String::new(),
+        );
+    }
+    assert_eq!(world.reconcile(), (Some(Reason::UpgradeCanceled), 0));
+    world.cluster.spec.talos.version = Some("v1.14.3".into());
+    assert_eq!(world.reconcile(), (Some(Reason::UpgradeCanceled), 0));
+    world.cluster.spec.kubernetes.as_mut().unwrap().version = Some("v1.36.5".into());
+    assert_eq!(world.reconcile(), (Some(Reason::Upgrading), 1));
+}
+
+#[test]
+fn a_skip_that_an_earlier_release_stored_still_holds_the_kubernetes_upgrade() {
+    for (continues, expected) in [
+        (false, (Some(Reason::MachineSkipped), 0)),
+        (true, (Some(Reason::Upgrading), 1)),
+    ] {
+        let mut world = World::new(Some("v1.14.1"));
+        world.cluster.spec.kubernetes.as_mut().unwrap().version = Some("v1.36.4".into());
+        let hold = json!({
+            "reason": "MachineSkipped", "message": "", "token": "t", "machines": ["w-1"],
+            "targets": [world.cluster.target_id(Component::Talos)], "continues": continues,
+        });
+        world.cluster.status = from_value(json!({"upgrade": {"hold": hold}})).unwrap();
+        assert_eq!(world.reconcile(), expected);
+    }
+}
+
+#[test]
 fn a_rollback_also_stops_the_running_upgrade() {
     let mut world = World::new(Some("v1.14.2"));
     for (version, is_stopped) in [("v1.14.2", false), ("v1.14.1", true)] {

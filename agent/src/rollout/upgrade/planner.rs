@@ -17,11 +17,11 @@ use crate::cluster::activity::operations;
 use crate::cluster::error::PassError;
 use crate::cluster::events;
 use crate::cluster::status::Conditions;
-use crate::rollout::planned;
+use crate::rollout::upgrade;
 use crate::runtime::context::Context;
 
 /// The result of one pass of the planner.
-pub(super) struct UpgradeCheck {
+pub struct UpgradeCheck {
     status: UpgradeStatus,
     /// Absent if the spec requests nothing.
     condition: Option<(UpgradeReason, String)>,
@@ -29,7 +29,7 @@ pub(super) struct UpgradeCheck {
 }
 
 impl UpgradeCheck {
-    pub(super) async fn read(
+    pub async fn read(
         ctx: &Context,
         cluster: &TalosCluster,
         machines: &[TalosMachine],
@@ -55,7 +55,7 @@ impl UpgradeCheck {
         .decide())
     }
 
-    pub(super) fn apply(&self, status: &mut TalosClusterStatus, cluster: &TalosCluster) {
+    pub fn apply(&self, status: &mut TalosClusterStatus, cluster: &TalosCluster) {
         status.upgrade = Some(self.status.clone());
         let Some((reason, message)) = &self.condition else {
             status
@@ -76,7 +76,7 @@ impl UpgradeCheck {
         );
     }
 
-    pub(super) async fn react(
+    pub async fn react(
         &self,
         ctx: &Context,
         before: &TalosCluster,
@@ -97,13 +97,13 @@ impl UpgradeCheck {
             .as_ref()
             .filter(|_| after.restore_hold().is_none())
         {
-            planned::create(ctx, operation).await?;
+            upgrade::create(ctx, operation).await?;
         }
         Ok(())
     }
 }
 
 /// Whether an upgrade would start, now or once its blockers are fixed.
-pub(super) fn is_pending(cluster: &TalosCluster, machines: &[TalosMachine]) -> bool {
+pub fn is_pending(cluster: &TalosCluster, machines: &[TalosMachine]) -> bool {
     !ichor_upgrade::plan(cluster, machines).hops.is_empty()
 }

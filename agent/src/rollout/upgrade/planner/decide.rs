@@ -16,7 +16,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
 use super::UpgradeCheck;
-use crate::rollout::planned;
+use crate::rollout::upgrade;
 use crate::runtime::time;
 use crate::runtime::time::elapsed;
 use ichor_api::reason::needs_action;
@@ -49,13 +49,14 @@ impl Facts<'_> {
                 .min();
             lowest.map(|version| version.to_string())
         });
-        status.hold.take_if(|hold| self.releases(hold));
+        status.hold = status.hold.take().and_then(|hold| self.remaining(hold));
         self.hold_for_reverts(&mut status);
         self.hold_for_vanished(&mut status);
         if let Some(hold) = &mut status.hold {
-            hold.planned = Some(self.planned(hold));
             let held = Component::ALL.into_iter().filter(|c| is_held(hold, *c));
-            hold.targets = held.map(|c| self.cluster.target_id(c)).collect();
+            (hold.targets, hold.planned) = held
+                .map(|c| (self.cluster.target_id(c), self.planned(hold, c)))
+                .unzip();
         }
         let active = self.operations.iter().find(|o| is_active(o, &status));
         status.operation = active.map(TalosOperation::name_any);
@@ -84,35 +85,47 @@ impl Facts<'_> {
             .namespace(self.cluster.namespace().unwrap_or_default())
     }
 
-    fn releases(&self, hold: &UpgradeHold) -> bool {
-        self.cluster.annotation(names::RESUME_UPGRADE) == Some(&hold.token)
-            || (Component::ALL
-                .iter()
-                .all(|c| !hold.targets.contains(&self.cluster.target_id(*c)))
-                && hold.planned != Some(self.planned(hold)))
-            || (!hold.machines.is_empty()
-                && self
+    /// The hold without the components whose target has changed, unless the hold has ended.
+    fn remaining(&self, mut hold: UpgradeHold) -> Option<UpgradeHold> {
+        let held = hold.targets.len();
+        for component in Component::ALL {
+            if !hold.targets.contains(&self.cluster.target_id(component))
+                && is_held(&hold, component)
+                && !hold.planned.contains(&self.planned(&hold, component))
+            {
+                hold.targets.retain(|id| !id.starts_with(component.key()));
+            }
+        }
+        let is_over = if hold.machines.is_empty() {
+            hold.targets.is_empty()
+        } else {
+            // Any new target asks about the skipped machines again.
+            hold.targets.len() < held
+                || self
                     .members()
-                    .all(|m| !hold.machines.contains(&m.name_any())))
+                    .all(|m| !hold.machines.contains(&m.name_any()))
+        };
+        let is_resumed = self.cluster.annotation(names::RESUME_UPGRADE) == Some(&hold.token);
+        (!is_over && !is_resumed).then_some(hold)
     }
 
-    /// A digest of the held versions, and of the next image of each held machine.
-    fn planned(&self, hold: &UpgradeHold) -> String {
+    /// A digest of the component's version, and of the next image of each held machine.
+    fn planned(&self, hold: &UpgradeHold, component: Component) -> String {
         let plan = ichor_upgrade::plan(self.cluster, self.machines);
-        let mut digest = Sha256::new();
-        for component in Component::ALL.into_iter().filter(|c| is_held(hold, *c)) {
-            digest.update(format!("{:?}", self.cluster.target_version(component)));
-            let hop = plan.hops.iter().find(|hop| hop.component == component);
-            let next = hop.iter().flat_map(|hop| {
-                hop.machines
-                    .iter()
-                    .map(|m| (&m.name, &m.image, hop.to.to_string()))
-            });
-            let held =
-                next.filter(|(name, ..)| hold.machines.is_empty() || hold.machines.contains(name));
-            digest.update(format!("{:?}", held.collect::<BTreeSet<_>>()));
-        }
-        format!("{:.16x}", digest.finalize())
+        let hop = plan.hops.iter().find(|hop| hop.component == component);
+        let next = hop.iter().flat_map(|hop| {
+            let machines = hop.machines.iter();
+            machines.map(|m| (&m.name, &m.image, hop.to.to_string()))
+        });
+        let held: BTreeSet<_> = next
+            .filter(|(name, ..)| hold.machines.is_empty() || hold.machines.contains(name))
+            .collect();
+        let planned = serde_json::json!([self.cluster.target_version(component), held]);
+        format!(
+            "{}-{:.16x}",
+            component.key(),
+            Sha256::digest(planned.to_string())
+        )
     }
 
     /// The plan for the other machines, if a hold is only about skipped workers whose versions allow that.
@@ -130,8 +143,11 @@ impl Facts<'_> {
             !m.is_control_plane()
                 && kubelet.is_some_and(|v| v.minor().1 + KUBELET_SKEW >= hop.to.minor().1)
         };
-        (!skipped.is_empty() && skipped.iter().all(may_stay_behind) && plan.blockers.is_empty())
-            .then_some(plan)
+        (hold.continues
+            && !skipped.is_empty()
+            && skipped.iter().all(may_stay_behind)
+            && plan.blockers.is_empty())
+        .then_some(plan)
     }
 
     /// Covers what no operation records: `talosctl rollback`, the boot menu and a late fallback.
@@ -143,7 +159,7 @@ impl Facts<'_> {
             .collect();
         if reverted.iter().any(|name| !status.reverted.contains(name)) {
             let message = format!("{} returned to an older Talos version", list(&reverted));
-            planned::hold(
+            upgrade::hold(
                 status,
                 self.cluster,
                 Component::Talos,
@@ -172,7 +188,7 @@ impl Facts<'_> {
                 record.component,
                 format!("TalosOperation {} was deleted", record.operation),
             );
-            planned::hold(
+            upgrade::hold(
                 status,
                 self.cluster,
                 component,
@@ -292,7 +308,17 @@ impl Facts<'_> {
         }
         let (first, others) = plan.blockers.split_first()?;
         // A Kubernetes version that Talos does not support yet must not hold back a Talos release.
-        if plan.talos_is_independent {
+        // A block that is already reported lasts until the next edit, so upgrading Ichor starts nothing.
+        let reported = self
+            .cluster
+            .status
+            .as_ref()
+            .and_then(|s| find_condition(&s.conditions, ichor_api::conditions::UP_TO_DATE));
+        let is_reported = reported.is_some_and(|c| {
+            c.reason == first.reason.as_str()
+                && c.observed_generation == self.cluster.metadata.generation
+        });
+        if plan.talos_is_independent && !is_reported {
             return None;
         }
         // This fact can be outdated just after a reboot, and staging more would never fix it.
@@ -349,7 +375,7 @@ impl Facts<'_> {
         } else {
             "upgrade-reboot".to_owned()
         };
-        let mut operation = planned::marked(
+        let mut operation = upgrade::marked(
             self.cluster,
             &prefix,
             &self.cluster.target_id(hop.component),

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::fake::{Fake, budget, pod, set, terminating};
 use super::{Ask, blocked, limits, reasons, run};
-use crate::cluster::drain::{AgentPod, DrainError, DrainLimits, DrainOutcome};
+use crate::drain::{AgentPod, DrainError, DrainLimits, DrainOutcome};
 
 #[tokio::test]
 async fn draining_200_pods_under_one_budget_takes_one_pass_of_206_calls() {
@@ -318,15 +318,15 @@ async fn agent_pods_are_deleted_last_and_never_evicted() {
         ..agent.clone()
     };
     let client = fake.client();
-    crate::cluster::drain::pass::delete(&client, &other, &limits)
+    crate::drain::pass::delete(&client, &other, &limits)
         .await
         .unwrap();
     assert_eq!(fake.world().pods.len(), 1);
-    crate::cluster::drain::pass::delete(&client, &agent, &limits)
+    crate::drain::pass::delete(&client, &agent, &limits)
         .await
         .unwrap();
     assert_eq!(fake.world().pods.len(), 0);
-    crate::cluster::drain::pass::delete(&client, &agent, &limits)
+    crate::drain::pass::delete(&client, &agent, &limits)
         .await
         .unwrap();
     assert_eq!(
@@ -481,7 +481,7 @@ fn pass_future_is_send() {
     let (client, ask): (fn() -> kube::Client, Ask) = (|| unreachable!(), Ask::default());
     may_move(|| async {
         let client = client();
-        crate::cluster::drain::pass::run(&|| true, &client, &ask.request()).await
+        crate::drain::pass::run(&|| true, &client, &ask.request()).await
     });
 }
 

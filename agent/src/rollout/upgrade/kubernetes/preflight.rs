@@ -18,9 +18,11 @@ use kube::ResourceExt as _;
 
 use super::{Stop, Upgrade};
 use crate::cluster::components::{self, Images};
-use crate::cluster::manifests::Admin;
-use crate::procedures::kubernetes::{Block, Inspection, connect, pull};
+use crate::engine::Blocked;
+use crate::procedures::kubernetes::{Inspection, connect, pull};
 use crate::rollout::progress::skip_advice;
+use crate::rollout::upgrade::kubernetes::bootstrap::Admin;
+use ichor_api::reason::Reason;
 
 /// How many machines are checked, or pull, at the same time.
 const CONCURRENCY: usize = 8;
@@ -29,7 +31,7 @@ impl Upgrade<'_> {
     /// Returns the lowest version of any API server.
     pub(super) async fn preflight(&mut self) -> Result<Version, Stop> {
         self.pass_gates().await?;
-        check_kubernetes(self.included(), &self.version).map_err(Block::check)?;
+        check_kubernetes(self.included(), &self.version).map_err(Blocked::check)?;
         self.check_control_planes().await?;
         let checks: Vec<_> = self
             .included()
@@ -61,7 +63,7 @@ impl Upgrade<'_> {
                 self.version,
                 count(images.len(), "machine")
             );
-            self.report(Pending, PullingImages.as_str(), &message)
+            self.report(Pending, Reason::PullingImages, &message)
                 .await?;
         }
         let pulls: Vec<_> = self
@@ -74,14 +76,14 @@ impl Upgrade<'_> {
                 .await
                 .into_iter()
                 .filter_map(Result::err);
-            if let Some(why) = unfinished.min_by_key(|why| why.reason == PullingImages.as_str()) {
+            if let Some(why) = unfinished.min_by_key(|why| why.reason == Reason::PullingImages) {
                 return Err(why.into());
             }
         }
         Ok(from)
     }
 
-    async fn inspect(&self, machine: &TalosMachine) -> Result<(String, Images), Block> {
+    async fn inspect(&self, machine: &TalosMachine) -> Result<(String, Images), Blocked> {
         let checked = Box::pin(Inspection::read(self.ctx, self.cluster, machine))
             .await
             .and_then(|found| {
@@ -97,7 +99,7 @@ impl Upgrade<'_> {
         checked.map_err(|why| self.on_machine(machine, why))
     }
 
-    async fn pull(&self, machine: &TalosMachine, images: &Images) -> Result<(), Block> {
+    async fn pull(&self, machine: &TalosMachine, images: &Images) -> Result<(), Blocked> {
         let pulled = async {
             let (_, talos) = connect(self.ctx, self.cluster, machine).await?;
             pull(
@@ -115,27 +117,27 @@ impl Upgrade<'_> {
             .map_err(|why| self.on_machine(machine, why))
     }
 
-    fn on_machine(&self, machine: &TalosMachine, why: Block) -> Block {
+    fn on_machine(&self, machine: &TalosMachine, why: Blocked) -> Blocked {
         let name = machine.name_any();
         let mut sentences = vec![format!("{name}: {}", why.message)];
         let is_skippable =
-            !machine.is_control_plane() && ichor_api::reason::is_obstacle(why.reason);
+            !machine.is_control_plane() && ichor_api::reason::is_obstacle(why.reason.as_str());
         sentences.extend(is_skippable.then(|| skip_advice(&self.operation, &name)));
-        Block::new(why.reason, sentences.join(". "))
+        Blocked::new(why.reason, sentences.join(". "))
     }
 
     /// An API server that Ichor does not manage would end up older than the kubelets.
-    async fn check_control_planes(&self) -> Result<(), Block> {
+    async fn check_control_planes(&self) -> Result<(), Blocked> {
         let client = self
             .ctx
             .credentials
             .kubernetes(self.cluster)
             .await
-            .map_err(Block::check)?;
+            .map_err(Blocked::check)?;
         let nodes: Vec<Node> = DirectReader::new(client)
             .list_all()
             .await
-            .map_err(Block::check)?;
+            .map_err(Blocked::check)?;
         let unmanaged = nodes.iter().find(|node| {
             node.labels()
                 .contains_key("node-role.kubernetes.io/control-plane")
@@ -146,7 +148,7 @@ impl Upgrade<'_> {
                     .all(|m| m.identity().node_name != node.metadata.name)
         });
         unmanaged.map_or(Ok(()), |node| {
-            Err(Block::check(format!(
+            Err(Blocked::check(format!(
                 "the control plane Node {} has no approved TalosMachine, so it would not be upgraded. Approve its machine, or delete the Node if the machine is gone",
                 printable(&node.name_any())
             )))
@@ -154,19 +156,23 @@ impl Upgrade<'_> {
     }
 
     /// Also proves that the credentials for the manifests work.
-    async fn check_apis(&self, control_plane: &TalosMachine, from: &Version) -> Result<(), Block> {
+    async fn check_apis(
+        &self,
+        control_plane: &TalosMachine,
+        from: &Version,
+    ) -> Result<(), Blocked> {
         let (_, talos) = connect(self.ctx, self.cluster, control_plane).await?;
         let admin = Admin::connect(self.ctx, self.cluster, &talos)
             .await
-            .map_err(Block::check)?;
+            .map_err(Blocked::check)?;
         for resource in removed::resources(from, &self.version) {
-            if admin.has_objects(resource).await.map_err(Block::check)? {
+            if admin.has_objects(resource).await.map_err(Blocked::check)? {
                 let list = Command::new("kubectl get --raw").arg(format!("/apis/{resource}"));
                 let message = format!(
                     "Kubernetes {} cannot read the cluster's {resource}. Delete them. To list them: {list}",
                     self.version
                 );
-                return Err(Block::new(RemovedFeatureInUse.as_str(), message));
+                return Err(Blocked::new(RemovedFeatureInUse, message));
             }
         }
         Ok(())

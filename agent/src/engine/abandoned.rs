@@ -11,8 +11,8 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use super::error::PassError;
-use super::key::Key;
+use crate::cluster::error::PassError;
+use crate::cluster::key::Key;
 use crate::cluster::status::write;
 use crate::runtime::context::Context;
 use crate::runtime::time;

@@ -12,9 +12,9 @@ use ichor_talos::maintenance::meet;
 use kube::ResourceExt as _;
 
 use crate::cluster::error::PassError;
-use crate::cluster::join_config::prepare::{self, Error};
 use crate::cluster::key::Key;
 use crate::cluster::status::write;
+use crate::engine::join_config::prepare::{self, Error};
 use crate::runtime::context::Context;
 
 /// Blocks the removal of a machine that is meant to join again, but could not.

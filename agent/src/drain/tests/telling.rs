@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::fake::{Fake, budget, pod, set};
 use super::{Ask, blocked, now, run};
-use crate::cluster::drain::{DrainLimits, announce_blocked, blocked_note, volume_attachments};
+use crate::drain::{DrainLimits, announce_blocked, blocked_note, volume_attachments};
 
 #[tokio::test]
 async fn the_status_lists_twenty_pods_and_counts_them_all() {

@@ -3,8 +3,8 @@
 //! Each step that changes machines is an ordinary rollout: it fills `status.machines`, and the
 //! runner calls [`advance`] when they have all finished.
 
+mod bootstrap;
 mod manifests;
-mod member;
 mod preflight;
 
 use ichor_api::kubernetes::{KubernetesReason, KubernetesStep};
@@ -17,19 +17,20 @@ use ichor_upgrade::Version;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
-pub use self::member::drive_machine;
-use super::progress::{self, describe, entry};
-use super::{gates, requests};
 use crate::cluster::error::PassError;
 use crate::cluster::restore;
 use crate::cluster::status::write;
+use crate::engine::Blocked;
 use crate::engine::Outcome;
-use crate::procedures::kubernetes::Block;
+use crate::procedures::kubernetes::components;
+use crate::rollout::progress::{self, describe, entry};
+use crate::rollout::{gates, requests};
 use crate::runtime::context::Context;
 use crate::runtime::failpoint;
 use crate::runtime::time;
 use crate::runtime::time::{elapsed, minutes};
 use ichor_api::conditions::BlockedReason;
+use ichor_api::reason::Reason;
 
 /// An upgrade while none of its machines is in flight.
 struct Upgrade<'a> {
@@ -46,13 +47,13 @@ struct Upgrade<'a> {
 #[derive(Debug, thiserror::Error)]
 enum Stop {
     #[error("{}", .0.message)]
-    Blocked(Block),
+    Blocked(Blocked),
     #[error(transparent)]
     Write(#[from] kube::Error),
 }
 
-impl From<Block> for Stop {
-    fn from(block: Block) -> Self {
+impl From<Blocked> for Stop {
+    fn from(block: Blocked) -> Self {
         Self::Blocked(block)
     }
 }
@@ -163,9 +164,7 @@ impl Upgrade<'_> {
                 minutes(limit),
                 status.message
             );
-            return Ok(self
-                .report(Paused, BlockedReason::Held.as_str(), &message)
-                .await?);
+            return Ok(self.report(Paused, Reason::Held, &message).await?);
         }
         let step = operation.kubernetes_step();
         let mut from = status.kubernetes.unwrap_or_default().from;
@@ -214,7 +213,7 @@ impl Upgrade<'_> {
         let changed = self
             .machines
             .iter()
-            .filter(|m| !member::components(step, m.is_control_plane()).is_empty());
+            .filter(|m| !components(step, m.is_control_plane()).is_empty());
         changed.map(kube::ResourceExt::name_any).collect()
     }
 
@@ -225,13 +224,13 @@ impl Upgrade<'_> {
             .filter(|m| !self.operation.skips(&m.name_any()))
     }
 
-    fn first_control_plane(&self) -> Result<&TalosMachine, Block> {
+    fn first_control_plane(&self) -> Result<&TalosMachine, Blocked> {
         let first = self.included().find(|m| m.is_control_plane());
-        first.ok_or_else(|| Block::check("the upgrade includes no approved control plane"))
+        first.ok_or_else(|| Blocked::check("the upgrade includes no approved control plane"))
     }
 
     /// No component may have a newer minor version than any API server.
-    fn check_skew(&self, from: &str) -> Result<(), Block> {
+    fn check_skew(&self, from: &str) -> Result<(), Blocked> {
         let is_current = |version: &str| {
             version
                 .parse::<Version>()
@@ -250,13 +249,13 @@ impl Upgrade<'_> {
                 machine.name_any(),
                 self.version.minor()
             );
-            return Err(Block::new(BlockedReason::Yielded.as_str(), message));
+            return Err(Blocked::new(BlockedReason::Yielded, message));
         }
         let is_left_behind = |m: &&TalosMachine| {
             m.is_control_plane() && self.operation.skips(&m.name_any()) && is_outdated(m)
         };
         self.machines.iter().find(is_left_behind).map_or(Ok(()), |machine| {
-            Err(Block::check(format!(
+            Err(Blocked::check(format!(
                 "control plane {} cannot be skipped, because every API server must run {} before any other component. \
                  Remove the machine, or repair it and delete its name from the annotation {}",
                 machine.name_any(), self.version.minor(), ichor_api::names::SKIP
@@ -265,10 +264,9 @@ impl Upgrade<'_> {
     }
 
     /// The gates of the steps that start no machine.
-    async fn pass_gates(&self) -> Result<(), Block> {
+    async fn pass_gates(&self) -> Result<(), Blocked> {
         if requests::obeys_schedule(&self.operation) {
-            gates::schedule(self.cluster, time::now())
-                .map_err(|closed| Block::new(closed.reason.as_str(), closed.message))?;
+            gates::schedule(self.cluster, time::now())?;
         }
         let namespace = self.cluster.namespace().unwrap_or_default();
         let restored = Box::pin(restore::check(
@@ -277,7 +275,7 @@ impl Upgrade<'_> {
             &self.cluster.name_any(),
         ))
         .await;
-        restored.map_err(|hold| Block::new(hold.reason().as_str(), hold.to_string()))
+        restored.map_err(|hold| Blocked::new(hold.reason(), hold.to_string()))
     }
 
     fn reports(&self, reason: KubernetesReason) -> bool {
@@ -291,7 +289,7 @@ impl Upgrade<'_> {
     async fn report(
         &mut self,
         phase: OperationPhase,
-        reason: &str,
+        reason: Reason,
         message: &str,
     ) -> kube::Result<Outcome> {
         let operation = &self.operation;
@@ -309,12 +307,12 @@ impl Upgrade<'_> {
                 status,
                 operation.metadata.generation,
                 phase,
-                reason,
+                reason.as_str(),
                 &message,
             );
         })
         .await?;
-        let is_pulling = reason == KubernetesReason::PullingImages.as_str();
+        let is_pulling = reason == Reason::PullingImages;
         Ok(Outcome::After(
             self.ctx.settings.retry / if is_pulling { 6 } else { 1 },
         ))

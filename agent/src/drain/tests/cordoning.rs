@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 
 use super::fake::{Fake, budget, pod};
 use super::{Ask, blocked, run};
-use crate::cluster::drain::cordon::{Uncordon, uncordon};
-use crate::cluster::drain::{DrainError, DrainOutcome};
+use crate::drain::cordon::{Uncordon, uncordon};
+use crate::drain::{DrainError, DrainOutcome};
 
 const NODE: &str = "/api/v1/nodes/worker-1";
 const MARK: &str = "/metadata/annotations/ichor.maesh.dev~1cordoned-by";

@@ -23,7 +23,7 @@ use super::{
     AgentPod, DrainError, DrainLimits, DrainOutcome, DrainPass, DrainRequest, Held, cordon,
     returned,
 };
-use crate::cluster::finalizers::delete_by_uid;
+use crate::runtime::deletion::delete_by_uid;
 
 /// Runs one drain pass: cordons the Node if needed, evicts the eligible pods and reports those that
 /// remain. It does not wait for pods to terminate.

@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::fake::{Fake, budget, budget_refusal, pod, set, status, uid_conflict};
 use super::{Ask, blocked, reasons, run};
-use crate::cluster::drain::DrainOutcome;
+use crate::drain::DrainOutcome;
 
 const BUDGETS: &str = "/apis/policy/v1/namespaces/default/poddisruptionbudgets";
 
@@ -263,7 +263,7 @@ async fn pdb_without_healthy_pods_on_a_dead_node_is_explained_not_bypassed() {
 
 #[test]
 fn a_webhooks_refusal_is_not_throttling() {
-    use crate::cluster::drain::evict::{Answer, read};
+    use crate::drain::evict::{Answer, read};
     let denial = r#"admission webhook "virt-launcher-eviction-interceptor.kubevirt.io" denied the request: VMI vm is not live-migratable"#;
     let answer = |message| read(&kube::core::Status::failure(message, "").with_code(429));
     assert_eq!(answer(denial), Answer::Denied(denial.to_owned()));

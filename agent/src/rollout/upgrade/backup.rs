@@ -13,10 +13,10 @@ use kube::{Api, ResourceExt as _};
 
 use crate::cluster::activity::operations;
 use crate::cluster::error::PassError;
-use crate::cluster::finalizers::delete_by_uid;
-use crate::rollout::gates::Closed;
+use crate::engine::Blocked;
 use crate::rollout::progress::{entries, entry};
 use crate::runtime::context::Context;
+use crate::runtime::deletion::delete_by_uid;
 use crate::runtime::time::elapsed;
 use ichor_rules::membership::may_be_member;
 
@@ -37,7 +37,7 @@ pub async fn backup_gate(
     operation: &TalosOperation,
     machine: &str,
     is_ready: bool,
-) -> Result<(), Closed> {
+) -> Result<(), Blocked> {
     if operation.spec.upgrade.is_none() || !cluster.requires_upgrade_backup() {
         return Ok(());
     }
@@ -49,8 +49,8 @@ pub async fn backup_gate(
     let Some(before) = required(operation, &machines, machine) else {
         return Ok(());
     };
-    let unavailable = |message| Closed {
-        reason: BackupUnavailable,
+    let unavailable = |message| Blocked {
+        reason: BackupUnavailable.into(),
         message,
     };
     check_backup(cluster).map_err(|blocker| unavailable(blocker.message))?;
@@ -121,7 +121,7 @@ async fn request(
     operation: &TalosOperation,
     before: Before,
     is_ready: bool,
-) -> Result<Option<Closed>, PassError> {
+) -> Result<Option<Blocked>, PassError> {
     let (key, subject) = match before {
         Before::FirstMachine => ("first", "first machine"),
         Before::LastControlPlane => ("last", "last control plane"),
@@ -164,15 +164,15 @@ async fn request(
         .filter(|b| b.phase() == OperationPhase::Failed);
     Ok(Some(
         match failed.and_then(|backup| backup.status.as_ref()) {
-            Some(status) => Closed {
-                reason: BackupUnavailable,
+            Some(status) => Blocked {
+                reason: BackupUnavailable.into(),
                 message: format!(
                     "the etcd backup before the {subject} failed and will be retried: {}",
                     status.message
                 ),
             },
-            None => Closed {
-                reason: BackingUp,
+            None => Blocked {
+                reason: BackingUp.into(),
                 message: format!("taking an etcd backup before the {subject}"),
             },
         },

@@ -12,10 +12,10 @@ use ichor_talos::{CallError, TalosClient};
 use ichor_upgrade::Version;
 use kube::ResourceExt as _;
 
-use crate::cluster::join_config::fit::{Fit, Misfit, adapt, check};
-use crate::cluster::join_config::{api_access, patches, versions};
 use crate::cluster::probe::node_name;
 use crate::cluster::status::is_true;
+use crate::engine::join_config::fit::{Fit, Misfit, adapt, check};
+use crate::engine::join_config::{api_access, patches, versions};
 use crate::runtime::context::Context;
 use crate::runtime::credentials::CredentialsError;
 

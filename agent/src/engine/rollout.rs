@@ -1,4 +1,4 @@
-//! What a reboot needs from the rollout that runs it.
+//! What a procedure needs from the rollout that runs it on one machine.
 
 use ichor_api::operation::{NodeOperation, OperationPhase};
 use ichor_api::rollout::AwaitedDaemonSet;
@@ -6,16 +6,11 @@ use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::cluster::error::PassError;
+use crate::engine::Blocked;
 use crate::runtime::context::Context;
 use crate::runtime::timers::Timers;
 use crate::runtime::waiters::Priority;
-
-// The reasons of a machine's progress that the rollout acts on.
-pub const STAGING: &str = "Staging";
-pub const DRAIN: &str = "Drain";
-pub const COMING_BACK: &str = "ComingBack";
-pub const AWAITING_DAEMON_SETS: &str = "AwaitingDaemonSets";
-pub const SKIPPED: &str = "Skipped";
+use ichor_api::reason::Reason;
 
 /// The objects of one pass.
 #[derive(Clone, Copy)]
@@ -47,7 +42,7 @@ pub trait Rollout: Sync {
         &self,
         ctx: &Context,
         subject: Subject<'_>,
-    ) -> Result<Result<(), Refusal>, PassError>;
+    ) -> Result<Result<(), Blocked>, PassError>;
 
     /// Why a machine that has started must be uncordoned and wait again, if it must.
     async fn gives_way(
@@ -87,6 +82,8 @@ pub struct Orders {
     /// Why a drained machine has to wait before it sends its call.
     pub call_waits: Option<String>,
     pub blocked_since: Option<Time>,
+    /// The machine has paused an automatic Kubernetes upgrade, which continues once it is ready.
+    pub awaits_recovery: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,25 +100,32 @@ pub enum Checkpoint {
     Call,
 }
 
-/// Why a machine may not start.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
-    pub reason: &'static str,
-    pub message: String,
-}
-
 /// The state of one machine within an operation.
 #[derive(Clone, Copy)]
 pub struct Progress<'a> {
     pub machine: &'a str,
     pub phase: OperationPhase,
-    pub reason: &'a str,
+    pub reason: Reason,
     pub message: &'a str,
     /// The boot that the call ended, when that becomes known.
     pub ended_boot: Option<&'a str>,
     /// Replaces the machine's recorded DaemonSets.
     pub daemon_sets: Option<&'a [AwaitedDaemonSet]>,
     pub blocking_pod: Option<&'a ichor_api::machine::DrainPodStatus>,
+}
+
+impl<'a> Progress<'a> {
+    pub fn new(machine: &'a str, phase: OperationPhase, reason: Reason, message: &'a str) -> Self {
+        Self {
+            machine,
+            phase,
+            reason,
+            message,
+            ended_boot: None,
+            daemon_sets: None,
+            blocking_pod: None,
+        }
+    }
 }
 
 /// The result of the boot-time changes that a reboot has activated.

@@ -10,8 +10,8 @@ use ichor_rules::taken_back::object;
 use ichor_rules::unique::{Same, recorded_by};
 use kube::api::{Api, PostParams};
 
-use super::error::PassError;
-use super::facts::TargetFact;
+use crate::cluster::error::PassError;
+use crate::cluster::facts::TargetFact;
 use crate::cluster::history;
 use crate::cluster::status::write;
 use crate::runtime::context::Context;
@@ -183,6 +183,13 @@ async fn recreate_one(
         }
         if status.configuration.is_empty() && identity.node_id == entry.identity.node_id {
             status.configuration.clone_from(&entry.configuration);
+            if entry
+                .configuration
+                .iter()
+                .any(|own| own.state == EntryState::Sending)
+            {
+                status.trial.get_or_insert_default().waiting = true;
+            }
         }
     });
     match written.await {

@@ -14,6 +14,7 @@ use kube::ResourceExt as _;
 use crate::cluster::error::PassError;
 use crate::cluster::status::write;
 use crate::rollout::progress::{self, entries};
+use crate::rollout::requests;
 use crate::runtime::context::Context;
 use crate::runtime::time;
 use crate::runtime::time::hold_token;
@@ -58,19 +59,19 @@ pub fn hold(
     if !is_managed {
         return;
     }
-    let mut targets = status
-        .hold
-        .take()
-        .map(|hold| hold.targets)
-        .unwrap_or_default();
-    targets.retain(|target| !target.starts_with(component.key()));
+    let earlier = status.hold.take().map(|hold| (hold.targets, hold.planned));
+    let (mut targets, mut planned) = earlier.unwrap_or_default();
+    for ids in [&mut targets, &mut planned] {
+        ids.retain(|id| !id.starts_with(component.key()));
+    }
     targets.push(cluster.target_id(component));
     status.hold = Some(UpgradeHold {
         reason: reason.to_string(),
         message,
         targets,
         machines: Vec::new(),
-        planned: None,
+        planned,
+        continues: false,
         token: hold_token(&cluster.uid().unwrap_or_default()),
     });
 }
@@ -83,7 +84,12 @@ fn apply(status: &mut UpgradeStatus, cluster: &TalosCluster, operation: &TalosOp
     {
         start(status, cluster, operation, request);
     }
+    let is_stopped = requests::is_pause_requested(operation) || requests::hold(operation).is_some();
     let outcome = match operation.phase() {
+        // A new target does not end a pause, so the deletion is what ends this operation.
+        phase if !phase.is_over() && is_stopped && operation.is_being_deleted() => {
+            Outcome::Canceled
+        }
         phase if !phase.is_over() => return,
         _ if operation.is_superseded(cluster) => Outcome::Superseded,
         OperationPhase::Complete => Outcome::Complete,
@@ -101,9 +107,13 @@ fn apply(status: &mut UpgradeStatus, cluster: &TalosCluster, operation: &TalosOp
         return;
     };
     let name = operation.name_any();
-    let skipped = progress::names(entries(operation), |m| {
+    let mut skipped = progress::names(entries(operation), |m| {
         m.skipped && operation.skips(&m.name)
     });
+    let earlier = status.hold.as_ref().map(|hold| hold.machines.clone());
+    let is_new = earlier
+        .as_ref()
+        .is_none_or(|held| !held.is_empty() && skipped.iter().any(|name| !held.contains(name)));
     match outcome {
         Outcome::Canceled => hold(
             status,
@@ -112,7 +122,10 @@ fn apply(status: &mut UpgradeStatus, cluster: &TalosCluster, operation: &TalosOp
             Reason::UpgradeCanceled,
             format!("TalosOperation {name} was canceled"),
         ),
-        Outcome::Complete if !skipped.is_empty() && status.hold.is_none() => {
+        Outcome::Complete if !skipped.is_empty() && is_new => {
+            skipped.extend(earlier.into_iter().flatten());
+            skipped.sort();
+            skipped.dedup();
             hold(
                 status,
                 cluster,
@@ -122,6 +135,7 @@ fn apply(status: &mut UpgradeStatus, cluster: &TalosCluster, operation: &TalosOp
             );
             if let Some(hold) = &mut status.hold {
                 hold.machines = skipped;
+                hold.continues = true;
             }
         }
         _ => {}
@@ -184,6 +198,8 @@ mod tests {
         );
         let outdated =
             json!({"deletionTimestamp": deleted, "annotations": {names::AUTOMATIC: "talos-0"}});
+        let mut paused = outdated.clone();
+        paused["annotations"][names::PAUSE] = json!("true");
         for (spec, metadata, phase, reason) in [
             (&target, json!({}), "Complete", None),
             (&target, json!({}), "Failed", None),
@@ -194,6 +210,7 @@ mod tests {
                 Some("UpgradeCanceled"),
             ),
             (&target, outdated, "Failed", None),
+            (&target, paused, "Paused", Some("UpgradeCanceled")),
             (
                 &target,
                 json!({"annotations": {names::SKIP: "w-1"}}),
@@ -239,5 +256,31 @@ mod tests {
             apply(&mut status, &cluster, &operation);
             assert_eq!((status.history.len(), status.hold), (1, None), "{object}");
         }
+    }
+
+    #[test]
+    fn a_later_skip_joins_the_hold() {
+        let cluster: TalosCluster = serde_json::from_value(json!({"metadata": {}, "spec": {
+            "controlPlane": {"count": 3}, "kubernetes": {"version": "v1.37.0"},
+            "talos": {"credentialsSecretRef": {"name": "t"}, "version": "v1.14.1"},
+        }}))
+        .unwrap();
+        let mut status = UpgradeStatus::default();
+        for (machine, upgrade) in [
+            ("w-1", json!({"talos": "v1.14.1"})),
+            ("w-2", json!({"kubernetes": "v1.37.0"})),
+        ] {
+            let operation = json!({
+                "metadata": {"uid": machine, "annotations": {names::SKIP: machine}},
+                "spec": {"clusterRef": {"name": "demo"}, "upgrade": upgrade},
+                "status": {"phase": "Complete", "machines": [{"name": machine, "phase": "Complete", "skipped": true}]},
+            });
+            apply(
+                &mut status,
+                &cluster,
+                &serde_json::from_value(operation).unwrap(),
+            );
+        }
+        assert_eq!(status.hold.unwrap().machines, ["w-1", "w-2"]);
     }
 }

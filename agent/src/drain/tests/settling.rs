@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use super::fake::{Fake, budget, pod, terminating};
 use super::run;
-use crate::cluster::drain::{DrainLimits, DrainPass, settle};
+use crate::drain::{DrainLimits, DrainPass, settle};
 
 /// Longer than any test, so this timer never ends a wait.
 const NEVER: Duration = Duration::from_hours(1);

@@ -1,6 +1,5 @@
 //! The last step of a Kubernetes upgrade: apply Talos' manifests and wait for their workloads.
 
-use ichor_api::kubernetes::KubernetesReason::{ApplyingManifests, ManifestFailed};
 use ichor_api::kubernetes::UnappliedManifest;
 use ichor_api::operation::OperationPhase::{Complete, Paused, Running};
 use ichor_rules::deletion::list;
@@ -8,16 +7,18 @@ use ichor_rules::text::count;
 use kube::ResourceExt as _;
 
 use super::{Stop, Upgrade, end};
-use crate::cluster::manifests::{Admin, Applied, ManifestError};
 use crate::cluster::status::write;
+use crate::engine::Blocked;
 use crate::engine::Outcome;
-use crate::procedures::kubernetes::{Block, connect};
+use crate::procedures::kubernetes::connect;
+use crate::rollout::upgrade::kubernetes::bootstrap::{Admin, Applied, ManifestError};
 use crate::rollout::{gates, progress};
 use crate::runtime::context::ObjectState;
 use crate::runtime::failpoint;
 use crate::runtime::settings::Settings;
 use crate::runtime::time::minutes;
 use crate::runtime::timers::Timers;
+use ichor_api::reason::Reason;
 
 /// The length of `status.kubernetes.unappliedManifests`.
 const REPORTED: usize = 100;
@@ -31,9 +32,9 @@ impl ObjectState for Waiting {
     }
 }
 
-fn failed(error: ManifestError) -> Block {
-    Block::new(
-        ManifestFailed.as_str(),
+fn failed(error: ManifestError) -> Blocked {
+    Blocked::new(
+        Reason::ManifestFailed,
         format!("cannot apply Talos' manifests: {error}. The agent keeps retrying"),
     )
 }
@@ -60,7 +61,7 @@ impl Upgrade<'_> {
             waiting.0 = Some((applied, timers));
             self.report(
                 Running,
-                ApplyingManifests.as_str(),
+                Reason::ApplyingManifests,
                 &format!("waiting for {workload}"),
             )
             .await?;
@@ -77,11 +78,11 @@ impl Upgrade<'_> {
         let message =
             format!("{problem}. To see its pods: kubectl get pods -n kube-system -o wide");
         Ok(self
-            .report(Paused, ManifestFailed.as_str(), &message)
+            .report(Paused, Reason::ManifestFailed, &message)
             .await?)
     }
 
-    async fn apply(&self) -> Result<Applied, Block> {
+    async fn apply(&self) -> Result<Applied, Blocked> {
         self.pass_gates().await?;
         let managed = self
             .ctx
@@ -89,9 +90,7 @@ impl Upgrade<'_> {
             .kubernetes(self.cluster)
             .await
             .map_err(|error| failed(error.into()))?;
-        gates::health_checks(&managed, self.cluster)
-            .await
-            .map_err(|closed| Block::new(closed.reason.as_str(), closed.message))?;
+        gates::health_checks(&managed, self.cluster).await?;
         let (_, talos) = connect(self.ctx, self.cluster, self.first_control_plane()?).await?;
         let admin = Admin::connect(self.ctx, self.cluster, &talos)
             .await

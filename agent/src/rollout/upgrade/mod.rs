@@ -1,7 +1,11 @@
-//! What upgrade operations share with the upgrade planner: backups, history and holds.
+//! Talos and Kubernetes upgrades: the planner, the checks and backups before the first machine, the
+//! steps of a Kubernetes upgrade, and the history. The procedures change the machines.
 
 mod backup;
 mod history;
+pub(super) mod kubernetes;
+pub mod planner;
+pub(super) mod preflight;
 
 use ichor_api::{TalosCluster, TalosOperation, TalosOperationSpec, names};
 use kube::ResourceExt as _;

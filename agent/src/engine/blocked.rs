@@ -1,0 +1,36 @@
+//! Why work cannot continue now.
+
+use ichor_api::reason::Reason;
+
+/// A reason, and a message without a countdown, so that waiting causes no status writes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Blocked {
+    pub reason: Reason,
+    pub message: String,
+}
+
+impl Blocked {
+    pub fn new(reason: impl Into<Reason>, message: impl Into<String>) -> Self {
+        Self {
+            reason: reason.into(),
+            message: message.into(),
+        }
+    }
+
+    /// A check before a Kubernetes upgrade failed, or could not be made.
+    pub fn check(cause: impl std::fmt::Display) -> Self {
+        Self::new(Reason::PreflightFailed, cause.to_string())
+    }
+}
+
+impl From<crate::cluster::components::ComponentError> for Blocked {
+    fn from(error: crate::cluster::components::ComponentError) -> Self {
+        Self::check(error)
+    }
+}
+
+impl From<ichor_upgrade::Blocker> for Blocked {
+    fn from(blocker: ichor_upgrade::Blocker) -> Self {
+        Self::new(blocker.reason, blocker.message)
+    }
+}
