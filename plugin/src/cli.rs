@@ -299,9 +299,9 @@ pub enum Command {
         after_help = "Examples:\n  kubectl ichor pause reboot-main-x7k2p\n  kubectl ichor pause tcl/main"
     )]
     Pause(PauseArgs),
-    /// Resume paused or held work, skip a machine in a rollout, or retry a reverted configuration change
+    /// Resume paused or held work, skip a machine in a rollout, or retry a failed configuration change
     #[command(
-        after_help = "Examples:\n  kubectl ichor resume worker-1\n  kubectl ichor resume --skip worker-2\n  kubectl ichor resume tcl/main"
+        after_help = "Examples:\n  kubectl ichor resume worker-1\n  kubectl ichor resume --skip worker-2\n  kubectl ichor resume tcp/inotify\n  kubectl ichor resume tcl/main"
     )]
     Resume(ResumeArgs),
     /// Approve machines to join their cluster. Opens a pull request if they are managed from Git

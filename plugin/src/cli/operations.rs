@@ -81,7 +81,7 @@ pub struct PauseArgs {
 /// Arguments of `resume`.
 #[derive(Args, Debug)]
 pub struct ResumeArgs {
-    /// A TalosMachine, a TalosOperation, or a TalosCluster as tcl/NAME. Optional with --skip
+    /// A TalosMachine, a TalosOperation, a TalosCluster as tcl/NAME, or a TalosConfigPatch whose trial has failed as tcp/NAME. Optional with --skip
     #[arg(value_name = "NAME", required_unless_present = "skip", value_parser = parse_resume_target, add = ArgValueCompleter::new(complete_object))]
     pub target: Option<Target>,
     /// Continue a rollout without these machines. A machine that did not recover from its reboot requires the RBAC verb override
