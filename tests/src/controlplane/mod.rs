@@ -26,7 +26,7 @@ use component::Component;
 use users::{Context, User};
 
 /// The enabled controllers. Tests need them for PodDisruptionBudgets, replacement pods, namespace
-/// deletion, garbage collection, unreachable nodes and volumes.
+/// deletion, garbage collection, unreachable nodes, volumes and the permissions of health checks.
 const CONTROLLERS: &[&str] = &[
     "garbage-collector-controller",
     "namespace-controller",
@@ -44,6 +44,7 @@ const CONTROLLERS: &[&str] = &[
     "persistentvolume-binder-controller",
     "persistentvolume-protection-controller",
     "persistentvolumeclaim-protection-controller",
+    "clusterrole-aggregation-controller",
 ];
 
 /// Encrypts Secrets with the key in the simulated machines' configuration, which a restore checks.

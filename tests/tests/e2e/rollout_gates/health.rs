@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{BED, apply, completes, configure, is_held, merge, reboot_of_workers, succeeds};
+use super::{BED, apply, completes, configure, is_held, reboot_of_workers, succeeds};
 use crate::common::{WORK, on_stage};
 
 #[test]
@@ -22,10 +22,11 @@ fn a_forbidden_unmatched_or_invalid_check_holds_the_rollout_without_quoting_obje
         .await;
         let transitions = stage.lock_transitions().await;
 
-        // This control plane runs no aggregation controller, so the test fills in the role.
-        let role = "clusterrole/ichor-agent-health-checks";
         let rule = json!({"apiGroups": [""], "resources": ["configmaps"], "verbs": ["list"]});
-        merge(stage, role, json!({"rules": [rule]})).await;
+        let labels = json!({"ichor.maesh.dev/aggregate-to-health-checks": "true"});
+        let role = json!({"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRole",
+            "metadata": {"name": "health-configmaps", "labels": labels}, "rules": [rule]});
+        apply(stage, role).await;
         is_held(stage, "checked", "HealthCheckFailed", "no object", &[]).await;
 
         let replica = |name: &str, lag: &str| {
@@ -51,7 +52,7 @@ fn a_forbidden_unmatched_or_invalid_check_holds_the_rollout_without_quoting_obje
                 .to_string()
                 .contains("private")
         );
-        merge(stage, role, json!({"rules": null})).await;
+        succeeds(stage, "delete clusterrole health-configmaps", &[]).await;
         succeeds(stage, "delete configmaps -l app=database -n", &[WORK]).await;
     });
 }
