@@ -248,10 +248,10 @@ pub async fn rollout_warning(
     ctx: &Context,
     operation: &TalosOperation,
     machine: &str,
-    reason: ichor_api::reason::Reason,
+    reason: impl std::fmt::Display,
     note: &str,
 ) {
-    let reason = reason.as_str();
+    let reason = &reason.to_string();
     let uid = operation.metadata.uid.as_deref().unwrap_or_default();
     let event = NewEvent {
         name: format!("ichor-{}.{uid}.{machine}", reason.to_lowercase()),
