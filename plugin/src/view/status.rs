@@ -23,7 +23,7 @@ use crate::age::{Clock, seconds_between};
 use crate::format::{Format, Given, abridged, escaped};
 use crate::resources::{is_active_rollout, name_of, namespace_of, node_of};
 use crate::table::Table;
-use crate::view::operation::{running_operation, single_machine};
+use crate::view::operation::{action, running_operation, single_machine};
 use crate::view::trouble::{self, Activity, Subject, Trouble};
 use crate::view::{advice, reachability, rollout};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -482,8 +482,22 @@ fn verdict(group: &Group<'_>, matters: &[Trouble<'_>], format: &Format) -> Strin
     }
     match activity(group) {
         Some(activity) => told(AnsiColor::Green, &activity, &quorum),
-        None => told(AnsiColor::Green, "healthy", &format!(", {size}")),
+        None => {
+            let rollout = unfinished_rollout(group).unwrap_or_default();
+            told(AnsiColor::Green, "healthy", &format!(", {size}{rollout}"))
+        }
     }
+}
+
+/// Mentions a rollout while none of its machines is in flight.
+fn unfinished_rollout(group: &Group<'_>) -> Option<String> {
+    let operation = group.operations.iter().find(|o| is_active_rollout(o))?;
+    let state = if operation.phase() == OperationPhase::Paused {
+        "paused"
+    } else {
+        "in progress"
+    };
+    Some(format!("; {} {state}", action(operation)))
 }
 
 /// The STATE column and the verb for a running operation.

@@ -53,6 +53,19 @@ fn every_machine_in_flight_is_reported_and_is_no_incident() {
 }
 
 #[test]
+fn first_line_mentions_a_rollout_between_its_machines() {
+    let cluster = cluster();
+    for (phase, reason, ending) in [
+        ("Pending", "Delay", "; reboot in progress"),
+        ("Paused", "RolloutPaused", "; reboot paused"),
+    ] {
+        cluster.roll(rollout(phase, reason, &[]));
+        let status = cluster.exits(0, "status").out;
+        assert!(status.lines().next().unwrap().ends_with(ending), "{status}");
+    }
+}
+
+#[test]
 fn why_gives_the_cause_of_every_wait() {
     use RolloutReason::{HealthCheckFailed, HealthCheckForbidden, MaxUnavailable, StorageUnknown};
     let cluster = cluster();
