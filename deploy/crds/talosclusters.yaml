@@ -1438,6 +1438,9 @@ spec:
                       tcl/NAME`.
                     nullable: true
                     properties:
+                      continues:
+                        description: Whether Kubernetes upgrades continue without the skipped workers.
+                        type: boolean
                       machines:
                         description: The skipped machines. The hold also ends when all of them have been removed.
                         items:
@@ -1448,10 +1451,11 @@ spec:
                         type: string
                       planned:
                         description: >-
-                          A digest of the images that are planned for the held machines. An edit of the
-                          target ends the hold only if it changes them.
-                        nullable: true
-                        type: string
+                          For each held component, a digest of the planned images. An edit of the target
+                          counts as a change only if it changes them.
+                        items:
+                          type: string
+                        type: array
                       reason:
                         description: The reason of the `UpToDate` condition during the hold.
                         type: string

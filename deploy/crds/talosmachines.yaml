@@ -1041,6 +1041,11 @@ spec:
                       it, such as a power failure. The limit is 3.
                     format: int32
                     type: integer
+                  waiting:
+                    description: >-
+                      Whether the machine runs its previous configuration, and the trial waits to be
+                      repeated.
+                    type: boolean
                 required:
                 - bootID
                 type: object

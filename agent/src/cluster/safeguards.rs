@@ -60,7 +60,7 @@ impl Safeguards<'_> {
             member_id: self.member_id,
             unhealthy_long,
         };
-        let voters = members.map(|members| members.voting_machines());
+        let voters = members.map(ichor_rules::etcd::Members::voting_machines);
         let counted = || {
             count(
                 self.machines,

@@ -248,7 +248,7 @@ impl<S: ObjectState> Run<S> {
             WhileWaiting::Release => self.release(ctx).await,
             WhileWaiting::Keep { .. } if self.lock.is_held() => {}
             WhileWaiting::Keep { completes } => {
-                drop(self.acquire(ctx, Priority::InFlight, completes).await)
+                drop(self.acquire(ctx, Priority::InFlight, completes).await);
             }
         }
         Ok(())

@@ -151,6 +151,6 @@ fn missed_windows(operation: &TalosOperation, closed: Blocked) -> Blocked {
                 machine.name, closed.message
             ),
         },
-        _ => closed.into(),
+        _ => closed,
     }
 }

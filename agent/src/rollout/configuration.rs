@@ -54,7 +54,7 @@ pub async fn run(
     match due {
         Due::Now => return configure::run(ctx, key, machine, &CanaryFirst).await,
         Due::Later(why) | Due::Locked(why) => {
-            report(ctx, machine, ConfigurationReason::Waiting, &why).await?
+            report(ctx, machine, ConfigurationReason::Waiting, &why).await?;
         }
         Due::NewerRecord => {
             report(

@@ -432,7 +432,7 @@ async fn await_workloads(
         }
         match gates::replacements(managed, machine, time::now()).await {
             Replacements::Ready => {}
-            Replacements::Waiting(closed) => return Err(closed.into()),
+            Replacements::Waiting(closed) => return Err(closed),
             Replacements::TimedOut(note) => {
                 let reason = Reason::WorkloadsNotReady;
                 events::rollout_warning(ctx, operation, &machine.name, reason, &note).await;

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use ichor_api::{TalosCluster, TalosMachine, names};
 use ichor_lock::LockManager;
-use ichor_lock::clock::Clock;
 use ichor_machine_config::Said;
 use ichor_rules::{DirectReader, unique};
 use ichor_talos::client::ClientOptions;

@@ -480,12 +480,11 @@ fn verdict(group: &Group<'_>, matters: &[Trouble<'_>], format: &Format) -> Strin
         let rest = format!(": {}{quorum}", abridged(&names, 3));
         return told(AnsiColor::Yellow, "needs attention", &rest);
     }
-    match activity(group) {
-        Some(activity) => told(AnsiColor::Green, &activity, &quorum),
-        None => {
-            let rollout = unfinished_rollout(group).unwrap_or_default();
-            told(AnsiColor::Green, "healthy", &format!(", {size}{rollout}"))
-        }
+    if let Some(activity) = activity(group) {
+        told(AnsiColor::Green, &activity, &quorum)
+    } else {
+        let rollout = unfinished_rollout(group).unwrap_or_default();
+        told(AnsiColor::Green, "healthy", &format!(", {size}{rollout}"))
     }
 }
 

@@ -188,7 +188,7 @@ impl Disturbance {
             Self::LeaderCrash => world.agents.crash(leader.unwrap().uid()),
             Self::LeaderEviction => world.api.delete(POD, &leader.unwrap(), false),
             Self::LeaderPowerCut => {
-                power_cut(world, text(&leader.unwrap()["spec"]["nodeName"])).await
+                power_cut(world, text(&leader.unwrap()["spec"]["nodeName"])).await;
             }
             Self::ApiOutage => {
                 world.faults().is_api_down = true;

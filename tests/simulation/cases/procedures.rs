@@ -103,7 +103,7 @@ impl Request {
             }
             Self::TalosUpgrade => world.edit_cluster(json!({"talos": {"version": "v1.14.2"}})),
             Self::KubernetesUpgrade => {
-                world.edit_cluster(json!({"kubernetes": {"version": "v1.37.0"}}))
+                world.edit_cluster(json!({"kubernetes": {"version": "v1.37.0"}}));
             }
         }
     }

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::scenario;
-use crate::api::resources::{LEASE, MACHINE, POD};
+use crate::api::resources::{LEASE, MACHINE, OPERATION, POD};
 use crate::api::text;
 use crate::cases::procedures::{Request, join, reboot, remove};
 use crate::clock;
@@ -70,6 +70,23 @@ fn blocked_reboot_yields_to_a_join_and_to_a_patch() {
                 .starts_with("kubectl patch pdb db")
         );
         world.settle().await;
+    });
+}
+
+#[test]
+fn rollout_passes_two_blocked_removals() {
+    scenario(Dedicated, async |world| {
+        world.set_budget(0);
+        remove(world, "worker-1");
+        remove(world, "worker-2");
+        clock::seconds(30).await;
+        let target = json!({"role": "controlplane"});
+        world.create(OPERATION, "rolling", json!({"reboot": {"target": target}}));
+        world
+            .until(15, "a control plane reboots", || {
+                !world.calls("Reboot").is_empty()
+            })
+            .await;
     });
 }
 

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::{closed_window, scenario};
 use crate::api::resources::{MACHINE, OPERATION};
-use crate::cases::procedures::{Request, remove};
+use crate::cases::procedures::{Request, reboot, remove};
 use crate::clock;
 use crate::world::Topology::{AllPurpose, Dedicated};
 
@@ -45,6 +45,31 @@ fn disturbed_trial_is_repeated_at_most_three_times() {
             .machine_with("worker-1", "ConfigApplied", "Refused")
             .await;
         assert_eq!(world.trials().len(), 4);
+    });
+}
+
+#[test]
+fn resumed_trial_waits_for_the_window() {
+    scenario(Dedicated, async |world| {
+        world.create_patch(
+            "typo",
+            "worker-1",
+            &json!({"machine": {"kubelet": {"extraArgs": {"max-podz": "150"}}}}),
+        );
+        world
+            .machine_with("worker-1", "ConfigApplied", "Refused")
+            .await;
+        world.edit_cluster(json!({"rollout": closed_window()}));
+        world.types("kubectl ichor resume tcp/typo").await;
+        clock::minutes(5).await;
+        assert_eq!(world.trials().len(), 1);
+        // A trial that waits does not count as a disruption.
+        reboot(world, "other", "cp-1");
+        assert!(world.end_of("other").await.starts_with("Complete"));
+        world.edit_cluster(json!({"rollout": {"windows": null}}));
+        world
+            .until(5, "the trial is repeated", || world.trials().len() == 2)
+            .await;
     });
 }
 

@@ -394,7 +394,7 @@ async fn probe(
                 Staging::Settled => {}
                 Staging::Awaited(message) => snapshot.staging = Some(message),
                 Staging::Impossible(message) => {
-                    snapshot.skip = snapshot.skip.take().or(Some(message))
+                    snapshot.skip = snapshot.skip.take().or(Some(message));
                 }
             }
         }
