@@ -123,8 +123,11 @@ impl Waiters {
             .others(drain)
             .filter(|w| !passed.contains(&pair(w)))
             .min_by_key(|w| w.priority)?;
-        next.goes_first = true;
         let (description, pair) = (next.describe(), pair(next));
+        // A rollout has several places in the queue.
+        for ((operation, _), waiter) in &mut self.queue {
+            waiter.goes_first |= *operation == pair.1;
+        }
         self.yielded.insert(pair);
         Some(description)
     }
@@ -143,10 +146,10 @@ impl Waiters {
         woken.map(|waiter| waiter.operation.clone()).collect()
     }
 
-    fn others(&mut self, ticket: Ticket<'_>) -> impl Iterator<Item = &mut Waiter> {
+    fn others(&mut self, ticket: Ticket<'_>) -> impl Iterator<Item = &Waiter> {
         self.queue
             .retain(|_, waiter| ticket.now.saturating_sub(waiter.asked_at) < self.patience);
-        self.queue.values_mut().filter(move |waiter| {
+        self.queue.values().filter(move |waiter| {
             waiter.operation.namespace == ticket.operation.namespace
                 && waiter.cluster == ticket.cluster
                 && !waiter.operation.same(ticket.operation)

@@ -230,10 +230,13 @@ fn check(cases: &[Case]) {
         .filter(|(has_commands, _)| *has_commands)
         .count();
     // The test harness captures `println!`, and the summary is wanted after a success too.
-    eprintln!(
+    let mut stderr = std::io::stderr();
+    writeln!(
+        stderr,
         "simulation: {} cases, of which {needed_person} needed a command from a person",
         cases.len()
-    );
+    )
+    .unwrap();
     let mut failures = BTreeMap::<&str, Vec<String>>::new();
     for (case, (_, violations)) in cases.iter().zip(&outcomes) {
         if let Some(violation) = violations.first() {

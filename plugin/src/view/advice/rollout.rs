@@ -50,6 +50,7 @@ impl Advisor<'_> {
         let is_down = |m: &&&TalosMachine| {
             let is_ready = m
                 .condition(NODE_READY)
+                .or(m.condition(ichor_api::conditions::READY))
                 .is_some_and(|c| c.status == ConditionStatus::True);
             !m.is_control_plane()
                 && is_member(m)

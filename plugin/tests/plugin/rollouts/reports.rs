@@ -98,6 +98,18 @@ fn why_gives_the_cause_of_every_wait() {
 }
 
 #[test]
+fn why_offers_to_skip_only_the_unavailable_workers() {
+    let cluster = cluster();
+    super::power_off(&cluster, "w-3");
+    cluster.roll(rollout("Pending", "MaxUnavailable", &[]));
+    let why = cluster.json(4, "why w-10");
+    assert_eq!(
+        why["items"][0]["advice"]["command"],
+        "kubectl ichor resume rolling --skip w-3"
+    );
+}
+
+#[test]
 fn a_wait_needs_action_after_its_bound() {
     let cluster = cluster();
     for (reason, seconds, code) in [
