@@ -11,6 +11,8 @@ use crate::cluster::error::PassError;
 use crate::cluster::key::Key;
 use crate::engine::abandoned::vanished_holder;
 use crate::runtime::context::{Context, part_key};
+use ichor_api::machine::ConfigurationEntry;
+use ichor_machine_config::on_record;
 
 /// Releases the lock of a finished or force-deleted operation. An abandoned removal must be recorded first.
 pub async fn clear_vanished(
@@ -40,7 +42,9 @@ pub async fn clear_vanished(
     let view = ClusterView::new(ctx, namespace, name);
     match ichor_lock::clear_abandoned(&ctx.locks, &store, &view, seen, &holder.operation).await {
         Ok(()) => {
-            ctx.forget(&holder.operation.uid);
+            if holder.operation.purpose != Key::CONFIGURE {
+                ctx.forget(&holder.operation.uid);
+            }
             activity::wake_removals(ctx, namespace, name);
         }
         Err(error) => {
@@ -49,7 +53,7 @@ pub async fn clear_vanished(
     }
 }
 
-/// The holder of `lease`, if it is a TalosOperation or a join that has ended.
+/// The holder of `lease`, if it is a TalosOperation, a join or a configuration change that has ended.
 async fn vanished_operation(
     ctx: &Context,
     cluster: &TalosCluster,
@@ -60,10 +64,23 @@ async fn vanished_operation(
     let of = &holder.operation;
     let over = if of.kind == "TalosOperation" {
         is_over(ctx, of).await
+    } else if of.purpose == Key::CONFIGURE {
+        // A new leader can finish a change without the lock, which then still names the old one.
+        holder.instance != ctx.instance.pod_uid && is_configured(ctx, of).await
     } else {
         of.purpose == Key::JOIN && is_joined(ctx, of).await
     };
     over.then_some(holder)
+}
+
+async fn is_configured(ctx: &Context, change: &Operation) -> bool {
+    let found = ctx
+        .reader
+        .get::<TalosMachine>(&change.namespace, &change.name);
+    let is_open = |m: &TalosMachine| on_record(m).iter().any(ConfigurationEntry::is_open);
+    found
+        .await
+        .is_ok_and(|found| !found.as_ref().is_some_and(is_open))
 }
 
 async fn is_joined(ctx: &Context, join: &Operation) -> bool {

@@ -81,7 +81,10 @@ impl World {
                 })
         });
         offered.find(|step| {
+            // etcd is never restored here, so the review ends with consent to all held work.
+            let cancels = step.reason == "Restored" && !step.command.contains(" resume ");
             !only_reads(&step.command)
+                && !cancels
                 && done.iter().filter(|d| d.command == step.command).count() < 2
         })
     }
