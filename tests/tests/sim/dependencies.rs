@@ -18,8 +18,19 @@ const BANNED: &[&str] = &[
 
 /// Crates that can disrupt machines, each with the crates that may depend on it.
 const WRAPPERS: &[(&str, &[&str])] = &[
-    ("ichor-talos", &["ichor-agent", "ichor-tests"]),
-    ("ichor-lock", &["ichor-agent", "ichor-talos", "ichor-tests"]),
+    (
+        "ichor-talos",
+        &["ichor-agent", "ichor-simulation", "ichor-tests"],
+    ),
+    (
+        "ichor-lock",
+        &[
+            "ichor-agent",
+            "ichor-talos",
+            "ichor-simulation",
+            "ichor-tests",
+        ],
+    ),
 ];
 
 fn metadata() -> Value {
