@@ -232,11 +232,11 @@ impl Play<'_> {
 
     /// Runs the command that `kubectl ichor why` suggests, waits for the block to clear and returns
     /// the command.
-    async fn mend(&self, name: &str, why: Why) -> String {
+    async fn fix(&self, name: &str, why: Why) -> String {
         self.edit(name, why, "false").await
     }
 
-    /// Like `mend`, for a command that opens an editor.
+    /// Like `fix`, for a command that opens an editor.
     async fn edit(&self, name: &str, why: Why, editor: &str) -> String {
         let command = command(&self.told(name, why).await);
         self.run(&command, editor).await;

@@ -19,7 +19,7 @@ fn why_resolves_duplicate_and_terminating_clusters() {
         play.delete_blocked("worker-1").await;
         let finalizers = json!({"metadata": {"finalizers": null}});
         stage.patch("worker-1", finalizers).await;
-        play.mend("worker-1", Why::Cluster(Cluster::AbandonedRemoval))
+        play.fix("worker-1", Why::Cluster(Cluster::AbandonedRemoval))
             .await;
 
         let spec = json!({
@@ -30,14 +30,14 @@ fn why_resolves_duplicate_and_terminating_clusters() {
         for name in &stage.voters {
             declare(stage, "twin", name, true).await;
         }
-        play.mend("twin", Why::Cluster(Cluster::DuplicateCluster))
+        play.fix("twin", Why::Cluster(Cluster::DuplicateCluster))
             .await;
         owned(play, &spec).await;
         own(play, spec).await;
 
         let rejected = json!({"spec": {"rejected": true}});
         stage.patch(&stage.spare, rejected).await;
-        play.mend(&stage.spare, Why::Machine(Machine::Rejected))
+        play.fix(&stage.spare, Why::Machine(Machine::Rejected))
             .await;
     });
 }
@@ -77,7 +77,7 @@ async fn owned(play: &Play<'_>, spec: &Value) {
     let (stage, name) = (play.stage, "owned");
     create(stage, name, spec).await;
     declare(stage, name, &stage.spare, false).await;
-    play.mend(name, Why::Cluster(Cluster::NoMachines)).await;
+    play.fix(name, Why::Cluster(Cluster::NoMachines)).await;
 
     let owners: Api<ConfigMap> = Api::default_namespaced(stage.admin.clone());
     let owner = serde_json::from_value(json!({"metadata": {"name": "owner"}})).unwrap();
@@ -97,7 +97,7 @@ async fn owned(play: &Play<'_>, spec: &Value) {
     stage.patch(&machine, held).await;
     let params = DeleteParams::default();
     owners.delete("owner", &params).await.unwrap();
-    play.mend(name, Why::Cluster(Cluster::Held)).await;
+    play.fix(name, Why::Cluster(Cluster::Held)).await;
     let tearing = Why::Cluster(Cluster::TearingDown);
     play.told(name, tearing).await;
     let freed = json!({"metadata": {"finalizers": null}});
@@ -122,7 +122,7 @@ async fn own(play: &Play<'_>, mut spec: Value) {
     play.told(name, unreachable).await;
     kubeconfig(stage, stage.bed.control_plane().url()).await;
     play.ended(name, unreachable).await;
-    play.mend(name, Why::Cluster(Cluster::OwnCluster)).await;
+    play.fix(name, Why::Cluster(Cluster::OwnCluster)).await;
 }
 
 async fn patch(stage: &Stage, name: &str, patch: Value) {

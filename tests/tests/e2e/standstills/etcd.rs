@@ -32,15 +32,12 @@ fn why_resolves_control_plane_and_etcd_blocks() {
         let learner = Why::Removal(Removal::LearnerPresent);
         let yielded = Why::Removal(Removal::Yielded);
         stage.machine_of(spare).hold_learner(true);
-        tokio::join!(
-            play.mend(spare, Why::Machine(Machine::Maintenance)),
-            async {
-                // A joining control plane takes priority over the worker's blocked drain.
-                play.told("worker-1", yielded).await;
-                play.told(going, learner).await;
-                stage.machine_of(spare).hold_learner(false);
-            }
-        );
+        tokio::join!(play.fix(spare, Why::Machine(Machine::Maintenance)), async {
+            // A joining control plane takes priority over the worker's blocked drain.
+            play.told("worker-1", yielded).await;
+            play.told(going, learner).await;
+            stage.machine_of(spare).hold_learner(false);
+        });
         play.ended(going, count).await;
         play.ended(going, learner).await;
 
@@ -55,7 +52,7 @@ fn why_resolves_control_plane_and_etcd_blocks() {
             .await;
         let unknown = Why::Cluster(Cluster::UnknownMember);
         play.told(CLUSTER, unknown).await;
-        play.mend(going, Why::Removal(Removal::QuorumWouldBreak))
+        play.fix(going, Why::Removal(Removal::QuorumWouldBreak))
             .await;
         play.ended(CLUSTER, unknown).await;
 
@@ -155,10 +152,10 @@ fn why_resolves_members_removed_from_etcd_manually() {
         let out = Why::Machine(Machine::EtcdUnhealthy);
         play.told(one, out).await;
         let last = Why::Removal(Removal::LastControlPlane);
-        play.mend(going, last).await;
+        play.fix(going, last).await;
         play.ended(one, out).await;
         let few = Why::Removal(Removal::QuorumWouldBreak);
-        play.mend(going, few).await;
+        play.fix(going, few).await;
 
         // A fourth control plane that has no TalosMachine yet.
         let node = stage.machine_of(going);
@@ -178,7 +175,7 @@ fn why_resolves_members_removed_from_etcd_manually() {
             play.told(going, rejoining).await;
         };
         let unknown = Why::Removal(Removal::UnknownMember);
-        let (declared, ()) = tokio::join!(play.mend(going, unknown), reboots);
+        let (declared, ()) = tokio::join!(play.fix(going, unknown), reboots);
         assert_eq!(declared, "kubectl ichor init --apply");
         node.etcd_start();
         play.ended(going, rejoining).await;

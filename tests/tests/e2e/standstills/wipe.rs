@@ -32,11 +32,11 @@ fn why_resolves_worker_wipe_blocks() {
         let remove = command(&play.told("worker-4", silent).await);
         play.run(&remove, "false").await;
         let consent = Why::Removal(Removal::SkipResetNeeded);
-        play.mend("worker-4", consent).await;
+        play.fix("worker-4", consent).await;
         play.ended("worker-4", silent).await;
         dead.power_on().await;
         let again = Why::Cluster(Cluster::NotWipedSeenAgain);
-        play.mend("worker-4", again).await;
+        play.fix("worker-4", again).await;
 
         // A machine is unreachable, then loses its disk.
         let broken = stage.machine_of("worker-3");
@@ -84,7 +84,7 @@ fn why_resolves_worker_wipe_blocks() {
         play.told("worker-1", budget).await;
         let schedulable = json!({"spec": {"schedulable": "false"}});
         stage.patch_cluster(schedulable).await;
-        play.mend("worker-1", Why::Removal(Removal::LastWorker))
+        play.fix("worker-1", Why::Removal(Removal::LastWorker))
             .await;
         let reset = async || match stage.calls_of("Reset").last() {
             Some(call) if call.node == "worker-1" => Ok(()),
@@ -95,12 +95,12 @@ fn why_resolves_worker_wipe_blocks() {
             stage.wait("its reset", reset).await;
             stage.machine_of("worker-1").set_platform_config(true);
         };
-        let (scaled, ()) = tokio::join!(play.mend("worker-1", budget), configured);
+        let (scaled, ()) = tokio::join!(play.fix("worker-1", budget), configured);
         assert_eq!(
             scaled,
             format!("kubectl scale deployment/web --replicas=3 -n {WORK}")
         );
-        play.mend("worker-1", Why::Removal(Removal::Rejoined)).await;
+        play.fix("worker-1", Why::Removal(Removal::Rejoined)).await;
         let deployments: Api<Deployment> = Api::namespaced(stage.admin.clone(), WORK);
         let params = DeleteParams::foreground();
         deployments.delete("web", &params).await.unwrap();

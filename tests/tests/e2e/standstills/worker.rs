@@ -54,12 +54,12 @@ async fn objects(play: &Play<'_>) {
     let one = "worker-3";
     stage.machine_of(one).tell_hardware_uuid(None);
     play.record(one, json!({"hardwareUUID": null})).await;
-    play.mend(one, Why::Machine(Machine::NoHardwareUUID)).await;
+    play.fix(one, Why::Machine(Machine::NoHardwareUUID)).await;
     play.record(one, json!({"clusterUID": "another"})).await;
-    play.mend(one, Why::Machine(Machine::ClusterReplaced)).await;
+    play.fix(one, Why::Machine(Machine::ClusterReplaced)).await;
     let nodes: Api<Node> = stage.nodes();
     nodes.delete(one, &DeleteParams::default()).await.unwrap();
-    play.mend(one, Why::Machine(Machine::NodeNotReady)).await;
+    play.fix(one, Why::Machine(Machine::NodeNotReady)).await;
 
     let mut twin = stage.object(one, true);
     twin["metadata"]["name"] = json!("twin");
@@ -79,14 +79,14 @@ async fn objects(play: &Play<'_>) {
     object["spec"]["role"] = json!("controlplane");
     stage.create(object.clone()).await;
     let why = Why::Machine(Machine::RoleMismatch);
-    play.mend("worker-4", why).await;
+    play.fix("worker-4", why).await;
     stage.create(object).await;
     play.told("worker-4", why).await;
     play.record("worker-4", serde_json::to_value(identity).unwrap())
         .await;
     stage.delete("worker-4").await;
     let why = Why::Removal(Removal::RoleMismatch);
-    play.mend("worker-4", why).await;
+    play.fix("worker-4", why).await;
 }
 
 /// One removal, with a blocked drain to keep it from finishing.
@@ -97,12 +97,12 @@ async fn removal(play: &Play<'_>) {
     let mismatch = Why::Machine(Machine::IdentityMismatch);
     play.told(name, mismatch).await;
     stage.delete(name).await;
-    play.mend(name, Why::Removal(Removal::NodeUnknown)).await;
+    play.fix(name, Why::Removal(Removal::NodeUnknown)).await;
     play.edit(name, mismatch, "sed -i /nodeName:/d").await;
 
     play.delete_blocked(name).await;
     play.record(name, json!({"nodeID": "another"})).await;
-    play.mend(name, Why::Removal(Removal::Reinstalled)).await;
+    play.fix(name, Why::Removal(Removal::Reinstalled)).await;
     let seen = |machine: &TalosMachine| match machine.identity().node_id {
         Some(id) if id != "another" => Ok(()),
         other => Err(format!("{other:?}")),
@@ -112,13 +112,13 @@ async fn removal(play: &Play<'_>) {
     stage.stands(name, "DrainFailed").await;
 
     stage.annotate(name, names::ALLOW_DELETE, None).await;
-    play.mend(name, Why::Removal(Removal::Held)).await;
+    play.fix(name, Why::Removal(Removal::Held)).await;
     play.record(name, json!({"clusterUID": "another"})).await;
     let why = Why::Removal(Removal::ClusterReplaced);
-    play.mend(name, why).await;
+    play.fix(name, why).await;
     stage.machine_of(name).tell_hardware_uuid(None);
     play.record(name, json!({"hardwareUUID": null})).await;
-    play.mend(name, Why::Removal(Removal::NoHardwareUUID)).await;
+    play.fix(name, Why::Removal(Removal::NoHardwareUUID)).await;
 
     let (old, new) = (
         stage.machine_of(name).address(),
@@ -217,16 +217,16 @@ async fn owners(play: &Play<'_>) {
     let identity: Value = json!({"nodeID": stage.machine(name).await.identity().node_id});
     play.record("ghost", identity).await;
     let why = Why::Removal(Removal::DuplicateMachine);
-    play.mend(name, why).await;
+    play.fix(name, why).await;
     stage.create(stage.object(name, true)).await;
     let why = Why::Machine(Machine::DuplicateMachine);
-    play.mend(name, why).await;
+    play.fix(name, why).await;
     play.ended("worker-2", waits).await;
 
     play.told("ghost", Why::Machine(Machine::ClusterMissing))
         .await;
     stage.delete("ghost").await;
-    play.mend("ghost", Why::Removal(Removal::ClusterMissing))
+    play.fix("ghost", Why::Removal(Removal::ClusterMissing))
         .await;
     play.ended("ghost", Why::Machine(Machine::ClusterMissing))
         .await;
