@@ -16,10 +16,10 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
-use super::Api;
 use super::resources::{Resource, discovery};
 use super::select::{Selector, merge, merge_strategically};
 use super::store::{Failure, Store};
+use super::{Api, RequestFault};
 use crate::clock;
 
 /// The delay of a request, and again of its response.
@@ -43,7 +43,20 @@ impl Api {
                 let (head, body) = request.into_parts();
                 let body = body.collect_bytes().await.unwrap();
                 let body = serde_json::from_slice(&body).unwrap_or_default();
-                let response = api.with(|store| respond(store, &Request::from_parts(head, body)));
+                let request = Request::from_parts(head, body);
+                let fault = api.fault_for(&request);
+                if let Some(RequestFault::Delay(delay)) = fault {
+                    sleep(delay).await;
+                }
+                let response = match fault {
+                    Some(RequestFault::Status(code)) => {
+                        Err(Failure::new(code, "InternalError", "injected fault"))
+                    }
+                    _ => api.with(|store| respond(store, &request)),
+                };
+                if let Some(RequestFault::LostResponse) = fault {
+                    return Err(std::io::ErrorKind::ConnectionReset.into());
+                }
                 travel().await?;
                 let (code, body) = response.unwrap_or_else(|Failure(status)| {
                     (

@@ -7,7 +7,9 @@ mod select;
 mod store;
 
 use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
 
+use ::http::Request;
 use serde_json::{Value, json};
 
 use self::resources::Resource;
@@ -15,12 +17,25 @@ pub use self::select::{items, merge, selects, text};
 use self::store::Store;
 pub use self::store::{Change, Stored};
 
+/// What goes wrong with one request.
+#[derive(Clone, Copy, Debug)]
+pub enum RequestFault {
+    /// The request has no effect, and gets this status code.
+    Status(u16),
+    /// The request takes effect, but its connection breaks before the response.
+    LostResponse,
+    /// The request arrives late.
+    Delay(Duration),
+}
+
+type Interceptor = Box<dyn FnMut(&Request<Value>) -> Option<RequestFault> + Send>;
 type Observer = Box<dyn Fn(&Change) + Send + Sync>;
 
 #[derive(Clone, Default)]
 pub struct Api {
     store: Arc<Mutex<Store>>,
     observer: Arc<OnceLock<Observer>>,
+    interceptor: Arc<Mutex<Option<Interceptor>>>,
 }
 
 /// Direct access for the simulation itself, which works while the API is down.
@@ -28,6 +43,18 @@ impl Api {
     /// Calls `observer` after each write, before its client receives the response.
     pub fn observe(&self, observer: impl Fn(&Change) + Send + Sync + 'static) {
         let _ = self.observer.set(Box::new(observer));
+    }
+
+    /// Shows every client request to `interceptor`, which replaces the previous one.
+    pub fn intercept(
+        &self,
+        interceptor: impl FnMut(&Request<Value>) -> Option<RequestFault> + Send + 'static,
+    ) {
+        *self.interceptor.lock().unwrap() = Some(Box::new(interceptor));
+    }
+
+    fn fault_for(&self, request: &Request<Value>) -> Option<RequestFault> {
+        self.interceptor.lock().unwrap().as_mut()?(request)
     }
 
     fn with<T>(&self, access: impl FnOnce(&mut Store) -> T) -> T {

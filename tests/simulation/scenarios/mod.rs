@@ -1,16 +1,25 @@
 //! Scenarios that need only the agent's logic. Each also checks all safety invariants.
 
 mod agreement;
+mod configuration;
+mod identity;
+mod joining;
 mod locks;
 mod patches;
+mod reboots;
+mod removal;
+mod teardown;
 mod unattended;
+mod upgrade_faults;
 mod upgrades;
 
 use std::sync::Arc;
 
+use ichor_agent::Settings;
+use ichor_tests::sim::SimOptions;
 use serde_json::{Value, json};
 
-use crate::api::resources::{BUDGET, MACHINE, OPERATION};
+use crate::api::resources::{BUDGET, CLUSTER, EVENT, MACHINE, OPERATION, Resource};
 use crate::api::{Stored, text};
 use crate::clock::simulate;
 use crate::world::{Topology, World};
@@ -28,8 +37,17 @@ impl Drop for Report {
 
 /// Runs `test` on a new, healthy cluster.
 fn scenario(topology: Topology, test: impl AsyncFnOnce(&World) + Send) {
+    scenario_with(topology, |_, _| {}, test);
+}
+
+/// Like [`scenario`], with other machines or other settings of the agent.
+fn scenario_with(
+    topology: Topology,
+    change: impl FnOnce(&mut SimOptions, &mut Settings) + Send,
+    test: impl AsyncFnOnce(&World) + Send,
+) {
     simulate(async || {
-        let report = Report(World::start(topology).await);
+        let report = Report(World::with(topology, change).await);
         test(&report.0).await;
         assert_eq!(report.0.violations(), [""; 0]);
     });
@@ -79,20 +97,65 @@ impl World {
 
     /// Waits until the cluster's `UpToDate` has this reason, and returns its message.
     async fn up_to_date(&self, reason: &str) -> String {
-        self.until(30, &format!("UpToDate is {reason}"), || {
-            self.cluster().reason("UpToDate") == reason
-        })
-        .await;
-        text(&self.cluster().condition("UpToDate")["message"]).to_owned()
+        self.condition_with(CLUSTER, "demo", "UpToDate", reason)
+            .await
     }
 
-    async fn machine_with(&self, name: &str, condition: &str, reason: &str) {
-        let has = || {
-            self.object(MACHINE, name)
-                .is_some_and(|m| m.reason(condition) == reason)
+    /// Waits until a condition of an object has this reason, and returns its message.
+    async fn condition_with(
+        &self,
+        resource: Resource,
+        name: &str,
+        condition: &str,
+        reason: &str,
+    ) -> String {
+        let find = || {
+            self.object(resource, name)
+                .filter(|object| object.reason(condition) == reason)
         };
-        self.until(30, &format!("{condition} of {name} is {reason}"), has)
-            .await;
+        self.until(30, &format!("{condition} of {name} is {reason}"), || {
+            find().is_some()
+        })
+        .await;
+        text(&find().unwrap().condition(condition)["message"]).to_owned()
+    }
+
+    async fn machine_with(&self, name: &str, condition: &str, reason: &str) -> String {
+        self.condition_with(MACHINE, name, condition, reason).await
+    }
+
+    /// Waits until an object no longer exists.
+    async fn gone(&self, resource: Resource, name: &str) {
+        self.until(30, &format!("{name} is gone"), || {
+            self.object(resource, name).is_none()
+        })
+        .await;
+    }
+
+    /// Applies a merge patch to an object.
+    fn edit(&self, resource: Resource, name: &str, patch: Value) {
+        self.note(format_args!("user edits {} {name}: {patch}", resource.kind));
+        self.api
+            .patch(resource, &self.object(resource, name).unwrap(), &patch);
+    }
+
+    /// Sets an annotation. `Value::Null` removes it.
+    fn annotate(&self, resource: Resource, name: &str, key: &str, value: impl Into<Value>) {
+        let annotations = json!({key: value.into()});
+        self.edit(
+            resource,
+            name,
+            json!({"metadata": {"annotations": annotations}}),
+        );
+    }
+
+    /// The messages of the Events with this reason.
+    fn events(&self, reason: &str) -> Vec<String> {
+        let events = self.api.list(EVENT);
+        let matching = events.iter().filter(|event| event["reason"] == reason);
+        matching
+            .map(|event| text(&event["note"]).to_owned())
+            .collect()
     }
 
     /// Returns at the moment when `machine` next enters `phase`.

@@ -1,0 +1,1 @@
+//! Applying, trying and reverting configuration patches.

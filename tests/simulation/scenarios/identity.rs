@@ -1,0 +1,1 @@
+//! Verifying that a TalosMachine describes the machine that responds.

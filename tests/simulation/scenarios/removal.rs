@@ -1,0 +1,1 @@
+//! Removing machines from the cluster.

@@ -1,0 +1,1 @@
+//! Deleting and re-creating a TalosCluster.

@@ -1,0 +1,1 @@
+//! Talos and Kubernetes upgrades that fail or are interrupted.
