@@ -24,8 +24,8 @@ use std::fs;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::process::ExitCode;
 
-use ichor_rules::text::{count, printable};
 use ichor_talos::TalosConfig;
+use ichor_text::{count, printable};
 use jiff::Timestamp;
 
 pub use self::args::RestoreArgs;

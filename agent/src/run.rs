@@ -136,7 +136,7 @@ async fn client(kubeconfig: Option<&PathBuf>) -> Result<(Client, Config), RunErr
         }
         None => Config::incluster().map_err(|e| connect(e.to_string()))?,
     };
-    let client = ichor_rules::connect::client(config.clone());
+    let client = ichor_k8s::connect::client(config.clone());
     Ok((client.map_err(|e| connect(e.to_string()))?, config))
 }
 
@@ -219,7 +219,7 @@ pub async fn run(args: RunArgs) -> Result<(), RunError> {
         settings,
         client,
         api: Arc::new(api),
-        connect: Arc::new(ichor_rules::connect::client),
+        connect: Arc::new(ichor_k8s::connect::client),
         network: ichor_talos::Network::default(),
         clock: Arc::new(BootClock),
         metrics,
@@ -391,7 +391,7 @@ mod tests {
         let _ = rustls::crypto::ring::default_provider().install_default();
         let connect = |address: SocketAddr| {
             let config = Config::new(format!("http://{address}").parse().unwrap());
-            ichor_rules::connect::client(config).unwrap()
+            ichor_k8s::connect::client(config).unwrap()
         };
         // A socket that is bound but does not listen reserves its port and refuses connections.
         let [api, readiness] = [(); 2].map(|()| {

@@ -1,8 +1,8 @@
 //! The plugin's error type, with the message, suggested fix and exit code of each failure.
 
-use ichor_rules::connect::ConnectError;
-use ichor_rules::reader::ReadError;
-use ichor_rules::text::printable;
+use ichor_k8s::connect::ConnectError;
+use ichor_k8s::reader::ReadError;
+use ichor_text::printable;
 use kube::core::Status;
 
 /// How to undo a patch while the webhook is unavailable.

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anstream::adapter::strip_str;
 use anstyle::AnsiColor;
 use futures::{FutureExt as _, Stream, StreamExt as _};
-use ichor_rules::text::printable;
+use ichor_text::printable;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::Resource;
 use kube::api::Api;

@@ -5,8 +5,8 @@ use std::path::Path;
 
 use anstyle::AnsiColor;
 use ichor_gitops::forecast::Forecast;
-use ichor_rules::shell::Command;
-use ichor_rules::text::printable;
+use ichor_text::printable;
+use ichor_text::shell::Command;
 
 use crate::age::Clock;
 use crate::cli::ConnectionFlags;

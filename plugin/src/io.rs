@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::io::{BufRead, Write};
 use std::path::PathBuf;
 
-use ichor_rules::text::{is_unprintable, printable};
+use ichor_text::{is_unprintable, printable};
 
 /// The program's environment.
 #[derive(Clone, Debug, Default)]

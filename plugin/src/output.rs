@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use ichor_rules::text::is_unprintable;
+use ichor_text::is_unprintable;
 use kube::Resource;
 use serde::Serialize;
 

@@ -6,7 +6,7 @@ use ichor_api::{
     TalosCluster, TalosClusterSpec, TalosClusterStatus, TalosMachine, TalosMachineSpec,
     TalosMachineStatus, TalosOperation, names,
 };
-use ichor_rules::shell::Command;
+use ichor_text::shell::Command;
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::Container;

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use ichor_api::names::OVERRIDE_RECEIPT;
-use ichor_rules::DirectReader;
-use ichor_rules::shell::Command;
-use ichor_rules::text::printable;
+use ichor_k8s::DirectReader;
+use ichor_text::printable;
+use ichor_text::shell::Command;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::Client;
@@ -76,7 +76,7 @@ struct Page<T> {
 impl Session {
     /// Creates a client from a resolved kubeconfig. Runs any credential plugin; sends no request.
     pub fn connect(resolved: Resolved, timeout: Timeout, verbosity: u8) -> Result<Self, Error> {
-        let inner = ichor_rules::connect::client(resolved.config)?;
+        let inner = ichor_k8s::connect::client(resolved.config)?;
         Ok(Self::over(
             inner,
             resolved.namespace,

@@ -1,6 +1,6 @@
 //! Renders tables like kubectl: uppercase headers, three spaces between columns and no borders.
 
-use ichor_rules::text::printable;
+use ichor_text::printable;
 
 const GAP: &str = "   ";
 

@@ -182,14 +182,8 @@ pub(crate) fn counted(
         .unwrap()
         .block_on(async {
             let client = kube::Client::new(service, "default");
-            ichor_rules::count_approved(
-                &ichor_rules::DirectReader::new(client),
-                "default",
-                "demo",
-                target,
-                ichor_rules::count::Basis::Admission,
-            )
-            .await
-            .unwrap()
+            let reader = ichor_k8s::DirectReader::new(client);
+            let machines = reader.machines_of("default", "demo").await.unwrap();
+            ichor_rules::count::count(&machines, target, ichor_rules::count::Basis::Admission)
         })
 }

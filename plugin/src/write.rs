@@ -18,7 +18,7 @@ pub mod plan;
 mod variables;
 pub mod words;
 
-use ichor_rules::shell::Command;
+use ichor_text::shell::Command;
 use serde_json::{Value, json};
 
 use self::content::Content;

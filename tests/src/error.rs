@@ -63,7 +63,7 @@ pub enum BedError {
     Tls(#[from] rustls::Error),
     /// A client that could not be made.
     #[error(transparent)]
-    Connect(#[from] ichor_rules::connect::ConnectError),
+    Connect(#[from] ichor_k8s::connect::ConnectError),
     /// A name was not found in the test bed.
     #[error("{kind} {name} not found. Known names: {known}")]
     Unknown {

@@ -194,7 +194,7 @@ pub async fn agent_client(bed: &Bed, url: &str) -> Result<Client> {
     let config = Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default())
         .await
         .map_err(|e| refused(e.to_string()))?;
-    ichor_rules::connect::client(config).map_err(|e| refused(e.to_string()))
+    ichor_k8s::connect::client(config).map_err(|e| refused(e.to_string()))
 }
 
 async fn create<K>(api: &Api<K>, object: Value) -> Result<K>

@@ -1,6 +1,6 @@
 //! The result of an admission review: admitted with warnings, or refused.
 
-use ichor_rules::reader::ReadError;
+use ichor_k8s::reader::ReadError;
 use ichor_rules::{Check, Verdict};
 
 use crate::policy;

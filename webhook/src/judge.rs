@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ichor_rules::DirectReader;
+use ichor_k8s::DirectReader;
 use kube::Client;
 use tokio::sync::Semaphore;
 use tokio_util::task::TaskTracker;

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use ichor_api::cluster::OverrideRecord;
 use ichor_api::{TalosCluster, names};
 use ichor_gitops::tracking::{CannotTell, TrackingDecision};
-use ichor_rules::text::printable;
+use ichor_text::printable;
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;

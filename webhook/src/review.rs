@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use ichor_rules::text::printable;
+use ichor_text::printable;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use ichor_rules::text::printable;
 use ichor_talos::{CallError, TalosClient};
+use ichor_text::printable;
 use ichor_upgrade::Version;
 use ichor_upgrade::kubernetes::{Component, image_version, retag};
 use ichor_yaml_edit::File;

@@ -1,6 +1,6 @@
 //! The error of a reconcile.
 
-use ichor_rules::reader::ReadError;
+use ichor_k8s::reader::ReadError;
 
 use crate::drain::DrainError;
 

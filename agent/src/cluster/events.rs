@@ -4,7 +4,7 @@ use ichor_api::common::find_condition;
 use ichor_api::conditions::{REMOVAL, RESTORED, RemovalStep};
 use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
-use ichor_rules::event::{NewEvent, Writer};
+use ichor_k8s::event::{NewEvent, Writer};
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::Resource as _;
 

@@ -1,8 +1,8 @@
 //! Identifies a TalosMachine across reads.
 
 use ichor_api::{TalosCluster, TalosMachine, names};
+use ichor_k8s::reader::ReadError;
 use ichor_lock::{LeaseKey, Operation};
-use ichor_rules::reader::ReadError;
 use kube::ResourceExt as _;
 
 use crate::runtime::context::Context;

@@ -5,8 +5,8 @@
 use std::sync::Arc;
 
 use ichor_api::TalosMachine;
+use ichor_k8s::reader::{FreshMachines, ReadError};
 use ichor_machine_config::{boot, on_record};
-use ichor_rules::reader::{FreshMachines, ReadError};
 use kube::ResourceExt as _;
 
 use crate::runtime::context::Context;

@@ -2,7 +2,7 @@
 
 use ichor_api::conditions::{NODE_READY, NodeReadyReason, SCHEDULABLE, SchedulableReason};
 use ichor_api::{Condition, TalosCluster, names};
-use ichor_rules::reader::ReadError;
+use ichor_k8s::reader::ReadError;
 use k8s_openapi::api::core::v1::{Node, NodeSpec};
 
 use super::status::Conditions;
@@ -40,7 +40,7 @@ pub(crate) async fn node(
     name: Option<&str>,
 ) -> Result<Option<NodeSeen>, NodeError> {
     let client = ctx.credentials.kubernetes(cluster).await;
-    let reader = ichor_rules::DirectReader::new(client?);
+    let reader = ichor_k8s::DirectReader::new(client?);
     let Some(name) = name else { return Ok(None) };
     let node = reader.get_cluster::<Node>(name).await;
     let Some(node) = node? else {

@@ -7,7 +7,7 @@ use ichor_api::cluster::{OverrideRecord, TalosClusterStatus};
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, TalosOperation};
 use ichor_gitops::forecast::{agrees, look_up};
 use ichor_gitops::tracking::{Subject, track};
-use ichor_rules::reader::ReadError;
+use ichor_k8s::reader::ReadError;
 use jiff::Timestamp;
 
 use crate::runtime::context::Context;

@@ -8,10 +8,10 @@ use ichor_api::machine::MachineIdentity;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_gitops::TrackingDecision;
 use ichor_gitops::tracking::{ArgoCdMark, Subject, Tracking, track_all};
-use ichor_rules::reader::ReadError;
-use ichor_rules::shell::Command;
+use ichor_k8s::reader::ReadError;
 use ichor_rules::taken_back::with_taken_back;
 use ichor_rules::unique::{Same, is_of_one_cluster, older, recorded_by};
+use ichor_text::shell::Command;
 
 use crate::runtime::context::Context;
 

@@ -2,10 +2,10 @@
 
 use futures::future::join_all;
 use ichor_api::{TalosMachine, names};
-use ichor_rules::DirectReader;
+use ichor_k8s::DirectReader;
 use ichor_rules::count::counts_as_approved;
-use ichor_rules::shell::Command;
 use ichor_talos::config::TalosConfig;
+use ichor_text::shell::Command;
 use k8s_openapi::api::core::v1::Node;
 use kube::{Client, ResourceExt as _};
 

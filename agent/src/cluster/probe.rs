@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use ichor_api::TalosMachine;
-use ichor_rules::DirectReader;
+use ichor_k8s::DirectReader;
 use ichor_talos::config::TalosConfig;
 use ichor_talos::maintenance::{self, Maintenance, ProbeError};
 use ichor_talos::model::{Platform, PlatformConfig};

@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering;
 use ichor_api::TalosCluster;
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{BlockedReason, RESTORED};
-use ichor_rules::reader::ReadError;
+use ichor_k8s::reader::ReadError;
 
 pub(crate) use self::decide::{Assessment, update};
 pub(crate) use self::evidence::assess;

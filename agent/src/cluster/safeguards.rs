@@ -3,6 +3,7 @@
 //! All checks use direct reads, except `Alone`, which limits disruption and never protects quorum.
 
 use ichor_api::{TalosCluster, TalosMachine};
+use ichor_k8s::reader::{FreshMachines, ReadError};
 use ichor_machine_config::disruption::disrupted;
 use ichor_rules::Check;
 use ichor_rules::belonging::duplicate_of;
@@ -11,7 +12,6 @@ use ichor_rules::deletion::{self, TargetHealth};
 use ichor_rules::disruption::{Disruption, Safeguard, alone, duplicate, duplicate_cluster};
 use ichor_rules::etcd::{LiveEtcd, Target, away, live_etcd, member_owners, nobody_else_leaves};
 use ichor_rules::membership::is_member;
-use ichor_rules::reader::{FreshMachines, ReadError};
 use kube::ResourceExt as _;
 
 use super::etcd::{self, Observation};

@@ -18,8 +18,8 @@ use ichor_rules::count::counts_as_approved;
 use ichor_rules::etcd::{Health, LiveEtcd, Member, Members, answers, end_alarms, why_unhealthy};
 use ichor_rules::owners::listens_at;
 use ichor_rules::taken_back::with_taken_back;
-use ichor_rules::text;
 use ichor_rules::transition::transitioning;
+use ichor_text as text;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use ichor_rules::shell::Command;
+use ichor_text::shell::Command;
 use k8s_openapi::api::core::v1::{Node, NodeCondition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::{Api, Patch, PatchParams};

@@ -46,7 +46,7 @@ pub enum DrainError {
     )]
     LockLost,
     /// The API server refused a call.
-    #[error("failed to {what}: {}", ichor_rules::reader::api_cause(.source))]
+    #[error("failed to {what}: {}", ichor_k8s::reader::api_cause(.source))]
     Api {
         /// The attempted action.
         what: String,

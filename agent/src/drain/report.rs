@@ -7,7 +7,7 @@ use ichor_api::machine::{BudgetStatus, DrainPodStatus, DrainStatus};
 use ichor_rules::drain::{
     Operator, RefuseReason, blocked_by, budgets_of, controller, explain_for, has_returned, pod_name,
 };
-use ichor_rules::text::printable;
+use ichor_text::printable;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use ichor_api::cluster::{AbandonedRemoval, NotWiped, TalosClusterStatus};
 use ichor_api::{TalosCluster, TalosMachine, names};
 use ichor_lock::{Holder, LeaseRecord};
-use ichor_rules::shell::Command;
+use ichor_text::shell::Command;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -243,7 +243,7 @@ async fn node_left(
     let Ok(client) = ctx.credentials.kubernetes(cluster).await else {
         return NodeLeft::default();
     };
-    let reader = ichor_rules::DirectReader::new(client);
+    let reader = ichor_k8s::DirectReader::new(client);
     let nodes: Vec<Node> = reader.list_all().await.unwrap_or_default();
     let is_cordoned = |node: &&Node| {
         let marks = node.metadata.annotations.as_ref();

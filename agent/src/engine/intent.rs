@@ -5,8 +5,8 @@ use std::time::Duration;
 use ichor_api::conditions::IntentStep;
 use ichor_api::machine::Intent;
 use ichor_api::{TalosMachine, names};
+use ichor_k8s::reader::ReadError;
 use ichor_lock::{DisruptiveLock, Operation};
-use ichor_rules::reader::ReadError;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::own_pods::has_terminated;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ichor_api::names;
 use ichor_lock::LockWatch;
-use ichor_rules::shell::Command;
+use ichor_text::shell::Command;
 use k8s_openapi::api::core::v1::{Node, Pod, PodCondition};
 use kube::{Client, ResourceExt as _};
 

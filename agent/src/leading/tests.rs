@@ -140,7 +140,7 @@ impl ApiServer {
             settings: args.settings,
             client: self.client(),
             api: Arc::new(kube::Config::new(http::Uri::default())),
-            connect: Arc::new(ichor_rules::connect::client),
+            connect: Arc::new(ichor_k8s::connect::client),
             network: ichor_talos::Network::default(),
             clock: self.clone(),
             metrics: Arc::default(),

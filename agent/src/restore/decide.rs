@@ -3,7 +3,7 @@
 //! Every machine is empty before the first is bootstrapped. From the first Bootstrap intent on, no
 //! machine is wiped and no other machine is bootstrapped.
 
-use ichor_rules::shell::Command;
+use ichor_text::shell::Command;
 
 use super::error::Refusal;
 use super::journal::{Call, Outcome, Progress, Target};

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use ichor_backup::{encryption_at_rest, layers, snapshot, store};
 use ichor_lock::JournalError;
-use ichor_rules::shell::Command;
 use ichor_talos::{CallError, ConfigError};
+use ichor_text::shell::Command;
 
 pub(super) type Result<T, E = Error> = std::result::Result<T, E>;
 

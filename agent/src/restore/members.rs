@@ -3,10 +3,10 @@
 
 use futures::future::join_all;
 use ichor_backup::contents::Member;
-use ichor_rules::shell::Command;
 use ichor_talos::address::NodeAddress;
 use ichor_talos::recovery::ETCD_DIRECTORY;
 use ichor_talos::{MachineType, TalosClient, TalosConfig};
+use ichor_text::shell::Command;
 
 use super::error::Refusal;
 use super::journal::{Peer, Plan};

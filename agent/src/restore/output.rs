@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::io::{self, IsTerminal as _, Write};
 use std::time::{Duration, Instant};
 
-use ichor_rules::text::printable;
+use ichor_text::printable;
 
 use super::error::{Error, Result};
 

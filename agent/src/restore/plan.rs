@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use ichor_backup::bump;
 use ichor_backup::contents::Objects;
 use ichor_backup::encryption_at_rest::Keys;
-use ichor_rules::shell::Command;
-use ichor_rules::text::count;
 use ichor_talos::TalosConfig;
+use ichor_text::count;
+use ichor_text::shell::Command;
 use jiff::{SignedDuration, Timestamp};
 
 use super::args::{Check, RestoreArgs};

@@ -7,7 +7,7 @@ use ichor_api::operation::OperationPhase::Complete;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_machine_config::{boot, on_record};
 use ichor_rules::deletion::list;
-use ichor_rules::shell::Command;
+use ichor_text::shell::Command;
 use kube::ResourceExt as _;
 use sha2::{Digest as _, Sha256};
 

@@ -8,8 +8,8 @@ use ichor_api::operation::{OperationMachine, TalosOperationStatus};
 use ichor_api::upgrade::UpgradeRequest;
 use ichor_api::{ConditionStatus, TalosOperation};
 use ichor_rules::deletion::list;
-use ichor_rules::shell::Command;
-use ichor_rules::text::count;
+use ichor_text::count;
+use ichor_text::shell::Command;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 

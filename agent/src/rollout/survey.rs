@@ -7,7 +7,7 @@ use std::time::Duration;
 use ichor_api::conditions::{BlockedReason, RolloutReason};
 use ichor_api::operation::{OperationMachine, OperationPhase};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
-use ichor_rules::DirectReader;
+use ichor_k8s::DirectReader;
 use k8s_openapi::api::core::v1::Node;
 use kube::{Client, ResourceExt as _};
 

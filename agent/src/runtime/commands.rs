@@ -1,7 +1,7 @@
 //! Commands that several of the agent's messages suggest.
 
 use ichor_rules::owners::host;
-use ichor_rules::shell::Command;
+use ichor_text::shell::Command;
 
 pub(crate) fn cancel_removal(machine: &str, namespace: &str) -> Command {
     Command::new("kubectl ichor remove")

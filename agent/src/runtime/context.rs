@@ -6,9 +6,10 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use ichor_api::{TalosCluster, TalosMachine, names};
+use ichor_k8s::DirectReader;
 use ichor_lock::LockManager;
 use ichor_machine_config::Said;
-use ichor_rules::{DirectReader, unique};
+use ichor_rules::unique;
 use ichor_talos::client::ClientOptions;
 use ichor_talos::config::TalosConfig;
 use ichor_talos::{CallError, TalosClient};

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ichor_api::TalosCluster;
+use ichor_k8s::DirectReader;
 use ichor_lock::clock::Clock;
-use ichor_rules::DirectReader;
 use ichor_rules::credentials::{Purpose, is_for};
-use ichor_rules::shell::Command;
 use ichor_talos::config::{ConfigError, TalosConfig};
+use ichor_text::shell::Command;
 use k8s_openapi::api::core::v1::Secret;
 use kube::Client;
 use tokio::sync::Mutex;
@@ -145,7 +145,7 @@ impl Credentials {
         let config = crate::runtime::kubeconfig::parse(&text).map_err(bad)?;
         // Discard the error, which may quote the kubeconfig.
         let client =
-            ichor_rules::connect::client(config).map_err(|_| bad(KubeconfigError::Malformed))?;
+            ichor_k8s::connect::client(config).map_err(|_| bad(KubeconfigError::Malformed))?;
         kubernetes.insert(key, (now, client.clone()));
         Ok(client)
     }
@@ -246,7 +246,7 @@ impl Credentials {
                 }
                 CredentialsError::Missing(format!(
                     "Secret {namespace}/{name} does not exist. Create it with the key {} and the label {}={}",
-                    ichor_rules::text::printable(if purpose == Purpose::Backup { "accessKeyID, the key secretAccessKey" } else { keys[0] }),
+                    ichor_text::printable(if purpose == Purpose::Backup { "accessKeyID, the key secretAccessKey" } else { keys[0] }),
                     ichor_api::names::CREDENTIALS,
                     purpose.as_str()
                 ))
@@ -256,10 +256,10 @@ impl Credentials {
         let bytes = keys.iter().find_map(|key| data.get(*key)).ok_or_else(|| {
             CredentialsError::Missing(format!(
                 "Secret {namespace}/{name} has no key {}",
-                ichor_rules::text::printable(&keys.join(" or "))
+                ichor_text::printable(&keys.join(" or "))
             ))
         })?;
-        ichor_rules::text::decode(&bytes.0).ok_or_else(|| {
+        ichor_text::decode(&bytes.0).ok_or_else(|| {
             CredentialsError::Missing(format!(
                 "the value in Secret {namespace}/{name} is not valid UTF-8 or UTF-16"
             ))

@@ -13,7 +13,7 @@ pub fn chain(error: &dyn Error) -> String {
             .or(cause.downcast_ref())
             .filter(|e| matches!(e, kube::Error::Api(_)));
         let cause_text = cause.to_string();
-        let short = response.map_or_else(|| cause_text.clone(), ichor_rules::reader::api_cause);
+        let short = response.map_or_else(|| cause_text.clone(), ichor_k8s::reader::api_cause);
         if !text.contains(&cause_text) && !text.contains(&short) {
             text.push_str(": ");
             text.push_str(&short);
@@ -61,7 +61,7 @@ pub(crate) fn without_configuration(error: CallError) -> CallError {
 
 #[cfg(test)]
 mod tests {
-    use ichor_rules::reader::ReadError;
+    use ichor_k8s::reader::ReadError;
     use kube::core::Status;
 
     #[test]

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use ichor_k8s::connect::ConnectError;
 use ichor_lock::Clock;
-use ichor_rules::connect::ConnectError;
 use ichor_talos::Network;
 use kube::{Client, Config};
 
@@ -21,7 +21,7 @@ pub struct Replica {
     pub instance: Instance,
     /// The timeouts and intervals.
     pub settings: Settings,
-    /// The cluster that the agent runs in. Writes are never retried: see `ichor_rules::connect`.
+    /// The cluster that the agent runs in. Writes are never retried: see `ichor_k8s::connect`.
     pub client: Client,
     /// The address and authority of that cluster's API server.
     pub api: Arc<Config>,

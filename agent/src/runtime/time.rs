@@ -34,7 +34,7 @@ pub fn elapsed(time: &Time) -> Duration {
 
 /// A duration in whole minutes, rounded up: "1 minute", "5 minutes".
 pub(crate) fn minutes(duration: Duration) -> String {
-    ichor_rules::text::count(duration.as_secs().div_ceil(60), "minute")
+    ichor_text::count(duration.as_secs().div_ceil(60), "minute")
 }
 
 /// A new token for a hold on the object with `uid`. An annotation must repeat it to release the hold.

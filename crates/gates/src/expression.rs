@@ -11,7 +11,7 @@ use std::sync::{Arc, LazyLock};
 use cel::common::ast::{EntryExpr, Expr, LiteralValue};
 use cel::parser::PrattParser;
 use cel::{Context, Env, ExecutionError, IdedExpr, Value};
-use ichor_rules::text::printable;
+use ichor_text::printable;
 use serde_json::Value as Json;
 
 const MAX_LENGTH: usize = 1024;

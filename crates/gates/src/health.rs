@@ -1,9 +1,9 @@
 //! Validates a health check, and finds the API resource that it reads.
 
 use ichor_api::rollout::HealthCheck;
+use ichor_k8s::reader::is_object_name;
 use ichor_rules::drain::{LabelQuery, SelectorError};
-use ichor_rules::reader::is_object_name;
-use ichor_rules::text::printable;
+use ichor_text::printable;
 use kube::Client;
 use kube::core::{ApiResource, GroupVersionKind};
 use kube::discovery::{Scope, pinned_kind};

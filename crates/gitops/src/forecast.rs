@@ -10,7 +10,7 @@ mod notice;
 
 use std::time::Duration;
 
-use ichor_rules::reader::DirectReader;
+use ichor_k8s::reader::DirectReader;
 use jiff::Timestamp;
 use serde::Serialize;
 use serde_json::Value;

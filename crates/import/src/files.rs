@@ -8,8 +8,8 @@ use std::process::Stdio;
 use ichor_api::config_patch::PATCH_LIMIT;
 use ichor_machine_config::patch_text::PatchError;
 use ichor_machine_config::patch_text::limits::Limit;
-use ichor_rules::shell::Command;
-use ichor_rules::text::decode;
+use ichor_text::decode;
+use ichor_text::shell::Command;
 
 use crate::Env;
 use crate::problem::Problem;

@@ -139,7 +139,7 @@ fn is_word(text: &str) -> bool {
 /// Whether `key` is a valid label or annotation key.
 fn is_name(key: &str) -> bool {
     match key.split_once('/') {
-        Some((domain, name)) => ichor_rules::reader::is_object_name(domain) && is_word(name),
+        Some((domain, name)) => ichor_k8s::reader::is_object_name(domain) && is_word(name),
         None => is_word(key),
     }
 }

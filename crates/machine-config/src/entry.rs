@@ -6,7 +6,7 @@
 use ichor_api::MachineRole;
 use ichor_api::common::one_line;
 use ichor_api::machine::ConfigurationEntry;
-use ichor_rules::text::printable;
+use ichor_text::printable;
 
 use crate::schema::{self, LEGACY, Shape, Type};
 

@@ -5,7 +5,7 @@
 pub mod limits;
 
 use ichor_api::common::one_line;
-use ichor_rules::text::printable;
+use ichor_text::printable;
 use serde_json::{Map, Value};
 use serde_saphyr::Spanned;
 

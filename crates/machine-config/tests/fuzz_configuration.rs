@@ -11,7 +11,7 @@ use ichor_machine_config::{
     Context, Said, Seal, Wanted, boot, differences, entries, is_in_between, is_secret, on_record,
     patch, plan, secrets, undecryptable, wanted,
 };
-use ichor_rules::text::is_unprintable;
+use ichor_text::is_unprintable;
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
 use proptest::test_runner::RngSeed;

@@ -6,10 +6,9 @@
 use std::collections::BTreeSet;
 
 use ichor_api::conditions::{JOINED, MachineReadyReason, NotJoinedReason, READY};
-use ichor_api::machine::MachineRole;
 use ichor_api::{ConditionStatus, TalosMachine};
 
-use crate::reader::{DirectReader, FreshMachines, ReadError};
+use ichor_k8s::reader::FreshMachines;
 
 /// The source that a count uses to decide which machines are voters.
 #[derive(Clone, Copy, Debug)]
@@ -27,7 +26,7 @@ pub enum Basis<'a> {
 
 /// The approved control planes of one cluster, counted by a direct read a moment ago.
 ///
-/// There is no other way to make one than [`count_approved`].
+/// There is no other way to make one than [`count`].
 ///
 /// ```compile_fail,E0451
 /// let forged = ichor_rules::ApprovedControlPlanes { counted: vec![], target_counts: true };
@@ -89,25 +88,13 @@ pub fn stable_count<'m>(machines: impl IntoIterator<Item = &'m TalosMachine>) ->
     machines.into_iter().filter(counts).count()
 }
 
-/// Counts the approved control planes of `cluster` for the removal of `target`.
-///
-/// Reads the API server directly; see [`Basis`] for which machines are excluded. If the list fails,
-/// the count is unknown and the caller must not proceed.
-pub async fn count_approved(
-    reader: &DirectReader,
-    namespace: &str,
-    cluster: &str,
-    target: &str,
-    basis: Basis<'_>,
-) -> Result<ApprovedControlPlanes, ReadError> {
-    let machines = reader
-        .machines_with_role(namespace, cluster, MachineRole::ControlPlane)
-        .await?;
-    Ok(count(&machines, target, basis))
+/// Counts the approved control planes for the removal of `target`. See [`Basis`] for which machines
+/// are excluded.
+pub fn count(machines: &FreshMachines, target: &str, basis: Basis<'_>) -> ApprovedControlPlanes {
+    count_in(machines, target, basis)
 }
 
-/// Counts the control planes in a list from a direct read; see [`count_approved`].
-pub fn count(machines: &FreshMachines, target: &str, basis: Basis<'_>) -> ApprovedControlPlanes {
+fn count_in(machines: &[TalosMachine], target: &str, basis: Basis<'_>) -> ApprovedControlPlanes {
     let mut counted = Vec::new();
     for machine in machines.iter().filter(|m| counts_as_approved(m)) {
         let name = machine.metadata.name.clone().unwrap_or_default();
@@ -145,7 +132,7 @@ mod tests {
     use crate::testing::{control_plane, with_joined_false};
 
     fn counted(all: &[TalosMachine], target: &str, basis: Basis<'_>) -> ApprovedControlPlanes {
-        count(&FreshMachines::of(all), target, basis)
+        count_in(all, target, basis)
     }
 
     fn names(counted: &ApprovedControlPlanes) -> Vec<&str> {

@@ -6,7 +6,7 @@
 use ichor_api::names::CREDENTIALS;
 use k8s_openapi::api::core::v1::Secret;
 
-use crate::shell::Command;
+use ichor_text::shell::Command;
 
 /// The purpose of the credentials in a Secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,8 +5,8 @@ use ichor_api::conditions::BlockedReason;
 use ichor_api::names;
 
 use crate::count::ApprovedControlPlanes;
-use crate::shell::Command;
 use crate::verdict::{Check, Rule};
+use ichor_text::shell::Command;
 
 fn number(n: usize) -> i64 {
     i64::try_from(n).unwrap_or(i64::MAX)

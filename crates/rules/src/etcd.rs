@@ -8,9 +8,9 @@ use ichor_api::conditions::BlockedReason;
 use ichor_api::names::format_etcd_id;
 
 use crate::owners::{Contested, host};
-use crate::shell::Command;
-use crate::text::{self, printable};
 use crate::verdict::{Check, Rule};
+use ichor_text::shell::Command;
+use ichor_text::{self as text, printable};
 
 /// An entry in etcd's member list.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,9 +8,9 @@ use ichor_api::{Condition, ConditionStatus, MachineRole, TalosMachine, names};
 use kube::ResourceExt as _;
 
 use crate::deletion::list;
-use crate::shell::Command;
-use crate::text::count;
 use crate::verdict::{Check, Rule};
+use ichor_text::count;
+use ichor_text::shell::Command;
 
 /// Whether a machine can take over pods, according to its status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

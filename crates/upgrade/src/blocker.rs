@@ -3,8 +3,8 @@
 use ichor_api::TalosMachine;
 use ichor_api::common::{MESSAGE, one_line};
 use ichor_api::conditions::UpgradeReason;
-use ichor_rules::shell::Command;
-use ichor_rules::text::printable;
+use ichor_text::printable;
+use ichor_text::shell::Command;
 use serde::{Serialize, Serializer};
 
 use crate::InvalidVersion;

@@ -4,7 +4,7 @@
 use ichor_api::conditions::UpgradeReason as Reason;
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosMachine};
-use ichor_rules::shell::Command;
+use ichor_text::shell::Command;
 
 use crate::compatibility::{OLDEST_UPGRADABLE, release};
 use crate::image::{FactoryRepository, METAL};

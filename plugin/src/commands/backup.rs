@@ -4,7 +4,7 @@ use ichor_api::backup::{BackupRecord, LISTED};
 use ichor_api::machine::ClusterReference;
 use ichor_api::operation::{EtcdSnapshotOperation, OperationPhase};
 use ichor_api::{TalosCluster, TalosOperation, TalosOperationSpec};
-use ichor_rules::text::printable;
+use ichor_text::printable;
 use kube::api::{Api, PostParams};
 use kube::runtime::watcher;
 use serde::Serialize;

@@ -6,7 +6,7 @@ mod proposed;
 
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, names};
 use ichor_machine_config::{Said, differences};
-use ichor_rules::shell::Command;
+use ichor_text::shell::Command;
 use kube::api::{Api, ListParams, Patch, PatchParams};
 use serde_json::json;
 

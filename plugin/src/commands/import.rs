@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::path::Path;
 
 use ichor_import::{Conversion, Error as ImportError, Manifests, Options};
-use ichor_rules::text::{count, is_unprintable, printable};
+use ichor_text::{count, is_unprintable, printable};
 use serde_json::{Value, json};
 
 use crate::cli::{ImportArgs, Output};

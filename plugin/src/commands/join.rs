@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use ichor_api::conditions::{JOINING, JoiningReason, MachineReadyReason as Ready, READY};
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine};
-use ichor_rules::shell::Command;
-use ichor_rules::text::printable;
+use ichor_text::printable;
+use ichor_text::shell::Command;
 use kube::api::Api;
 use kube::runtime::watcher;
 

@@ -3,8 +3,8 @@
 use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosCluster, TalosOperation, names};
 use ichor_gitops::tracking::{ARGOCD_NAMESPACE, Subject, TrackingDecision, track};
-use ichor_rules::shell::Command;
-use ichor_rules::text::printable;
+use ichor_text::printable;
+use ichor_text::shell::Command;
 use serde_json::json;
 
 use crate::cli::{Output, PauseArgs, Target};

@@ -3,7 +3,7 @@
 use futures::StreamExt as _;
 use futures::stream::select;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
-use ichor_rules::shell::Command;
+use ichor_text::shell::Command;
 use kube::api::Api;
 use kube::runtime::watcher;
 use serde_json::json;

@@ -9,9 +9,9 @@ use std::collections::BTreeSet;
 use ichor_api::conditions::{BlockedReason, REMOVAL as REMOVAL_CONDITION};
 use ichor_api::{ConditionStatus, TalosMachine, names};
 use ichor_gitops::tracking::{ARGOCD_NAMESPACE, Subject, TrackingDecision, track};
-use ichor_rules::shell::Command;
-use ichor_rules::text::printable;
 use ichor_rules::{Rule, Verdict};
+use ichor_text::printable;
+use ichor_text::shell::Command;
 
 pub(super) use self::writes::admitted;
 use crate::cli::{DryRun, Output, RemoveWriteArgs};

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use ichor_api::cluster::RemovalOutcome;
 use ichor_api::conditions::{JOINING, MachineReadyReason, READY};
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine};
-use ichor_rules::text::printable;
+use ichor_text::printable;
 use k8s_openapi::jiff::Timestamp;
 
 use crate::age::seconds_between;

@@ -5,8 +5,8 @@ use ichor_api::common::find_condition;
 use ichor_api::conditions::{RESTORED, RestoredReason};
 use ichor_api::restore::{HeldWork, HeldWorkKind};
 use ichor_api::{TalosCluster, names};
-use ichor_rules::shell::Command;
-use ichor_rules::text::printable;
+use ichor_text::printable;
+use ichor_text::shell::Command;
 use serde_json::json;
 
 use super::pause::set_paused;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use ichor_api::{TalosMachine, TalosOperation, names};
-use ichor_rules::shell::Command;
+use ichor_text::shell::Command;
 
 use super::pause::require_rollout;
 use super::removal::find;

@@ -4,7 +4,7 @@ mod watch;
 
 use ichor_api::TalosCluster;
 use ichor_api::upgrade::Component;
-use ichor_rules::text::printable;
+use ichor_text::printable;
 
 use crate::cli::{DryRun, Output, UpgradeWriteArgs, VersionsArgs};
 use crate::commands::outcome::Shown;

@@ -14,7 +14,9 @@ use ichor_rules::deletion::{self, TargetHealth};
 use ichor_rules::etcd::{self, Alarm, Health, ListedMember, LiveEtcd, Member, Members, Target};
 use ichor_rules::owners::{member_id_of, owners_on_record};
 use ichor_rules::verdict::Rule;
-use ichor_rules::{ApprovedControlPlanes, Verdict, count, local_data, text, transition, workers};
+use ichor_rules::{ApprovedControlPlanes, Verdict, count, transition, workers};
+use ichor_storage as local_data;
+use ichor_text as text;
 use k8s_openapi::api::coordination::v1::Lease;
 
 use crate::age::{Clock, human, seconds_between};

@@ -8,7 +8,7 @@ use ichor_rules::drain::{
     Disposition, DrainContext, DrainPolicy, Forecast, Operator, blocked_by, budgets_of, classify,
     explain_for, forecast, is_agent_pod,
 };
-use ichor_rules::text;
+use ichor_text as text;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 

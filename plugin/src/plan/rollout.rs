@@ -6,8 +6,8 @@ use anstyle::AnsiColor;
 use ichor_api::conditions::{MachineReadyReason, READY};
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_rules::Verdict;
-use ichor_rules::shell::Command;
-use ichor_rules::text::count;
+use ichor_text::count;
+use ichor_text::shell::Command;
 use serde::Serialize;
 
 use super::gather::Snapshot;

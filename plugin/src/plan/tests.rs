@@ -577,13 +577,13 @@ fn writable_non_system_host_paths_are_noted() {
 
 #[test]
 fn local_data_on_a_dead_machine_does_not_block() {
-    let kept = ichor_rules::local_data::Kept {
+    let kept = ichor_storage::Kept {
         claim: "work/db".into(),
         what: "PersistentVolume pv-db".into(),
         pods: Vec::new(),
         copying: false,
     };
-    let seen = ichor_rules::local_data::Seen {
+    let seen = ichor_storage::Seen {
         kept: vec![kept],
         unseen: Vec::new(),
     };

@@ -6,8 +6,8 @@
 
 use std::path::{Path, PathBuf};
 
-use ichor_rules::shell;
-use ichor_rules::text::printable;
+use ichor_text::printable;
+use ichor_text::shell;
 use tempfile::TempDir;
 use tokio::process::Command;
 

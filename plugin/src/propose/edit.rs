@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ichor_rules::text::printable;
+use ichor_text::printable;
 use ichor_yaml_edit::File;
 use serde_json::Value;
 

@@ -1,6 +1,6 @@
 //! The reasons why a change was not proposed.
 
-use ichor_rules::text::printable;
+use ichor_text::printable;
 
 /// Why no pull request was opened.
 #[derive(Debug, thiserror::Error)]

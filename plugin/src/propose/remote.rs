@@ -3,7 +3,7 @@
 //! The URL comes from a custom resource, whose author must not be able to choose who receives
 //! the user's credentials.
 
-use ichor_rules::shell::Command;
+use ichor_text::shell::Command;
 
 use super::Error;
 

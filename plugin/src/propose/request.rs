@@ -7,7 +7,7 @@ mod gitlab;
 
 use http::Method;
 use ichor_api::cluster::GitProvider;
-use ichor_rules::text::printable;
+use ichor_text::printable;
 use serde_json::Value;
 
 use self::client::Client;

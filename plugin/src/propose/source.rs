@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ichor_gitops::repository::{same_repository, shown};
-use ichor_rules::text::printable;
+use ichor_text::printable;
 use serde_json::{Map, Value, json};
 
 pub use super::variables::{VariableSource, Variables, variable_sources};

@@ -14,8 +14,8 @@ mod upgrade;
 use ichor_api::conditions::BlockedReason;
 use ichor_api::restore::HeldWork;
 use ichor_api::{TalosConfigPatch, TalosMachine};
-use ichor_rules::shell::Command;
-use ichor_rules::text::printable;
+use ichor_text::printable;
+use ichor_text::shell::Command;
 use serde::Serialize;
 
 pub use self::cluster::{is_ready, new_talosconfig};

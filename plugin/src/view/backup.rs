@@ -5,7 +5,7 @@ use ichor_api::common::find_condition;
 use ichor_api::conditions::{BACKED_UP, BackupReason};
 use ichor_api::operation::OperationPhase;
 use ichor_api::{Condition, TalosCluster, TalosOperation};
-use ichor_rules::text::printable;
+use ichor_text::printable;
 
 use crate::age::Clock;
 use crate::table::Table;

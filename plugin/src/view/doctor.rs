@@ -19,8 +19,8 @@ use std::time::Duration;
 
 use ichor_api::rollout::HealthCheck;
 use ichor_api::{TalosCluster, TalosMachine, names};
-use ichor_rules::shell::Command;
-use ichor_rules::text::printable;
+use ichor_text::printable;
+use ichor_text::shell::Command;
 use k8s_openapi::api::admissionregistration::v1::ValidatingWebhookConfiguration;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::coordination::v1::Lease;

@@ -3,8 +3,8 @@
 use ichor_api::TalosMachine;
 use ichor_api::conditions::{BlockedReason, RemovalStep};
 use ichor_api::machine::{BudgetStatus, DrainPodStatus, DrainStatus};
-use ichor_rules::shell::Command;
-use ichor_rules::text::count;
+use ichor_text::count;
+use ichor_text::shell::Command;
 use serde::Serialize;
 
 use crate::format::{Format, escaped};

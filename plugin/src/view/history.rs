@@ -4,7 +4,7 @@ use ichor_api::cluster::{RemovalOutcome, RemovalRecord};
 use ichor_api::operation::OperationPhase;
 use ichor_api::upgrade::{UpgradeOutcome, UpgradeRecord};
 use ichor_api::{TalosCluster, TalosOperation};
-use ichor_rules::text::printable;
+use ichor_text::printable;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::Serialize;
 

@@ -4,7 +4,7 @@ use ichor_api::common::find_condition;
 use ichor_api::conditions::{BlockedReason, MachineReadyReason, PROGRESSING, READY, RolloutReason};
 use ichor_api::operation::{NodeAction, OperationMachine, OperationPhase};
 use ichor_api::{Condition, TalosMachine, TalosOperation};
-use ichor_rules::text::count;
+use ichor_text::count;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::age::seconds_between;

@@ -2,7 +2,7 @@
 
 use ichor_api::conditions::{MachineReadyReason, NODE_READY, READY};
 use ichor_api::{ConditionStatus, TalosMachine};
-use ichor_rules::shell::Command;
+use ichor_text::shell::Command;
 
 use crate::resources::name_of;
 use crate::view::advice::Advice;

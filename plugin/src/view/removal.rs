@@ -4,7 +4,7 @@ use anstyle::AnsiColor;
 use ichor_api::conditions::{READY, REMOVAL};
 use ichor_api::machine::{Intent, RemovalStatus};
 use ichor_api::{Condition, ConditionStatus, TalosMachine};
-use ichor_rules::shell::Command;
+use ichor_text::shell::Command;
 use serde::Serialize;
 
 use crate::age::{Clock, human, point, seconds_between};

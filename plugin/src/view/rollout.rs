@@ -6,7 +6,7 @@ use ichor_api::cluster::RolloutHold;
 use ichor_api::kubernetes::KubernetesStep;
 use ichor_api::operation::{OperationMachine, OperationPhase};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
-use ichor_rules::text::printable;
+use ichor_text::printable;
 use k8s_openapi::jiff::Timestamp;
 use serde::Serialize;
 

@@ -15,8 +15,8 @@ use ichor_api::{
     Condition, ConditionStatus, MachineRole, TalosCluster, TalosMachine, TalosOperation, names,
 };
 use ichor_rules::count::counts_as_approved;
-use ichor_rules::shell::Command;
-use ichor_rules::text::{count, printable};
+use ichor_text::shell::Command;
+use ichor_text::{count, printable};
 use serde::Serialize;
 
 use crate::age::{Clock, seconds_between};

@@ -1,7 +1,7 @@
 //! Talos ServiceAccounts, for which Talos issues and renews a talosconfig.
 
-use ichor_rules::shell::Command;
-use ichor_rules::text::printable;
+use ichor_text::printable;
+use ichor_text::shell::Command;
 use serde_json::{Value, json};
 
 use crate::view::advice::talosctl;

@@ -11,7 +11,7 @@ use ichor_api::machine::DrainStatus;
 use ichor_api::operation::OperationPhase;
 use ichor_api::restore::HeldWorkKind;
 use ichor_api::{Condition, ConditionStatus, TalosMachine, TalosOperation};
-use ichor_rules::text::{count, printable};
+use ichor_text::{count, printable};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::Serialize;
 

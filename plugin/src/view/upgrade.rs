@@ -4,8 +4,8 @@ use ichor_api::conditions::{READY, UpgradeReason as Reason};
 use ichor_api::installation::InstallReason;
 use ichor_api::upgrade::Component;
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine};
-use ichor_rules::shell::Command;
-use ichor_rules::text::{count, printable};
+use ichor_text::shell::Command;
+use ichor_text::{count, printable};
 use ichor_upgrade::{Hop, Plan};
 use serde::Serialize;
 

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use ichor_api::config_patch::PATCH_LIMIT;
 use ichor_api::names;
 use ichor_machine_config::patch_text::{self, PatchError};
-use ichor_rules::text::printable;
+use ichor_text::printable;
 use serde_json::{Value, json};
 
 use crate::error::Error;
@@ -77,7 +77,7 @@ impl Content {
     /// # Errors
     /// If the content is invalid. Messages never quote values, because a patch may hold secrets.
     pub fn read(bytes: &[u8]) -> Result<Self, Wrong> {
-        let text = ichor_rules::text::decode(bytes).ok_or(Wrong::NotText)?;
+        let text = ichor_text::decode(bytes).ok_or(Wrong::NotText)?;
         // YAML accepts both line endings, but only text with LF endings can be written as a
         // readable block scalar.
         let text = text.replace("\r\n", "\n");

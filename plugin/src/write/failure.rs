@@ -1,7 +1,7 @@
 //! Explains a failed write: missing permission, unavailable admission or an unknown outcome.
 
 use ichor_api::names;
-use ichor_rules::shell::Command;
+use ichor_text::shell::Command;
 
 use super::words::words;
 use crate::access;

@@ -7,7 +7,7 @@ use ichor_gitops::forecast::{self, Owner};
 use ichor_gitops::tracking::{
     ARGOCD_NAMESPACE, Answer, CannotTell, FluxKind, Subject, TrackingDecision, track,
 };
-use ichor_rules::reader::{Foreign, ForeignKind, ReadError};
+use ichor_k8s::reader::{Foreign, ForeignKind, ReadError};
 use serde_json::Value;
 
 use super::{admission, variables};

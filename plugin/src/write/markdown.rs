@@ -4,7 +4,7 @@
 //! code span does. Every word that is not plain letters and digits becomes its own code span,
 //! which also breaks up phrases such as "closes #1" that hosts match in the raw text.
 
-use ichor_rules::text::printable;
+use ichor_text::printable;
 
 /// Returns one line of Markdown that displays `text` and has no other effect.
 pub(super) fn escape(text: &str) -> String {

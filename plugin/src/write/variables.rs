@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use futures::future::join_all;
-use ichor_rules::reader::{Foreign, ForeignKind};
+use ichor_k8s::reader::{Foreign, ForeignKind};
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use serde_json::Value;
 

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use ichor_rules::text::is_unprintable;
+use ichor_text::is_unprintable;
 use kubectl_ichor::percent::encode;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
@@ -267,7 +267,7 @@ fn product_code_builds_commands_with_the_quoting_builder() {
     }
     assert!(
         found.is_empty(),
-        "use ichor_rules::shell::Command:\n{}",
+        "use ichor_text::shell::Command:\n{}",
         found.join("\n")
     );
 }

@@ -336,7 +336,7 @@ impl ControlPlane {
 pub(crate) async fn client_of(url: &str, user: &str, users: &[User], ca: &str) -> Result<Client> {
     let contexts = [Context::new("it", user, url)];
     let text = users::kubeconfig(&contexts, users, ca)?;
-    Ok(ichor_rules::connect::client(config_of(&text).await?)?)
+    Ok(ichor_k8s::connect::client(config_of(&text).await?)?)
 }
 
 /// A new client for the server at `url` with a bearer token.
@@ -347,7 +347,7 @@ pub(crate) async fn client_of_token(
     namespace: &str,
 ) -> Result<Client> {
     let text = users::kubeconfig_with_token(url, ca, token, namespace);
-    Ok(ichor_rules::connect::client(config_of(&text).await?)?)
+    Ok(ichor_k8s::connect::client(config_of(&text).await?)?)
 }
 
 /// Builds a client configuration from the current context of a kubeconfig.

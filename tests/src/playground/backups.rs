@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use ichor_rules::shell::Command;
+use ichor_text::shell::Command;
 use serde::Serialize;
 use serde_json::json;
 

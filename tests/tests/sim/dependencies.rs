@@ -167,7 +167,9 @@ fn crate_dependencies_follow_the_layering() {
     };
     for (who, whom) in [
         ("ichor-api", "ichor-rules"),
+        ("ichor-k8s", "ichor-rules"),
         ("ichor-rules", "ichor-lock"),
+        ("ichor-rules", "ichor-storage"),
         ("ichor-rules", "ichor-gitops"),
         ("ichor-rules", "ichor-machine-config"),
         ("ichor-rules", "ichor-yaml-edit"),

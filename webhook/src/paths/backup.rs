@@ -6,7 +6,7 @@ use ichor_api::TalosCluster;
 use ichor_backup::layers::Recipients;
 use ichor_backup::store::Config;
 use ichor_gates::window::next_time;
-use ichor_rules::text::printable;
+use ichor_text::printable;
 use jiff::Timestamp;
 
 use crate::answer::Refusal;

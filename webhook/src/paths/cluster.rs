@@ -5,8 +5,8 @@ use ichor_api::TalosCluster;
 use ichor_api::cluster::DeletionPolicy;
 use ichor_gitops::tracking::{Subject, TrackingDecision, track_all};
 use ichor_rules::deletion::list;
-use ichor_rules::text::count;
 use ichor_rules::workers;
+use ichor_text::count;
 
 use super::rollout;
 use crate::access::override_permission;

@@ -8,9 +8,9 @@ use ichor_api::{
 use ichor_rules::belonging::{Belonging, belonging};
 use ichor_rules::count::{Basis, count, counts_as_approved};
 use ichor_rules::deletion::{self, TargetHealth};
-use ichor_rules::shell::Command;
 use ichor_rules::taken_back::with_taken_back;
 use ichor_rules::{unique, workers};
+use ichor_text::shell::Command;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Namespace;
 

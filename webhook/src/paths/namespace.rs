@@ -3,8 +3,8 @@
 
 use ichor_api::{TalosMachine, names};
 use ichor_rules::deletion::list;
-use ichor_rules::shell::Command;
-use ichor_rules::text::count;
+use ichor_text::count;
+use ichor_text::shell::Command;
 
 use crate::answer::{Admitted, Refusal};
 use crate::judge::Judge;

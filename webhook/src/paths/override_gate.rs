@@ -4,7 +4,7 @@
 use ichor_gitops::tracking::{
     CannotTell, INSTALLATION_ID, TRACKING_ID, Tracking, TrackingDecision,
 };
-use ichor_rules::shell::Command;
+use ichor_text::shell::Command;
 use serde_json::Value;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;

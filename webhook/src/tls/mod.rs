@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ichor_rules::shell::Command;
+use ichor_text::shell::Command;
 use kube::Client;
 use tokio_util::sync::CancellationToken;
 

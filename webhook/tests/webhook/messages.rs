@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use ichor_rules::text::is_unprintable;
+use ichor_text::is_unprintable;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};

@@ -6,7 +6,7 @@ use ichor_api::common::find_condition;
 use ichor_api::conditions::{RESTORED, RestoredReason};
 use ichor_api::restore::{HeldWork, RecordedBoot, RestoreDetection};
 use ichor_api::{ConditionStatus, TalosCluster, TalosClusterStatus, names};
-use ichor_rules::shell::Command;
+use ichor_text::shell::Command;
 use kube::ResourceExt as _;
 
 use crate::cluster::status::Conditions;

@@ -7,7 +7,7 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use ichor_api::conditions::IntentStep;
 use ichor_api::{MachineRole, TalosCluster, TalosMachine, TalosOperation};
-use ichor_rules::reader::ReadError;
+use ichor_k8s::reader::ReadError;
 use ichor_talos::TalosClient;
 use kube::ResourceExt as _;
 

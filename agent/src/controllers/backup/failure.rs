@@ -7,8 +7,8 @@ use ichor_api::conditions::BackupReason;
 use ichor_backup::layers::RecipientError;
 use ichor_backup::{pipeline, snapshot, store};
 use ichor_gates::window::WindowError;
-use ichor_rules::reader::ReadError;
-use ichor_rules::text::printable;
+use ichor_k8s::reader::ReadError;
+use ichor_text::printable;
 
 use crate::runtime::credentials::CredentialsError;
 

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use ichor_api::restore::{HeldWork, HeldWorkKind};
 use ichor_api::{TalosCluster, TalosClusterStatus, TalosConfigPatch, TalosMachine, TalosOperation};
-use ichor_rules::reader::ReadError;
+use ichor_k8s::reader::ReadError;
 use kube::ResourceExt as _;
 
 use crate::cluster::error::PassError;

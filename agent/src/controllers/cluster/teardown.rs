@@ -7,7 +7,7 @@ use std::time::Duration;
 use ichor_api::cluster::{DeletionPolicy, TeardownStatus};
 use ichor_api::conditions::{ClusterReason, READY};
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, TalosOperation, names};
-use ichor_rules::shell::Command;
+use ichor_text::shell::Command;
 use k8s_openapi::api::core::v1::{Namespace, Node};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kube::api::Api;
@@ -104,13 +104,13 @@ pub async fn reconcile(
         let mut message = format!(
             "deleting the cluster (deletionPolicy {}): {} remaining",
             teardown.policy.as_str(),
-            ichor_rules::text::count(count, "machine")
+            ichor_text::count(count, "machine")
         );
         if let Some((machine, error)) = &refused {
             let _ = write!(
                 message,
                 "; failed to delete TalosMachine {machine}: {}",
-                ichor_rules::reader::api_cause(error)
+                ichor_k8s::reader::api_cause(error)
             );
         }
         if let Some(teardown) = &mut status.teardown {
@@ -198,7 +198,7 @@ async fn must_not(
         Some((ClusterReason::OwnCluster, message))
     };
     let remote = match ctx.credentials.kubernetes(cluster).await {
-        Ok(client) => ichor_rules::DirectReader::new(client),
+        Ok(client) => ichor_k8s::DirectReader::new(client),
         Err(error) => {
             return Some((
                 ClusterReason::CredentialsInvalid,

@@ -17,9 +17,9 @@ use ichor_machine_config::{
     on_record, retries, risk,
 };
 use ichor_rules::deletion::list;
-use ichor_rules::shell::Command;
-use ichor_rules::text;
 use ichor_rules::unique::is_of_one_cluster;
+use ichor_text as text;
+use ichor_text::shell::Command;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::cluster::status::write;

@@ -9,8 +9,8 @@ use ichor_api::operation::OperationAdmission;
 use ichor_api::operation::OperationPhase::{self, Complete, Failed, Paused, Pending, Running};
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_rules::belonging::{Belonging, belonging};
-use ichor_rules::shell::Command;
-use ichor_rules::text::printable;
+use ichor_text::printable;
+use ichor_text::shell::Command;
 use kube::ResourceExt as _;
 
 use crate::runtime::time::minutes;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use ichor_api::MachineRole;
-use ichor_rules::text::printable;
 use ichor_talos::model::Disk;
+use ichor_text::printable;
 use ichor_upgrade::Minor;
 use ichor_yaml_edit::File;
 use serde_json::Value;

@@ -5,10 +5,10 @@ use ichor_api::machine::ConfigurationEntry;
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_machine_config::PlanError;
-use ichor_rules::text::printable;
 use ichor_talos::config::TalosConfig;
 use ichor_talos::maintenance::ProbeError;
 use ichor_talos::{CallError, TalosClient};
+use ichor_text::printable;
 use ichor_upgrade::Version;
 use kube::ResourceExt as _;
 

@@ -5,9 +5,9 @@ use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_machine_config::patch_text::documents;
 use ichor_machine_config::{Class, Plan, Trial, boot, on_record, risk};
 use ichor_rules::etcd::{Member, why_unhealthy};
-use ichor_rules::text::printable;
 use ichor_talos::TalosClient;
 use ichor_talos::proto::specs::VolumePhase;
+use ichor_text::printable;
 use serde_json::Value;
 
 use self::Unhealthy::Dependency;

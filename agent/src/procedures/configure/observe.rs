@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosConfigPatch, TalosMachine};
+use ichor_k8s::reader::ReadError;
 use ichor_machine_config::boot::{self, Reboots};
 use ichor_machine_config::{Said, on_record};
-use ichor_rules::reader::ReadError;
 use ichor_rules::taken_back::with_taken_back;
 use kube::core::PartialObjectMeta;
 
@@ -28,8 +28,8 @@ use crate::engine::steps::Run;
 use crate::runtime::context::Context;
 use crate::runtime::seal;
 use ichor_api::TalosCluster;
+use ichor_k8s::reader::FreshMachines;
 use ichor_rules::disruption::Disruption;
-use ichor_rules::reader::FreshMachines;
 use kube::ResourceExt as _;
 
 const STALE_PATCHES: &str = "waiting for the agent to load the latest patches. If this persists, check the agent's log for a TalosConfigPatch that it cannot read";

@@ -8,7 +8,7 @@ use ichor_api::machine::{
 };
 use ichor_api::{TalosMachine, names};
 use ichor_machine_config::{Change, Said, Wanted, boot, changes, due, is_held, is_of, on_record};
-use ichor_rules::text::printable;
+use ichor_text::printable;
 
 use super::report::titles;
 

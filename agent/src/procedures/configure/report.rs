@@ -8,7 +8,7 @@ use ichor_api::{ConditionStatus, TalosMachine};
 use ichor_machine_config::boot::{self, Hold};
 use ichor_machine_config::{Entry, title};
 use ichor_rules::deletion::list;
-use ichor_rules::shell::Command;
+use ichor_text::shell::Command;
 use kube::ResourceExt as _;
 
 use crate::cluster::status::write;

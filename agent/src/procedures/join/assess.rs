@@ -3,8 +3,8 @@
 use ichor_api::conditions::{JOINING, JoiningReason, MachineReadyReason, READY};
 use ichor_api::{TalosMachine, names};
 use ichor_rules::etcd::{Member, why_unhealthy};
-use ichor_rules::shell::Command;
 use ichor_rules::unique::canonical;
+use ichor_text::shell::Command;
 
 use crate::cluster::etcd::Observation;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ichor_api::conditions::JoiningReason;
-use ichor_rules::text::printable;
+use ichor_text::printable;
 
 use crate::cluster::facts::IntentFacts;
 use crate::runtime::time::minutes;

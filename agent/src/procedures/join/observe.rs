@@ -3,11 +3,11 @@
 use ichor_api::conditions::{IntentStep, JoiningReason, MachineReadyReason, READY};
 use ichor_api::machine::MachineIdentity;
 use ichor_api::{TalosCluster, TalosMachine};
-use ichor_rules::shell::Command;
 use ichor_rules::taken_back::with_taken_back;
-use ichor_rules::text::printable;
 use ichor_talos::TalosClient;
 use ichor_talos::maintenance::Maintenance;
+use ichor_text::printable;
+use ichor_text::shell::Command;
 
 use super::assess::{Refused, awaits_health, etcd_refusal, votes, was_configured};
 use super::decide::{Found, Snapshot};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ichor_api::TalosMachine;
 use ichor_api::conditions::BlockedReason;
-use ichor_rules::shell::Command;
+use ichor_text::shell::Command;
 use ichor_upgrade::kubernetes::Component;
 
 use super::decide::{Step, next};

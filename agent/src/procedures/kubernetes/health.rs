@@ -1,7 +1,7 @@
 //! Determines which version a component actually runs, and whether it is ready.
 
-use ichor_rules::DirectReader;
-use ichor_rules::text::printable;
+use ichor_k8s::DirectReader;
+use ichor_text::printable;
 use ichor_upgrade::Version;
 use ichor_upgrade::kubernetes::{Component, image_version};
 use k8s_openapi::api::core::v1::{Node, Pod};

@@ -6,10 +6,10 @@ use ichor_api::kubernetes::KubernetesReason::{
 };
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_rules::belonging::{Belonging, belonging};
-use ichor_rules::shell::Command;
-use ichor_rules::text::printable;
 use ichor_talos::TalosClient;
 use ichor_talos::lifecycle::Namespace;
+use ichor_text::printable;
+use ichor_text::shell::Command;
 use ichor_upgrade::Version;
 use ichor_upgrade::kubernetes::{Component, PathError, image_version, removed, retag};
 use kube::ResourceExt as _;

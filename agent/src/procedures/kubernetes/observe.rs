@@ -2,7 +2,7 @@
 
 use ichor_api::kubernetes::KubernetesReason::{ConfigurationInProgress, DowntimeNotAllowed};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
-use ichor_rules::DirectReader;
+use ichor_k8s::DirectReader;
 use ichor_rules::membership::may_be_member;
 use ichor_upgrade::kubernetes::{Component, image_version};
 use kube::ResourceExt as _;

@@ -4,7 +4,7 @@ use ichor_api::operation::NodeOperation;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_rules::belonging::{Belonging, belonging};
 use ichor_rules::etcd::{Member, why_unhealthy};
-use ichor_rules::shell::Command;
+use ichor_text::shell::Command;
 
 use super::decide::{MemberError, Seen};
 use crate::cluster::etcd::Observation;

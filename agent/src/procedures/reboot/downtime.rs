@@ -3,7 +3,7 @@
 //! Without an API server the agent can neither report nor repair a failed boot.
 
 use ichor_api::operation::OperationPhase;
-use ichor_rules::shell::Command;
+use ichor_text::shell::Command;
 
 use super::observe::Observed;
 use super::report::report;

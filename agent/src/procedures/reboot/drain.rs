@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ichor_api::operation::OperationPhase::Running;
-use ichor_rules::text::count;
+use ichor_text::count;
 
 use super::observe::Observed;
 use super::report::report;

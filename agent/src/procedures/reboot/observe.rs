@@ -35,8 +35,8 @@ use crate::runtime::context::Context;
 use crate::runtime::time::elapsed;
 use crate::runtime::waiters::Priority;
 use ichor_api::reason::Reason;
+use ichor_k8s::reader::FreshMachines;
 use ichor_rules::disruption::Disruption;
-use ichor_rules::reader::FreshMachines;
 
 /// Boxed, because every move of these objects takes several KiB of stack in an unoptimized build.
 pub type Observed = Box<Inputs>;

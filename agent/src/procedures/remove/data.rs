@@ -2,9 +2,10 @@
 
 use ichor_api::conditions::{BlockedReason, REMOVAL, RemovalStep};
 use ichor_api::{TalosMachine, names};
-use ichor_rules::local_data::{Seen, cannot_tell, local_data, read};
-use ichor_rules::reader::ReadError;
-use ichor_rules::{Check, DirectReader};
+use ichor_k8s::DirectReader;
+use ichor_k8s::reader::ReadError;
+use ichor_rules::Check;
+use ichor_storage::{Seen, cannot_tell, local_data, read};
 use kube::Client;
 
 use super::facts::{ClusterState, MachineFacts};

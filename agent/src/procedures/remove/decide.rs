@@ -3,9 +3,9 @@
 use ichor_api::conditions::{BlockedReason, RemovalStep};
 use ichor_api::names;
 use ichor_rules::etcd::{ListedMember, LiveEtcd, Member, Members, Target, live_etcd};
-use ichor_rules::shell::Command;
 use ichor_rules::unique::same_address;
 use ichor_rules::{Rule, Verdict};
+use ichor_text::shell::Command;
 
 use super::facts::{
     Answer, Call, ClusterState, DrainFact, NodeFact, Snapshot, TargetFact, is_teardown,

@@ -3,7 +3,7 @@
 use futures::FutureExt as _;
 use ichor_api::TalosMachine;
 use ichor_api::conditions::{BlockedReason, REMOVAL, RemovalStep};
-use ichor_rules::text::count;
+use ichor_text::count;
 
 use super::observe::Observed;
 use super::report::update_ready;

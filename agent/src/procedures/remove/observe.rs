@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ichor_api::conditions::{IntentStep, RemovalStep};
 use ichor_api::{TalosCluster, TalosMachine};
-use ichor_rules::reader::{FreshMachines, ReadError};
+use ichor_k8s::reader::{FreshMachines, ReadError};
 use ichor_rules::taken_back::with_taken_back;
 use ichor_talos::TalosClient;
 use ichor_talos::config::TalosConfig;

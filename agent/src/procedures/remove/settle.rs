@@ -3,7 +3,7 @@
 use ichor_api::conditions::{BlockedReason, IntentStep, RemovalStep};
 use ichor_api::names;
 use ichor_rules::etcd::LiveEtcd;
-use ichor_rules::shell::Command;
+use ichor_text::shell::Command;
 
 use super::facts::{
     Answer, IntentFacts, NodeFact, Snapshot, TargetFact, is_recorded, is_teardown, same_machine,

@@ -35,7 +35,7 @@ pub(super) async fn drain_moved(
     key: Option<&str>,
 ) -> bool {
     let Some(client) = client else { return false };
-    let reader = ichor_rules::DirectReader::new(client.clone());
+    let reader = ichor_k8s::DirectReader::new(client.clone());
     let mut pods = machine
         .status
         .as_ref()

@@ -10,8 +10,8 @@ use ichor_api::conditions::RolloutReason::{HealthCheckFailed, HealthCheckForbidd
 use ichor_api::rollout::HealthCheck;
 use ichor_gates::expression::EvaluationError;
 use ichor_gates::health::{Collection, HealthCheckError, compile};
-use ichor_rules::shell::Command;
-use ichor_rules::text::printable;
+use ichor_text::printable;
+use ichor_text::shell::Command;
 use kube::Client;
 use kube::api::{Api, DynamicObject, ListParams};
 use serde_json::json;

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ichor_api::TalosCluster;
+use ichor_k8s::reader::ReadError;
 use ichor_rules::drain::is_agent_pod;
-use ichor_rules::reader::ReadError;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::workloads::NOT_TERMINATED;

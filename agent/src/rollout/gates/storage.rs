@@ -6,10 +6,10 @@ use crate::engine::Blocked;
 use ichor_api::conditions::RolloutReason::{StorageRecovering, StorageUnknown};
 use ichor_api::names::SKIP_STORAGE_WAIT;
 use ichor_api::{TalosCluster, TalosOperation};
-use ichor_rules::DirectReader;
-use ichor_rules::local_data::{Recovery, Unrecovered};
-use ichor_rules::shell::Command;
-use ichor_rules::text::printable;
+use ichor_k8s::DirectReader;
+use ichor_storage::{Recovery, Unrecovered};
+use ichor_text::printable;
+use ichor_text::shell::Command;
 use kube::{Client, ResourceExt as _};
 
 /// One reading of Longhorn, Ceph and Mayastor.

@@ -4,7 +4,7 @@ use crate::engine::Blocked;
 use ichor_api::TalosCluster;
 use ichor_api::conditions::RolloutReason::{RolloutPaused, WindowClosed};
 use ichor_gates::window::closed_until;
-use ichor_rules::shell::Command;
+use ichor_text::shell::Command;
 use jiff::Timestamp;
 use kube::ResourceExt as _;
 

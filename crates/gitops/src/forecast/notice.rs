@@ -3,8 +3,8 @@
 //! The messages say "source" and "revision" because the source may be a chart, an OCI artifact or
 //! a version range, which a commit alone does not change.
 
-use ichor_rules::shell::Command;
-use ichor_rules::text::printable;
+use ichor_text::printable;
+use ichor_text::shell::Command;
 use serde_json::Value;
 
 use super::flux::{RESOURCE_SET_RECONCILE, spoken};

@@ -1,6 +1,6 @@
 //! Finds the Argo CD Application that owns an object, from its tracking annotation or label.
 
-use ichor_rules::reader::is_object_name;
+use ichor_k8s::reader::is_object_name;
 use serde_json::Value;
 
 use super::{

@@ -1,6 +1,6 @@
 //! Finds the Flux object that owns an object, from its labels and the owner's inventory.
 
-use ichor_rules::reader::is_object_name;
+use ichor_k8s::reader::is_object_name;
 use serde_json::Value;
 
 use super::{

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
-use ichor_rules::reader::{DirectReader, Foreign, ForeignKind};
+use ichor_k8s::reader::{DirectReader, Foreign, ForeignKind};
 use serde_json::Value;
 
 use super::{CannotTell, FluxKind, Next, Subject, TrackingDecision, decide};

@@ -10,8 +10,8 @@ use ichor_api::machine::{BootChange, ConfigurationEntry, EntryState};
 use ichor_api::operation::{NodeAction, OperationPhase};
 use ichor_api::{ConditionStatus, TalosMachine, TalosOperation};
 use ichor_rules::count::{counts_as_approved, recorded_as_no_voter};
-use ichor_rules::shell::Command;
 use ichor_rules::unique::is_of_one_cluster;
+use ichor_text::shell::Command;
 use kube::ResourceExt as _;
 
 use super::{in_flight, is_reverting, is_superseded, last_working};

@@ -8,7 +8,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::core::{Selector, SelectorExt as _};
 
 use super::Operator;
-use crate::text::{count, printable};
+use ichor_text::{count, printable};
 
 /// Whether the pod is Ready, which a PodDisruptionBudget counts as healthy.
 pub fn is_ready(pod: &Pod) -> bool {

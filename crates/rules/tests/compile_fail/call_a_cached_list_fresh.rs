@@ -1,5 +1,5 @@
 use ichor_api::TalosMachine;
-use ichor_rules::reader::FreshMachines;
+use ichor_k8s::reader::FreshMachines;
 
 fn fresh(cached: Vec<TalosMachine>) -> FreshMachines {
     FreshMachines(cached)

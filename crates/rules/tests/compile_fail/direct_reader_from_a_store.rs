@@ -1,5 +1,5 @@
 use ichor_api::TalosMachine;
-use ichor_rules::DirectReader;
+use ichor_k8s::DirectReader;
 use kube::runtime::reflector::Store;
 
 fn reader(cache: Store<TalosMachine>) -> DirectReader {

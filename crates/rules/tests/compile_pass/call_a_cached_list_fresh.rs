@@ -1,5 +1,5 @@
-use ichor_rules::DirectReader;
-use ichor_rules::reader::{FreshMachines, ReadError};
+use ichor_k8s::DirectReader;
+use ichor_k8s::reader::{FreshMachines, ReadError};
 
 async fn fresh(reader: &DirectReader) -> Result<FreshMachines, ReadError> {
     reader.machines_of("default", "demo").await

@@ -1,4 +1,4 @@
-use ichor_rules::DirectReader;
+use ichor_k8s::DirectReader;
 use kube::Client;
 
 fn reader(client: Client) -> DirectReader {

@@ -1,9 +1,9 @@
-use ichor_rules::count::Basis;
-use ichor_rules::{DirectReader, count_approved};
+use ichor_k8s::DirectReader;
+use ichor_rules::count::{Basis, count};
 
 async fn ask(reader: &DirectReader) -> usize {
-    let counted = count_approved(reader, "default", "demo", "cp-1", Basis::Admission).await;
-    counted.map_or(0, |counted| counted.n())
+    let machines = reader.machines_of("default", "demo").await;
+    machines.map_or(0, |machines| count(&machines, "cp-1", Basis::Admission).n())
 }
 
 fn main() {}

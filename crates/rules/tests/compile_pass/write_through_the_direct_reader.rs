@@ -1,4 +1,4 @@
-use ichor_rules::DirectReader;
+use ichor_k8s::DirectReader;
 
 fn writer(reader: &DirectReader) -> DirectReader {
     reader.clone()

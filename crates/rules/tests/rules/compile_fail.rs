@@ -48,7 +48,7 @@ impl<T: serde::Serialize> Is<u64> for T {}
 #[test]
 fn count_cannot_be_cloned_or_serialized() {
     <ichor_rules::ApprovedControlPlanes as Is<_>>::no_copy_and_no_stored_value();
-    <ichor_rules::reader::FreshMachines as Is<_>>::no_copy_and_no_stored_value();
+    <ichor_k8s::reader::FreshMachines as Is<_>>::no_copy_and_no_stored_value();
 }
 
 fn programs(folder: &str) -> BTreeSet<String> {

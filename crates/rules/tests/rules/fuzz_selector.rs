@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use ichor_rules::drain::LabelQuery;
-use ichor_rules::text::is_unprintable;
+use ichor_text::is_unprintable;
 use kube::core::{Expression, SelectorExt as _};
 use regex::Regex;
 

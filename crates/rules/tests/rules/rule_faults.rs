@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ichor_api::cluster::AlarmKind;
-use ichor_rules::count::{Basis, count_approved};
+use ichor_k8s::DirectReader;
 use ichor_rules::deletion::{TargetHealth, declared_count, quorum};
 use ichor_rules::etcd::{
     Alarm, Health, ListedMember, LiveEtcd, Members, NodeReport, Target, away, live_etcd,
@@ -12,7 +12,7 @@ use ichor_rules::etcd::{
 };
 use ichor_rules::owners::Contested;
 use ichor_rules::transition::{may_disrupt, transitioning};
-use ichor_rules::{Check, DirectReader, Verdict};
+use ichor_rules::{Check, Verdict};
 
 use crate::oracle::{Answer, Etcd, Mem, Place};
 use crate::support;
@@ -254,7 +254,7 @@ fn failed_or_partial_list_fails_the_count() {
     for good_pages in [0, 1, 2] {
         let error = support::wait(async {
             let reader = failing(good_pages);
-            count_approved(&reader, "default", "demo", "cp-1", Basis::Admission).await
+            reader.machines_of("default", "demo").await
         })
         .unwrap_err();
         assert!(error.to_string().contains("too old"), "{error}");
@@ -271,11 +271,11 @@ fn count_times_out_if_the_api_server_hangs() {
         >();
         let client = kube::Client::new(service, support::NAMESPACE);
         let reader = DirectReader::with_deadline(client, std::time::Duration::from_millis(50));
-        count_approved(&reader, "default", "demo", "cp-1", Basis::Admission).await
+        reader.machines_of("default", "demo").await
     })
     .unwrap_err();
     assert!(
-        matches!(error, ichor_rules::reader::ReadError::Timeout { .. }),
+        matches!(error, ichor_k8s::reader::ReadError::Timeout { .. }),
         "{error}"
     );
 }

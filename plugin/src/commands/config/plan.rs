@@ -43,7 +43,7 @@ pub async fn run(
             .find(|cluster| name_of(&cluster.metadata) == name)
         else {
             return Err(Error::NotFound {
-                what: format!("TalosCluster {}", ichor_rules::text::printable(name)),
+                what: format!("TalosCluster {}", ichor_text::printable(name)),
                 namespace: session.namespace.clone(),
                 hint: resources::elsewhere(session, "status").await,
             });

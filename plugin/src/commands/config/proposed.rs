@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use ichor_api::{MachineRole, TalosCluster, TalosConfigPatch};
 use ichor_machine_config::{DocumentRules, Said, document_rules, dormancy, parse, preview_secret};
-use ichor_rules::text::{decode, printable};
+use ichor_text::{decode, printable};
 use k8s_openapi::api::core::v1::Secret;
 use serde_json::{Value, json};
 

@@ -8,9 +8,9 @@ use ichor_api::TalosOperation;
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{BlockedReason, PROGRESSING};
 use ichor_api::operation::{NodeAction, OperationPhase};
-use ichor_rules::shell::Command;
-use ichor_rules::text::printable;
 use ichor_rules::{Rule, Verdict};
+use ichor_text::printable;
+use ichor_text::shell::Command;
 use kube::api::{DeleteParams, Preconditions};
 
 use super::progress::{has_report, message};

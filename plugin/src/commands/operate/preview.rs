@@ -2,7 +2,7 @@
 
 use ichor_api::TalosOperation;
 use ichor_api::operation::NodeAction;
-use ichor_rules::text::{count, printable};
+use ichor_text::{count, printable};
 
 use super::{Operate, is_power_cycle, verb};
 use crate::cli::{DryRun, Output};

@@ -5,7 +5,7 @@ use std::time::Duration;
 use ichor_api::TalosOperation;
 use ichor_api::conditions::BlockedReason;
 use ichor_api::operation::OperationPhase;
-use ichor_rules::text::printable;
+use ichor_text::printable;
 use kube::runtime::watcher;
 
 use super::{Operate, blocked, verb};

@@ -8,7 +8,7 @@ use ichor_api::operation::{
 use ichor_api::rollout::natural_order;
 use ichor_api::target::{MachineSelector, MachineTarget, SelectorOperator, SelectorRequirement};
 use ichor_api::{MachineRole, TalosMachine, TalosOperationSpec};
-use ichor_rules::shell::Command;
+use ichor_text::shell::Command;
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Api, ListParams};
 

@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use ichor_api::{TalosMachine, names};
-use ichor_rules::shell::Command;
+use ichor_text::shell::Command;
 use kube::api::{Api, DeleteParams, Patch, PatchParams, Preconditions};
 use serde_json::json;
 

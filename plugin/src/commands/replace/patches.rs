@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason};
 use ichor_api::{ConditionStatus, TalosMachine};
 use ichor_machine_config::wanted;
-use ichor_rules::text::printable;
+use ichor_text::printable;
 
 use crate::commands::config;
 use crate::error::Error;

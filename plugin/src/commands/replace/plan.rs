@@ -3,8 +3,8 @@
 use ichor_api::TalosMachine;
 use ichor_api::conditions::{BlockedReason, JOINING};
 use ichor_rules::count::counts_as_approved;
-use ichor_rules::shell::Command;
 use ichor_rules::{Rule, Verdict};
+use ichor_text::shell::Command;
 use serde::Serialize;
 
 use super::{check_pair, in_maintenance, is_dead, is_well, require_unmanaged, was_wiped};

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use ichor_api::conditions::JOINING;
 use ichor_api::machine::RejoinCheck;
 use ichor_api::{TalosMachine, names};
-use ichor_rules::text::printable;
+use ichor_text::printable;
 use serde_json::json;
 
 use super::in_maintenance;

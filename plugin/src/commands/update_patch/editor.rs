@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use ichor_rules::shell::Command;
+use ichor_text::shell::Command;
 
 use crate::error::Error;
 use crate::io::Env;

@@ -4,7 +4,7 @@ use futures::{TryStreamExt as _, stream};
 use ichor_api::conditions::UpgradeReason as Reason;
 use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
-use ichor_rules::text::printable;
+use ichor_text::printable;
 use kube::runtime::watcher::Config;
 use kube::{Api, Resource};
 

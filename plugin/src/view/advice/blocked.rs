@@ -2,7 +2,7 @@
 
 use ichor_api::conditions::{BlockedReason as Reason, REMOVAL};
 use ichor_api::{MachineRole, TalosMachine, names};
-use ichor_rules::shell::Command;
+use ichor_text::shell::Command;
 use serde_json::json;
 
 use super::{Advice, Advisor, annotate, ichor, pending};

@@ -6,7 +6,7 @@ use ichor_api::conditions::{
     BlockedReason as Reason, ClusterReason, READY, TransitioningReason, UpgradeReason,
 };
 use ichor_api::{ConditionStatus, MachineRole, TalosCluster, names};
-use ichor_rules::shell::Command;
+use ichor_text::shell::Command;
 use serde_json::json;
 
 use super::{AUTOMATIC, Advice, Advisor, pending, talosctl, wipe};

@@ -9,7 +9,7 @@ use ichor_api::conditions::{
 };
 use ichor_api::{MachineRole, TalosMachine, names};
 use ichor_rules::owners::{assigned_member_id, member_id_of};
-use ichor_rules::shell::Command;
+use ichor_text::shell::Command;
 
 use super::machine::ready_reason;
 use super::{Advice, Advisor, ichor, pending, talosctl};

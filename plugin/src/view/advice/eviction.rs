@@ -2,7 +2,7 @@
 
 use ichor_api::machine::DrainPodStatus;
 use ichor_rules::drain::Operator;
-use ichor_rules::shell::Command;
+use ichor_text::shell::Command;
 use serde_json::json;
 
 use super::Advice;

@@ -5,7 +5,7 @@ use ichor_api::conditions::{
 };
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, names};
 use ichor_machine_config::boot::reboot_command;
-use ichor_rules::shell::Command;
+use ichor_text::shell::Command;
 
 use super::etcd::{has_left_etcd, rejoin};
 use super::{AUTOMATIC, Advice, Advisor, EDIT_THE_PATCH, annotate, ichor, is_ready, talosctl};

@@ -3,7 +3,7 @@
 use ichor_api::conditions::MachineReadyReason as Ready;
 use ichor_api::{MachineRole, TalosMachine};
 use ichor_rules::count::counts_as_approved;
-use ichor_rules::shell::Command;
+use ichor_text::shell::Command;
 use serde_json::json;
 
 use super::etcd::{has_left_etcd, rejoin};

@@ -3,7 +3,7 @@
 use ichor_api::TalosOperation;
 use ichor_api::conditions::{BlockedReason as Reason, RolloutReason};
 use ichor_api::operation::OperationPhase;
-use ichor_rules::shell::Command;
+use ichor_text::shell::Command;
 
 use super::machine::ready_reason;
 use super::{Advice, Advisor, ichor};

@@ -3,7 +3,7 @@
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{RESTORED, RestoredReason};
 use ichor_api::restore::{HeldWork, HeldWorkKind};
-use ichor_rules::shell::Command;
+use ichor_text::shell::Command;
 use serde_json::json;
 
 use super::{Advice, Advisor, ichor};

@@ -3,7 +3,7 @@
 use ichor_api::conditions::RolloutReason as Reason;
 use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosCluster, TalosOperation, names};
-use ichor_rules::shell::Command;
+use ichor_text::shell::Command;
 use serde_json::json;
 
 use super::{AUTOMATIC, Advice, Advisor, ichor};

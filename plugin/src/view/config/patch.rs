@@ -5,7 +5,7 @@ use ichor_api::conditions::{ConfigurationReason, PatchReason, READY};
 use ichor_api::config_patch::{PatchState, PatchedMachine};
 use ichor_api::{TalosConfigPatch, TalosMachine};
 use ichor_machine_config::boot::reboot_command;
-use ichor_rules::shell::Command;
+use ichor_text::shell::Command;
 use serde::Serialize;
 
 use crate::format::{Format, escaped};

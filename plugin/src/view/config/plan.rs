@@ -1,7 +1,7 @@
 //! Renders `config plan`: the machines that each patch reaches, and how each path is applied.
 
 use ichor_machine_config::{Class, Entry, Risk};
-use ichor_rules::text::count;
+use ichor_text::count;
 use serde::Serialize;
 
 use crate::format::{abridged, escaped};

@@ -1,7 +1,7 @@
 //! Checks that each cluster with `spec.backup` has a recent verified backup.
 
 use ichor_api::TalosCluster;
-use ichor_rules::shell::Command;
+use ichor_text::shell::Command;
 
 use super::{Check, Found, State, check, wrong};
 use crate::age::Clock;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use ichor_api::TalosCluster;
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{ClusterReason, READY};
-use ichor_rules::shell::Command;
+use ichor_text::shell::Command;
 use serde_json::Value;
 
 use super::{

@@ -2,7 +2,7 @@
 
 use ichor_api::names;
 use ichor_api::rollout::HealthCheck;
-use ichor_rules::shell::Command;
+use ichor_text::shell::Command;
 
 use super::{Check, Found, State, check, wrong};
 

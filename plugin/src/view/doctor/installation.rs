@@ -1,7 +1,7 @@
 //! Checks that the agent, the CRDs and the roles are installed and match the plugin's version.
 
 use ichor_api::names;
-use ichor_rules::text::printable;
+use ichor_text::printable;
 use k8s_openapi::api::apps::v1::Deployment;
 use serde_json::Value;
 

@@ -3,7 +3,7 @@
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{MachineReadyReason, READY};
 use ichor_api::{ConditionStatus, TalosMachine};
-use ichor_rules::shell::Command;
+use ichor_text::shell::Command;
 
 use super::{Check, Found, RELOAD, State, check, is_recent, starting, wrong};
 use crate::age::Clock;

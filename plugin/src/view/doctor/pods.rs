@@ -1,6 +1,6 @@
 //! Explains why Ichor's own pods are not ready.
 
-use ichor_rules::shell::Command;
+use ichor_text::shell::Command;
 use k8s_openapi::api::core::v1::{Node, Pod, PodCondition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 

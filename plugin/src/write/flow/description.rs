@@ -6,7 +6,7 @@
 use std::fmt::Write as _;
 
 use ichor_gitops::forecast::{Forecast, Outcome};
-use ichor_rules::shell::Command;
+use ichor_text::shell::Command;
 use serde_json::Value;
 
 use super::Run;

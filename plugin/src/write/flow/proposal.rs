@@ -2,7 +2,7 @@
 
 use ichor_gitops::forecast::{self, Forecast, InGit, Owner, forecast};
 use ichor_gitops::tracking::Answer;
-use ichor_rules::text::printable;
+use ichor_text::printable;
 use serde_json::{Value, json};
 
 use super::{Finished, Run};

@@ -2,7 +2,7 @@
 
 use ichor_gitops::repository;
 use ichor_gitops::tracking::{CannotTell, Tracking};
-use ichor_rules::text::printable;
+use ichor_text::printable;
 
 use super::{Action, Edit, Snapshot};
 

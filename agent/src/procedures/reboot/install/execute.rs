@@ -4,7 +4,7 @@ use ichor_api::common::one_line;
 use ichor_api::installation::InstallationState;
 use ichor_api::operation::OperationPhase::{Paused, Pending, Running};
 use ichor_api::{TalosMachine, TalosMachineStatus};
-use ichor_rules::text::printable;
+use ichor_text::printable;
 use kube::{Api, ResourceExt as _};
 
 use super::decide::{Evidence, InstallStep};

@@ -4,8 +4,8 @@ use ichor_api::TalosMachine;
 use ichor_api::common::{MESSAGE, one_line};
 use ichor_api::conditions::BlockedReason;
 use ichor_api::installation::{InstallReason, Installation, InstallationState};
-use ichor_rules::shell::Command;
-use ichor_rules::text::printable;
+use ichor_text::printable;
+use ichor_text::shell::Command;
 use kube::ResourceExt as _;
 
 use crate::engine::Blocked;

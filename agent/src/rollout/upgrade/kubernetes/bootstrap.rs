@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use ichor_api::TalosCluster;
 use ichor_api::kubernetes::{UnappliedManifest, UnappliedReason};
-use ichor_rules::text::printable;
 use ichor_talos::{CallError, TalosClient};
+use ichor_text::printable;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::{DynamicObject, Patch, PatchParams};
 use kube::core::GroupVersionKind;

@@ -3,7 +3,7 @@
 use ichor_api::kubernetes::UnappliedManifest;
 use ichor_api::operation::OperationPhase::{Complete, Paused, Running};
 use ichor_rules::deletion::list;
-use ichor_rules::text::count;
+use ichor_text::count;
 use kube::ResourceExt as _;
 
 use super::{Stop, Upgrade, end};

@@ -8,9 +8,9 @@ use ichor_api::kubernetes::KubernetesReason::{
     ImageUnavailable, PullingImages, RemovedFeatureInUse,
 };
 use ichor_api::operation::OperationPhase::Pending;
-use ichor_rules::DirectReader;
-use ichor_rules::shell::Command;
-use ichor_rules::text::{count, printable};
+use ichor_k8s::DirectReader;
+use ichor_text::shell::Command;
+use ichor_text::{count, printable};
 use ichor_upgrade::kubernetes::{Component, image_version, removed};
 use ichor_upgrade::{Version, check_kubernetes};
 use k8s_openapi::api::core::v1::Node;

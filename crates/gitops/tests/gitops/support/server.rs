@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use http::{Request, Response};
-use ichor_rules::DirectReader;
+use ichor_k8s::DirectReader;
 use kube::Client;
 use kube::client::Body;
 use serde_json::{Value, json};

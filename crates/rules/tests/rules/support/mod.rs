@@ -10,8 +10,9 @@ use ichor_api::common::{Condition, set_condition};
 use ichor_api::conditions::{BlockedReason, JOINED, READY, SCHEDULABLE};
 use ichor_api::machine::{ClusterReference, RemovalStatus, RemovalStepStatus};
 use ichor_api::{ConditionStatus, MachineRole, TalosMachine, TalosMachineSpec, names};
-use ichor_rules::count::{Basis, count_approved};
-use ichor_rules::{ApprovedControlPlanes, Check, DirectReader, Verdict};
+use ichor_k8s::DirectReader;
+use ichor_rules::count::Basis;
+use ichor_rules::{ApprovedControlPlanes, Check, Verdict};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 use kube::Client;
@@ -296,9 +297,8 @@ pub fn count(records: &[Record], target: &str, place: Place<'_>) -> ApprovedCont
         let mut machines: Vec<_> = records.iter().map(|r| machine(r, CLUSTER)).collect();
         machines.insert(0, machine(&control_plane("of-another-cluster"), "other"));
         let reader = DirectReader::new(list_server(machines, 2));
-        count_approved(&reader, NAMESPACE, CLUSTER, target, basis(place))
-            .await
-            .unwrap()
+        let read = reader.machines_with_role(NAMESPACE, CLUSTER, MachineRole::ControlPlane);
+        ichor_rules::count::count(&read.await.unwrap(), target, basis(place))
     })
 }
 

@@ -10,7 +10,7 @@ use serde_json::Value;
 use std::fmt::Debug;
 use std::time::Duration;
 
-use crate::text::printable;
+use ichor_text::printable;
 
 /// The page size for lists, large enough for the machines of a large cluster.
 const PAGE: u32 = 1000;
@@ -469,7 +469,7 @@ pub enum Foreign {
 
 /// Machines of one cluster, sorted by name.
 ///
-/// Only a [`DirectReader`] creates this type, so [`crate::count::count`] never counts from a cache.
+/// Only a [`DirectReader`] creates this type, so the quorum rules never count from a cache.
 #[derive(Debug)]
 pub struct FreshMachines(Vec<ichor_api::TalosMachine>);
 
@@ -478,13 +478,5 @@ impl std::ops::Deref for FreshMachines {
 
     fn deref(&self) -> &Self::Target {
         &self.0
-    }
-}
-
-#[cfg(test)]
-impl FreshMachines {
-    /// For unit tests of this crate only.
-    pub(crate) fn of(machines: &[ichor_api::TalosMachine]) -> Self {
-        Self(machines.to_vec())
     }
 }

@@ -1,7 +1,9 @@
 //! Suggested commands and printed text keep untrusted input as data.
 
-use ichor_rules::shell::Command;
-use ichor_rules::text::{count, is_unprintable, printable};
+#![allow(clippy::unwrap_used, reason = "test helpers")]
+
+use ichor_text::shell::Command;
+use ichor_text::{count, is_unprintable, printable};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use serde_json::json;

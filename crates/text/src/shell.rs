@@ -5,12 +5,12 @@
 
 use std::fmt::{self, Display, Write as _};
 
-use crate::text::is_unprintable;
+use crate::is_unprintable;
 
 /// A command on one line, safe to paste into a POSIX shell.
 ///
 /// ```
-/// use ichor_rules::shell::Command;
+/// use ichor_text::shell::Command;
 ///
 /// let command = Command::new("kubectl describe").object("pdb", "web$(id)").namespace("shop");
 /// assert_eq!(command.to_string(), "kubectl describe pdb 'web$(id)' -n shop");

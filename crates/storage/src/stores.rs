@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use serde_json::Value;
 
 use super::{Here, Kept, claim_of, phase_of};
-use crate::reader::ForeignKind;
+use ichor_k8s::reader::ForeignKind;
 
 /// A store that keeps copies of a volume on several machines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -13,10 +13,10 @@ use ichor_api::conditions::BlockedReason;
 use ichor_api::names;
 use k8s_openapi::api::core::v1::{NodeSelectorTerm, PersistentVolume, Pod};
 
-use crate::drain::claims_of;
-use crate::shell::Command;
-use crate::text::{count, printable};
-use crate::verdict::{Check, Rule};
+use ichor_rules::drain::claims_of;
+use ichor_rules::verdict::{Check, Rule};
+use ichor_text::shell::Command;
+use ichor_text::{count, printable};
 
 pub use read::read;
 pub use stores::recovery::{Recovery, Unrecovered};

@@ -11,8 +11,8 @@ use kube::ResourceExt as _;
 use serde_json::Value;
 
 use super::{STORES, Store, ceph, full_name, pool_status, text};
-use crate::local_data::{HOSTNAME, claim_of, phase_of};
-use crate::reader::{DirectReader, ForeignKind, ReadError};
+use crate::{HOSTNAME, claim_of, phase_of};
+use ichor_k8s::reader::{DirectReader, ForeignKind, ReadError};
 
 const LONGHORN_VOLUMES: ForeignKind = ForeignKind {
     group: "longhorn.io",

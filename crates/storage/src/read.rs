@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
 
 use super::stores::{Placement, STORES, Store};
 use super::{Here, Kept, Seen, claim_of, is_anywhere, only_on, use_of};
-use crate::reader::{DirectReader, ReadError};
+use ichor_k8s::reader::{DirectReader, ReadError};
 
 /// What the Node of that name alone keeps. Resources that the reader has no permission
 /// for are listed in `unseen`. Errors: the API server does not answer as it should.

@@ -1,13 +1,16 @@
 //! Tests the `local-data` rule against an in-memory API server.
 
+#![allow(clippy::unwrap_used, reason = "test helpers")]
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use http::{Request, Response};
 use ichor_api::conditions::BlockedReason;
-use ichor_rules::local_data::{Seen, cannot_tell, local_data, read};
-use ichor_rules::reader::ReadError;
-use ichor_rules::{DirectReader, Verdict};
+use ichor_k8s::DirectReader;
+use ichor_k8s::reader::ReadError;
+use ichor_rules::Verdict;
+use ichor_storage::{Seen, cannot_tell, local_data, read};
 use jiff::{SignedDuration, Timestamp};
 use kube::Client;
 use kube::client::Body;

@@ -1,4 +1,6 @@
-//! Formats counts and untrusted text for messages.
+//! Formats counts, commands and untrusted text for messages.
+
+pub mod shell;
 
 use std::borrow::Cow;
 use std::fmt::Display;

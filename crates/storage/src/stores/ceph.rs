@@ -7,7 +7,7 @@ use kube::ResourceExt as _;
 use serde_json::Value;
 
 use super::{full_name, text};
-use crate::local_data::{HOSTNAME, Here, Kept};
+use crate::{HOSTNAME, Here, Kept};
 
 const NO_REDUNDANCY: &str = "POOL_NO_REDUNDANCY";
 
@@ -115,7 +115,7 @@ fn belongs_to(pod: &Pod, here: &Here) -> bool {
 
 /// A daemon with a PersistentVolumeClaim keeps its data there, and that volume is checked separately.
 fn has_claim(pod: &Pod) -> bool {
-    crate::drain::claims_of(pod).next().is_some()
+    ichor_rules::drain::claims_of(pod).next().is_some()
 }
 
 pub(super) fn is_ready(pod: &Pod) -> bool {

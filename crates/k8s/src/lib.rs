@@ -1,0 +1,7 @@
+//! Access to the Kubernetes API that the agent, the webhook and the plugin share.
+
+pub mod connect;
+pub mod event;
+pub mod reader;
+
+pub use reader::DirectReader;
