@@ -7,6 +7,8 @@ mod machine;
 mod operation;
 mod reset;
 
+pub use self::backup::Retries;
+
 use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
 //! Checks that each layer imports only lower layers, and that procedures do not import each other.
+//! All layers share `state`.
 
 use std::path::Path;
 
@@ -34,7 +35,7 @@ fn violations(module: &[&str], source: &str) -> Vec<String> {
                 name => target.push(name),
             }
         }
-        rank(target[0]).is_none_or(|rank| rank > own)
+        (target[0] != "state" && rank(target[0]).is_none_or(|rank| rank > own))
             || (module[0] == "procedures"
                 && target[0] == module[0]
                 && target.get(1) != module.get(1))

@@ -13,6 +13,7 @@ pub mod restore;
 mod rollout;
 pub mod run;
 mod runtime;
+mod state;
 
 pub use leading::lead;
 pub use procedures::remove;

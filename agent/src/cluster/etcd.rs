@@ -19,7 +19,7 @@ use ichor_talos::maintenance;
 use ichor_talos::model::{EtcdAlarm, EtcdMember};
 
 use crate::runtime::commands::talosctl;
-use crate::runtime::context::{Context, ObjectState, talos_options};
+use crate::runtime::context::{Context, talos_options};
 use crate::runtime::settings::Settings;
 use crate::runtime::timers::Timers;
 
@@ -58,23 +58,21 @@ impl Observation {
 }
 
 /// How long each member of one etcd has been unhealthy, and how long it has had no leader.
-struct EtcdTimers {
+pub struct EtcdTimers {
     unhealthy: Timers<u64>,
     no_leader: Timers<()>,
     quorum_lost_after: Duration,
 }
 
-impl ObjectState for EtcdTimers {
-    fn new(settings: &Settings) -> Self {
+impl EtcdTimers {
+    pub fn new(settings: &Settings) -> Self {
         Self {
             unhealthy: Timers::new(settings.timer_gap()),
             no_leader: Timers::new(settings.timer_gap()),
             quorum_lost_after: settings.quorum_lost_after,
         }
     }
-}
 
-impl EtcdTimers {
     fn note(&mut self, observation: &mut Observation, now: Duration) {
         match &mut observation.live {
             LiveEtcd::Listed(members) => {
@@ -102,14 +100,14 @@ impl EtcdTimers {
 
 /// Advances the cluster's timers, and marks `observation` if quorum is lost.
 pub async fn note(ctx: &Context, cluster_uid: &str, observation: &mut Observation) {
-    let timers = ctx.state::<EtcdTimers>(cluster_uid);
-    timers.lock().await.note(observation, ctx.clock.now());
+    let cluster = ctx.cluster_state(cluster_uid);
+    cluster.etcd.lock().await.note(observation, ctx.clock.now());
 }
 
 /// Whether `member` has been unhealthy for long enough to count as failed.
 pub async fn has_failed(ctx: &Context, cluster_uid: &str, member: u64) -> bool {
-    let timers = ctx.state::<EtcdTimers>(cluster_uid);
-    timers.lock().await.unhealthy.lasted(&member) >= Some(ctx.settings.unhealthy_after)
+    let cluster = ctx.cluster_state(cluster_uid);
+    cluster.etcd.lock().await.unhealthy.lasted(&member) >= Some(ctx.settings.unhealthy_after)
 }
 
 /// Whether members of this cluster's etcd were ever recorded.

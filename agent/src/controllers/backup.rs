@@ -22,26 +22,19 @@ use self::failure::Failure;
 use self::status::Outcome;
 use super::{changed, drive, on_error, pass, watched};
 use crate::cluster::error::PassError;
-use crate::runtime::context::{Context, ObjectState};
+use crate::runtime::context::{Context};
 use crate::runtime::settings::Settings;
 use crate::runtime::time;
 
 /// How often the bucket is listed while no backup is due.
 const REFRESH: Duration = Duration::from_hours(1);
 
-/// The consecutive failures of a schedule or an operation. Whoever uses a cluster's bucket locks
-/// the cluster's instance.
+/// The consecutive failures of a schedule or an operation.
 #[derive(Default)]
-struct Retries {
+pub struct Retries {
     failures: u32,
     not_before: Duration,
     generation: Option<i64>,
-}
-
-impl ObjectState for Retries {
-    fn new(_: &Settings) -> Self {
-        Self::default()
-    }
 }
 
 impl Retries {
@@ -87,8 +80,8 @@ async fn reconcile(ctx: &Context, cached: &TalosCluster) -> Result<Option<Durati
     if cached.spec.backup.is_none() && !has_status {
         return Ok(None);
     }
-    let state = ctx.state::<Retries>(&cached.uid().unwrap_or_default());
-    let mut retries = state.lock().await;
+    let state = ctx.cluster_state(&cached.uid().unwrap_or_default());
+    let mut retries = state.backups.lock().await;
     let Some(cluster) = reread(ctx, cached).await?.filter(|c| !c.is_torn_down()) else {
         return Ok(None);
     };

@@ -2,19 +2,16 @@
 
 use std::time::Duration;
 
-use crate::runtime::context::ObjectState;
 use crate::runtime::settings::Settings;
 use crate::runtime::timers::Timers;
 
 pub struct Backoff(Timers<()>);
 
-impl ObjectState for Backoff {
-    fn new(settings: &Settings) -> Self {
+impl Backoff {
+    pub fn new(settings: &Settings) -> Self {
         Self(Timers::new(settings.retry * 2 + settings.etcd_deadline))
     }
-}
 
-impl Backoff {
     /// The delay until the next attempt: as long as the work has been blocked, up to `--retry`.
     pub fn next(&mut self, settings: &Settings, now: Duration) -> Duration {
         let blocked = self.0.note(&(), true, now).unwrap_or_default();

@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::Pod;
 
 use super::own_pods::has_terminated;
 use crate::cluster::facts::IntentFacts;
-use crate::runtime::context::{Context, ObjectState};
+use crate::runtime::context::{Context};
 use crate::runtime::settings::Settings;
 use crate::runtime::time::deadline;
 use ichor_api::machine::Sender;
@@ -72,12 +72,6 @@ pub struct IntentLog {
     pub accepted: Option<String>,
     /// How many consecutive permits expired before their call was sent.
     pub(super) stale_permits: u32,
-}
-
-impl ObjectState for IntentLog {
-    fn new(_: &Settings) -> Self {
-        Self::default()
-    }
 }
 
 impl IntentLog {

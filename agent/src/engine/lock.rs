@@ -14,7 +14,7 @@ use ichor_lock::{
 use super::share::Share;
 use crate::cluster::restore::{self, Hold};
 use crate::engine::view::ClusterView;
-use crate::runtime::context::{Context, ObjectState};
+use crate::runtime::context::{Context};
 use crate::runtime::settings::Settings;
 use crate::runtime::time::minutes;
 
@@ -25,8 +25,8 @@ pub struct LockState {
     pub(super) may_be_named: bool,
 }
 
-impl ObjectState for LockState {
-    fn new(_: &Settings) -> Self {
+impl Default for LockState {
+    fn default() -> Self {
         Self {
             held: None,
             may_be_named: true,
@@ -197,7 +197,7 @@ async fn leave_lease(
 
 /// Hands over every lock that this process holds to the next leader.
 pub async fn hand_over(ctx: &Context) {
-    let each = ctx.states::<LockState>().into_iter().map(async |state| {
+    let each = ctx.states.locks().into_iter().map(async |state| {
         let lock = state.lock().await.held.take().and_then(Share::into_last);
         if let Some(handover) = lock.map(DisruptiveLock::into_handover)
             && let Err(error) = handover.attempt().await

@@ -18,8 +18,10 @@ mod share;
 pub mod steps;
 mod view;
 
+pub use backoff::Backoff;
 pub use blocked::Blocked;
 pub use own_pods::is_rescheduled;
+pub use share::Pool;
 use std::time::Duration;
 
 /// What follows a pass.

@@ -10,7 +10,7 @@ use crate::cluster::activity;
 use crate::cluster::error::PassError;
 use crate::cluster::key::Key;
 use crate::engine::abandoned::vanished_holder;
-use crate::runtime::context::{Context, part_key};
+use crate::runtime::context::Context;
 use ichor_api::machine::ConfigurationEntry;
 use ichor_machine_config::on_record;
 
@@ -26,7 +26,7 @@ pub async fn clear_vanished(
     let Some(holder) = vanished_holder(cluster, machines, seen).or(operation) else {
         return;
     };
-    for state in ctx.states::<LockState>() {
+    for state in ctx.states.locks() {
         if let Ok(mut state) = state.try_lock()
             && let Some(share) = state
                 .held
@@ -119,12 +119,12 @@ pub async fn forgotten_intent(
     if !is_over(ctx, &operation).await {
         return Ok(false);
     }
-    let part = part_key(&operation.uid, &key.name);
-    let (intents, now) = (ctx.state::<IntentLog>(&part), ctx.clock.now());
-    let facts = intents.lock().await.observe(ctx, machine, now).await?;
+    let target = ctx.target_state(&operation.uid, &key.name);
+    let mut intents = target.engine.intents.lock().await;
+    let facts = intents.observe(ctx, machine, ctx.clock.now()).await?;
     let over = facts.is_some_and(|intent| intent.settle_due && !intent.sender_may_live);
     if over {
-        ctx.forget(&part);
+        ctx.forget(&operation.uid);
     }
     Ok(over)
 }

@@ -3,7 +3,7 @@
 use super::Outcome;
 use super::steps::Run;
 use crate::cluster::error::PassError;
-use crate::runtime::context::{Context, ObjectState};
+use crate::runtime::context::{Context};
 use crate::runtime::errors::is_conflict;
 
 /// After this many passes without a wait, a procedure returns to its controller.
@@ -11,7 +11,7 @@ const PASS_LIMIT: usize = 64;
 
 /// Disruptive work on one machine.
 pub trait Procedure: Sync {
-    type State: ObjectState;
+    type State: Send + Sync;
     /// The facts for one decision, and the objects and connections to act on.
     type Observed: Send + Sync;
     type Step: std::fmt::Debug + Send;

@@ -7,7 +7,7 @@ use ichor_talos::{CallError, TalosClient};
 use tokio::sync::OwnedMutexGuard;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::runtime::context::{Context, ObjectState, part_key};
+use crate::runtime::context::{Context};
 use crate::runtime::settings::Settings;
 
 /// Talos deletes an unused image after about an hour.
@@ -31,12 +31,6 @@ pub struct Pull {
     last: Option<(Duration, Pulled)>,
 }
 
-impl ObjectState for Pull {
-    fn new(_: &Settings) -> Self {
-        Self::default()
-    }
-}
-
 impl Pull {
     /// An operation's pull of `images` on `machine`. Its pull of other images is canceled.
     pub async fn of(
@@ -45,10 +39,8 @@ impl Pull {
         machine: &str,
         images: Vec<(String, Namespace)>,
     ) -> OwnedMutexGuard<Self> {
-        let mut pull = ctx
-            .state::<Self>(&part_key(operation_uid, machine))
-            .lock_owned()
-            .await;
+        let pull = ctx.target_state(operation_uid, machine).pull.clone();
+        let mut pull = pull.lock_owned().await;
         if pull.images != images {
             *pull = Self {
                 images,

@@ -18,13 +18,13 @@ use super::steps::Run;
 use crate::cluster::error::PassError;
 use crate::cluster::restore;
 use crate::cluster::status::write;
-use crate::runtime::context::{Context, ObjectState};
+use crate::runtime::context::{Context};
 use crate::runtime::failpoint;
 use crate::runtime::settings::Settings;
 
 /// An irreversible call. `before` is the observation on which it was decided.
 pub(crate) trait Request: Sync {
-    type State: ObjectState;
+    type State: Send + Sync;
     type Observed: Send + Sync;
     /// The connection and the payload.
     type Ready: Send;

@@ -7,7 +7,6 @@ use std::sync::{Arc, Weak};
 use ichor_lock::{DisruptiveLock, HeldLock as _, LockWatch};
 use tokio::sync::{Mutex, MutexGuard};
 
-use crate::runtime::context::ObjectState;
 use crate::runtime::settings::Settings;
 
 pub(super) struct Share {
@@ -35,16 +34,11 @@ impl Share {
 }
 
 /// Where a machine finds the lock that its operation already holds.
-pub(super) struct Pool(Option<(Weak<Mutex<DisruptiveLock>>, LockWatch)>);
-
-impl ObjectState for Pool {
-    fn new(_: &Settings) -> Self {
-        Self(None)
-    }
-}
+#[derive(Default)]
+pub struct Pool(Option<(Weak<Mutex<DisruptiveLock>>, LockWatch)>);
 
 impl Pool {
-    pub fn offer(&mut self, share: &Share) {
+    pub(super) fn offer(&mut self, share: &Share) {
         self.0 = Some((Arc::downgrade(&share.lock), share.watch.clone()));
     }
 
@@ -52,7 +46,7 @@ impl Pool {
         self.0.as_ref().is_some_and(|(_, watch)| !watch.is_lost())
     }
 
-    pub fn join(&self) -> Option<Share> {
+    pub(super) fn join(&self) -> Option<Share> {
         let (lock, watch) = self.0.as_ref().filter(|_| self.is_held())?;
         Some(Share {
             lock: lock.upgrade()?,

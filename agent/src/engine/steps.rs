@@ -1,13 +1,13 @@
 //! The steps that lock, block, wait and settle. The procedure supplies the status write as `report`.
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ichor_api::TalosMachine;
 use ichor_api::machine::TalosMachineStatus;
 use ichor_lock::{AcquireError, DisruptiveLock, Operation};
 use ichor_talos::TalosClient;
-use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio::sync::OwnedMutexGuard;
 
 use super::Outcome;
 use super::backoff::Backoff;
@@ -17,8 +17,10 @@ use super::lock::{self, LockState, Refused};
 use super::share::{Pool, Share};
 use crate::cluster::error::PassError;
 use crate::cluster::facts::DrainFact;
+use crate::cluster::key::Key;
+use crate::state::{EngineState, MachineState, Slot, TargetState};
 use crate::cluster::status::write;
-use crate::runtime::context::{Context, ObjectState, part_key};
+use crate::runtime::context::{Context};
 use crate::runtime::waiters::{Priority, Ticket};
 use ichor_api::conditions::BlockedReason;
 use ichor_rules::{Check, Rule};
@@ -32,8 +34,8 @@ pub struct Run<S> {
     pub state: OwnedMutexGuard<S>,
     backoff: OwnedMutexGuard<Backoff>,
     /// Set if several machines share the lock.
-    pool: Option<Arc<Mutex<Pool>>>,
-    /// The key of this state, which tells the machines of one operation apart.
+    pool: Option<Slot<Pool>>,
+    /// Tells the machines of one operation apart in the queue for the lock.
     part: String,
     /// Whether the current pass has asked for the lock, and has to wait for it.
     pub(super) is_waiting: bool,
@@ -49,43 +51,65 @@ pub enum WhileWaiting {
     },
 }
 
-impl<S: ObjectState> Run<S> {
-    pub async fn open(ctx: &Context, operation: Operation, cluster: &str) -> Self {
-        Self::open_at(ctx, &operation.uid.clone(), operation, cluster).await
-    }
-
-    /// Opens an operation whose machines share its lock.
-    pub async fn open_shared(ctx: &Context, operation: Operation, cluster: &str) -> Self {
-        let mut run = Self::open(ctx, operation, cluster).await;
-        run.pool = Some(ctx.state(&run.operation.uid));
+impl Run<BTreeSet<String>> {
+    /// Opens a rollout, whose machines share its lock.
+    pub async fn of_rollout(ctx: &Context, operation: Operation, cluster: &str) -> Self {
+        let state = ctx.operation_state(&operation.uid);
+        let mut run = Self::open(&state.engine, &state.sharers, operation, cluster).await;
+        run.pool = Some(state.pool.clone());
         run
     }
+}
 
-    /// Opens the state of one machine of a [shared](Self::open_shared) operation.
-    pub async fn open_machine(
+impl<S: Send + Sync> Run<S> {
+    /// Opens one procedure of a TalosMachine.
+    pub async fn of_machine(
+        ctx: &Context,
+        key: &Key,
+        purpose: &str,
+        procedure: fn(&MachineState) -> &Slot<S>,
+    ) -> Self {
+        let (state, operation) = (ctx.machine_state(&key.uid), key.operation(purpose));
+        Self::open(&state.engine, procedure(&state), operation, &key.cluster).await
+    }
+
+    /// Opens one machine of a TalosOperation.
+    pub async fn of_target(
         ctx: &Context,
         operation: Operation,
         cluster: &str,
         machine: &str,
+        procedure: fn(&TargetState) -> &Slot<S>,
     ) -> Self {
-        let mut run =
-            Self::open_at(ctx, &part_key(&operation.uid, machine), operation, cluster).await;
-        run.pool = Some(ctx.state(&run.operation.uid));
-        // Only the operation knows whether another machine needs a Lease that was left behind.
-        run.lock.may_be_named = false;
+        let state = ctx.target_state(&operation.uid, machine);
+        let mut run = Self::open(&state.engine, procedure(&state), operation, cluster).await;
+        machine.clone_into(&mut run.part);
         run
     }
 
-    async fn open_at(ctx: &Context, uid: &str, operation: Operation, cluster: &str) -> Self {
+    /// Makes the machine share the lock of its rollout.
+    pub fn in_rollout(mut self, ctx: &Context) -> Self {
+        self.pool = Some(ctx.operation_state(&self.operation.uid).pool.clone());
+        // Only the rollout knows whether another machine needs a Lease that was left behind.
+        self.lock.may_be_named = false;
+        self
+    }
+
+    async fn open(
+        engine: &EngineState,
+        state: &Slot<S>,
+        operation: Operation,
+        cluster: &str,
+    ) -> Self {
         Self {
-            lock: ctx.state(uid).lock_owned().await,
-            intents: ctx.state(uid).lock_owned().await,
-            state: ctx.state(uid).lock_owned().await,
-            backoff: ctx.state(uid).lock_owned().await,
+            lock: engine.lock.clone().lock_owned().await,
+            intents: engine.intents.clone().lock_owned().await,
+            state: state.clone().lock_owned().await,
+            backoff: engine.backoff.clone().lock_owned().await,
             cluster: cluster.to_owned(),
             operation,
             pool: None,
-            part: uid.to_owned(),
+            part: String::new(),
             is_waiting: false,
         }
     }
@@ -272,7 +296,7 @@ impl<S: ObjectState> Run<S> {
     }
 }
 
-async fn lock_pool(pool: Option<Arc<Mutex<Pool>>>) -> Option<OwnedMutexGuard<Pool>> {
+async fn lock_pool(pool: Option<Slot<Pool>>) -> Option<OwnedMutexGuard<Pool>> {
     Some(pool?.lock_owned().await)
 }
 

@@ -253,8 +253,8 @@ async fn stuck_term_is_a_fatal_error() {
     assert!(!ended(&ctx, async {}).await.0);
 
     let ctx = server.context();
-    let removal = ctx.state::<crate::engine::lock::LockState>("machine");
-    let _cannot_be_cut_off = removal.lock().await;
+    let removal = ctx.machine_state("machine");
+    let _cannot_be_cut_off = removal.engine.lock.lock().await;
     assert!(!ended(&ctx, async {}).await.0);
 }
 

@@ -5,16 +5,8 @@ use ichor_api::operation::TalosOperationStatus;
 use kube::{Api, ResourceExt as _};
 
 use crate::cluster::status::write;
-use crate::runtime::context::{Context, ObjectState};
+use crate::runtime::context::{Context};
 use crate::runtime::settings::Settings;
-
-struct Turn;
-
-impl ObjectState for Turn {
-    fn new(_: &Settings) -> Self {
-        Self
-    }
-}
 
 /// Applies `change` to the latest status. Fails with a conflict if a user's request or the pause has
 /// changed since `seen` was read, or if `is_valid` rejects the latest object.
@@ -24,10 +16,8 @@ pub async fn update(
     is_valid: impl FnOnce(&TalosOperation) -> bool,
     change: impl FnOnce(&mut TalosOperationStatus),
 ) -> kube::Result<TalosOperation> {
-    let _turn = ctx
-        .state::<Turn>(&seen.uid().unwrap_or_default())
-        .lock_owned()
-        .await;
+    let state = ctx.operation_state(&seen.uid().unwrap_or_default());
+    let _turn = state.writing.lock().await;
     let api: Api<TalosOperation> =
         Api::namespaced(ctx.client.clone(), &seen.namespace().unwrap_or_default());
     let latest = api.get(&seen.name_any()).await?;

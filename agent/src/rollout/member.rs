@@ -1,6 +1,7 @@
 //! Connects the reboot or upgrade of one machine to its operation.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use ichor_api::operation::OperationPhase::Running;
 use ichor_api::operation::{MachineReference, NodeAction, NodeOperation, TalosOperationStatus};
@@ -19,40 +20,16 @@ use crate::cluster::status::write;
 use crate::engine::Blocked;
 use crate::engine::rollout::Staging;
 use crate::engine::rollout::{BootOutcome, Checkpoint, Orders, Pause, Progress, Rollout, Subject};
-use crate::runtime::context::{Context, ObjectState, part_key};
+use crate::runtime::context::{Context};
 use crate::runtime::settings::Settings;
 use crate::runtime::time;
 use crate::runtime::timers::Timers;
+use crate::state::TargetState;
 use ichor_api::operation::OperationPhase;
 use ichor_api::reason::Reason;
 
-/// Tells the runner that a machine has taken its slot, so that the next one can be considered.
-pub struct Started(Arc<Notify>);
-
-impl ObjectState for Started {
-    fn new(_: &Settings) -> Self {
-        Self(Arc::default())
-    }
-}
-
-impl Started {
-    pub async fn of(ctx: &Context, operation_uid: &str) -> Arc<Notify> {
-        ctx.state::<Self>(operation_uid).lock().await.0.clone()
-    }
-}
-
-/// Whether the machine started as a repair, and so has passed no gate.
-struct Ungated(bool);
-
-impl ObjectState for Ungated {
-    fn new(_: &Settings) -> Self {
-        Self(false)
-    }
-}
-
-async fn ungated(ctx: &Context, subject: Subject<'_>) -> OwnedMutexGuard<Ungated> {
-    let key = part_key(&subject.operation.uid().unwrap_or_default(), subject.name);
-    ctx.state(&key).lock_owned().await
+fn target_state(ctx: &Context, subject: Subject<'_>) -> Arc<TargetState> {
+    ctx.target_state(&subject.operation.uid().unwrap_or_default(), subject.name)
 }
 
 pub struct Member;
@@ -150,7 +127,8 @@ impl Rollout for Member {
         let checked = async {
             let mut admission = Admission::read(ctx, cluster, Reads::Direct).await?;
             let start = admission.check(ctx, operation, at).await?;
-            ungated(ctx, subject).await.0 = start == Start::Repair;
+            let is_ungated = &target_state(ctx, subject).is_ungated;
+            is_ungated.store(start == Start::Repair, Ordering::Relaxed);
             let workloads = match admission
                 .survey
                 .node_of(name)
@@ -179,8 +157,8 @@ impl Rollout for Member {
             }
         })
         .await?;
-        Started::of(ctx, &operation.uid().unwrap_or_default())
-            .await
+        ctx.operation_state(&operation.uid().unwrap_or_default())
+            .started
             .notify_one();
         Ok(Ok(()))
     }
@@ -192,9 +170,10 @@ impl Rollout for Member {
         at: Checkpoint,
     ) -> Option<String> {
         let own = position(subject).filter(|_| subject.operation.is_rollout())?;
+        let is_ungated = target_state(ctx, subject).is_ungated.load(Ordering::Relaxed);
         if at == Checkpoint::BlockedDrain
             && requests::obeys_schedule(subject.operation)
-            && !ungated(ctx, subject).await.0
+            && !is_ungated
             && let Err(closed) = gates::schedule(subject.cluster?, time::now())
         {
             return Some(format!(
@@ -212,7 +191,7 @@ impl Rollout for Member {
             Err(refusal) => return Some(refusal.message),
         };
         let mut schedule = admission.schedule(subject.operation);
-        if ungated(ctx, subject).await.0 && schedule.machines[own].health == Health::Available {
+        if is_ungated && schedule.machines[own].health == Health::Available {
             return Some("the Node is Ready again, so the machine waits for its turn".to_owned());
         }
         let verdict = match at {

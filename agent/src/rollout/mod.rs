@@ -20,5 +20,8 @@ mod targets;
 mod tests;
 pub mod upgrade;
 
+pub use survey::LastNodes;
+pub use upgrade::kubernetes::AppliedManifests;
+
 pub use boot_changes::reboot_pending;
 pub(crate) use progress::{describe, works_on};

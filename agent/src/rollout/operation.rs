@@ -27,8 +27,9 @@ pub async fn run(ctx: &Context, operation: &TalosOperation) -> Result<Outcome, P
     }
     let (holder, cluster) = (lock_operation(operation), &operation.spec.cluster_ref.name);
     let outcome = if let Some(node) = &operation.spec.node {
-        let mut run = Run::open(ctx, holder.clone(), cluster).await;
-        let outcome = drive(ctx, &Reboot(&Member, &node.machine_ref.name), &mut run).await?;
+        let name = &node.machine_ref.name;
+        let mut run = Run::of_target(ctx, holder.clone(), cluster, name, |s| &s.reboot).await;
+        let outcome = drive(ctx, &Reboot(&Member, name), &mut run).await?;
         if outcome == Outcome::Gone {
             run.release(ctx).await;
         }

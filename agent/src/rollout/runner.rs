@@ -13,7 +13,7 @@ use tokio::task::{Id, JoinError, JoinSet};
 
 use super::admission::Admission;
 use super::gates::{self, Replacements};
-use super::member::{Member, Started};
+use super::member::Member;
 use super::progress::{self, entries, entry, is_active};
 use super::schedule::{Hold, Schedule, Start, State};
 use super::survey::Reads;
@@ -30,7 +30,7 @@ use crate::engine::rollout::Subject;
 use crate::engine::steps::Run;
 use crate::procedures::kubernetes::UpgradeComponents;
 use crate::procedures::reboot::{self, Reboot};
-use crate::runtime::context::{Context, ObjectState};
+use crate::runtime::context::{Context};
 use crate::runtime::errors::{chain, is_conflict};
 use crate::runtime::settings::Settings;
 use crate::runtime::time;
@@ -40,20 +40,12 @@ use ichor_api::reason::Reason;
 /// The most machines that are skipped or failed in one round.
 const BATCH: usize = 8;
 
-/// The machines that may hold a share of the lock.
-struct Sharers(BTreeSet<String>);
-
-impl ObjectState for Sharers {
-    fn new(_: &Settings) -> Self {
-        Self(BTreeSet::new())
-    }
-}
-
 type Ended = Result<Outcome, PassError>;
 
 struct Runner<'c> {
     ctx: &'c Context,
-    run: Run<Sharers>,
+    /// Its state is the machines that may hold a share of the lock.
+    run: Run<BTreeSet<String>>,
     tasks: JoinSet<Ended>,
     running: HashMap<Id, String>,
     /// When each waiting machine continues.
@@ -85,10 +77,10 @@ pub async fn run(ctx: &Context, operation: Operation, cluster: &str) -> Ended {
     {
         return Ok(Outcome::After(ctx.settings.retry));
     }
-    let started = Started::of(ctx, &operation.uid).await;
+    let state = ctx.operation_state(&operation.uid);
     let mut runner = Runner {
         ctx,
-        run: Run::open_shared(ctx, operation, cluster).await,
+        run: Run::of_rollout(ctx, operation, cluster).await,
         tasks: JoinSet::new(),
         running: HashMap::new(),
         due: HashMap::new(),
@@ -110,7 +102,7 @@ pub async fn run(ctx: &Context, operation: Operation, cluster: &str) -> Ended {
         let pause = pause.unwrap_or(Duration::MAX).min(runner.poll());
         tokio::select! {
             Some(ended) = runner.tasks.join_next_with_id() => runner.note_end(ended),
-            () = started.notified() => {}
+            () = state.started.notified() => {}
             () = tokio::time::sleep(pause) => {}
         }
         while let Some(ended) = runner.tasks.try_join_next_with_id() {
@@ -231,17 +223,12 @@ impl Runner<'_> {
 
     /// Releases the shares that failed passes have left behind.
     async fn release_idle(&mut self, which: impl Fn(&str) -> bool) {
-        for name in self.run.state.0.clone() {
+        for name in self.run.state.clone() {
             if which(&name) && !self.is_running(&name) {
-                let mut run = Run::<reboot::State>::open_machine(
-                    self.ctx,
-                    self.run.operation.clone(),
-                    &self.run.cluster,
-                    &name,
-                )
-                .await;
-                run.release(self.ctx).await;
-                self.run.state.0.remove(&name);
+                let (operation, cluster) = (self.run.operation.clone(), &self.run.cluster);
+                let run = Run::of_target(self.ctx, operation, cluster, &name, |s| &s.reboot).await;
+                run.in_rollout(self.ctx).release(self.ctx).await;
+                self.run.state.remove(&name);
             }
         }
     }
@@ -305,19 +292,19 @@ impl Runner<'_> {
         let (operation, cluster) = (self.run.operation.clone(), self.run.cluster.clone());
         let task = self.tasks.spawn(async move {
             if is_kubernetes {
-                let mut run = Run::open_machine(&ctx, operation, &cluster, &name).await;
+                let run = Run::of_target(&ctx, operation, &cluster, &name, |s| &s.kubernetes).await;
                 let procedure = UpgradeComponents {
                     rollout: &Member,
                     machine: &name,
                 };
-                return Box::pin(drive(&ctx, &procedure, &mut run)).await;
+                return Box::pin(drive(&ctx, &procedure, &mut run.in_rollout(&ctx))).await;
             }
-            let mut run = Run::open_machine(&ctx, operation, &cluster, &name).await;
-            drive(&ctx, &Reboot(&Member, &name), &mut run).await
+            let run = Run::of_target(&ctx, operation, &cluster, &name, |s| &s.reboot).await;
+            drive(&ctx, &Reboot(&Member, &name), &mut run.in_rollout(&ctx)).await
         });
         self.due.remove(machine);
         self.running.insert(task.id(), machine.to_owned());
-        self.run.state.0.insert(machine.to_owned());
+        self.run.state.insert(machine.to_owned());
     }
 
     fn note_end(&mut self, ended: Result<(Id, Ended), JoinError>) {

@@ -18,7 +18,6 @@ use crate::cluster::status::is_true;
 use crate::engine::Blocked;
 use crate::engine::rollout::Pause;
 use crate::runtime::context::Context;
-use crate::runtime::context::ObjectState;
 use crate::runtime::errors::chain;
 use crate::runtime::settings::Settings;
 use crate::runtime::time::elapsed;
@@ -39,13 +38,8 @@ pub enum Reads {
 }
 
 /// A cluster's last list of Nodes. It is reused while the machines' status agrees with it.
-struct LastNodes(Option<(Duration, Nodes)>);
-
-impl ObjectState for LastNodes {
-    fn new(_: &Settings) -> Self {
-        Self(None)
-    }
-}
+#[derive(Default)]
+pub struct LastNodes(Option<(Duration, Nodes)>);
 
 /// The machines of one cluster, by name.
 #[derive(Default)]
@@ -108,7 +102,7 @@ impl Survey {
             .kubernetes(cluster)
             .await
             .map_err(|e| unreadable(&e))?;
-        let last = ctx.state::<LastNodes>(&cluster.uid().unwrap_or_default());
+        let last = &ctx.cluster_state(&cluster.uid().unwrap_or_default()).nodes;
         if let Some((at, nodes)) = &last.lock().await.0
             && reads == Reads::Cached
             && ctx.clock.now().saturating_sub(*at) < ctx.settings.observe_worker * 10

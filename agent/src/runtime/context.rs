@@ -25,19 +25,8 @@ use crate::runtime::seal::{self, Key};
 use crate::runtime::settings::Settings;
 use crate::runtime::timers::Deaths;
 use crate::runtime::waiters::Waiters;
+use crate::state::States;
 use ichor_api::TalosOperation;
-
-/// In-memory state that belongs to one Kubernetes object. It is lost when leadership ends.
-pub trait ObjectState: Send + 'static {
-    fn new(settings: &Settings) -> Self;
-}
-
-/// The key for the state of one part of an object, such as one machine of an operation.
-pub fn part_key(uid: &str, part: &str) -> String {
-    format!("{uid}/{part}")
-}
-
-type AnyState = Arc<dyn std::any::Any + Send + Sync>;
 
 /// Shared by the controllers; cheap to clone.
 #[derive(Clone)]
@@ -76,7 +65,7 @@ pub struct Inner {
     pub operations: std::sync::OnceLock<Store<TalosOperation>>,
     /// This process's container, once its pod has reported it.
     pub container_id: std::sync::OnceLock<String>,
-    states: std::sync::Mutex<HashMap<String, Vec<AnyState>>>,
+    pub states: States,
     ended: std::sync::Mutex<HashMap<(String, String), String>>,
     teardowns: Mutex<HashMap<String, Duration>>,
     deaths: std::sync::Mutex<Deaths>,
@@ -147,36 +136,13 @@ impl Context {
             operations: std::sync::OnceLock::new(),
             container_id: std::sync::OnceLock::new(),
             queue_waker: std::sync::OnceLock::new(),
-            states: std::sync::Mutex::default(),
+            states: States::default(),
             ended: std::sync::Mutex::default(),
             teardowns: Mutex::default(),
             deaths: std::sync::Mutex::new(deaths),
             looks: std::sync::Mutex::default(),
             woken: std::sync::Mutex::default(),
         }))
-    }
-
-    /// The state of type `T` for the object with `uid`, created on first use.
-    pub fn state<T: ObjectState>(&self, uid: &str) -> Arc<Mutex<T>> {
-        let mut states = locked(&self.states);
-        let states = states.entry(uid.to_owned()).or_default();
-        let known = states.iter().find_map(|s| s.clone().downcast().ok());
-        known.unwrap_or_else(|| {
-            let state = Arc::new(Mutex::new(T::new(&self.settings)));
-            states.push(state.clone());
-            state
-        })
-    }
-
-    /// The states of type `T` for all objects.
-    pub fn states<T: ObjectState>(&self) -> Vec<Arc<Mutex<T>>> {
-        let states = locked(&self.states);
-        let all = states.values().flatten();
-        all.filter_map(|s| s.clone().downcast().ok()).collect()
-    }
-
-    pub fn has_state(&self, uid: &str) -> bool {
-        locked(&self.states).contains_key(uid)
     }
 
     pub fn connect(&self, config: &TalosConfig, address: &str) -> Result<TalosClient, CallError> {
@@ -218,12 +184,11 @@ impl Context {
         deaths.note(uid, node_down, silent, self.clock.now())
     }
 
-    /// Drops all state of the object with `uid`, including that of its parts.
+    /// Drops all state of the object with `uid`.
     pub fn forget(&self, uid: &str) {
         locked(&self.deaths).forget(uid);
         self.waiters().forget(uid);
-        let parts = part_key(uid, "");
-        locked(&self.states).retain(|key, _| key != uid && !key.starts_with(&parts));
+        self.states.forget(uid);
     }
 
     /// How long this process has watched the teardown of the cluster with `uid`.

@@ -37,8 +37,8 @@ async fn reconcile(
     ctx: &Context,
     operation: &TalosOperation,
 ) -> Result<Option<Duration>, PassError> {
-    let state = ctx.state::<Retries>(&operation.uid().unwrap_or_default());
-    let mut retries = state.lock().await;
+    let state = ctx.operation_state(&operation.uid().unwrap_or_default());
+    let mut retries = state.backup.lock().await;
     if let Some(delay) = retries.remaining(ctx) {
         return Ok(Some(delay));
     }
@@ -84,8 +84,8 @@ async fn attempt(ctx: &Context, operation: &TalosOperation) -> Result<Option<Out
     else {
         return Ok(Some(Outcome::Failed(Failure::NotConfigured)));
     };
-    let schedule = ctx.state::<Retries>(&cluster.uid().unwrap_or_default());
-    let _bucket = schedule.lock().await;
+    let state = ctx.cluster_state(&cluster.uid().unwrap_or_default());
+    let _bucket = state.backups.lock().await;
     // The recipients may have changed while another backup ran.
     let Some(cluster) = super::reread(ctx, &cluster).await? else {
         return Ok(Some(Outcome::Failed(Failure::NotConfigured)));

@@ -24,7 +24,7 @@ pub use self::report::{
     command, held_changes, held_reason, refusal, report, reported_reason, reports_held_change,
     reverted, titles, waits_for,
 };
-use self::state::State;
+pub use self::state::State;
 use crate::cluster::error::PassError;
 use crate::cluster::key::Key;
 use crate::engine::Outcome;
@@ -54,7 +54,7 @@ pub async fn run(
 
 /// Releases the lock if this process holds it to configure the machine.
 pub async fn release_if_held(ctx: &Context, key: &Key) {
-    if ctx.has_state(&key.uid) {
+    if ctx.states.has_machine(&key.uid) {
         let mut run = open(ctx, key).await;
         if run.lock.holder().is_some_and(|o| o.same(&run.operation)) {
             run.release(ctx).await;
@@ -63,5 +63,5 @@ pub async fn release_if_held(ctx: &Context, key: &Key) {
 }
 
 async fn open(ctx: &Context, key: &Key) -> Run<State> {
-    Run::open(ctx, key.operation(Key::CONFIGURE), &key.cluster).await
+    Run::of_machine(ctx, key, Key::CONFIGURE, |state| &state.configuration).await
 }

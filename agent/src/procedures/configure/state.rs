@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use crate::cluster::overwrite::Overwritten;
-use crate::runtime::context::ObjectState;
 use crate::runtime::settings::Settings;
 use crate::runtime::timers::Timers;
 
@@ -42,8 +41,8 @@ pub struct State {
     pub(super) finds_names: bool,
 }
 
-impl ObjectState for State {
-    fn new(settings: &Settings) -> Self {
+impl State {
+    pub fn new(settings: &Settings) -> Self {
         Self {
             timers: Timers::new(settings.timer_gap()),
             settled: None,

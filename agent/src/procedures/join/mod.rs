@@ -22,7 +22,7 @@ use ichor_api::machine::TalosMachineStatus;
 
 use self::assess::was_configured;
 use self::execute::Join;
-use self::state::State;
+pub use self::state::State;
 use crate::cluster::activity::needs_join;
 use crate::cluster::error::PassError;
 use crate::cluster::key::Key;
@@ -42,7 +42,7 @@ pub async fn run(
     if !needs_join(machine) {
         return Ok(None);
     }
-    let mut run = Run::open(ctx, key.operation(Key::JOIN), &key.cluster).await;
+    let mut run = Run::of_machine(ctx, key, Key::JOIN, |state| &state.join).await;
     Ok(match drive(ctx, &Join(key), &mut run).await? {
         Outcome::Done => {
             ctx.forget(&key.uid);
@@ -61,7 +61,7 @@ pub async fn abort(
     key: &Key,
     machine: &TalosMachine,
 ) -> Result<Option<Duration>, PassError> {
-    let mut run = Run::<State>::open(ctx, key.operation(Key::JOIN), &key.cluster).await;
+    let mut run = Run::of_machine(ctx, key, Key::JOIN, |state| &state.join).await;
     // A configuration change may hold the lock too.
     let removal = key.operation(Key::REMOVAL);
     if run.lock.holder().is_some_and(|o| !o.same(&removal)) {

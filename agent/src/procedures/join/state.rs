@@ -1,16 +1,15 @@
 //! The in-memory state of a join.
 
-use crate::runtime::context::ObjectState;
 use crate::runtime::settings::Settings;
 use crate::runtime::timers::Timers;
 
-pub(super) struct State {
+pub struct State {
     /// Runs from the configuration call until the machine has joined.
     pub starting: Timers<()>,
 }
 
-impl ObjectState for State {
-    fn new(settings: &Settings) -> Self {
+impl State {
+    pub fn new(settings: &Settings) -> Self {
         Self {
             starting: Timers::new(settings.timer_gap()),
         }

@@ -14,3 +14,4 @@ mod tests;
 pub use execute::UpgradeComponents;
 pub use inspect::{Inspection, connect, pull};
 pub use orders::components;
+pub use state::State;

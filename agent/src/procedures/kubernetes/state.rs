@@ -1,7 +1,6 @@
 //! The in-memory state of one machine's upgrade. After a restart, every wait starts again.
 
 use crate::cluster::overwrite::Overwritten;
-use crate::runtime::context::ObjectState;
 use crate::runtime::settings::Settings;
 use crate::runtime::timers::Timers;
 
@@ -20,8 +19,8 @@ pub struct State {
     pub overwritten: Option<Overwritten>,
 }
 
-impl ObjectState for State {
-    fn new(settings: &Settings) -> Self {
+impl State {
+    pub fn new(settings: &Settings) -> Self {
         Self {
             timers: Timers::new(settings.timer_gap()),
             polls: 0,

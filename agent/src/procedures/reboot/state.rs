@@ -2,7 +2,6 @@
 
 use crate::cluster::overwrite::Overwritten;
 use crate::engine::drain::DrainState;
-use crate::runtime::context::ObjectState;
 use crate::runtime::settings::Settings;
 use crate::runtime::timers::Timers;
 
@@ -34,8 +33,8 @@ pub struct State {
     pub overwritten: Option<Overwritten>,
 }
 
-impl ObjectState for State {
-    fn new(settings: &Settings) -> Self {
+impl State {
+    pub fn new(settings: &Settings) -> Self {
         Self {
             timers: Timers::new(settings.timer_gap()),
             staging: Timers::new(settings.timer_gap()),

@@ -25,6 +25,7 @@ mod waiting;
 
 pub(crate) use self::cancel::cancel;
 use self::execute::Removal;
+pub(crate) use self::state::State;
 use crate::cluster::error::PassError;
 use crate::cluster::key::Key;
 use crate::engine::Outcome;
@@ -34,7 +35,7 @@ use crate::runtime::context::Context;
 
 /// Runs the removal until it ends or has to wait.
 pub(crate) async fn run(ctx: &Context, key: &Key) -> Result<Outcome, PassError> {
-    let mut run = Run::open(ctx, key.operation(Key::REMOVAL), &key.cluster).await;
+    let mut run = Run::of_machine(ctx, key, Key::REMOVAL, |state| &state.removal).await;
     let outcome = drive(ctx, &Removal(key), &mut run).await?;
     if outcome != Outcome::Gone {
         return Ok(outcome);

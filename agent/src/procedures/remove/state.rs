@@ -5,7 +5,6 @@ use std::time::Duration;
 use super::facts::Waits;
 use crate::cluster::facts::TargetFact;
 use crate::engine::drain::DrainState;
-use crate::runtime::context::ObjectState;
 use crate::runtime::settings::Settings;
 use crate::runtime::timers::Timers;
 
@@ -26,8 +25,8 @@ pub struct State {
     unreachable: Timers<()>,
 }
 
-impl ObjectState for State {
-    fn new(settings: &Settings) -> Self {
+impl State {
+    pub fn new(settings: &Settings) -> Self {
         Self {
             drain: DrainState::default(),
             drain_key: None,
@@ -40,9 +39,7 @@ impl ObjectState for State {
             unreachable: Timers::new(settings.timer_gap()),
         }
     }
-}
 
-impl State {
     /// Records a probe. Returns how long the machine has kept running, or been unreachable, since its reset.
     pub fn note_probe(&mut self, resetting: bool, target: &TargetFact, now: Duration) -> Waits {
         let is_running = target.answer().is_some_and(|answer| answer.running);

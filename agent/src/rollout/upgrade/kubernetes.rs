@@ -7,6 +7,8 @@ mod bootstrap;
 mod manifests;
 mod preflight;
 
+pub use self::manifests::AppliedManifests;
+
 use ichor_api::kubernetes::{KubernetesReason, KubernetesStep};
 use ichor_api::operation::OperationPhase::{self, Complete, Failed, Paused, Pending};
 use ichor_api::operation::TalosOperationStatus;

@@ -12,21 +12,12 @@ use crate::procedures::reboot::prepare;
 use crate::rollout::progress::{self, entries, skip_advice};
 use crate::rollout::requests;
 use crate::rollout::survey::Survey;
-use crate::runtime::context::{Context, ObjectState};
+use crate::runtime::context::{Context};
 use crate::runtime::settings::Settings;
 use ichor_api::reason::Reason;
 
 /// The most machines that pull at the same time.
 const PARALLEL: usize = 16;
-
-/// The machines that have passed. Each is checked again at its turn.
-struct Passed(HashSet<String>);
-
-impl ObjectState for Passed {
-    fn new(_: &Settings) -> Self {
-        Self(HashSet::new())
-    }
-}
 
 pub async fn check(
     ctx: &Context,
@@ -47,12 +38,10 @@ pub async fn check(
     {
         return Ok(());
     }
-    let mut passed = ctx
-        .state::<Passed>(&operation.uid().unwrap_or_default())
-        .lock_owned()
-        .await;
+    let state = ctx.operation_state(&operation.uid().unwrap_or_default());
+    let mut passed = state.preflighted.lock().await;
     let waiting = progress::names(entries(operation), |m| {
-        !m.phase.is_over() && !passed.0.contains(&m.name)
+        !m.phase.is_over() && !passed.contains(&m.name)
     });
     for batch in waiting.chunks(PARALLEL) {
         let mut checks = Vec::new();
@@ -69,7 +58,7 @@ pub async fn check(
         for (result, name) in join_all(checks).await.into_iter().zip(batch) {
             match result {
                 Ok(()) => {
-                    passed.0.insert(name.clone());
+                    passed.insert(name.clone());
                 }
                 Err(Blocked { reason, message }) if reason == Reason::PullingInstaller => {
                     pulling.get_or_insert(Blocked {

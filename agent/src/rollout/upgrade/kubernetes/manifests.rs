@@ -13,7 +13,6 @@ use crate::engine::Outcome;
 use crate::procedures::kubernetes::connect;
 use crate::rollout::upgrade::kubernetes::bootstrap::{Admin, Applied, ManifestError};
 use crate::rollout::{gates, progress};
-use crate::runtime::context::ObjectState;
 use crate::runtime::failpoint;
 use crate::runtime::settings::Settings;
 use crate::runtime::time::minutes;
@@ -24,13 +23,7 @@ use ichor_api::reason::Reason;
 const REPORTED: usize = 100;
 
 /// The applied workloads, and how long each has made no progress. A restarted agent applies again.
-struct Waiting(Option<(Applied, Timers<String>)>);
-
-impl ObjectState for Waiting {
-    fn new(_: &Settings) -> Self {
-        Self(None)
-    }
-}
+pub struct AppliedManifests(Applied, Timers<String>);
 
 fn failed(error: ManifestError) -> Blocked {
     Blocked::new(
@@ -42,14 +35,12 @@ fn failed(error: ManifestError) -> Blocked {
 impl Upgrade<'_> {
     pub(super) async fn apply_manifests(&mut self) -> Result<Outcome, Stop> {
         let settings = &self.ctx.settings;
-        let mut waiting = self
-            .ctx
-            .state::<Waiting>(&self.operation.uid().unwrap_or_default())
-            .lock_owned()
-            .await;
-        let (applied, mut timers) = match waiting.0.take() {
-            Some(state) => state,
-            None => (
+        let uid = self.operation.uid().unwrap_or_default();
+        let state = self.ctx.operation_state(&uid);
+        let mut waiting = state.manifests.lock().await;
+        let AppliedManifests(applied, mut timers) = match waiting.take() {
+            Some(manifests) => manifests,
+            None => AppliedManifests(
                 Box::pin(self.apply()).await?,
                 Timers::new(settings.timer_gap()),
             ),
@@ -58,7 +49,7 @@ impl Upgrade<'_> {
             return self.complete(applied.unapplied, None).await;
         };
         if timers.note(&workload, true, self.ctx.clock.now()) < Some(settings.configuration_boot) {
-            waiting.0 = Some((applied, timers));
+            *waiting = Some(AppliedManifests(applied, timers));
             self.report(
                 Running,
                 Reason::ApplyingManifests,
