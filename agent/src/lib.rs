@@ -15,6 +15,7 @@ pub mod run;
 mod runtime;
 mod state;
 
+pub use cluster::safeguards::Checked;
 pub use leading::lead;
 pub use procedures::remove;
 pub use rollout::schedule;

@@ -1,8 +1,9 @@
 //! Evaluates the checks of `ichor_rules::disruption` for every procedure.
 //!
-//! All checks use direct reads, except `Alone`, which limits disruption and never protects quorum.
+//! All checks use direct reads. Only `Alone`, which concerns every machine, uses the cache until the
+//! final check before a call.
 
-use ichor_api::{TalosCluster, TalosMachine};
+use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_k8s::reader::{FreshMachines, ReadError};
 use ichor_machine_config::disruption::disrupted;
 use ichor_rules::Check;
@@ -14,9 +15,48 @@ use ichor_rules::etcd::{LiveEtcd, Target, away, live_etcd, member_owners, nobody
 use ichor_rules::membership::is_member;
 use kube::ResourceExt as _;
 
+use super::error::PassError;
 use super::etcd::{self, Observation};
-use super::last_worker;
+use super::{activity, last_worker};
 use crate::runtime::context::Context;
+
+/// The results of the checks for one disruption of one machine. The engine sends no disruptive call
+/// without them, and only `Safeguards::check` produces them:
+///
+/// ```compile_fail,E0451
+/// let disruption = ichor_rules::disruption::Disruption::Reboot;
+/// let forged = ichor_agent::Checked { disruption, machine_uid: None, checks: vec![] };
+/// ```
+#[derive(Debug)]
+pub struct Checked {
+    disruption: Disruption,
+    machine_uid: Option<String>,
+    checks: Vec<Check>,
+}
+
+impl Checked {
+    #[cfg(test)]
+    pub(crate) fn of(disruption: Disruption, machine: &TalosMachine, checks: Vec<Check>) -> Self {
+        Self {
+            disruption,
+            machine_uid: machine.uid(),
+            checks,
+        }
+    }
+
+    pub(crate) fn is_for(&self, disruption: Disruption, machine: &TalosMachine) -> bool {
+        self.disruption == disruption && self.machine_uid == machine.metadata.uid
+    }
+
+    pub(crate) fn checks(&self) -> &[Check] {
+        &self.checks
+    }
+
+    /// The first check that does not pass.
+    pub(crate) fn failed(&self) -> Option<&Check> {
+        self.checks.iter().find(|check| !check.passes())
+    }
+}
 
 /// The reads on which a disruption of `machine` is checked.
 pub struct Safeguards<'a> {
@@ -36,14 +76,34 @@ pub struct Safeguards<'a> {
     pub requester: &'a str,
     /// Whether a removal also looks for a duplicate TalosCluster that is not reported yet.
     pub lists_clusters: bool,
+    /// Whether this is the final check before a call.
+    pub is_final: bool,
 }
 
-impl Safeguards<'_> {
-    pub async fn check(
-        &self,
-        ctx: &Context,
-        disruption: Disruption,
-    ) -> Result<Vec<Check>, ReadError> {
+impl<'a> Safeguards<'a> {
+    /// The reads for a restart within a rollout, which leaves etcd running.
+    pub fn of_restart(
+        cluster: &'a TalosCluster,
+        machine: &'a TalosMachine,
+        machines: &'a FreshMachines,
+        leaving: &'a [String],
+    ) -> Self {
+        Self {
+            cluster,
+            machine,
+            machines,
+            etcd: None,
+            member_id: None,
+            leaving: Some(leaving),
+            allows_downtime: false,
+            waits_for_others: false,
+            requester: "",
+            lists_clusters: false,
+            is_final: false,
+        }
+    }
+
+    pub async fn check(&self, ctx: &Context, disruption: Disruption) -> Result<Checked, PassError> {
         let (cluster, name) = (self.cluster, &self.machine.name_any());
         let no_list = LiveEtcd::NoList {
             endpoints: vec![("Talos".into(), "the credentials cannot be used".into())],
@@ -126,33 +186,47 @@ impl Safeguards<'_> {
                     }
                 }
                 Safeguard::Duplicate => duplicate_cluster(cluster),
-                Safeguard::Alone => self
-                    .alone(ctx)
-                    .filter(|_| self.waits_for_others && !restores_etcd),
+                Safeguard::Alone if self.waits_for_others && !restores_etcd => {
+                    Box::pin(self.alone(ctx)).await?
+                }
+                Safeguard::Alone => None,
             });
         }
-        Ok(checks)
+        Ok(Checked {
+            disruption,
+            machine_uid: self.machine.uid(),
+            checks,
+        })
     }
 
-    fn alone(&self, ctx: &Context) -> Option<Check> {
+    async fn alone(&self, ctx: &Context) -> Result<Option<Check>, PassError> {
         let (namespace, name) = (
-            self.cluster.namespace().unwrap_or_default(),
-            self.cluster.name_any(),
+            &self.cluster.namespace().unwrap_or_default(),
+            &self.cluster.name_any(),
         );
-        let (machines, operations) = (
-            ctx.watched_of(&namespace, &name),
-            ctx.watched_operations(&namespace, &name),
-        );
-        let machines = || machines.iter().map(AsRef::as_ref);
-        let operations: Vec<_> = operations.iter().map(AsRef::as_ref).collect();
-        let workers = machines()
-            .filter(|m: &&TalosMachine| is_member(m) && !m.is_control_plane())
-            .count();
-        alone(
-            self.machine,
-            &disrupted(machines(), &operations),
-            self.cluster,
-            workers,
-        )
+        let check = |machines: Vec<&TalosMachine>, operations: Vec<&TalosOperation>| {
+            let is_worker = |m: &&&TalosMachine| is_member(m) && !m.is_control_plane();
+            let workers = machines.iter().filter(is_worker).count();
+            alone(
+                self.machine,
+                &disrupted(machines, &operations),
+                self.cluster,
+                workers,
+            )
+        };
+        if self.is_final {
+            let machines = ctx.reader.machines_of(namespace, name).await?;
+            let operations = activity::operations(ctx, namespace, name).await?;
+            return Ok(check(
+                machines.iter().collect(),
+                operations.iter().collect(),
+            ));
+        }
+        let machines = ctx.watched_of(namespace, name);
+        let operations = ctx.watched_operations(namespace, name);
+        Ok(check(
+            machines.iter().map(AsRef::as_ref).collect(),
+            operations.iter().map(AsRef::as_ref).collect(),
+        ))
     }
 }

@@ -22,7 +22,7 @@ use self::failure::Failure;
 use self::status::Outcome;
 use super::{changed, drive, on_error, pass, watched};
 use crate::cluster::error::PassError;
-use crate::runtime::context::{Context};
+use crate::runtime::context::Context;
 use crate::runtime::settings::Settings;
 use crate::runtime::time;
 

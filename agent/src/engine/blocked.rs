@@ -34,3 +34,10 @@ impl From<ichor_upgrade::Blocker> for Blocked {
         Self::new(blocker.reason, blocker.message)
     }
 }
+
+impl From<&ichor_rules::Check> for Blocked {
+    fn from(check: &ichor_rules::Check) -> Self {
+        let reason = check.reason.map_or(Reason::Held, Reason::from);
+        Self::new(reason, check.to_string())
+    }
+}

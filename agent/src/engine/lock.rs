@@ -14,7 +14,7 @@ use ichor_lock::{
 use super::share::Share;
 use crate::cluster::restore::{self, Hold};
 use crate::engine::view::ClusterView;
-use crate::runtime::context::{Context};
+use crate::runtime::context::Context;
 use crate::runtime::settings::Settings;
 use crate::runtime::time::minutes;
 

@@ -3,6 +3,7 @@
 pub mod abandoned;
 mod backoff;
 mod blocked;
+pub mod clearance;
 pub mod drain;
 pub mod intent;
 pub mod join_config;

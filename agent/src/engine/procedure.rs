@@ -3,7 +3,7 @@
 use super::Outcome;
 use super::steps::Run;
 use crate::cluster::error::PassError;
-use crate::runtime::context::{Context};
+use crate::runtime::context::Context;
 use crate::runtime::errors::is_conflict;
 
 /// After this many passes without a wait, a procedure returns to its controller.

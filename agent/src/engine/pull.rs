@@ -7,7 +7,7 @@ use ichor_talos::{CallError, TalosClient};
 use tokio::sync::OwnedMutexGuard;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::runtime::context::{Context};
+use crate::runtime::context::Context;
 use crate::runtime::settings::Settings;
 
 /// Talos deletes an unused image after about an hour.

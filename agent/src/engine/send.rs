@@ -13,12 +13,13 @@ use ichor_api::machine::{Intent, TalosMachineStatus};
 use ichor_lock::{DisruptiveLock, Permit, PermitError};
 use ichor_talos::CallError;
 
+use super::clearance::{Clearance, admit};
 use super::intent::{IntentLog, intent_key, new_intent};
 use super::steps::Run;
 use crate::cluster::error::PassError;
 use crate::cluster::restore;
 use crate::cluster::status::write;
-use crate::runtime::context::{Context};
+use crate::runtime::context::Context;
 use crate::runtime::failpoint;
 use crate::runtime::settings::Settings;
 
@@ -49,6 +50,9 @@ pub(crate) trait Request: Sync {
         run: &mut Run<Self::State>,
         before: &Self::Observed,
     ) -> impl Future<Output = Rechecked<Self::Observed, Self::Ready>> + Send;
+
+    /// The safety checks that [`Self::recheck`] has run, or why the call needs none.
+    fn clearance<'o>(before: &Self::Observed, now: &'o Self::Observed) -> Clearance<'o>;
 
     fn call(
         ready: Self::Ready,
@@ -178,10 +182,12 @@ async fn fenced<R: Request>(
 
     let namespace = machine.metadata.namespace.as_deref().unwrap_or_default();
     let cluster = &machine.spec.cluster_ref.name;
+    run.is_final = true;
     let (rechecked, restored) = tokio::join!(
         Box::pin(request.recheck(ctx, run, before)),
         Box::pin(restore::check(ctx, namespace, cluster))
     );
+    run.is_final = false;
     let (now, ready) = match rechecked {
         Ok(rechecked) => rechecked,
         Err(error) => {
@@ -192,7 +198,8 @@ async fn fenced<R: Request>(
     };
     let written = R::machine(&now).unwrap_or(&written);
     let restored = restored.map_err(|hold| Unsent::Refused(hold.reason(), hold.to_string()));
-    let ready = match restored.and(ready) {
+    let admitted = |ready| admit(step, written, R::clearance(before, &now)).map(|()| ready);
+    let ready = match restored.and(ready).and_then(admitted) {
         Ok(ready) => ready,
         Err(why) => return withdraw(&mut run.intents, written, why).await,
     };

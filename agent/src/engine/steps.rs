@@ -18,10 +18,10 @@ use super::share::{Pool, Share};
 use crate::cluster::error::PassError;
 use crate::cluster::facts::DrainFact;
 use crate::cluster::key::Key;
-use crate::state::{EngineState, MachineState, Slot, TargetState};
 use crate::cluster::status::write;
-use crate::runtime::context::{Context};
+use crate::runtime::context::Context;
 use crate::runtime::waiters::{Priority, Ticket};
+use crate::state::{EngineState, MachineState, Slot, TargetState};
 use ichor_api::conditions::BlockedReason;
 use ichor_rules::{Check, Rule};
 
@@ -39,6 +39,8 @@ pub struct Run<S> {
     part: String,
     /// Whether the current pass has asked for the lock, and has to wait for it.
     pub(super) is_waiting: bool,
+    /// Whether the current observation is the final check before a call.
+    pub is_final: bool,
 }
 
 /// What a waiting procedure does with the lock.
@@ -111,6 +113,7 @@ impl<S: Send + Sync> Run<S> {
             pool: None,
             part: String::new(),
             is_waiting: false,
+            is_final: false,
         }
     }
 

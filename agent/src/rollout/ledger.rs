@@ -5,7 +5,7 @@ use ichor_api::operation::TalosOperationStatus;
 use kube::{Api, ResourceExt as _};
 
 use crate::cluster::status::write;
-use crate::runtime::context::{Context};
+use crate::runtime::context::Context;
 use crate::runtime::settings::Settings;
 
 /// Applies `change` to the latest status. Fails with a conflict if a user's request or the pause has

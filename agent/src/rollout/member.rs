@@ -20,7 +20,7 @@ use crate::cluster::status::write;
 use crate::engine::Blocked;
 use crate::engine::rollout::Staging;
 use crate::engine::rollout::{BootOutcome, Checkpoint, Orders, Pause, Progress, Rollout, Subject};
-use crate::runtime::context::{Context};
+use crate::runtime::context::Context;
 use crate::runtime::settings::Settings;
 use crate::runtime::time;
 use crate::runtime::timers::Timers;
@@ -170,7 +170,9 @@ impl Rollout for Member {
         at: Checkpoint,
     ) -> Option<String> {
         let own = position(subject).filter(|_| subject.operation.is_rollout())?;
-        let is_ungated = target_state(ctx, subject).is_ungated.load(Ordering::Relaxed);
+        let is_ungated = target_state(ctx, subject)
+            .is_ungated
+            .load(Ordering::Relaxed);
         if at == Checkpoint::BlockedDrain
             && requests::obeys_schedule(subject.operation)
             && !is_ungated

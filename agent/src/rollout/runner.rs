@@ -30,7 +30,7 @@ use crate::engine::rollout::Subject;
 use crate::engine::steps::Run;
 use crate::procedures::kubernetes::UpgradeComponents;
 use crate::procedures::reboot::{self, Reboot};
-use crate::runtime::context::{Context};
+use crate::runtime::context::Context;
 use crate::runtime::errors::{chain, is_conflict};
 use crate::runtime::settings::Settings;
 use crate::runtime::time;

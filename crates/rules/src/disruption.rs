@@ -20,6 +20,8 @@ pub enum Disruption {
     Restart,
     /// Reboots the machine, or powers it off.
     Reboot,
+    /// Reboots the only control plane to undo a failed boot. It has no etcd or API then.
+    RepairSoleVoter,
     /// Removes the machine from the cluster.
     Remove,
 }
@@ -68,6 +70,7 @@ impl Disruption {
             (Self::Restart, true) => &[Peers, Duplicate, Alone],
             (Self::Remove | Self::Reboot, false) => &[LastWorker, Duplicate, Alone],
             (Self::Restart, false) => &[Duplicate, Alone],
+            (Self::RepairSoleVoter, _) => &[Duplicate],
         }
     }
 }

@@ -18,6 +18,7 @@ use super::report::{Withheld, reported_reason, reverted, waits_for};
 use super::state::{State, Timer};
 use super::trial::{self, Verdict};
 use crate::cluster::key::Key;
+use crate::cluster::safeguards::Checked;
 use crate::runtime::settings::Settings;
 use crate::runtime::time;
 
@@ -46,9 +47,16 @@ pub(super) struct Observed {
     pub settles_in: Option<Duration>,
     /// The machine's current boot, if it responded.
     pub boot_id: Option<String>,
+    pub checked: Option<Checked>,
 }
 
 impl Observed {
+    /// Whether the call restarts something on a healthy machine.
+    pub fn begins_disruption(&self) -> bool {
+        self.snapshot.begins_restart()
+            && matches!(&self.snapshot.plan, Ok(plan) if plan.trial == Trial::None)
+    }
+
     pub fn is_in_trial(&self) -> bool {
         matches!(&self.snapshot.plan, Ok(plan) if plan.trial == Trial::Runs)
     }
@@ -253,6 +261,7 @@ pub(super) fn assess(
         machine,
         talos: read.talos.zip(persistent),
         reverts,
+        checked: None,
         boot_id: boot_id.map(str::to_owned),
         settles_in: Some(read.settles_in).filter(|left| !left.is_zero()),
     };

@@ -41,7 +41,7 @@ impl Procedure for Configure<'_> {
         } else {
             ctx.room.acquire().await.ok()
         };
-        observe(ctx, self.0, self.1, run).await
+        observe(ctx, self.0, self.1, run, false).await
     }
 
     fn decide(observed: &Observed) -> Step {

@@ -23,7 +23,7 @@ use crate::cluster::facts::TargetFact;
 use crate::cluster::key::Key;
 use crate::cluster::peers;
 use crate::cluster::probe::{look, read_node};
-use crate::cluster::safeguards::Safeguards;
+use crate::cluster::safeguards::{Checked, Safeguards};
 use crate::engine::steps::Run;
 use crate::runtime::context::Context;
 use crate::runtime::seal;
@@ -34,11 +34,14 @@ use kube::ResourceExt as _;
 
 const STALE_PATCHES: &str = "waiting for the agent to load the latest patches. If this persists, check the agent's log for a TalosConfigPatch that it cannot read";
 
+/// `is_sending_restart` is set for the final check before a restart, which the machine's record
+/// already shows as in progress.
 pub(super) async fn observe(
     ctx: &Context,
     key: &Key,
     order: &'static dyn Order,
     run: &mut Run<State>,
+    is_sending_restart: bool,
 ) -> Result<Observed, PassError> {
     let machines = ctx.reader.machines_of(&key.namespace, &key.cluster).await?;
     let cluster = key.read_cluster(ctx).await?;
@@ -174,11 +177,18 @@ pub(super) async fn observe(
     if is_starting && !are_current(ctx, machine, &patches, manages_kubernetes).await? {
         snapshot.blocked = Some(STALE_PATCHES.to_owned());
     }
-    if is_starting && snapshot.begins_restart() {
+    let begins_restart = is_starting && snapshot.begins_restart();
+    if begins_restart {
         snapshot.gate = order.holds_restart(ctx, &cluster, machine, &others).await;
-        if snapshot.gate.is_none() {
-            snapshot.gate = Box::pin(check_safeguards(ctx, &cluster, machine, &machines)).await?;
-        }
+    }
+    if is_sending_restart || (begins_restart && snapshot.gate.is_none()) {
+        let check = check_safeguards(ctx, &cluster, machine, &machines, run.is_final);
+        let checked = Box::pin(check).await?;
+        snapshot.gate = snapshot
+            .gate
+            .take()
+            .or(checked.failed().map(ToString::to_string));
+        observed.checked = Some(checked);
     }
     let own = run.operation.to_string();
     let ours = machine.intent().is_some_and(|i| i.operation == own);
@@ -188,13 +198,14 @@ pub(super) async fn observe(
     Ok(observed)
 }
 
-/// Why the healthy `machine` may not restart its components now, if it may not.
+/// Checks whether the healthy `machine` may restart its components now.
 async fn check_safeguards(
     ctx: &Context,
     cluster: &TalosCluster,
     machine: &TalosMachine,
     machines: &FreshMachines,
-) -> Result<Option<String>, PassError> {
+    is_final: bool,
+) -> Result<Checked, PassError> {
     let mut leaving = Vec::new();
     if machine.is_control_plane()
         && let (Ok(client), Ok(config)) = (
@@ -205,22 +216,11 @@ async fn check_safeguards(
         leaving = peers::leaving(ctx, &client, &config, machines, &machine.name_any()).await;
     }
     let safeguards = Safeguards {
-        cluster,
-        machine,
-        machines,
-        etcd: None,
-        member_id: None,
-        leaving: Some(&leaving),
-        allows_downtime: false,
         waits_for_others: true,
-        requester: "",
-        lists_clusters: false,
+        is_final,
+        ..Safeguards::of_restart(cluster, machine, machines, &leaving)
     };
-    let checks = safeguards.check(ctx, Disruption::Restart).await?;
-    Ok(checks
-        .iter()
-        .find(|check| !check.passes())
-        .map(ToString::to_string))
+    safeguards.check(ctx, Disruption::Restart).await
 }
 
 /// Whether the cached patches of `machine` match the API server. A watch can stall for minutes, and

@@ -15,6 +15,7 @@ use super::observe::observe;
 use super::report::OUTDATED_CRD;
 use super::state::State;
 use crate::cluster::key::Key;
+use crate::engine::clearance::Clearance;
 use crate::engine::send::{Rechecked, Request, Unsent};
 use crate::engine::steps::Run;
 use crate::runtime::context::Context;
@@ -68,6 +69,7 @@ impl Request for Reconfigure {
     fn withdraw(before: &Observed, _: &Unsent, status: &mut TalosMachineStatus) {
         let recorded = before.machine.status.as_ref();
         status.configuration = recorded.map_or_else(Vec::new, |s| s.configuration.clone());
+        status.trial = recorded.and_then(|s| s.trial.clone());
     }
 
     async fn recheck(
@@ -77,7 +79,14 @@ impl Request for Reconfigure {
         before: &Observed,
     ) -> Rechecked<Observed, Self::Ready> {
         let key = Key::of(&before.machine);
-        let mut now = Box::pin(observe(ctx, &key, before.order, run)).await?;
+        let mut now = Box::pin(observe(
+            ctx,
+            &key,
+            before.order,
+            run,
+            before.begins_disruption(),
+        ))
+        .await?;
         // The intent that was just observed has not been sent yet.
         run.state.untried = false;
         let plan = before.snapshot.plan.as_ref();
@@ -120,6 +129,14 @@ impl Request for Reconfigure {
             }
         };
         Ok((now, ready))
+    }
+
+    fn clearance<'o>(before: &Observed, now: &'o Observed) -> Clearance<'o> {
+        if before.begins_disruption() {
+            now.checked.as_ref().into()
+        } else {
+            Clearance::NoNewRestart
+        }
     }
 
     async fn call(

@@ -14,6 +14,7 @@ use super::observe::{Observed, observe};
 use super::state::State;
 use crate::cluster::key::Key;
 use crate::cluster::status::Conditions;
+use crate::engine::clearance::Clearance;
 use crate::engine::join_config::prepare::Prepared;
 use crate::engine::send::{Rechecked, Request, Unsent};
 use crate::engine::steps::Run;
@@ -78,6 +79,10 @@ impl Request for FirstConfiguration {
             )
         });
         Ok((now, ready))
+    }
+
+    fn clearance<'o>(_: &Observed, _: &'o Observed) -> Clearance<'o> {
+        Clearance::Unchecked
     }
 
     async fn call(

@@ -3,6 +3,8 @@
 use ichor_api::kubernetes::KubernetesReason::{ConfigurationInProgress, DowntimeNotAllowed};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_k8s::DirectReader;
+use ichor_k8s::reader::FreshMachines;
+use ichor_rules::disruption::Disruption;
 use ichor_rules::membership::may_be_member;
 use ichor_upgrade::kubernetes::{Component, image_version};
 use kube::ResourceExt as _;
@@ -14,7 +16,8 @@ use super::orders::{Objects, Orders};
 use super::state::{State, Timer};
 use crate::cluster::error::PassError;
 use crate::cluster::overwrite::{Overwritten, overwritten};
-use crate::cluster::{components, machines};
+use crate::cluster::safeguards::{Checked, Safeguards};
+use crate::cluster::{components, machines, peers};
 use crate::engine::Blocked;
 use crate::engine::rollout::Rollout;
 use crate::engine::steps::Run;
@@ -30,6 +33,9 @@ pub struct Observed {
     pub edited: Option<String>,
     /// The other control planes, except skipped ones.
     pub peers: Vec<TalosMachine>,
+    /// Whether the call only restores another client's edit, which the previous call overwrote.
+    pub restores_edit: bool,
+    pub checked: Option<Checked>,
 }
 
 pub(super) async fn observe(
@@ -112,8 +118,10 @@ pub(super) async fn observe(
         inspection: None,
         edited: None,
         peers,
+        restores_edit: false,
+        checked: None,
     };
-    let found = Box::pin(probe(ctx, &mut observed, &mut run.state))
+    let found = Box::pin(probe(ctx, &mut observed, &machines, &mut run.state))
         .await
         .unwrap_or_else(Found::Unknown);
     let ready_for = run
@@ -137,6 +145,7 @@ pub(super) async fn observe(
 async fn probe(
     ctx: &Context,
     observed: &mut Observed,
+    machines: &FreshMachines,
     state: &mut State,
 ) -> Result<Found, Blocked> {
     let (Some(machine), Some(cluster)) = (&observed.subject.machine, &observed.subject.cluster)
@@ -179,6 +188,7 @@ async fn probe(
         let health = health::check(&reader, &inspection, components, Some(version)).await;
         health.map_or_else(|why| Found::Starting(why.message), |()| Found::Ready)
     } else if restored.is_some() {
+        observed.restores_edit = true;
         Found::Outdated(inspection.check_settled().err())
     } else {
         let checked = async {
@@ -187,9 +197,12 @@ async fn probe(
             if machine.is_control_plane() {
                 check_peers(ctx, &reader, cluster, observed).await?;
             }
-            Ok::<_, Blocked>(())
+            Box::pin(check_safeguards(ctx, cluster, machine, machines, observed)).await
         };
-        Found::Outdated(checked.await.err())
+        Found::Outdated(match checked.await {
+            Ok(checked) => observed.checked.insert(checked).failed().map(Blocked::from),
+            Err(why) => Some(why),
+        })
     };
     (observed.inspection, observed.edited) = (Some(inspection), edited);
     Ok(found)
@@ -220,7 +233,38 @@ async fn check_machine(
     ))
 }
 
-/// Checks that the other control planes can take over, and that earlier ones are still healthy.
+/// Runs the checks for a restart. A skipped control plane is not relied on.
+async fn check_safeguards(
+    ctx: &Context,
+    cluster: &TalosCluster,
+    machine: &TalosMachine,
+    machines: &FreshMachines,
+    observed: &Observed,
+) -> Result<Checked, Blocked> {
+    let mut leaving = Vec::new();
+    if machine.is_control_plane() {
+        let client = ctx
+            .credentials
+            .kubernetes(cluster)
+            .await
+            .map_err(Blocked::check)?;
+        let config = ctx
+            .credentials
+            .talos(cluster)
+            .await
+            .map_err(Blocked::check)?;
+        let relied_on = [&observed.peers[..], std::slice::from_ref(machine)].concat();
+        leaving = peers::leaving(ctx, &client, &config, &relied_on, &machine.name_any()).await;
+    }
+    let safeguards = Safeguards::of_restart(cluster, machine, machines, &leaving);
+    safeguards
+        .check(ctx, Disruption::Restart)
+        .await
+        .map_err(Blocked::check)
+}
+
+/// Checks that the components of the other control planes can take over. This also verifies the
+/// control planes that were upgraded earlier.
 async fn check_peers(
     ctx: &Context,
     reader: &DirectReader,

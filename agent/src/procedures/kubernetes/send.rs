@@ -15,6 +15,7 @@ use super::execute::UpgradeComponents;
 use super::inspect::Inspection;
 use super::observe::{Observed, observe};
 use super::state::State;
+use crate::engine::clearance::Clearance;
 use crate::engine::send::{Rechecked, Request, Unsent};
 use crate::engine::steps::Run;
 use crate::runtime::context::Context;
@@ -66,6 +67,14 @@ impl Request for UpgradeComponents<'_> {
             (step, _) => Err(Unsent::Changed(format!("the next step is now {step:?}"))),
         };
         Ok((now, ready))
+    }
+
+    fn clearance<'o>(_: &Observed, now: &'o Observed) -> Clearance<'o> {
+        if now.restores_edit {
+            Clearance::NoNewRestart
+        } else {
+            now.checked.as_ref().into()
+        }
     }
 
     async fn call(

@@ -26,7 +26,7 @@ use crate::cluster::facts::{DrainFact, NodeFact};
 use crate::cluster::owner::{self, Owner};
 use crate::cluster::peers::leaving;
 use crate::cluster::probe::{complete, look, node_name, read_node};
-use crate::cluster::safeguards::Safeguards;
+use crate::cluster::safeguards::{Checked, Safeguards};
 use crate::cluster::{control_plane, machines};
 use crate::engine::rollout::Staging;
 use crate::engine::rollout::{BootOutcome, Checkpoint, Orders, Pause, Rollout, Subject};
@@ -57,6 +57,7 @@ pub struct Inputs {
     pub node: Option<String>,
     /// Whether the machine is etcd's only voter.
     pub is_sole_voter: bool,
+    pub checked: Option<Checked>,
     pub install: Box<install::Details>,
     /// The DaemonSets that have not recovered from the reboot.
     pub lost: Vec<AwaitedDaemonSet>,
@@ -210,6 +211,7 @@ pub(super) async fn observe(
         kubernetes: None,
         node: None,
         is_sole_voter: false,
+        checked: None,
         install: Box::default(),
         lost: Vec::new(),
         blocking_pod: None,
@@ -371,12 +373,16 @@ async fn probe(
                 && snapshot.node_ready != Some(false),
             requester: &run.operation.uid,
             lists_clusters: false,
+            is_final: run.is_final,
         };
-        snapshot.checks = if repairs_sole_voter {
-            Vec::from_iter(ichor_rules::disruption::duplicate_cluster(of))
+        let disruption = if repairs_sole_voter {
+            Disruption::RepairSoleVoter
         } else {
-            Box::pin(safeguards.check(ctx, Disruption::Reboot)).await?
+            Disruption::Reboot
         };
+        let checked = Box::pin(safeguards.check(ctx, disruption)).await?;
+        snapshot.checks = checked.checks().to_vec();
+        observed.checked = Some(checked);
         // The installer validates only the active configuration, so an upgrade stages nothing.
         if !snapshot.shutdown
             && !operation.installs_talos()

@@ -12,6 +12,7 @@ use ichor_talos::{CallError, TalosClient};
 use super::decide::{Seen, Step, next};
 use super::observe::{Observed, observe};
 use super::state::State;
+use crate::engine::clearance::Clearance;
 use crate::engine::rollout::Checkpoint;
 use crate::engine::send::{Rechecked, Request, Unsent};
 use crate::engine::steps::Run;
@@ -63,6 +64,10 @@ impl Request for EndBoot {
             request.mode = Some(RebootMode::PowerCycle);
         }
         Ok((now, client.map(|client| (client, request))))
+    }
+
+    fn clearance<'o>(_: &Observed, now: &'o Observed) -> Clearance<'o> {
+        now.checked.as_ref().into()
     }
 
     async fn call(

@@ -26,7 +26,7 @@ use crate::cluster::machines::related;
 use crate::cluster::owner;
 use crate::cluster::peers::leaving;
 use crate::cluster::probe::{complete, look, read_node};
-use crate::cluster::safeguards::Safeguards;
+use crate::cluster::safeguards::{Checked, Safeguards};
 use crate::engine::join_config::rejoin;
 use crate::engine::steps::Run;
 use crate::runtime::context::Context;
@@ -51,6 +51,7 @@ pub struct Observed {
     pub dead_in: Option<Duration>,
     /// Whether a rule blocks the removal, so that the time counts towards the hold.
     pub is_refused: bool,
+    pub checked: Option<Checked>,
 }
 
 impl Observed {
@@ -165,7 +166,7 @@ pub(super) async fn observe(
     let mut members = members.into_iter().flat_map(|members| &members.all);
     let votes = members.any(|m| m.machine.as_ref() == Some(&key.name) && m.healthy_voter());
     let removal = machine.status.as_ref().and_then(|s| s.removal.as_ref());
-    let mut checks = match (&governing, &cluster) {
+    let checked = match (&governing, &cluster) {
         (ClusterState::Cluster, Some(cluster)) => {
             let safeguards = Safeguards {
                 cluster,
@@ -181,11 +182,13 @@ pub(super) async fn observe(
                 requester: &key.uid,
                 // The final check before a call also appears to have no lock.
                 lists_clusters: !run.lock.is_held(),
+                is_final: run.is_final,
             };
-            Box::pin(safeguards.check(ctx, Disruption::Remove)).await?
+            Some(Box::pin(safeguards.check(ctx, Disruption::Remove)).await?)
         }
-        _ => Vec::new(),
+        _ => None,
     };
+    let mut checks: Vec<_> = checked.iter().flat_map(Checked::checks).cloned().collect();
     if let (ClusterState::Cluster, Some(cluster), TargetFact::Answers(_)) =
         (&governing, &cluster, &target)
     {
@@ -251,6 +254,7 @@ pub(super) async fn observe(
         kubernetes: kubernetes.ok(),
         dead_in,
         is_refused,
+        checked,
     })
 }
 

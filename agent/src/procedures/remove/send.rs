@@ -12,7 +12,7 @@ use ichor_talos::{
 use tokio::time::sleep;
 
 use super::decide::next;
-use super::facts::{Call, same_boot};
+use super::facts::{Call, ClusterState, same_boot};
 use super::observe::{Observed, observe, observe_intent};
 use super::report::{call_begins, call_taken_back};
 use super::state::State;
@@ -22,6 +22,7 @@ use crate::cluster::key::Key;
 use crate::cluster::removal_status::{begin, finish, set_blocked, set_progressing};
 use crate::cluster::status::write;
 use crate::engine::Outcome;
+use crate::engine::clearance::Clearance;
 use crate::engine::procedure::Pass;
 use crate::engine::send::{Rechecked, Request, Unsent, send};
 use crate::engine::steps::Run;
@@ -90,6 +91,13 @@ impl Request for Call {
         now.snapshot.forfeit_tried = true;
         let ready = ready(ctx, key, before, &now, self);
         Ok((now, ready))
+    }
+
+    fn clearance<'o>(_: &Observed, now: &'o Observed) -> Clearance<'o> {
+        match now.snapshot.governing {
+            ClusterState::TeardownReset { .. } => Clearance::Teardown,
+            _ => now.checked.as_ref().into(),
+        }
     }
 
     async fn call(

@@ -12,7 +12,7 @@ use crate::procedures::reboot::prepare;
 use crate::rollout::progress::{self, entries, skip_advice};
 use crate::rollout::requests;
 use crate::rollout::survey::Survey;
-use crate::runtime::context::{Context};
+use crate::runtime::context::Context;
 use crate::runtime::settings::Settings;
 use ichor_api::reason::Reason;
 

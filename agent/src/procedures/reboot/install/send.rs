@@ -10,6 +10,7 @@ use ichor_talos::lifecycle::InstallerExit;
 use ichor_talos::{ApplyMode, CallError, TalosClient};
 
 use super::decide::InstallStep;
+use crate::engine::clearance::Clearance;
 use crate::engine::send::{Rechecked, Request, Unsent};
 use crate::engine::steps::Run;
 use crate::procedures::reboot::State;
@@ -63,6 +64,10 @@ impl Request for Install {
         Ok((now, ready))
     }
 
+    fn clearance<'o>(_: &Observed, now: &'o Observed) -> Clearance<'o> {
+        now.checked.as_ref().into()
+    }
+
     async fn call(
         (client, image): Self::Ready,
         permit: Permit<'_>,
@@ -106,6 +111,10 @@ impl Request for PinImages {
             .clone()
             .ok_or_else(|| Unsent::Changed("the images are pinned already".to_owned()));
         Ok((now, client.and_then(|client| Ok((client, pins?)))))
+    }
+
+    fn clearance<'o>(_: &Observed, now: &'o Observed) -> Clearance<'o> {
+        now.checked.as_ref().into()
     }
 
     async fn call(
