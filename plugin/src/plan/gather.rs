@@ -6,7 +6,7 @@ use futures::future::join_all;
 use ichor_api::conditions::BlockedReason;
 use ichor_api::machine::{BudgetStatus, DrainPodStatus};
 use ichor_api::operation::NodeAction;
-use ichor_api::{MachineRole, TalosCluster, TalosMachine, names};
+use ichor_api::{MachineRole, TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_k8s::reader::{DirectReader, FreshMachines, ReadError};
 use ichor_rules::belonging::{Belonging, belonging};
 use ichor_rules::count::{Basis, count, counts_as_approved};
@@ -41,21 +41,28 @@ pub struct Snapshot {
     pub cluster: Option<TalosCluster>,
     /// All its machines.
     pub machines: FreshMachines,
+    operations: Vec<TalosOperation>,
     lock: Lock,
 }
 
 impl Snapshot {
-    /// Reads the TalosCluster called `name`, its machines and its lock.
+    /// Reads the TalosCluster called `name`, its machines, its operations and its lock.
     pub async fn read(session: &Session, name: &str) -> Result<Self, Error> {
         let reader = session.reader();
-        let (cluster, machines, lock) = tokio::join!(
+        let of_cluster = format!("spec.clusterRef.name={name}");
+        let (cluster, machines, operations, lock) = tokio::join!(
             reader.get::<TalosCluster>(&session.namespace, name),
             reader.machines_of(&session.namespace, name),
+            reader.list(&session.namespace, Some(&of_cluster)),
             lock(session, name),
         );
         Ok(Self {
             cluster: cluster?,
             machines: machines?,
+            operations: match operations {
+                Err(error) if error.is_forbidden() => Vec::new(),
+                listed => listed?,
+            },
             lock: lock?,
         })
     }
@@ -81,6 +88,7 @@ pub async fn plan_in(
     let Snapshot {
         cluster,
         machines,
+        operations,
         lock,
     } = snapshot;
     let reboot = action.is_some();
@@ -100,6 +108,7 @@ pub async fn plan_in(
         machine,
         cluster: cluster.as_ref(),
         machines,
+        operations,
         counted: &counted,
         lock,
         reboot,

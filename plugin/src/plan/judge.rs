@@ -8,7 +8,7 @@ use ichor_api::conditions::{
     BlockedReason, CONTROL_PLANE_READY, HEALTHY, MachineReadyReason, READY,
     REMOVAL as REMOVAL_CONDITION,
 };
-use ichor_api::{Condition, ConditionStatus, TalosCluster, TalosMachine, names};
+use ichor_api::{Condition, ConditionStatus, TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_rules::belonging::{Belonging, belonging};
 use ichor_rules::deletion::{self, TargetHealth};
 use ichor_rules::etcd::{self, Alarm, Health, ListedMember, LiveEtcd, Member, Members, Target};
@@ -51,6 +51,8 @@ pub struct Facts<'a> {
     pub cluster: Option<&'a TalosCluster>,
     /// Every machine of that cluster.
     pub machines: &'a [TalosMachine],
+    /// The operations of that cluster, if the caller can list them.
+    pub operations: &'a [TalosOperation],
     /// The approved control planes that count as voters.
     pub counted: &'a ApprovedControlPlanes,
     /// The cluster lock.
@@ -228,7 +230,7 @@ fn safeguards(
                 .is_some_and(|c| c.status == ConditionStatus::False);
             let check = alone(
                 machine,
-                &disrupted(facts.machines, &[]),
+                &disrupted(facts.machines, &Vec::from_iter(facts.operations)),
                 cluster,
                 workers.count(),
             );

@@ -75,6 +75,7 @@ impl Scene {
             machine,
             cluster: self.cluster.as_ref(),
             machines: &self.machines,
+            operations: &[],
             counted: &counted,
             lock: &self.lock,
             reboot: false,

@@ -3,10 +3,10 @@
 use serde_json::json;
 
 use super::scenario;
-use crate::api::resources::NODE;
+use crate::api::resources::{DAEMON_SET, NODE, OPERATION};
 use crate::cases::{in_parallel, procedures};
 use crate::clock;
-use crate::world::{Topology, World};
+use crate::world::{Topology, World, workload};
 
 #[derive(Clone, Copy, Debug)]
 enum State {
@@ -100,5 +100,23 @@ fn rolling_reboot_skips_a_machine_that_plan_skips() {
             "Complete: all machines have rebooted and are healthy"
         );
         assert_eq!(world.calls("Reboot"), ["worker-1", "worker-2", "worker-3"]);
+    });
+}
+
+#[test]
+fn plan_waits_for_a_machine_whose_daemon_set_is_starting() {
+    scenario(Topology::Dedicated, async |world| {
+        let mut driver = workload("driver", None);
+        driver["spec"]["template"]["metadata"]["annotations"] = json!({"broken-on": "v1.14.2"});
+        world.api.create(DAEMON_SET, "default", driver);
+        let upgrade = json!({"talos": "v1.14.2", "target": {"machines": ["worker-1"]}});
+        world.create(OPERATION, "up", json!({"upgrade": upgrade}));
+        world.operation_with("AwaitingDaemonSets").await;
+        clock::minutes(1).await;
+
+        let plan = world.run_command("kubectl ichor plan reboot cp-1").await;
+        assert!(plan.code != 0 && plan.text().contains("worker-1"));
+        procedures::reboot(world, "planned", "cp-1");
+        world.operation_with("Yielded").await;
     });
 }
