@@ -18,10 +18,10 @@ spec:
               No agent is the leader, so removals, reboots, joins and configuration changes are stopped, and cluster alerts cannot fire.
               To find the cause, run: kubectl ichor doctor
         - alert: IchorRemovalStandsStill
-          # A removal that waits for the cluster lock is only queued behind other work.
+          # A removal that waits for the cluster lock, or has yielded it, is only queued behind other work.
           expr: >-
             time() - max by (namespace, cluster, machine, reason)
-            (ichor_removal_standing_still_since_timestamp_seconds{reason!="ClusterLockHeld"}) > 1800
+            (ichor_removal_standing_still_since_timestamp_seconds{reason!~"ClusterLockHeld|Yielded"}) > 1800
           for: 1m
           labels:
             severity: warning

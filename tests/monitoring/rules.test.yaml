@@ -14,6 +14,8 @@ tests:
         values: _x59 600x20 stale
       - series: ichor_removal_standing_still_since_timestamp_seconds{namespace="default",cluster="demo",machine="cp-2",reason="ClusterLockHeld",pod="a"}
         values: 0x120
+      - series: ichor_removal_standing_still_since_timestamp_seconds{namespace="default",cluster="demo",machine="cp-3",reason="Yielded",pod="a"}
+        values: 0x120
     alert_rule_test:
       - eval_time: 40m
         alertname: IchorRemovalStandsStill
