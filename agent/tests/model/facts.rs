@@ -208,7 +208,9 @@ fn intent(world: &World, agent: usize, number: usize, task: &Task) -> Option<Int
         settle_due: task
             .intent_seen
             .is_some_and(|age| age >= world.timing.settle),
-        sender_may_live: !mine && world.agents.iter().any(|other| other.pod == intent.pod),
+        sender_may_live: !mine
+            && !intent.has_restarted
+            && world.agents.iter().any(|other| other.pod == intent.pod),
     })
 }
 

@@ -580,7 +580,12 @@ fn intend(world: &mut World, agent: usize, object: usize, seen: &Snapshot, call:
     };
     let pod = world.agents[agent].pod;
     world.write(agent, object, |o| {
-        o.intent = Some(Intent { kind, boot, pod });
+        o.intent = Some(Intent {
+            kind,
+            boot,
+            pod,
+            has_restarted: false,
+        });
     });
     let task = world.task(agent, object);
     task.intent_seen = Some(0);
@@ -692,7 +697,7 @@ fn restart(world: &mut World, agent: usize, replaced: bool) {
         let pod = world.agents[agent].pod;
         for intent in world.objects.iter_mut().filter_map(|o| o.intent.as_mut()) {
             if intent.pod == pod {
-                intent.pod = NO_POD;
+                (intent.pod, intent.has_restarted) = (NO_POD, false);
             }
         }
         if let Some(held) = &mut world.held
@@ -702,6 +707,11 @@ fn restart(world: &mut World, agent: usize, replaced: bool) {
         }
     } else {
         world.budget.crashes -= 1;
+        // Only another agent looks at the container. A late report would only make it wait longer.
+        let (pod, has_others) = (world.agents[agent].pod, world.agents.len() > 1);
+        for intent in world.objects.iter_mut().filter_map(|o| o.intent.as_mut()) {
+            intent.has_restarted |= has_others && intent.pod == pod;
+        }
     }
 }
 

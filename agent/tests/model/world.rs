@@ -115,6 +115,8 @@ pub struct Intent {
     pub boot: Option<u8>,
     /// The pod that wrote it: an agent's, or [`NO_POD`].
     pub pod: u8,
+    /// Whether that pod reports another container than the one that wrote the intent.
+    pub has_restarted: bool,
 }
 
 /// Steps that are done, as bits.
