@@ -4,7 +4,7 @@
 //! final check before a call.
 
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
-use ichor_k8s::reader::{FreshMachines, ReadError};
+use ichor_k8s::reader::FreshMachines;
 use ichor_machine_config::disruption::disrupted;
 use ichor_rules::Check;
 use ichor_rules::belonging::duplicate_of;

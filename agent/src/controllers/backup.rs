@@ -23,7 +23,6 @@ use self::status::Outcome;
 use super::{changed, drive, on_error, pass, watched};
 use crate::cluster::error::PassError;
 use crate::runtime::context::Context;
-use crate::runtime::settings::Settings;
 use crate::runtime::time;
 
 /// How often the bucket is listed while no backup is due.

@@ -12,7 +12,6 @@ use k8s_openapi::api::core::v1::Pod;
 use super::own_pods::has_terminated;
 use crate::cluster::facts::IntentFacts;
 use crate::runtime::context::Context;
-use crate::runtime::settings::Settings;
 use crate::runtime::time::deadline;
 use ichor_api::machine::Sender;
 use jiff::{SignedDuration, Timestamp};

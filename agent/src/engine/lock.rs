@@ -15,7 +15,6 @@ use super::share::Share;
 use crate::cluster::restore::{self, Hold};
 use crate::engine::view::ClusterView;
 use crate::runtime::context::Context;
-use crate::runtime::settings::Settings;
 use crate::runtime::time::minutes;
 
 /// One object's claim on the cluster lock, kept apart from the state of the machine that it works on.

@@ -3,8 +3,6 @@
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_lock::{Holder, LeaseRecord, Operation};
 
-use super::intent::IntentLog;
-use super::lock::LockState;
 use super::view::ClusterView;
 use crate::cluster::activity;
 use crate::cluster::error::PassError;

@@ -97,3 +97,83 @@ pub async fn drive<P: Procedure>(
     }
     Ok(Outcome::After(ctx.settings.retry))
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use super::*;
+    use crate::procedures::reboot::State;
+    use crate::runtime::testing::{offline, operation};
+
+    type Executed = Result<Pass<usize>, PassError>;
+
+    /// Numbers its observations, and lets a function of that number end each pass.
+    struct Script(AtomicUsize, fn(&Context, usize) -> Executed);
+
+    impl Procedure for Script {
+        type State = State;
+        type Observed = usize;
+        type Step = ();
+
+        async fn observe(&self, _: &Context, _: &mut Run<State>) -> Result<usize, PassError> {
+            Ok(self.0.fetch_add(1, Ordering::Relaxed) + 1)
+        }
+
+        fn decide(_: &usize) {}
+
+        fn can_reuse((): &()) -> bool {
+            true
+        }
+
+        async fn execute(
+            &self,
+            ctx: &Context,
+            _: &mut Run<State>,
+            pass: usize,
+            (): (),
+        ) -> Executed {
+            self.1(ctx, pass)
+        }
+    }
+
+    /// The outcome, unless it is an error, and the number of observations.
+    async fn run(execute: fn(&Context, usize) -> Executed) -> (Option<Outcome>, usize) {
+        let (ctx, script) = (offline(), Script(AtomicUsize::new(0), execute));
+        let mut run = Run::of_target(&ctx, operation("a"), "demo", "cp-1", |s| &s.reboot).await;
+        let outcome = drive(&ctx, &script, &mut run).await;
+        (outcome.ok(), script.0.into_inner())
+    }
+
+    fn rejected(code: u16, reason: &str) -> Executed {
+        let status = kube::core::Status::failure("rejected", reason).with_code(code);
+        Err(kube::Error::Api(Box::new(status)).into())
+    }
+
+    const LATER: Option<Outcome> = Some(Outcome::After(std::time::Duration::from_secs(30)));
+
+    #[tokio::test]
+    async fn a_conflict_is_decided_again_and_any_other_error_is_returned() {
+        let ended = run(|_, pass| match pass {
+            1 => rejected(409, "Conflict"),
+            _ => Ok(Outcome::Done.into()),
+        });
+        assert_eq!(ended.await, (Some(Outcome::Done), 2));
+        assert_eq!(run(|_, _| rejected(403, "Forbidden")).await, (None, 1));
+    }
+
+    #[tokio::test]
+    async fn an_observation_is_not_reused_without_the_lock_and_passes_are_limited() {
+        let ended = run(|_, pass| Ok(Pass::Continue(Box::new(pass))));
+        assert_eq!(ended.await, (LATER, PASS_LIMIT));
+    }
+
+    #[tokio::test]
+    async fn no_pass_starts_after_leadership_has_ended() {
+        let ended = run(|ctx, _| {
+            ctx.stopping.cancel();
+            Ok(Outcome::Again.into())
+        });
+        assert_eq!(ended.await, (LATER, 1));
+    }
+}

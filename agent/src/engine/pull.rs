@@ -8,7 +8,6 @@ use tokio::sync::OwnedMutexGuard;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::runtime::context::Context;
-use crate::runtime::settings::Settings;
 
 /// Talos deletes an unused image after about an hour.
 const KEPT_FOR: Duration = Duration::from_mins(20);

@@ -7,8 +7,6 @@ use std::sync::{Arc, Weak};
 use ichor_lock::{DisruptiveLock, HeldLock as _, LockWatch};
 use tokio::sync::{Mutex, MutexGuard};
 
-use crate::runtime::settings::Settings;
-
 pub(super) struct Share {
     lock: Arc<Mutex<DisruptiveLock>>,
     pub watch: LockWatch,

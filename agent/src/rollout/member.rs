@@ -7,7 +7,6 @@ use ichor_api::operation::OperationPhase::Running;
 use ichor_api::operation::{MachineReference, NodeAction, NodeOperation, TalosOperationStatus};
 use ichor_api::{TalosMachine, TalosOperation};
 use kube::ResourceExt as _;
-use tokio::sync::{Notify, OwnedMutexGuard};
 
 use super::admission::Admission;
 use super::progress::{self, entries, entry};
@@ -21,7 +20,6 @@ use crate::engine::Blocked;
 use crate::engine::rollout::Staging;
 use crate::engine::rollout::{BootOutcome, Checkpoint, Orders, Pause, Progress, Rollout, Subject};
 use crate::runtime::context::Context;
-use crate::runtime::settings::Settings;
 use crate::runtime::time;
 use crate::runtime::timers::Timers;
 use crate::state::TargetState;

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
+use ichor_api::operation::OperationMachine;
 use ichor_api::operation::OperationPhase::{Complete, Pending, Running};
 use ichor_api::{TalosCluster, TalosOperation};
 use ichor_lock::Operation;
@@ -29,10 +30,9 @@ use crate::engine::procedure::drive;
 use crate::engine::rollout::Subject;
 use crate::engine::steps::Run;
 use crate::procedures::kubernetes::UpgradeComponents;
-use crate::procedures::reboot::{self, Reboot};
+use crate::procedures::reboot::Reboot;
 use crate::runtime::context::Context;
 use crate::runtime::errors::{chain, is_conflict};
-use crate::runtime::settings::Settings;
 use crate::runtime::time;
 use crate::runtime::waiters::Priority;
 use ichor_api::reason::Reason;
@@ -78,14 +78,7 @@ pub async fn run(ctx: &Context, operation: Operation, cluster: &str) -> Ended {
         return Ok(Outcome::After(ctx.settings.retry));
     }
     let state = ctx.operation_state(&operation.uid);
-    let mut runner = Runner {
-        ctx,
-        run: Run::of_rollout(ctx, operation, cluster).await,
-        tasks: JoinSet::new(),
-        running: HashMap::new(),
-        due: HashMap::new(),
-        requests: (BTreeMap::new(), None),
-    };
+    let mut runner = Runner::new(ctx, operation, cluster).await;
     loop {
         let outcome = match Box::pin(runner.round()).await {
             Err(PassError::Write(error)) if is_conflict(&error) => Ok(Outcome::Again),
@@ -111,7 +104,18 @@ pub async fn run(ctx: &Context, operation: Operation, cluster: &str) -> Ended {
     }
 }
 
-impl Runner<'_> {
+impl<'c> Runner<'c> {
+    async fn new(ctx: &'c Context, operation: Operation, cluster: &str) -> Self {
+        Self {
+            ctx,
+            run: Run::of_rollout(ctx, operation, cluster).await,
+            tasks: JoinSet::new(),
+            running: HashMap::new(),
+            due: HashMap::new(),
+            requests: (BTreeMap::new(), None),
+        }
+    }
+
     /// The interval between checks for a change that is expected soon.
     fn poll(&self) -> Duration {
         self.ctx.settings.retry / 6
@@ -244,14 +248,20 @@ impl Runner<'_> {
             operation,
             |_| true,
             |status| {
+                // A machine that has finished since the proposal is no longer in the way.
+                let phases = |machines: &[OperationMachine]| {
+                    Vec::from_iter(machines.iter().map(|m| m.phase))
+                };
+                let is_current = phases(&status.machines) == phases(entries(operation));
+                let refusal = proposal.refusal.as_ref().filter(|_| is_current);
                 for machine in &mut status.machines {
                     if proposal.recovered.contains(&machine.name) {
                         machine.workloads.clear();
                     }
                     // A sole control plane may stage only while it has a reason, so that survives a yield to its own staging.
-                    let refusal = proposal.refusal.as_ref().map(|refusal| refusal.reason);
+                    let reason = proposal.refusal.as_ref().map(|refusal| refusal.reason);
                     let is_staging = machine.reason == Reason::Staging.as_str()
-                        && refusal == Some(Reason::Yielded);
+                        && reason == Some(Reason::Yielded);
                     if machine.phase == Pending
                         && !is_staging
                         && !wanted.contains(&machine.name)
@@ -261,7 +271,7 @@ impl Runner<'_> {
                         machine.message.clear();
                     }
                 }
-                if let Some(refusal) = &proposal.refusal
+                if let Some(refusal) = refusal
                     && status.machines.iter().all(|m| m.phase != Running)
                 {
                     progress::note_refusal(
@@ -271,7 +281,7 @@ impl Runner<'_> {
                         self.ctx.settings.hold_after,
                     );
                 }
-                progress::summarize(status, operation, proposal.refusal.as_ref());
+                progress::summarize(status, operation, refusal);
             },
         )
         .await
@@ -429,3 +439,6 @@ async fn await_workloads(
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests;

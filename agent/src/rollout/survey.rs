@@ -19,7 +19,6 @@ use crate::engine::Blocked;
 use crate::engine::rollout::Pause;
 use crate::runtime::context::Context;
 use crate::runtime::errors::chain;
-use crate::runtime::settings::Settings;
 use crate::runtime::time::elapsed;
 use ichor_api::conditions::NODE_READY;
 use ichor_api::reason::Reason;

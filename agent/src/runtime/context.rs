@@ -22,7 +22,6 @@ use super::seal::KeyError;
 use crate::runtime::credentials::Credentials;
 use crate::runtime::replica::Replica;
 use crate::runtime::seal::{self, Key};
-use crate::runtime::settings::Settings;
 use crate::runtime::timers::Deaths;
 use crate::runtime::waiters::Waiters;
 use crate::state::States;

@@ -15,6 +15,8 @@ pub mod metrics;
 pub mod replica;
 pub mod seal;
 pub mod settings;
+#[cfg(test)]
+pub mod testing;
 pub mod time;
 pub mod timers;
 pub mod waiters;

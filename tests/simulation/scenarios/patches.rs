@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::{closed_window, scenario};
-use crate::api::resources::{MACHINE, OPERATION};
+use crate::api::resources::{MACHINE, NODE, OPERATION};
 use crate::cases::procedures::{Request, reboot, remove};
 use crate::clock;
 use crate::world::Topology::{AllPurpose, Dedicated};
@@ -134,5 +134,21 @@ fn canceled_removal_keeps_the_rollback_and_repeats_the_trial() {
         world.create(OPERATION, "back", json!({"rollback": {"target": target}}));
         assert!(world.end_of("back").await.starts_with("Complete"));
         assert_eq!(world.machine("worker-1").system().version, "v1.14.1");
+    });
+}
+
+#[test]
+fn trial_is_not_sent_if_a_peer_is_cordoned_just_before_the_call() {
+    scenario(AllPurpose, async |world| {
+        let limit =
+            json!({"cluster": {"apiServer": {"extraArgs": {"max-requests-inflight": "1"}}}});
+        world.create_patch("limit", "cp-1", &limit);
+        world.reach("intent-Trial", "cp-1").await;
+        world.edit(NODE, "cp-2", json!({"spec": {"unschedulable": true}}));
+        clock::minutes(2).await;
+        assert_eq!(world.trials(), [""; 0]);
+        world.types("kubectl uncordon cp-2").await;
+        world.settle().await;
+        assert_eq!(world.trials(), ["cp-1"]);
     });
 }

@@ -304,3 +304,21 @@ fn waiting_for_a_window_does_not_list_the_nodes_again() {
         assert_eq!(world.api.lists(NODE), before);
     });
 }
+
+#[test]
+fn kubernetes_upgrade_waits_while_a_control_plane_is_cordoned_for_maintenance() {
+    scenario(AllPurpose, async |world| {
+        world.edit(NODE, "cp-2", json!({"spec": {"unschedulable": true}}));
+        Request::KubernetesUpgrade.make(world, "").await;
+        world.operation_with("OtherMayLeave").await;
+        clock::minutes(2).await;
+        assert!(
+            world
+                .calls("ApplyConfiguration")
+                .iter()
+                .all(|name| name == "cp-2")
+        );
+        world.types("kubectl uncordon cp-2").await;
+        world.settle().await;
+    });
+}

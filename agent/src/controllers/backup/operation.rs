@@ -9,7 +9,6 @@ use ichor_api::{TalosCluster, TalosOperation};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
-use super::Retries;
 use super::attempt::{Bucket, Request};
 use super::failure::Failure;
 use super::status::{self, Outcome};

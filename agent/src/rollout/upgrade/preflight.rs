@@ -1,7 +1,5 @@
 //! Checks every machine of a Talos upgrade, and pulls its installer, before the first one is drained.
 
-use std::collections::HashSet;
-
 use futures::future::join_all;
 use ichor_api::{TalosCluster, TalosOperation};
 use kube::ResourceExt as _;
@@ -13,7 +11,6 @@ use crate::rollout::progress::{self, entries, skip_advice};
 use crate::rollout::requests;
 use crate::rollout::survey::Survey;
 use crate::runtime::context::Context;
-use crate::runtime::settings::Settings;
 use ichor_api::reason::Reason;
 
 /// The most machines that pull at the same time.

@@ -14,7 +14,6 @@ use crate::procedures::kubernetes::connect;
 use crate::rollout::upgrade::kubernetes::bootstrap::{Admin, Applied, ManifestError};
 use crate::rollout::{gates, progress};
 use crate::runtime::failpoint;
-use crate::runtime::settings::Settings;
 use crate::runtime::time::minutes;
 use crate::runtime::timers::Timers;
 use ichor_api::reason::Reason;

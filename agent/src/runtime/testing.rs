@@ -1,0 +1,66 @@
+//! A context for unit tests, on tokio's clock.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ichor_lock::{Clock, Operation};
+use kube::client::Body;
+use tokio::sync::mpsc::unbounded_channel;
+use tokio::time::Instant;
+
+use super::context::Context;
+use super::instance::Instance;
+use super::replica::Replica;
+use super::settings::Settings;
+
+struct Since(Instant);
+
+impl Clock for Since {
+    fn now(&self) -> Duration {
+        self.0.elapsed()
+    }
+}
+
+/// A context whose API server refuses every connection.
+pub fn offline() -> Context {
+    let service = tower::service_fn(async |_: http::Request<Body>| {
+        Err::<http::Response<Body>, _>(std::io::Error::from(std::io::ErrorKind::ConnectionRefused))
+    });
+    let client = kube::Client::new(service, "default");
+    let admin = client.clone();
+    let replica = Replica {
+        instance: Instance {
+            pod_name: "agent".into(),
+            pod_namespace: "ichor-system".into(),
+            pod_uid: "agent".into(),
+            pod_service_account: "agent".into(),
+            node_name: "cp-1".into(),
+            argocd_namespace: "argocd".into(),
+        },
+        settings: Settings::default(),
+        client,
+        api: Arc::new(kube::Config::new(http::Uri::default())),
+        connect: Arc::new(move |_| Ok(admin.clone())),
+        network: ichor_talos::Network::default(),
+        clock: Arc::new(Since(Instant::now())),
+        metrics: Arc::default(),
+        started_at: jiff::Timestamp::UNIX_EPOCH,
+    };
+    Context::new(
+        replica,
+        unbounded_channel().0,
+        unbounded_channel().0,
+        unbounded_channel().0,
+    )
+}
+
+/// A reboot by the TalosOperation `name`.
+pub fn operation(name: &str) -> Operation {
+    Operation {
+        kind: "TalosOperation".into(),
+        namespace: "default".into(),
+        name: name.into(),
+        uid: name.into(),
+        purpose: "reboot".into(),
+    }
+}
