@@ -322,3 +322,15 @@ fn kubernetes_upgrade_waits_while_a_control_plane_is_cordoned_for_maintenance() 
         world.settle().await;
     });
 }
+
+#[test]
+fn kubernetes_upgrade_finishes_after_a_long_power_cut_during_its_last_step() {
+    scenario(Dedicated, async |world| {
+        Request::KubernetesUpgrade.make(world, "").await;
+        world.reach("intent-UpgradeKubernetes", "worker-3").await;
+        world.cut_power("worker-1").await;
+        world.operation_with("ManifestFailed").await;
+        world.restore_power("worker-1").await;
+        world.settle().await;
+    });
+}

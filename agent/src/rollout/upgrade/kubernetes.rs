@@ -44,6 +44,8 @@ struct Upgrade<'a> {
     machines: Vec<TalosMachine>,
     /// The control planes that are being removed, and whose API servers may still run.
     leaving: Vec<TalosMachine>,
+    /// Whether any machine is being removed. Its Node exists until the removal ends.
+    has_removals: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -100,6 +102,7 @@ pub async fn advance(
                 cluster,
                 version,
                 machines,
+                has_removals: all.iter().any(TalosMachine::is_being_deleted),
                 leaving: all
                     .iter()
                     .filter(|m| m.is_control_plane() && membership(m) == Membership::Leaving)

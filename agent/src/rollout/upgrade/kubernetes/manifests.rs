@@ -1,7 +1,7 @@
 //! The last step of a Kubernetes upgrade: apply Talos' manifests and wait for their workloads.
 
 use ichor_api::kubernetes::UnappliedManifest;
-use ichor_api::operation::OperationPhase::{Complete, Paused, Running};
+use ichor_api::operation::OperationPhase::{Complete, Paused, Pending, Running};
 use ichor_rules::deletion::list;
 use ichor_text::count;
 use kube::ResourceExt as _;
@@ -61,15 +61,20 @@ impl Upgrade<'_> {
             "{workload} has made no progress for {}",
             minutes(settings.configuration_boot)
         );
-        // A DaemonSet cannot finish while a skipped machine is down.
-        if self.included().count() < self.machines.len() {
+        // A DaemonSet cannot finish while a machine is down that was skipped or is being removed.
+        if self.included().count() < self.machines.len() || self.has_removals {
             return self.complete(applied.unapplied, Some(problem)).await;
         }
         let message =
             format!("{problem}. To see its pods: kubectl get pods -n kube-system -o wide");
-        Ok(self
-            .report(Paused, Reason::ManifestFailed, &message)
-            .await?)
+        // An automatic upgrade needs no consent to finish once the workload has recovered.
+        let phase = if self.operation.is_automatic() {
+            *waiting = Some(AppliedManifests(applied, timers));
+            Pending
+        } else {
+            Paused
+        };
+        Ok(self.report(phase, Reason::ManifestFailed, &message).await?)
     }
 
     async fn apply(&self) -> Result<Applied, Blocked> {
