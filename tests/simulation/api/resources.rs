@@ -42,6 +42,9 @@ resources! {
     DAEMON_SET = "apps/v1" "DaemonSet" "daemonsets" true;
     ATTACHMENT = "storage.k8s.io/v1" "VolumeAttachment" "volumeattachments" false;
     STORAGE_CLASS = "storage.k8s.io/v1" "StorageClass" "storageclasses" false;
+    CEPH_CLUSTER = "ceph.rook.io/v1" "CephCluster" "cephclusters" true;
+    DISK_POOL = "openebs.io/v1beta2" "DiskPool" "diskpools" true;
+    LONGHORN_REPLICA = "longhorn.io/v1beta2" "Replica" "replicas" true;
 }
 
 impl Resource {

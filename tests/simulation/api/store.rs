@@ -274,7 +274,9 @@ impl Store {
         let is_running = resource == POD
             && !old["spec"]["nodeName"].is_null()
             && old["status"]["phase"] != "Failed";
-        let grace = options["gracePeriodSeconds"].as_u64().unwrap_or(30) * u64::from(is_running);
+        let own = old["spec"]["terminationGracePeriodSeconds"].as_u64();
+        let grace = options["gracePeriodSeconds"].as_u64().or(own).unwrap_or(30);
+        let grace = grace * u64::from(is_running);
         if grace == 0 && items(&old["metadata"]["finalizers"]).is_empty() {
             return Ok(self.commit(resource, Some(old), None));
         }

@@ -1,1 +1,271 @@
 //! Removing machines from the cluster.
+
+mod cancel;
+mod dead;
+mod drain;
+mod lock;
+mod refusals;
+mod reset;
+mod storage;
+
+use ichor_agent::Settings;
+use ichor_api::{TalosMachine, names};
+use ichor_talos::Stage;
+use ichor_tests::secrets::told;
+use ichor_tests::sim::{SimOptions, TalosVersion};
+use serde_json::{Value, json};
+
+use super::scenario_with;
+use crate::api::resources::{
+    BUDGET, CLUSTER, DEPLOYMENT, EVENT, LEASE, MACHINE, NODE, POD, Resource,
+};
+use crate::api::{Stored, items, merge, selects, text};
+use crate::cases::procedures::remove;
+use crate::clock;
+use crate::world::{Topology, World};
+
+const LOCK: &str = "ichor-demo";
+
+#[test]
+fn removal_works_on_talos_1_13() {
+    let old = |options: &mut SimOptions, _: &mut Settings| options.version = TalosVersion::V1_13;
+    removal_with(1, old, async |world| {
+        join_spare(world).await;
+        for name in ["cp-3", "worker-1"] {
+            assert!(text(&machine(world, name)["status"]["talosVersion"]).starts_with("v1.13"));
+            remove(world, name);
+            world.gone(MACHINE, name).await;
+            assert_eq!(world.machine(name).now().stage, Stage::Maintenance);
+        }
+        assert_eq!(
+            changes(world),
+            [
+                "EtcdLeaveCluster of cp-3",
+                "Reset of cp-3",
+                "Reset of worker-1"
+            ]
+        );
+        assert_eq!(members(world).await, ["cp-1", "cp-2", "cp-4"]);
+    });
+}
+
+/// Runs `test` on three schedulable control planes and some workers, without a workload. The
+/// agents run on `cp-1` and `cp-2`, and `cp-1` leads etcd.
+fn removal(workers: usize, test: impl AsyncFnOnce(&World) + Send) {
+    removal_with(workers, |_, _| {}, test);
+}
+
+fn removal_with(
+    workers: usize,
+    change: impl FnOnce(&mut SimOptions, &mut Settings) + Send,
+    test: impl AsyncFnOnce(&World) + Send,
+) {
+    let change = |options: &mut SimOptions, settings: &mut Settings| {
+        options.workers = workers;
+        options.named.clear();
+        change(options, settings);
+    };
+    scenario_with(Topology::AllPurpose, change, async |world| {
+        let workload = world.object(DEPLOYMENT, "db").unwrap();
+        delete(world, DEPLOYMENT, "db");
+        delete(world, BUDGET, "db");
+        for pod in world.api.list(POD) {
+            if selects(&workload, &pod) {
+                world.api.delete(POD, &pod, true);
+            }
+        }
+        test(world).await;
+        assert_eq!(told(&world.journal()), None);
+        for resource in [CLUSTER, MACHINE, EVENT] {
+            for object in world.api.list(resource) {
+                assert_eq!(told(object.json()), None);
+            }
+        }
+    });
+}
+
+fn machine(world: &World, name: &str) -> Stored {
+    world.object(MACHINE, name).unwrap()
+}
+
+/// Deletes an object without a grace period.
+fn delete(world: &World, resource: Resource, name: &str) {
+    world
+        .api
+        .delete(resource, &world.object(resource, name).unwrap(), true);
+}
+
+/// The calls that change a machine or etcd's membership, as `METHOD of MACHINE`.
+fn changes(world: &World) -> Vec<String> {
+    let calls = world.recorded_calls().into_iter();
+    calls
+        .map(|call| format!("{} of {}", call.method, call.node))
+        .collect()
+}
+
+/// The sorted names of etcd's members, which must all be voters.
+async fn members(world: &World) -> Vec<String> {
+    let members = world.sim.etcd_members().await.unwrap();
+    assert!(
+        members.iter().all(|m| m.started && !m.learner),
+        "{members:?}"
+    );
+    let mut names: Vec<String> = members.into_iter().map(|m| m.name).collect();
+    names.sort();
+    names
+}
+
+/// The machines that the cluster records as released without a wipe.
+fn not_wiped(world: &World) -> Vec<String> {
+    let cluster = world.cluster();
+    let entries = items(&cluster["status"]["notWiped"]).iter();
+    entries
+        .map(|entry| text(&entry["machine"]).to_owned())
+        .collect()
+}
+
+#[track_caller]
+fn assert_mentions(message: &str, parts: &[&str]) {
+    for part in parts {
+        assert!(message.contains(part), "{part:?} is not in: {message}");
+    }
+}
+
+/// Makes `cp-4` a fourth voter, and waits until the agent has adopted it.
+async fn join_spare(world: &World) {
+    world.machine("cp-4").join().await.unwrap();
+    world.declare("cp-4", true);
+    let has_joined = || machine(world, "cp-4").condition("Joined")["status"] == "True";
+    world.until(5, "cp-4 has joined", has_joined).await;
+}
+
+/// Waits until the removal is blocked for `reason`, and returns the message.
+async fn blocked(world: &World, name: &str, reason: &str) -> String {
+    blocked_saying(world, name, reason, "").await
+}
+
+/// Like [`blocked`], but also waits until the message contains `part`.
+async fn blocked_saying(world: &World, name: &str, reason: &str, part: &str) -> String {
+    let condition = || machine(world, name).condition("Removal").clone();
+    let is_blocked = || {
+        let found = condition();
+        found["status"] == "False"
+            && found["reason"] == reason
+            && text(&found["message"]).contains(part)
+    };
+    world
+        .until(
+            15,
+            &format!("{name} is blocked for {reason} {part}"),
+            is_blocked,
+        )
+        .await;
+    text(&condition()["message"]).to_owned()
+}
+
+/// Waits until a condition of the cluster has this status and reason, and returns its message.
+async fn cluster_is(world: &World, condition: &str, status: &str, reason: &str) -> String {
+    let message = world
+        .condition_with(CLUSTER, "demo", condition, reason)
+        .await;
+    assert_eq!(world.cluster().condition(condition)["status"], status);
+    message
+}
+
+/// Asserts `holds` for two of the agent's retry intervals.
+async fn stays(what: &str, holds: impl Fn() -> bool) {
+    for _ in 0..65 {
+        clock::seconds(1).await;
+        assert!(holds(), "it is no longer true that {what}");
+    }
+}
+
+/// The holder of the cluster lock, or the empty string.
+fn holder(world: &World) -> String {
+    let lease = world.object(LEASE, LOCK);
+    lease.map_or(String::new(), |lease| {
+        text(&lease["spec"]["holderIdentity"]).to_owned()
+    })
+}
+
+async fn unlocked(world: &World) {
+    world
+        .until(6, "the lock is free", || holder(world).is_empty())
+        .await;
+}
+
+fn is_cordoned(world: &World, name: &str) -> bool {
+    world.object(NODE, name).unwrap()["spec"]["unschedulable"] == true
+}
+
+async fn uncordoned(world: &World, name: &str) {
+    world
+        .until(2, "the Node is uncordoned", || !is_cordoned(world, name))
+        .await;
+}
+
+/// Runs a pod whose owner does not replace it. `patch` is merged into the pod.
+async fn run_pod(world: &World, name: &str, node: &str, patch: Value) {
+    let owner = json!({"apiVersion": "v1", "kind": "ConfigMap", "name": "owner", "uid": "owner", "controller": true});
+    let mut pod = json!({
+        "metadata": {"name": name, "labels": {"app": name}, "ownerReferences": [owner]},
+        "spec": {"nodeName": node, "containers": [{"name": "main"}]},
+    });
+    merge(&mut pod, &patch);
+    world.api.create(POD, "default", pod);
+    let is_ready = || world.object(POD, name).unwrap().is_ready();
+    world.until(1, "the pod is ready", is_ready).await;
+}
+
+/// Runs the pod `on-NODE` under the PodDisruptionBudget `budget-NODE`, which allows no eviction.
+async fn protect(world: &World, node: &str) {
+    let (pod, name) = (format!("on-{node}"), format!("budget-{node}"));
+    let spec = json!({"minAvailable": 1, "selector": {"matchLabels": {"app": pod}}});
+    world.api.create(
+        BUDGET,
+        "default",
+        json!({"metadata": {"name": name}, "spec": spec}),
+    );
+    run_pod(world, &pod, node, json!({})).await;
+}
+
+/// Begins a removal whose drain is blocked until [`free`].
+async fn remove_blocked(world: &World, name: &str) {
+    protect(world, name).await;
+    remove(world, name);
+    blocked(world, name, "DrainFailed").await;
+}
+
+fn free(world: &World, node: &str) {
+    delete(world, BUDGET, &format!("budget-{node}"));
+}
+
+/// Waits until a canceled removal has replaced `old` with an equivalent object that is Ready.
+async fn managed_again(world: &World, old: &Stored) {
+    let identity = |machine: &Stored| machine["status"]["identity"].clone();
+    let is_new = || {
+        let found = world.object(MACHINE, old.name());
+        found.is_some_and(|new| new.uid() != old.uid() && !identity(&new)["nodeID"].is_null())
+    };
+    world
+        .until(10, "the machine is created again", is_new)
+        .await;
+    let new = machine(world, old.name());
+    assert!(items(&new["metadata"]["finalizers"]).contains(&names::MACHINE_FINALIZER.into()));
+    assert_eq!(identity(&new), identity(old));
+    // Parsing fills in the defaults.
+    let parse = |object: &Stored| serde_json::from_str::<TalosMachine>(object.json()).unwrap();
+    assert_eq!(parse(&new).spec, parse(old).spec);
+    for annotation in [names::ALLOW_DELETE, names::CANCEL_REMOVAL] {
+        assert!(new["metadata"]["annotations"][annotation].is_null());
+    }
+    world.machine_with(old.name(), "Ready", "Healthy").await;
+}
+
+/// Approves `cp-4` without joining it, which must leave the cluster Ready.
+async fn approve_spare_in_maintenance(world: &World) {
+    world.declare("cp-4", true);
+    world.machine_with("cp-4", "Ready", "Maintenance").await;
+    assert_eq!(machine(world, "cp-4").condition("Ready")["status"], "False");
+    stays("the cluster is Ready", || world.cluster().is_ready()).await;
+}

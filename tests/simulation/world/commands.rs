@@ -1,7 +1,14 @@
 //! Runs the commands that a user types: the real plugin, and the few kubectl and talosctl commands
 //! that its advice contains.
 
+use std::time::Duration;
+
 use clap::CommandFactory as _;
+use ichor_lock::Journal;
+use ichor_talos::{
+    ClientOptions, Network, Partitions, ResetRequest, Stream, TalosClient, TalosConfig,
+};
+use ichor_tests::sim::{Call, Node};
 use kubectl_ichor::cli::{self, Cli, Timeout};
 use kubectl_ichor::io::{Env, Io};
 use kubectl_ichor::session::Session;
@@ -47,7 +54,9 @@ impl World {
         let words = shlex::split(line).unwrap();
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
         let result = match words.as_slice() {
-            ["kubectl", "ichor", arguments @ ..] => return Box::pin(self.plugin(arguments)).await,
+            ["kubectl", "ichor", arguments @ ..] => {
+                return Box::pin(self.plugin(arguments, &["--yes"])).await;
+            }
             ["kubectl", arguments @ ..] => self.kubectl(arguments),
             ["echo", object, "|", "kubectl", "create", ..] => {
                 let object: Value = serde_json::from_str(object).unwrap();
@@ -66,12 +75,23 @@ impl World {
         }
     }
 
-    async fn plugin(&self, arguments: &[&str]) -> Output {
+    /// Runs the plugin as a script would: without a terminal, and without adding `--yes`.
+    pub async fn run_unconfirmed(&self, arguments: &[&str]) -> Output {
+        Box::pin(self.plugin(arguments, &[])).await
+    }
+
+    /// The recorded Talos calls, from Ichor and from talosctl, in order of arrival.
+    pub fn recorded_calls(&self) -> Vec<Call> {
+        self.monitor().calls.clone()
+    }
+
+    /// Adds `flags` if the command accepts them.
+    async fn plugin(&self, arguments: &[&str], flags: &[&str]) -> Output {
         let parse = |extra: &[&str]| {
             let words = ["kubectl-ichor"].iter().chain(arguments).chain(extra);
             cli::parsed(Cli::command(), words.map(Into::into).collect())
         };
-        let cli = match parse(&["--yes"]).or_else(|_| parse(&[])) {
+        let cli = match parse(flags).or_else(|_| parse(&[])) {
             Ok(cli) => cli,
             Err(error) => {
                 return Output {
@@ -172,8 +192,56 @@ impl World {
                 clock::seconds(1).await;
                 self.restore_power(&machine.name).await;
             }
+            ["etcd", "leave"] => Box::pin(self.call_as_user(machine, None)).await?,
+            [
+                "reset",
+                "--graceful=false",
+                "--reboot",
+                "--system-labels-to-wipe",
+                labels,
+            ] => {
+                let reset = ResetRequest {
+                    partitions: Partitions::new(labels.split(',')).ok()?,
+                    reboot: true,
+                };
+                Box::pin(self.call_as_user(machine, Some(reset))).await?;
+            }
             _ => return None,
         }
         Some(())
+    }
+
+    /// Sends a reset, or else an etcd leave. The machine need not be under removal, and the
+    /// disruption counts as a fault.
+    async fn call_as_user(&self, machine: &Node, reset: Option<ResetRequest>) -> Option<()> {
+        let world = self.this.clone();
+        let network = Network::new(move |address| {
+            let stream = world.upgrade().unwrap().sim.dial(&address.host);
+            Box::pin(async { Ok(Box::new(stream?) as Box<dyn Stream>) })
+        });
+        let expiry = clock::now() + Duration::from_hours(24 * 3650);
+        let config = self.sim.talosconfig_for("os:admin", expiry).unwrap();
+        let config = TalosConfig::parse(&config, clock::now()).unwrap();
+        let address = machine.address().to_string();
+        let client =
+            TalosClient::connect_via(&network, &config, &address, ClientOptions::default()).ok()?;
+        let method = if reset.is_some() {
+            "Reset"
+        } else {
+            "EtcdLeaveCluster"
+        };
+        let directory = tempfile::tempdir().unwrap();
+        let (mut journal, _) = Journal::open(directory.path()).unwrap();
+        let permit = journal.permit(method, "talosctl").unwrap();
+        let (earlier, deadline) = (self.violations(), Duration::from_mins(1));
+        let result = match reset {
+            Some(reset) => client.reset(permit, &reset, deadline).await.map(drop),
+            None => client.leave_etcd(permit, deadline).await,
+        };
+        let unrequested = format!("{method} was sent to a machine that nobody removes");
+        let mut violations = self.violations.lock().unwrap();
+        violations.retain(|found| *found != unrequested || earlier.contains(found));
+        self.on_fault(&machine.name);
+        result.ok()
     }
 }

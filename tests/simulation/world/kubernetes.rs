@@ -17,6 +17,8 @@ use ichor_upgrade::kubernetes::Component;
 const NODE_GRACE: Duration = Duration::from_secs(40);
 /// How long pods tolerate a Node that is NotReady.
 const TOLERATION: Duration = Duration::from_mins(5);
+/// How long the pods of a running kubelet outlive its deleted Node.
+const QUARANTINE: Duration = Duration::from_secs(40);
 const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 
 /// The last report of each machine's kubelet, by the name of its Node.
@@ -28,6 +30,7 @@ struct Kubelet {
     /// The boot and the version. A change registers the Node again.
     identity: String,
     reported_at: Duration,
+    had_node_at: Duration,
     is_running: bool,
     graceful_shutdowns: u32,
 }
@@ -113,6 +116,7 @@ impl World {
             node = Some(self.api.create(NODE, "", object));
         }
         let Some(node) = node else { return };
+        kubelet.had_node_at = clock::elapsed();
         if has_restarted || !node.is_ready() {
             let status = json!({
                 "conditions": [condition("Ready", "True")],
@@ -222,7 +226,9 @@ impl World {
         let covered = deployments
             .iter()
             .filter(|d| d["spec"]["selector"] == budget["spec"]["selector"]);
-        let expected: usize = covered.map(replicas).sum();
+        let pods = self.active_pods(budget);
+        let scale = covered.map(replicas).reduce(|sum, count| sum + count);
+        let expected = scale.unwrap_or(pods.len());
         let limit = |key: &str| {
             budget["spec"][key]
                 .as_u64()
@@ -230,7 +236,7 @@ impl World {
         };
         let desired = limit("minAvailable")
             .unwrap_or(expected.saturating_sub(limit("maxUnavailable").unwrap_or(0)));
-        let healthy = ready(&self.active_pods(budget));
+        let healthy = ready(&pods);
         let counts = [
             ("expectedPods", expected),
             ("desiredHealthy", desired),
@@ -240,17 +246,22 @@ impl World {
         self.set_status(BUDGET, budget, &counts);
     }
 
+    /// A deleted pod ends at once, unless it has the annotation `never-ends`.
     fn run_pod(&self, pod: &Stored, nodes: &[Stored], kubelets: &Kubelets) {
         let Some(name) = pod["spec"]["nodeName"].as_str() else {
             return self.schedule(pod, nodes);
         };
         let (kubelet, machine) = (&kubelets.0[name], self.machine(name));
         let Some(node) = nodes.iter().find(|node| node.name() == name) else {
-            return self.api.delete(POD, pod, true);
+            if !kubelet.is_running || clock::elapsed() >= kubelet.had_node_at + QUARANTINE {
+                self.api.delete(POD, pod, true);
+            }
+            return;
         };
         let is_done = pod.is_deleted() || pod["status"]["phase"] == "Failed";
         if kubelet.is_running && is_done {
-            if !self.agents.is_running(pod.uid()) {
+            let ends = pod["metadata"]["annotations"]["never-ends"].is_null();
+            if ends && !self.agents.is_running(pod.uid()) {
                 self.api.delete(POD, pod, true);
             }
         } else if kubelet.is_running {

@@ -16,7 +16,7 @@ static BED: SharedBed = SharedBed::new(|| BedOptions {
 });
 
 #[test]
-#[ignore = "make proof: additional scenario"]
+#[ignore = "make proof: needs admission"]
 fn three_simultaneous_replacements_run_in_sequence_and_leave_three_voters() {
     on_stage(&BED, async |stage| {
         let new: Vec<&str> = (1..=6)

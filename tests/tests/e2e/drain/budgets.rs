@@ -16,7 +16,7 @@ use std::time::Duration;
 use super::{BED, Drain, SOON, blocked, delete, is_blocked, reasons, relax};
 
 #[test]
-#[ignore = "make proof: additional scenario"]
+#[ignore = "make proof: needs the real eviction API"]
 fn two_hundred_pods_under_one_pdb_are_each_evicted_once() {
     BED.run(async |bed| {
         let workload = Workload::new(bed, "two-hundred").await.unwrap();
@@ -162,7 +162,7 @@ fn unready_pod_is_evicted_while_its_workload_is_healthy() {
 }
 
 #[test]
-#[ignore = "make proof: additional scenario"]
+#[ignore = "make proof: needs the real disruption controller"]
 fn a_deployment_moves_to_another_node_a_few_pods_at_a_time() {
     BED.run(async |bed| {
         let workload = Workload::with_role(bed, "rolling-1", NodeRole::Worker)

@@ -81,7 +81,7 @@ fn drain_comes_before_leave_and_leave_before_reset() {
 }
 
 #[test]
-#[ignore = "make proof: additional scenario"]
+#[ignore = "make proof: needs the full log of Talos calls"]
 fn leader_forfeits_leadership_before_leaving() {
     on_stage(&BED, async |stage| {
         stage.join_spare().await;
@@ -122,7 +122,7 @@ fn worker_is_drained_and_reset_without_an_etcd_leave() {
 }
 
 #[test]
-#[ignore = "make proof: additional scenario"]
+#[ignore = "make proof: needs admission"]
 fn each_step_is_recorded_with_its_times_and_the_wipe_is_confirmed() {
     on_stage(&BED, async |stage| {
         // A second finalizer keeps the object readable after the removal.

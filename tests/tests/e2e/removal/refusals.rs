@@ -1,12 +1,8 @@
 //! Tests that a refused removal sends nothing and leaves no cordon or lock.
 
-use std::time::Duration;
-
 use ichor_api::cluster::AlarmKind;
-use ichor_api::common::find_condition;
-use ichor_api::conditions::{HEALTHY, READY, TRANSITIONING};
+use ichor_api::conditions::HEALTHY;
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, names};
-use ichor_tests::proxy::faults::{Fault, Matcher};
 use k8s_openapi::api::core::v1::Namespace;
 use kube::Api;
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
@@ -67,72 +63,7 @@ fn removal_below_the_declared_count_waits_for_a_fourth_control_plane() {
 }
 
 #[test]
-#[ignore = "make proof: additional scenario"]
-fn approved_non_voter_does_not_count_toward_the_declared_count() {
-    on_stage(&BED, async |stage| {
-        // An approved machine in maintenance mode does not indicate invalid cluster credentials.
-        stage
-            .patch(&stage.spare, json!({"spec": {"approved": true}}))
-            .await;
-        stage
-            .until_condition(&stage.spare, READY, ConditionStatus::False, "Maintenance")
-            .await;
-        stage
-            .stays("the cluster is ready", async || {
-                let status = stage.cluster().await.status.unwrap_or_default();
-                match find_condition(&status.conditions, READY) {
-                    Some(ready) if ready.status == ConditionStatus::True => Ok(()),
-                    other => Err(format!("{other:?}")),
-                }
-            })
-            .await;
-        let name = stage.voters[1].as_str();
-        stage.delete(name).await;
-        let message = stage.stands(name, "BelowDeclaredCount").await;
-        assert!(
-            message.contains("spec.controlPlane.count is 3"),
-            "{message}"
-        );
-        nothing_is_begun(stage, name).await;
-        stage.join(&stage.spare).await;
-        stage.gone(name).await;
-        assert_eq!(stage.calls_of("Reset").len(), 1);
-    });
-}
-
-#[test]
-#[ignore = "make proof: additional scenario"]
-fn healthy_control_plane_removal_waits_for_the_dead_one() {
-    on_stage(&BED, async |stage| {
-        stage.join_spare().await;
-        let [healthy, dead, _] = &stage.voters;
-        stage.machine_of(dead).etcd_stop();
-        stage.delete(healthy).await;
-        let why = format!("({dead} ");
-        stage.stands_saying(healthy, "EtcdUnhealthy", &why).await;
-        nothing_is_begun(stage, healthy).await;
-        stage
-            .until_cluster(HEALTHY, ConditionStatus::False, "EtcdUnhealthy")
-            .await;
-
-        stage.delete(dead).await;
-        stage.gone(dead).await;
-        assert_eq!(stage.calls_of("EtcdLeaveCluster").len(), 0);
-        assert_eq!(stage.calls_of("EtcdRemoveMemberByID").len(), 1);
-
-        // Three remain, so removing the healthy one would go below the declared count.
-        stage.stands(healthy, "BelowDeclaredCount").await;
-        let before = stage.machine(healthy).await;
-        stage
-            .annotate(healthy, names::CANCEL_REMOVAL, Some("true"))
-            .await;
-        stage.managed_again(&before).await;
-        assert_eq!(stage.calls_of("Reset").len(), 1);
-    });
-}
-
-#[test]
-#[ignore = "make proof: additional scenario"]
+#[ignore = "make proof: needs an API server that outlives etcd's quorum"]
 fn lost_quorum_blocks_removal_and_suggests_a_restore() {
     on_stage(&BED, async |stage| {
         stage.join_spare().await;
@@ -158,7 +89,7 @@ fn lost_quorum_blocks_removal_and_suggests_a_restore() {
 }
 
 #[test]
-#[ignore = "make proof: additional scenario"]
+#[ignore = "make proof: needs the alarms of real etcd"]
 fn full_etcd_blocks_removal_and_suggests_commands() {
     on_stage(&BED, async |stage| {
         stage.join_spare().await;
@@ -183,94 +114,7 @@ fn full_etcd_blocks_removal_and_suggests_commands() {
 }
 
 #[test]
-#[ignore = "make proof: additional scenario"]
-fn slow_final_check_blocks_the_removal() {
-    on_stage(&BED, async |stage| {
-        stage.delete("worker-1").await;
-        let slow = Fault::Delay(Duration::from_secs(6));
-        let lists = Matcher::parse(r"GET /talosmachines(\?|$)").unwrap();
-        let faults = stage.bed.proxy().faults();
-        faults.set(slow, lists, None);
-        let message = stage.stands("worker-1", "ReadsTooSlow").await;
-        assert!(message.contains("Kubernetes API"), "{message}");
-        assert_eq!(stage.changing_calls().len(), 0);
-        faults.clear();
-        stage.gone("worker-1").await;
-    });
-}
-
-#[test]
-#[ignore = "make proof: additional scenario"]
-fn learner_blocks_the_removal_of_a_voter() {
-    on_stage(&BED, async |stage| {
-        let spare = stage.machine_of(&stage.spare);
-        spare.hold_learner(true);
-        let joining = tokio::spawn(async move { spare.join().await });
-        stage
-            .wait("the spare to be a started learner", async || {
-                let members = stage.bed.etcd_members().await.map_err(|e| e.to_string())?;
-                let learner = members.iter().any(|m| m.learner && m.started);
-                if learner {
-                    Ok(())
-                } else {
-                    Err(format!("{members:?}"))
-                }
-            })
-            .await;
-        stage
-            .patch(&stage.spare, json!({"spec": {"approved": true}}))
-            .await;
-        let name = stage.voters[2].as_str();
-        stage.delete(name).await;
-        let message = stage.stands(name, "LearnerPresent").await;
-        assert!(message.contains(&stage.spare), "{message}");
-        stage
-            .until_cluster(
-                TRANSITIONING,
-                ConditionStatus::True,
-                "EvenControlPlaneCount",
-            )
-            .await;
-        nothing_is_begun(stage, name).await;
-        spare.hold_learner(false);
-        joining.await.unwrap().unwrap();
-        stage.gone(name).await;
-    });
-}
-
-#[test]
-#[ignore = "make proof: additional scenario"]
-fn unknown_member_blocks_control_plane_removal_until_assigned() {
-    on_stage(&BED, async |stage| {
-        stage.join(&stage.spare).await;
-        let name = stage.voters[0].as_str();
-        stage.delete(name).await;
-        let members = stage.bed.etcd_members().await.unwrap();
-        let unknown = members.iter().find(|m| m.name == stage.spare).unwrap();
-        for message in [
-            stage.stands(name, "UnknownMember").await,
-            stage
-                .until_cluster(HEALTHY, ConditionStatus::False, "UnknownMember")
-                .await,
-        ] {
-            assert!(message.contains(&unknown.id), "{message}");
-            assert!(message.contains(&stage.spare), "{message}");
-            assert!(message.contains(names::ETCD_MEMBER_ID), "{message}");
-        }
-        nothing_is_begun(stage, name).await;
-
-        // The member is now known, but an unapproved machine does not count as a fourth.
-        stage
-            .annotate(&stage.spare, names::ETCD_MEMBER_ID, Some(&unknown.id))
-            .await;
-        stage.stands(name, "BelowDeclaredCount").await;
-        stage.approve(&stage.spare).await;
-        stage.gone(name).await;
-    });
-}
-
-#[test]
-#[ignore = "make proof: additional scenario"]
+#[ignore = "make proof: needs admission"]
 fn deleting_the_last_worker_requires_override() {
     on_stage(&BED, async |stage| {
         stage.delete("worker-1").await;
@@ -298,7 +142,7 @@ fn deleting_the_last_worker_requires_override() {
 }
 
 #[test]
-#[ignore = "make proof: additional scenario"]
+#[ignore = "make proof: needs admission"]
 fn last_worker_removal_is_blocked_until_waived_with_override() {
     on_stage(&BED, async |stage| {
         // Under `auto`, the tainted control planes would already protect the last worker.
@@ -331,21 +175,6 @@ fn last_worker_removal_is_blocked_until_waived_with_override() {
         assert!(refused.contains("override"), "{refused}");
         stage.patch("worker-2", waive).await;
         stage.gone("worker-2").await;
-    });
-}
-
-#[test]
-#[ignore = "make proof: additional scenario"]
-fn worker_removal_waits_for_a_control_plane_transition() {
-    on_stage(&BED, async |stage| {
-        stage.join_spare().await;
-        stage.delete("worker-1").await;
-        let message = stage.stands("worker-1", "ClusterTransitioning").await;
-        assert!(message.contains("EvenControlPlaneCount"), "{message}");
-        nothing_is_begun(stage, "worker-1").await;
-        stage.delete(&stage.spare).await;
-        stage.gone(&stage.spare).await;
-        stage.gone("worker-1").await;
     });
 }
 

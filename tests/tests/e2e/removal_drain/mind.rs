@@ -1,4 +1,4 @@
-//! Tests canceling a removal at each stage, and the hold after a long block.
+//! Tests canceling a removal at each stage.
 
 use std::process::Stdio;
 
@@ -7,7 +7,6 @@ use ichor_api::conditions::HEALTHY;
 use ichor_api::{ConditionStatus, names};
 use ichor_tests::proxy::faults::{Fault, Matcher};
 use jiff::Timestamp;
-use kube::api::{Patch, PatchParams};
 use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -48,7 +47,7 @@ fn cancel_before_the_leave_restores_the_node() {
 }
 
 #[test]
-#[ignore = "make proof: additional scenario"]
+#[ignore = "make proof: needs fail points"]
 fn canceled_removal_restores_the_machine_despite_a_crash_at_any_failpoint() {
     on_stage(&BED, async |stage| {
         let name = stage.voters[0].as_str();
@@ -95,30 +94,7 @@ fn canceled_removal_restores_the_machine_despite_a_crash_at_any_failpoint() {
 }
 
 #[test]
-#[ignore = "make proof: additional scenario"]
-fn canceled_removal_preserves_an_external_cordon() {
-    on_stage(&BED, async |stage| {
-        let before = stage.machine("worker-1").await;
-        stage.blocked_pod("worker-1").await;
-        let cordon = Patch::Merge(json!({"spec": {"unschedulable": true}}));
-        stage
-            .nodes()
-            .patch("worker-1", &PatchParams::default(), &cordon)
-            .await
-            .unwrap();
-        stage.delete("worker-1").await;
-        stage.stands("worker-1", "DrainFailed").await;
-        stage
-            .annotate("worker-1", names::CANCEL_REMOVAL, Some("true"))
-            .await;
-        stage.managed_again(&before).await;
-        let node = stage.nodes().get("worker-1").await.unwrap();
-        assert_eq!(node.spec.unwrap().unschedulable, Some(true));
-    });
-}
-
-#[test]
-#[ignore = "make proof: additional scenario"]
+#[ignore = "make proof: needs a fail point"]
 fn removal_cannot_be_canceled_after_the_etcd_leave() {
     on_stage(&BED, async |stage| {
         stage.join_spare().await;
@@ -151,113 +127,7 @@ fn removal_cannot_be_canceled_after_the_etcd_leave() {
 }
 
 #[test]
-#[ignore = "make proof: additional scenario"]
-fn removing_allow_delete_holds_the_removal_until_it_is_restored() {
-    on_stage(&BED, async |stage| {
-        stage.blocked_pod("worker-1").await;
-        stage.delete("worker-1").await;
-        stage.stands("worker-1", "DrainFailed").await;
-        stage.annotate("worker-1", names::ALLOW_DELETE, None).await;
-        let message = stage.stands("worker-1", "Held").await;
-        assert!(message.contains(names::ALLOW_DELETE), "{message}");
-        stage.until_unlocked().await;
-        stage.free("worker-1").await;
-        stage
-            .stays("it is held, its Node cordoned", async || {
-                let node = stage.nodes().get("worker-1").await.unwrap();
-                if node.spec.unwrap().unschedulable != Some(true) {
-                    return Err("not cordoned".to_owned());
-                }
-                match stage.changing_calls().as_slice() {
-                    [] => Ok(()),
-                    calls => Err(format!("{calls:?}")),
-                }
-            })
-            .await;
-        stage.allow_delete("worker-1").await;
-        stage.gone("worker-1").await;
-    });
-}
-
-#[test]
-#[ignore = "make proof: additional scenario"]
-fn removal_blocked_for_an_hour_must_be_requested_again() {
-    on_stage(&BED, async |stage| {
-        let name = stage.voters[0].as_str();
-        stage.delete(name).await;
-        stage.stood(name, "BelowDeclaredCount").await;
-        let message = stage.stands(name, "Held").await;
-        assert!(message.contains("--cancel"), "{message}");
-        // Adding a control plane must not trigger the wipe.
-        stage.join_spare().await;
-        stage
-            .stays("it is held", async || {
-                match stage.changing_calls().as_slice() {
-                    [] => Ok(()),
-                    calls => Err(format!("{calls:?}")),
-                }
-            })
-            .await;
-        // A wrong token is ignored.
-        stage
-            .annotate(name, names::CONTINUE_REMOVAL, Some("true"))
-            .await;
-        stage.stands(name, "Held").await;
-        let again = stage.kubectl(&["ichor", "remove", name, "--yes"]).await;
-        assert_eq!(again.code, 0, "{again:?}");
-        stage.gone(name).await;
-    });
-}
-
-#[test]
-#[ignore = "make proof: additional scenario"]
-fn plugin_writes_nothing_for_a_blocked_removal_without_wait() {
-    on_stage(&BED, async |stage| {
-        let name = stage.voters[0].as_str();
-        let untouched = async || {
-            let machine = stage.machine(name).await;
-            assert!(!machine.is_being_deleted() && !machine.consents(names::ALLOW_DELETE));
-        };
-        // There is no terminal to prompt on.
-        let asked = stage.kubectl(&["ichor", "remove", name]).await;
-        assert_eq!(asked.code, 2, "{asked:?}");
-        untouched().await;
-        let plan = stage.kubectl(&["ichor", "plan", "remove", name]).await;
-        assert_eq!(plan.code, 4, "{plan:?}");
-        assert!(
-            plan.stdout.contains("spec.controlPlane.count is 3"),
-            "{plan:?}"
-        );
-        let waits = stage.kubectl(&["ichor", "remove", name, "--yes"]).await;
-        assert_eq!(waits.code, 4, "{waits:?}");
-        untouched().await;
-
-        let begun = stage
-            .kubectl(&["ichor", "remove", name, "--yes", "--wait"])
-            .await;
-        assert_eq!(begun.code, 0, "{begun:?}");
-        stage.stands(name, "BelowDeclaredCount").await;
-        let plan = stage
-            .kubectl(&["ichor", "plan", "remove", &stage.voters[1], "-o", "json"])
-            .await;
-        assert_eq!(plan.code, 3, "{plan:?}");
-        let plan: serde_json::Value = serde_json::from_str(&plan.stdout).unwrap();
-        assert_eq!(plan["verdict"], "Refuse");
-
-        let followed = async {
-            stage
-                .kubectl(&["ichor", "removal", "status", name, "-w"])
-                .await
-        };
-        let joined = async { stage.join_spare().await };
-        let (followed, ()) = tokio::join!(followed, joined);
-        assert_eq!(followed.code, 0, "{followed:?}");
-        stage.gone(name).await;
-    });
-}
-
-#[test]
-#[ignore = "make proof: additional scenario"]
+#[ignore = "make proof: needs a terminal"]
 fn ctrl_c_at_the_second_prompt_keeps_the_second_machine() {
     on_stage(&BED, async |stage| {
         let line = "kubectl ichor remove worker-1 worker-2 -w";

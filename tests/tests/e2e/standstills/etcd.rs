@@ -122,7 +122,7 @@ fn why_resolves_control_plane_and_etcd_blocks() {
 }
 
 #[test]
-#[ignore = "make proof: additional scenario"]
+#[ignore = "make proof: needs a terminal"]
 fn why_resolves_members_removed_from_etcd_manually() {
     play(Act::Shrunk, async |play| {
         let stage = play.stage;

@@ -33,7 +33,7 @@ async fn unguarded(stage: &Stage, write: impl AsyncFn() -> kube::Result<()>) {
 }
 
 #[test]
-#[ignore = "make proof: additional scenario"]
+#[ignore = "make proof: needs admission"]
 fn why_resolves_problems_with_a_worker_object() {
     play(Act::Worker, async |play| {
         // Create this first, so that it is older than the objects that cancellations recreate.

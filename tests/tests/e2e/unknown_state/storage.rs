@@ -135,23 +135,11 @@ fn a_ceph_that_rook_cannot_reach_blocks_the_removal() {
 }
 
 #[test]
-#[ignore = "make proof: additional scenario"]
-fn the_only_ceph_monitor_blocks_the_removal() {
-    ceph_blocks("rook-ceph-mon", json!({"health": "HEALTH_OK"}));
-}
-
-#[test]
 fn an_unreachable_mayastor_pool_blocks_the_removal() {
     mayastor_blocks(
         &json!({"repl": "1"}),
         &json!({"used": 0, "pool_status": "Unknown"}),
     );
-}
-
-#[test]
-#[ignore = "make proof: additional scenario"]
-fn a_mayastor_volume_without_a_replica_count_blocks_the_removal() {
-    mayastor_blocks(&json!({}), &json!({"used": 9, "pool_status": "Online"}));
 }
 
 #[test]
@@ -165,13 +153,5 @@ fn a_longhorn_replica_on_a_deleted_node_does_not_allow_the_removal() {
             LONGHORN.blocks(stage, &json!({}), &replicas).await,
             "Proceed"
         );
-    });
-}
-
-#[test]
-#[ignore = "make proof: additional scenario"]
-fn a_longhorn_volume_without_replica_objects_blocks_every_removal() {
-    on_stage(&BED, async |stage| {
-        assert_eq!(LONGHORN.blocks(stage, &json!({}), &[]).await, "Wait");
     });
 }

@@ -1,0 +1,147 @@
+//! A blocked drain names its cause and forces no eviction.
+
+use serde_json::json;
+
+use super::{
+    assert_mentions, blocked, blocked_saying, changes, cluster_is, delete, free, holder,
+    is_cordoned, join_spare, machine, removal, remove_blocked, run_pod, stays, uncordoned,
+    unlocked,
+};
+use crate::api::resources::{DEPLOYMENT, MACHINE, NODE, POD};
+use crate::api::text;
+use crate::cases::procedures::remove;
+use crate::clock;
+use crate::world::workload;
+
+#[test]
+fn drain_timeout_releases_the_lock_keeps_the_cordon_and_resumes_when_unblocked() {
+    removal(1, async |world| {
+        world.edit_cluster(json!({"drain": {"timeout": 60}}));
+        remove_blocked(world, "worker-1").await;
+        blocked_saying(world, "worker-1", "DrainFailed", "spec.drain.timeout").await;
+        unlocked(world).await;
+        stays("the lock is free and the Node is cordoned", || {
+            holder(world).is_empty() && is_cordoned(world, "worker-1")
+        })
+        .await;
+        assert_eq!(changes(world), [""; 0]);
+        assert!(!world.object(POD, "on-worker-1").unwrap().is_deleted());
+        free(world, "worker-1");
+        world.gone(MACHINE, "worker-1").await;
+    });
+}
+
+#[test]
+fn bare_pod_blocks_a_removal_until_deleted() {
+    removal(1, async |world| {
+        run_pod(
+            world,
+            "bare",
+            "worker-1",
+            json!({"metadata": {"ownerReferences": null}}),
+        )
+        .await;
+        run_pod(world, "web", "worker-1", json!({})).await;
+        remove(world, "worker-1");
+        assert_mentions(
+            &blocked(world, "worker-1", "DrainFailed").await,
+            &["default/bare"],
+        );
+        // A refused drain evicts nothing.
+        assert!(!world.object(POD, "web").unwrap().is_deleted());
+        delete(world, POD, "bare");
+        world.gone(MACHINE, "worker-1").await;
+        assert_eq!(changes(world), ["Reset of worker-1"]);
+    });
+}
+
+#[test]
+fn workload_pinned_to_the_node_is_reported_as_returning() {
+    removal(1, async |world| {
+        let mut pinned = workload("pinned", Some(1));
+        pinned["spec"]["template"]["spec"]["nodeName"] = "worker-1".into();
+        world.api.create(DEPLOYMENT, "default", pinned);
+        clock::seconds(5).await;
+        remove(world, "worker-1");
+        let message =
+            || text(&machine(world, "worker-1").condition("Removal")["message"]).to_owned();
+        world
+            .until(5, "the pod is reported", || {
+                message().contains("spec.nodeName")
+            })
+            .await;
+        assert_mentions(&message(), &["default/pinned-", "ReplicaSet pinned"]);
+        assert_eq!(changes(world), [""; 0]);
+        world
+            .types("kubectl scale deployment/pinned --replicas=0")
+            .await;
+        world.gone(MACHINE, "worker-1").await;
+    });
+}
+
+#[test]
+fn blocked_drain_yields_to_a_dead_control_plane() {
+    removal(0, async |world| {
+        join_spare(world).await;
+        remove_blocked(world, "cp-3").await;
+        world.machine("cp-4").etcd_stop();
+        remove(world, "cp-4");
+        world.gone(MACHINE, "cp-4").await;
+        let peer = &world.calls("EtcdRemoveMemberByID")[0];
+        assert_eq!(
+            changes(world),
+            [&format!("EtcdRemoveMemberByID of {peer}"), "Reset of cp-4"]
+        );
+        // Three remain, so removing the healthy one would go below the declared count.
+        blocked(world, "cp-3", "BelowDeclaredCount").await;
+        unlocked(world).await;
+        uncordoned(world, "cp-3").await;
+    });
+}
+
+#[test]
+fn blocked_worker_drain_yields_to_a_control_plane_and_resumes() {
+    removal(1, async |world| {
+        remove_blocked(world, "worker-1").await;
+        join_spare(world).await;
+        remove_blocked(world, "cp-3").await;
+        assert_mentions(&holder(world), &[machine(world, "cp-3").uid()]);
+        // A drain that yields uncordons its Node.
+        assert!(!is_cordoned(world, "worker-1"));
+        free(world, "worker-1");
+        free(world, "cp-3");
+        world.gone(MACHINE, "cp-3").await;
+        world.gone(MACHINE, "worker-1").await;
+        assert_eq!(world.calls("Reset"), ["cp-3", "worker-1"]);
+    });
+}
+
+#[test]
+fn second_removal_reports_the_lock_holder() {
+    removal(2, async |world| {
+        remove_blocked(world, "worker-1").await;
+        remove(world, "worker-2");
+        let message = blocked(world, "worker-2", "ClusterLockHeld").await;
+        assert_mentions(&message, &["TalosMachine worker-1", " since 20"]);
+        assert!(!message.contains("ClusterLockHeld"), "{message}");
+        free(world, "worker-1");
+        world.gone(MACHINE, "worker-1").await;
+        world.gone(MACHINE, "worker-2").await;
+        cluster_is(world, "Transitioning", "False", "StableControlPlaneCount").await;
+    });
+}
+
+#[test]
+fn pdb_still_blocks_after_the_node_is_deleted() {
+    removal(1, async |world| {
+        remove_blocked(world, "worker-1").await;
+        delete(world, NODE, "worker-1");
+        let message =
+            blocked_saying(world, "worker-1", "DrainFailed", "Node worker-1 no longer").await;
+        assert_mentions(&message, &["budget-worker-1"]);
+        assert_eq!(changes(world), [""; 0]);
+        free(world, "worker-1");
+        world.gone(MACHINE, "worker-1").await;
+        assert_eq!(changes(world), ["Reset of worker-1"]);
+    });
+}
