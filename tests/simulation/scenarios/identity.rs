@@ -1,1 +1,155 @@
 //! Verifying that a TalosMachine describes the machine that responds.
+
+mod credentials;
+mod duplicates;
+mod members;
+pub(super) mod steps;
+
+use ichor_api::names;
+use ichor_talos::Stage;
+use serde_json::json;
+
+use self::steps::{
+    FORWARDER, assert_unchanged, blocked, changes, cordoned, healthy, identity, manifest, ready,
+    unmanage, with_workers,
+};
+use crate::api::items;
+use crate::api::resources::MACHINE;
+use crate::cases::procedures::remove;
+
+#[test]
+fn machine_with_the_wrong_role_is_neither_adopted_nor_wiped() {
+    with_workers(async |world| {
+        unmanage(world, "worker-2");
+        let mut spec = manifest(world, "worker-2");
+        spec["role"] = "controlplane".into();
+        world.create(MACHINE, "worker-2", spec);
+        let message = ready(world, "worker-2", "False", "RoleMismatch").await;
+        assert!(message.contains("worker"), "{message}");
+        remove(world, "worker-2");
+        world.gone(MACHINE, "worker-2").await;
+        assert_unchanged(world);
+        assert_eq!(world.machine("worker-2").now().stage, Stage::Running);
+    });
+}
+
+#[test]
+fn reset_reaches_the_verified_machine_even_if_its_address_is_rerouted() {
+    with_workers(async |world| {
+        // After the intent is recorded, only the first connection reaches the right machine.
+        let mut connections = 0;
+        world.route(move |world, host| {
+            (host == FORWARDER).then(|| {
+                let machine = world.object(MACHINE, "worker-1");
+                let is_intended = machine.is_some_and(|m| !m["status"]["intent"].is_null());
+                let is_due = is_intended && world.calls("Reset").is_empty();
+                connections = if is_due { connections + 1 } else { 0 };
+                let name = if connections > 1 {
+                    "worker-2"
+                } else {
+                    "worker-1"
+                };
+                world.machine(name).address()
+            })
+        });
+        world.edit(MACHINE, "worker-1", json!({"spec": {"address": FORWARDER}}));
+        remove(world, "worker-1");
+        world.gone(MACHINE, "worker-1").await;
+        assert_eq!(changes(world), ["Reset of worker-1"]);
+    });
+}
+
+#[test]
+fn machines_sharing_a_hardware_uuid_are_distinct_once_both_respond() {
+    with_workers(async |world| {
+        let uuid = world.machine("worker-1").hardware_uuid.as_str();
+        world.cut_power("worker-1").await;
+        world.machine("worker-2").tell_hardware_uuid(Some(uuid));
+        world.annotate(MACHINE, "worker-2", names::ACCEPT_HARDWARE, uuid);
+        // worker-2 could be worker-1 after a wipe and reinstall.
+        let message = ready(world, "worker-2", "False", "DuplicateMachine").await;
+        for part in ["default/worker-1 ", "meta write 0x0f"] {
+            assert!(message.contains(part), "{message}");
+        }
+        world.restore_power("worker-1").await;
+        healthy(world, "worker-1").await;
+        healthy(world, "worker-2").await;
+        remove(world, "worker-1");
+        world.gone(MACHINE, "worker-1").await;
+        assert_eq!(changes(world), ["Reset of worker-1"]);
+    });
+}
+
+#[test]
+fn missing_hardware_uuid_is_reported_and_blocks_the_removal() {
+    with_workers(async |world| {
+        let machine = world.machine("worker-1");
+        machine.tell_hardware_uuid(Some("00000000-0000-0000-0000-000000000000"));
+        // As if the machine had been adopted without a UUID.
+        let unrecorded = json!({"status": {"identity": {"hardwareUUID": null}}});
+        world.edit(MACHINE, "worker-1", unrecorded);
+        let message = ready(world, "worker-1", "True", "NoHardwareUUID").await;
+        assert!(message.contains("talosctl -n"), "{message}");
+        remove(world, "worker-1");
+        let message = blocked(world, "worker-1", "NoHardwareUUID").await;
+        assert!(message.contains("meta write 0x0f"), "{message}");
+        cordoned(world, "worker-1", false).await;
+        assert_unchanged(world);
+        // Simulate `talosctl meta write`.
+        machine.tell_hardware_uuid(Some("11111111-2222-3333-4444-555555555555"));
+        world.gone(MACHINE, "worker-1").await;
+        assert_eq!(changes(world), ["Reset of worker-1"]);
+    });
+}
+
+#[test]
+fn steps_forged_before_a_removal_are_discarded() {
+    with_workers(async |world| {
+        let then = "2001-01-01T00:00:00Z";
+        let step = |name| json!({"name": name, "startedAt": then, "finishedAt": then});
+        let steps = ["Lock", "Check", "Drain", "LeaveEtcd", "Reset", "Confirm"].map(step);
+        let forged = json!({
+            "step": "Finish", "steps": steps, "confirmed": true, "wiped": ["STATE"],
+            "lastWorkerWaivedBy": "somebody",
+        });
+        world.edit(MACHINE, "worker-1", json!({"status": {"removal": forged}}));
+        let is_discarded = || {
+            let removal = &world.object(MACHINE, "worker-1").unwrap()["status"]["removal"];
+            // Another component legitimately writes this field before the removal.
+            assert_eq!(removal["lastWorkerWaivedBy"], "somebody");
+            removal["step"].is_null()
+                && items(&removal["steps"]).is_empty()
+                && items(&removal["wiped"]).is_empty()
+        };
+        world.until(5, "the steps are gone", is_discarded).await;
+        remove(world, "worker-1");
+        world.gone(MACHINE, "worker-1").await;
+        assert_eq!(changes(world), ["Reset of worker-1"]);
+    });
+}
+
+#[test]
+fn forged_intent_delays_the_removal_until_it_is_resolved() {
+    with_workers(async |world| {
+        let forged = json!({
+            "step": "Reset", "operation": "nobody knows", "instance": "",
+            "deadline": "2001-01-01T00:00:00Z", "deadlineSeconds": 1,
+            "nodeID": identity(world, "worker-1")["nodeID"],
+            "bootID": world.machine("worker-1").now().boot_id,
+        });
+        world.edit(MACHINE, "worker-1", json!({"status": {"intent": forged}}));
+        remove(world, "worker-1");
+        // A reset may be in progress, so the agent sends none until it has ruled that out.
+        steps::condition(
+            world,
+            MACHINE,
+            "worker-1",
+            ["Removal", "True", "Confirm"],
+            "",
+        )
+        .await;
+        assert_unchanged(world);
+        world.gone(MACHINE, "worker-1").await;
+        assert_eq!(world.calls("Reset").len(), 1);
+    });
+}

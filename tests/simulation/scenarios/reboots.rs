@@ -1,1 +1,187 @@
 //! Reboots and rollouts.
+
+mod leadership;
+
+use ichor_api::names;
+use serde_json::{Value, json};
+
+use super::identity::steps::{
+    adopt_spare, assert_unchanged, blocked, cordoned, pods_of, run_on, unlocked, with_workers,
+    without_workers,
+};
+use crate::api::resources::{DEPLOYMENT, EVENT, MACHINE, NODE, OPERATION, POD};
+use crate::api::{items, text};
+use crate::cases::procedures::{reboot, remove};
+use crate::clock;
+use crate::world::World;
+
+fn roll(world: &World, name: &str, target: Value) {
+    world.create(OPERATION, name, json!({"reboot": {"target": target}}));
+}
+
+/// Waits until the operation is in `phase` and has the reason `part` or names it. Returns its message.
+async fn reaches(world: &World, name: &str, phase: &str, part: &str) -> String {
+    let find = || {
+        let status = &world.object(OPERATION, name)?["status"];
+        let message = text(&status["message"]);
+        let has_reason = items(&status["conditions"])
+            .iter()
+            .any(|c| c["reason"] == part);
+        (status["phase"] == phase && (has_reason || message.contains(part)))
+            .then(|| message.to_owned())
+    };
+    let what = format!("{name} is {phase}: {part}");
+    world.until(30, &what, || find().is_some()).await;
+    find().unwrap()
+}
+
+async fn completes(world: &World, name: &str) {
+    reaches(world, name, "Complete", "Complete").await;
+}
+
+fn set_cordon(world: &World, name: &str, is_cordoned: bool) {
+    let spec = json!({"unschedulable": is_cordoned.then_some(true)});
+    world.edit(NODE, name, json!({"spec": spec}));
+}
+
+#[test]
+fn rolling_reboot_is_sequential_and_skips_missing_machines() {
+    with_workers(async |world| {
+        let command = world.run_command("kubectl ichor reboot --role controlplane -w");
+        // The safety checks recognize a user's request by its lack of a generated name.
+        let (output, ()) = tokio::join!(command, async {
+            let name = world.operation_with("Drain").await.name().to_owned();
+            world.edit(
+                OPERATION,
+                &name,
+                json!({"metadata": {"generateName": null}}),
+            );
+        });
+        assert_eq!(output.code, 0);
+        assert!(output.stdout.lines().last().unwrap().contains("3/3"));
+        let mut rebooted = world.calls("Reboot");
+        rebooted.sort();
+        assert_eq!(rebooted, ["cp-1", "cp-2", "cp-3"]);
+
+        roll(
+            world,
+            "partial",
+            json!({"machines": ["nobody", "worker-2"]}),
+        );
+        reaches(world, "partial", "Failed", ": nobody").await;
+        assert_eq!(world.calls("Reboot")[3..], ["worker-2"]);
+        unlocked(world).await;
+    });
+}
+
+#[test]
+fn shut_down_machine_is_uncordoned_when_it_returns() {
+    with_workers(async |world| {
+        let takes_pods = || {
+            let node = world.object(NODE, "worker-2").unwrap();
+            node["spec"]["unschedulable"] != true
+                && node["metadata"]["annotations"][names::CORDONED_BY].is_null()
+        };
+        let node = json!({"machineRef": {"name": "worker-2"}, "action": "Shutdown"});
+        world.create(OPERATION, "off", json!({"node": node}));
+        completes(world, "off").await;
+        assert!(!takes_pods());
+        unlocked(world).await;
+        world.restore_power("worker-2").await;
+        world.until(5, "worker-2 takes pods", takes_pods).await;
+        assert_eq!(world.calls("Shutdown"), ["worker-2"]);
+    });
+}
+
+#[test]
+fn cordoned_control_plane_blocks_disruption_of_another() {
+    without_workers(async |world| {
+        // kured and tuppr cordon a Node before they reboot it.
+        set_cordon(world, "cp-2", true);
+        reboot(world, "waiting", "cp-1");
+        let message = reaches(world, "waiting", "Pending", "OtherMayLeave").await;
+        assert!(message.contains("cp-2"), "{message}");
+        assert_unchanged(world);
+        set_cordon(world, "cp-2", false);
+        completes(world, "waiting").await;
+
+        adopt_spare(world).await;
+        set_cordon(world, "cp-2", true);
+        remove(world, "cp-1");
+        let message = blocked(world, "cp-1", "OtherMayLeave").await;
+        assert!(message.contains("cp-2"), "{message}");
+        set_cordon(world, "cp-2", false);
+        world.gone(MACHINE, "cp-1").await;
+    });
+}
+
+/// The machine returns as other hardware, does not return, or returns wiped.
+#[test]
+fn abnormal_reboot_pauses_the_rollout_until_resumed() {
+    for part in ["00000000beef", "NodeUnreachable", "IdentityMismatch"] {
+        without_workers(async |world| {
+            let machine = world.machine("cp-1");
+            roll(world, "rolling", json!({"machines": ["cp-1", "cp-2"]}));
+            world.reach("call-Reboot", "cp-1").await;
+            clock::seconds(1).await;
+            if part == "00000000beef" {
+                machine.tell_hardware_uuid(Some("00000000-0000-0000-0000-00000000beef"));
+            } else {
+                world.cut_power("cp-1").await;
+            }
+            if part == "IdentityMismatch" {
+                machine.disk_replaced();
+                world.restore_power("cp-1").await;
+            }
+            let message = reaches(world, "rolling", "Paused", part).await;
+            assert!(
+                message.contains("kubectl ichor resume rolling"),
+                "{message}"
+            );
+            assert_eq!(world.calls("Reboot"), ["cp-1"]);
+            unlocked(world).await;
+        });
+    }
+}
+
+#[test]
+fn the_wait_for_replacements_survives_a_restart_and_ends_with_a_warning() {
+    with_workers(async |world| {
+        // The drain of worker-1 evicts a pod whose replacement never becomes ready.
+        run_on(world, "stuck", "worker-1").await;
+        let template = json!({
+            "metadata": {"annotations": {"broken-on": world.machine("cp-1").system().version}},
+            "spec": {"nodeName": "cp-1"},
+        });
+        world.edit(DEPLOYMENT, "stuck", json!({"spec": {"template": template}}));
+        roll(world, "stuck", json!({"role": "worker"}));
+        let message = world
+            .condition_with(OPERATION, "stuck", "Progressing", "WorkloadsNotReady")
+            .await;
+        assert!(message.contains("default/stuck"), "{message}");
+        unlocked(world).await;
+        let why = world.run_command("kubectl ichor why").await.stdout;
+        assert!(why.contains("default/stuck"));
+        for name in ["worker-1", "worker-2"] {
+            cordoned(world, name, false).await;
+        }
+
+        // The wait lasts five minutes, and new agents do not begin it again.
+        clock::minutes(3).await;
+        assert_eq!(world.calls("Reboot"), ["worker-1"]);
+        for pod in pods_of(world, names::AGENT_APP) {
+            world.api.delete(POD, &pod, false);
+        }
+        let continues = || world.calls("Reboot").len() == 2;
+        world.until(3, "the rollout continues", continues).await;
+        completes(world, "stuck").await;
+        assert_eq!(world.calls("Reboot"), ["worker-1", "worker-2"]);
+        let mut warnings = world.api.list(EVENT);
+        warnings.retain(|event| {
+            event["type"] == "Warning"
+                && event["reason"] == "WorkloadsNotReady"
+                && event["regarding"]["name"] == "stuck"
+        });
+        assert_eq!(warnings.len(), 1);
+    });
+}

@@ -1,1 +1,146 @@
 //! Deleting and re-creating a TalosCluster.
+
+use std::time::Duration;
+
+use http::Method;
+use ichor_api::names;
+use ichor_talos::Stage;
+use serde_json::{Value, json};
+
+use super::identity::steps::{
+    adopt_spare, assert_unchanged, blocked, changes, condition, cordoned, crash_agents, create,
+    create_cluster, delete_cluster, identity, manifest, pods_of, ready, run_on, unmanage,
+    with_workers,
+};
+use crate::api::RequestFault;
+use crate::api::resources::{BUDGET, CLUSTER, DEPLOYMENT, MACHINE, POD};
+use crate::cases::procedures::remove;
+use crate::clock;
+use crate::world::World;
+
+async fn all_gone(world: &World) {
+    world.gone(CLUSTER, "demo").await;
+    let is_empty = || world.api.list(MACHINE).is_empty();
+    world.until(5, "the machines are gone", is_empty).await;
+}
+
+#[test]
+fn a_cluster_deleted_during_a_removal_is_torn_down() {
+    with_workers(async |world| {
+        run_on(world, "app", "worker-1").await;
+        let selector = &world.object(DEPLOYMENT, "app").unwrap()["spec"]["selector"];
+        let budget = json!({"selector": selector, "minAvailable": 1});
+        create(world, BUDGET, "app", Value::Null, budget);
+        let pod = pods_of(world, "app").remove(0);
+        remove(world, "worker-1");
+        blocked(world, "worker-1", "DrainFailed").await;
+        cordoned(world, "worker-1", true).await;
+        delete_cluster(world, "demo");
+        all_gone(world).await;
+        // The removal stops and its cordon is reverted.
+        cordoned(world, "worker-1", false).await;
+        assert_unchanged(world);
+        assert!(!world.object(POD, pod.name()).unwrap().is_deleted());
+    });
+}
+
+#[test]
+fn removal_past_its_leave_finishes_before_the_cluster_is_deleted() {
+    with_workers(async |world| {
+        adopt_spare(world).await;
+        remove(world, "cp-3");
+        world.reach("after-LeaveEtcd", "cp-3").await;
+        crash_agents(world);
+        // The machine responds too slowly to be reset yet.
+        let machine = world.machine("cp-3");
+        machine.slow(Duration::from_mins(5));
+        blocked(world, "cp-3", "NodeUnreachable").await;
+        delete_cluster(world, "demo");
+        // Workers are released immediately. The control planes stay to confirm that the member left.
+        world.gone(MACHINE, "worker-1").await;
+        world.gone(MACHINE, "worker-2").await;
+        clock::minutes(2).await;
+        for name in ["cp-1", "cp-2", "cp-3", "cp-4"] {
+            assert!(world.object(MACHINE, name).is_some(), "{name}");
+        }
+        machine.slow(Duration::ZERO);
+        all_gone(world).await;
+        assert_eq!(world.calls("Reset"), ["cp-3"]);
+        assert_eq!(machine.now().stage, Stage::Maintenance);
+    });
+}
+
+#[test]
+fn recreated_cluster_readopts_etcd_members_and_other_machines_need_consent() {
+    with_workers(async |world| {
+        let first = world.cluster();
+        // Force-delete the TalosCluster. Failing machine deletions keeps its TalosMachines.
+        world.api.intercept(|request| {
+            let is_machine = request.uri().path().contains("/talosmachines/");
+            (request.method() == Method::DELETE && is_machine).then_some(RequestFault::Status(500))
+        });
+        delete_cluster(world, "demo");
+        world.edit(CLUSTER, "demo", json!({"metadata": {"finalizers": null}}));
+        world.gone(CLUSTER, "demo").await;
+
+        // Without the cluster, no machine is changed and the removal can only be canceled.
+        remove(world, "worker-2");
+        let message = blocked(world, "worker-2", "ClusterMissing").await;
+        assert!(message.contains("--cancel"), "{message}");
+        world.api.intercept(|_| None);
+        world.annotate(MACHINE, "worker-2", names::CANCEL_REMOVAL, "true");
+        world.gone(MACHINE, "worker-2").await;
+
+        // worker-1 is now the last worker.
+        let mut spec = first["spec"].clone();
+        spec["schedulable"] = "true".into();
+        create(world, CLUSTER, "demo", Value::Null, spec);
+        let uid = world.cluster().uid().to_owned();
+        assert_ne!(first.uid(), uid);
+        for name in ["cp-1", "cp-2", "cp-3"] {
+            let is_adopted = || identity(world, name)["clusterUID"] == uid;
+            world.until(5, "the member is adopted", is_adopted).await;
+        }
+        let message = ready(world, "worker-1", "False", "ClusterReplaced").await;
+        let consent = format!("{}={uid}", names::ADOPT_CLUSTER);
+        assert!(message.contains(&consent), "{message}");
+        remove(world, "worker-1");
+        blocked(world, "worker-1", "ClusterReplaced").await;
+        assert_unchanged(world);
+        world.annotate(MACHINE, "worker-1", names::ADOPT_CLUSTER, uid);
+        world.gone(MACHINE, "worker-1").await;
+        assert_eq!(changes(world), ["Reset of worker-1"]);
+    });
+}
+
+#[test]
+fn duplicate_cluster_runs_no_disruptive_operation() {
+    with_workers(async |world| {
+        let healthy = ["Healthy", "True", "AllHealthy"];
+        create_cluster(world, "twin");
+        unmanage(world, "worker-1");
+        for name in ["cp-1", "cp-2", "cp-3", "worker-1"] {
+            let mut spec = manifest(world, name);
+            spec["clusterRef"]["name"] = "twin".into();
+            create(world, MACHINE, &format!("twin-{name}"), Value::Null, spec);
+        }
+        let message = world
+            .condition_with(CLUSTER, "twin", "Healthy", "DuplicateCluster")
+            .await;
+        assert!(message.contains("default/demo"), "{message}");
+        condition(world, CLUSTER, "demo", healthy, "").await;
+        let is_adopted = || !identity(world, "twin-worker-1")["nodeID"].is_null();
+        world.until(5, "the worker is adopted", is_adopted).await;
+        world.annotate(MACHINE, "twin-worker-1", names::ALLOW_LAST_WORKER, "true");
+        remove(world, "twin-worker-1");
+        let message = blocked(world, "twin-worker-1", "Held").await;
+        assert!(message.contains("default/demo"), "{message}");
+        assert_unchanged(world);
+
+        delete_cluster(world, "twin");
+        world.gone(CLUSTER, "twin").await;
+        world.gone(MACHINE, "twin-worker-1").await;
+        assert_unchanged(world);
+        condition(world, CLUSTER, "demo", healthy, "").await;
+    });
+}

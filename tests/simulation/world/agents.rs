@@ -32,6 +32,8 @@ struct Container {
 struct Process {
     node: String,
     boot_id: String,
+    /// Reads the metric `ichor_leader`.
+    is_leader: Box<dyn Fn() -> bool + Send>,
     /// SIGTERM.
     stop: CancellationToken,
     task: AbortOnDropHandle<()>,
@@ -39,14 +41,23 @@ struct Process {
 }
 
 impl Agents {
-    pub(super) fn is_running(&self, pod_uid: &str) -> bool {
+    pub fn is_running(&self, pod_uid: &str) -> bool {
         let containers = self.0.lock().unwrap();
         containers.get(pod_uid).is_some_and(|c| c.process.is_some())
     }
 
     /// How often an agent has started in the pod.
-    pub(super) fn starts(&self, pod_uid: &str) -> u32 {
+    pub fn starts(&self, pod_uid: &str) -> u32 {
         self.0.lock().unwrap().get(pod_uid).map_or(0, |c| c.starts)
+    }
+
+    /// The UIDs of the pods whose metrics report that they lead.
+    pub fn leaders(&self) -> Vec<String> {
+        let containers = self.0.lock().unwrap();
+        let leading = containers
+            .iter()
+            .filter(|(_, c)| c.process.as_ref().is_some_and(|p| (p.is_leader)()));
+        leading.map(|(uid, _)| uid.clone()).collect()
     }
 
     /// Kills the process in a pod. The kubelet starts it again.
@@ -134,7 +145,7 @@ impl World {
             let unreachable = std::io::ErrorKind::NetworkUnreachable.into();
             let stream = world
                 .ok_or(unreachable)
-                .and_then(|world| world.sim.dial(&address.host));
+                .and_then(|world| world.dial(&address.host));
             Box::pin(async { Ok(Box::new(stream?) as Box<dyn Stream>) })
         });
         let replica = Replica {
@@ -155,7 +166,7 @@ impl World {
             metrics: Arc::default(),
             started_at: clock::now(),
         };
-        let terminated = stop.clone();
+        let (terminated, leader) = (stop.clone(), replica.metrics.leader.clone());
         let task = tokio::task::spawn_local(async move {
             if let Err(error) = ichor_agent::lead(&replica, true, &terminated).await {
                 tracing::error!(%error, "the agent exited");
@@ -164,6 +175,7 @@ impl World {
         Process {
             node,
             boot_id,
+            is_leader: Box::new(move || leader.get() == 1),
             stop,
             task: AbortOnDropHandle::new(task),
             _connections: killed.drop_guard(),

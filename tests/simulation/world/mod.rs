@@ -9,6 +9,7 @@ mod safety;
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
+use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
@@ -16,7 +17,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use ichor_agent::Settings;
 use ichor_api::names::{AGENT_APP, AGENT_NAMESPACE, CREDENTIALS};
-use ichor_tests::sim::{Node, Role, SimCluster, SimOptions};
+use ichor_tests::sim::{Call, Node, Role, SimCluster, SimOptions};
 use serde_json::{Value, json};
 use tokio::sync::broadcast;
 
@@ -62,6 +63,21 @@ pub struct Faults {
     pub is_api_down: bool,
 }
 
+/// Maps the host that an agent dials to the address that receives the connection.
+type Router = Box<dyn FnMut(&World, &str) -> Option<Ipv4Addr> + Send>;
+
+/// The Talos methods that change a machine or its etcd.
+const CHANGING: [&str; 8] = [
+    "EtcdForfeitLeadership",
+    "EtcdLeaveCluster",
+    "EtcdRemoveMemberByID",
+    "Bootstrap",
+    "Reset",
+    "Reboot",
+    "Shutdown",
+    "ApplyConfiguration",
+];
+
 /// A step of a procedure on one machine, such as `intent-Reboot`.
 #[derive(Clone, Debug)]
 pub struct Phase {
@@ -80,6 +96,8 @@ pub struct World {
     faults: Mutex<Faults>,
     has_api: Arc<AtomicBool>,
     safety: Mutex<safety::Monitor>,
+    router: Mutex<Option<Router>>,
+    changing: Mutex<Vec<Call>>,
     journal: Mutex<String>,
     violations: Mutex<Vec<String>>,
 }
@@ -114,6 +132,8 @@ impl World {
             faults: Mutex::default(),
             has_api: Arc::default(),
             safety: Mutex::default(),
+            router: Mutex::default(),
+            changing: Mutex::default(),
             journal: Mutex::default(),
             violations: Mutex::default(),
         });
@@ -123,6 +143,9 @@ impl World {
             .observe(move |change| writes.upgrade().unwrap().on_write(change));
         world.sim.observe_calls(Box::new(move |call| {
             if let Some(world) = calls.upgrade() {
+                if CHANGING.contains(&call.method.as_str()) {
+                    world.changing.lock().unwrap().push(call.clone());
+                }
                 world.on_call(call);
             }
         }));
@@ -286,6 +309,24 @@ impl World {
 
     pub fn machine(&self, name: &str) -> &Arc<Node> {
         self.sim.node(name).unwrap()
+    }
+
+    /// Every call of a method that changes a machine or its etcd, including dry runs.
+    pub fn changing_requests(&self) -> Vec<Call> {
+        self.changing.lock().unwrap().clone()
+    }
+
+    /// Redirects each new connection of an agent for which `router` returns an address.
+    pub fn route(&self, router: impl FnMut(&Self, &str) -> Option<Ipv4Addr> + Send + 'static) {
+        *self.router.lock().unwrap() = Some(Box::new(router));
+    }
+
+    fn dial(&self, host: &str) -> std::io::Result<tokio::io::DuplexStream> {
+        let mut router = self.router.lock().unwrap();
+        match router.as_mut().and_then(|router| router(self, host)) {
+            Some(address) => self.sim.dial(&address.to_string()),
+            None => self.sim.dial(host),
+        }
     }
 
     pub fn faults(&self) -> MutexGuard<'_, Faults> {

@@ -1,7 +1,5 @@
-//! Tests invalid credentials, unexpected machines and manually edited objects.
+//! Tests unexpected machines and manually edited objects.
 
-mod credentials;
-mod members;
 mod objects;
 mod who;
 

@@ -204,35 +204,7 @@ fn one_command_replaces_a_running_control_plane() {
 }
 
 #[test]
-#[ignore = "make proof: additional scenario"]
-fn a_dead_control_plane_leaves_etcd_before_the_new_one_joins() {
-    on_stage(&BED, async |stage| {
-        fingerprint(stage).await;
-        let (old, new) = (&stage.voters[1], &stage.spare);
-        stage.machine_of(old).power_off().await;
-        let with = format!("--with={new}");
-        let ran = stage
-            .kubectl(&["ichor", "replace", old, &with, "--yes"])
-            .await;
-        assert_eq!(ran.code, 0, "{ran:?}");
-        for part in [new, old] {
-            assert!(ran.stdout.contains(part), "{part}: {ran:?}");
-        }
-        stage
-            .until_voters(&[&stage.voters[0], new, &stage.voters[2]])
-            .await;
-        let calls = stage.changing_calls();
-        assert!(calls[0].starts_with("EtcdRemoveMemberByID"), "{calls:?}");
-        assert_eq!(given(stage), 1);
-        // The old machine still awaits its wipe but does not hold the lock.
-        stage.until_unlocked().await;
-        stage.machine_of(old).power_on().await;
-        stage.gone(old).await;
-    });
-}
-
-#[test]
-#[ignore = "make proof: additional scenario"]
+#[ignore = "make proof: needs a terminal"]
 fn replace_without_a_spare_wipes_and_rejoins_the_same_machine() {
     on_stage(&BED, async |stage| {
         let before = stage.machine("worker-1").await;
@@ -258,29 +230,7 @@ fn replace_without_a_spare_wipes_and_rejoins_the_same_machine() {
 }
 
 #[test]
-#[ignore = "make proof: additional scenario"]
-fn join_resumes_after_a_power_failure() {
-    on_stage(&BED, async |stage| {
-        fingerprint(stage).await;
-        let node = stage.machine_of(&stage.spare);
-        node.hold_learner(true);
-        let join = json!({"spec": {"approved": true, "join": "Any"}});
-        stage.patch(&stage.spare, join).await;
-        until_joining(stage, "CatchingUp").await;
-        node.power_off().await;
-        until_joining(stage, "Starting").await;
-        // A powered-off learner blocks nothing and is reported as slow.
-        until_joining(stage, "TakesLong").await;
-        node.hold_learner(false);
-        node.power_on().await;
-        until_healthy(stage).await;
-        assert_eq!(given(stage), 1);
-        stage.until_unlocked().await;
-    });
-}
-
-#[test]
-#[ignore = "make proof: additional scenario"]
+#[ignore = "make proof: needs a TLS server that is not Talos"]
 fn config_is_not_sent_to_a_non_talos_server_or_for_a_taken_etcd_name() {
     on_stage(&BED, async |stage| {
         fingerprint(stage).await;

@@ -1,14 +1,11 @@
 //! Tests leader election and failover between two agents.
 
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use ichor_agent::election::LEASE;
-use ichor_api::conditions::REMOVAL;
 use ichor_api::names;
 use ichor_tests::agents::AgentStatus;
 use ichor_tests::bed::BedOptions;
-use ichor_tests::proxy::faults::{Fault, Matcher};
 use ichor_tests::shared::SharedBed;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::Api;
@@ -155,82 +152,5 @@ fn agent_can_regain_lost_leadership() {
         stage.gone("worker-1").await;
         assert_eq!(stage.changing_calls(), ["Reset of worker-1"]);
         is_the_same(stage, &first).await;
-    });
-}
-
-#[test]
-#[ignore = "make proof: additional scenario"]
-fn leader_steps_down_when_renewal_hangs_and_leadership_recovers() {
-    on_stage(&BED, async |stage| {
-        let (first, second) = leader_and_other(stage).await;
-        // Delay Lease renewals for longer than the test runs.
-        stage.bed.proxy().faults().set(
-            Fault::Delay(Duration::from_hours(1)),
-            Matcher::parse(&format!("PATCH /leases/{LEASE}")).unwrap(),
-            Some(u64::from(u8::MAX)),
-        );
-        until_believes(stage, &first, false).await;
-        assert!(!believes(&second).await.unwrap());
-        stage.bed.proxy().faults().clear();
-        leader_and_other(stage).await;
-        stage.delete("worker-1").await;
-        stage.gone("worker-1").await;
-        is_the_same(stage, &first).await;
-        is_the_same(stage, &second).await;
-    });
-}
-
-#[test]
-#[ignore = "make proof: additional scenario"]
-fn leadership_recovers_after_an_outage_longer_than_the_lease() {
-    on_stage(&BED, async |stage| {
-        let (first, second) = leader_and_other(stage).await;
-        stage.bed.proxy().faults().outage(Duration::from_mins(10));
-        until_believes(stage, &first, false).await;
-        assert!(!believes(&second).await.unwrap());
-        stage.bed.proxy().faults().clear();
-        leader_and_other(stage).await;
-        stage.delete("worker-1").await;
-        stage.gone("worker-1").await;
-        is_the_same(stage, &first).await;
-        is_the_same(stage, &second).await;
-    });
-}
-
-/// One agent with production durations.
-static UNHURRIED: SharedBed = SharedBed::new(|| BedOptions {
-    agent_args: Vec::new(),
-    ..common::options()
-});
-
-#[test]
-#[ignore = "make proof: a minute, with the durations of production"]
-fn removal_starts_within_a_minute_of_an_outage_during_startup() {
-    on_stage(&UNHURRIED, async |stage| {
-        let (agents, faults) = (stage.bed.agents().unwrap(), stage.bed.proxy().faults());
-        agents.kill(None).await.unwrap();
-        let refused = Fault::Status {
-            code: 500,
-            after: false,
-        };
-        let lists = "GET /apis/ichor.maesh.dev/v1alpha1/talosmachines";
-        faults.set(refused, Matcher::parse(lists).unwrap(), None);
-        agents.start_again(None).await.unwrap();
-        agents.wait_ready(1, SOON).await.unwrap();
-        until_believes(stage, &agents.status().await[0], true).await;
-        // Longer than the leader election Lease.
-        faults.outage(Duration::from_secs(16));
-        tokio::time::sleep(Duration::from_secs(16)).await;
-        faults.clear();
-        let healthy = std::time::Instant::now();
-        stage.delete("worker-1").await;
-        stage
-            .until_machine("worker-1", "be worked on", |machine| {
-                let begun = machine.condition(REMOVAL);
-                begun.map(|_| ()).ok_or_else(|| "no condition".to_owned())
-            })
-            .await;
-        assert!(healthy.elapsed() < Duration::from_secs(60));
-        stage.gone("worker-1").await;
     });
 }

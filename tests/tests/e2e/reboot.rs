@@ -164,78 +164,6 @@ fn control_planes_reboot_in_sequence_and_the_leader_forfeits_first() {
 }
 
 #[test]
-#[ignore = "make proof: additional scenario"]
-fn rolling_reboot_is_sequential_and_skips_missing_machines() {
-    on_stage(&BED, async |stage| {
-        let asked = stage
-            .kubectl(&["ichor", "reboot", "--role", "controlplane", "-w"])
-            .await;
-        assert_eq!(asked.code, 0, "{asked:?}");
-        assert!(
-            asked.stdout.lines().last().unwrap().contains("3/3"),
-            "{asked:?}"
-        );
-        let mut rebooted = told(stage, "Reboot");
-        rebooted.sort();
-        assert_eq!(rebooted, stage.voters);
-
-        let names = ["nobody", "worker-2"];
-        let target = json!({"reboot": {"target": {"machines": names}}});
-        let name = create(stage, target).await;
-        until(stage, &name, OperationPhase::Failed, ": nobody").await;
-        assert_eq!(told(stage, "Reboot").len(), 4);
-        stage.until_unlocked().await;
-    });
-}
-
-#[test]
-#[ignore = "make proof: additional scenario"]
-fn shut_down_machine_is_uncordoned_when_it_returns() {
-    on_stage(&BED, async |stage| {
-        let name = ask(stage, "worker-2", "Shutdown", json!({})).await;
-        until(stage, &name, OperationPhase::Complete, "Complete").await;
-        assert!(!takes_pods(stage, "worker-2").await);
-        stage.until_unlocked().await;
-        stage.machine_of("worker-2").power_on().await;
-        stage
-            .wait("worker-2 to take pods again", async || {
-                if takes_pods(stage, "worker-2").await {
-                    Ok(())
-                } else {
-                    Err("cordoned".to_owned())
-                }
-            })
-            .await;
-        assert_eq!(told(stage, "Shutdown"), ["worker-2"]);
-    });
-}
-
-#[test]
-#[ignore = "make proof: additional scenario"]
-fn cordoned_control_plane_blocks_disruption_of_another() {
-    on_stage(&BED, async |stage| {
-        let [one, other, _] = &stage.voters;
-        // kured and tuppr cordon a Node before they reboot it.
-        let cordoned = stage.kubectl(&["cordon", other]).await;
-        assert_eq!(cordoned.code, 0, "{cordoned:?}");
-        let name = ask(stage, one, "Reboot", json!({})).await;
-        let waits = until(stage, &name, OperationPhase::Pending, "OtherMayLeave").await;
-        assert!(waits.contains(other), "{waits}");
-        assert_eq!(stage.changing_calls(), Vec::<String>::new());
-        assert_eq!(stage.kubectl(&["uncordon", other]).await.code, 0);
-        until(stage, &name, OperationPhase::Complete, "Complete").await;
-
-        stage.join_spare().await;
-        assert_eq!(stage.kubectl(&["cordon", other]).await.code, 0);
-        stage.delete(one).await;
-        let waits = stage.stands(one, "OtherMayLeave").await;
-        assert!(waits.contains(other), "{waits}");
-        assert_eq!(stage.kubectl(&["uncordon", other]).await.code, 0);
-        stage.gone(one).await;
-    });
-}
-
-#[test]
 fn blocked_drain_holds_the_next_operation_and_cancels_without_a_reboot() {
     on_stage(&BED, async |stage| {
         stage.blocked_pod("worker-1").await;
@@ -261,74 +189,45 @@ fn blocked_drain_holds_the_next_operation_and_cancels_without_a_reboot() {
     });
 }
 
-/// Checks each abnormal state after a reboot and the message that reports it.
 #[test]
-#[ignore = "make proof: each waits until a person is asked"]
-fn abnormal_reboot_pauses_the_rollout_until_resumed() {
-    let mut shown = 0;
-    for case in ["another", "learner", "never", "wiped"] {
-        on_stage(&BED, async |stage| {
-            println!("-- {case}");
-            let [first, second, _] = &stage.voters;
-            let node = stage.machine_of(first);
-            // Set this first, because a simulated reboot finishes immediately.
-            if case == "learner" {
-                node.hold_learner(true);
+#[ignore = "make proof: needs a manual leave from real etcd"]
+fn reboot_that_returns_a_learner_pauses_the_rollout_until_resumed() {
+    on_stage(&BED, async |stage| {
+        let [first, second, _] = &stage.voters;
+        let node = stage.machine_of(first);
+        // Set this first, because a simulated reboot finishes immediately.
+        node.hold_learner(true);
+        let target = json!({"reboot": {"target": {"machines": [first, second]}}});
+        let name = create(stage, target).await;
+        let rebooted = async || match told(stage, "Reboot").as_slice() {
+            [] => Err("not told".to_owned()),
+            _ => Ok(()),
+        };
+        stage.wait("the reboot", rebooted).await;
+        let leave = async || {
+            // The reboot can cut off the response to a leave that took effect.
+            let machine = stage.machine(first).await;
+            if machine
+                .condition("Joined")
+                .is_some_and(|c| c.reason == "MemberGone")
+            {
+                return Ok(());
             }
-            let target = json!({"reboot": {"target": {"machines": [first, second]}}});
-            let name = create(stage, target).await;
-            let rebooted = async || match told(stage, "Reboot").as_slice() {
-                [] => Err("not told".to_owned()),
-                _ => Ok(()),
-            };
-            stage.wait("the reboot", rebooted).await;
-            let part = match case {
-                "another" => {
-                    node.tell_hardware_uuid(Some("00000000-0000-0000-0000-00000000beef"));
-                    "00000000beef"
-                }
-                "never" => {
-                    node.power_off().await;
-                    "NodeUnreachable"
-                }
-                "wiped" => {
-                    node.power_off().await;
-                    node.disk_replaced();
-                    node.power_on().await;
-                    "IdentityMismatch"
-                }
-                _ => {
-                    let leave = async || {
-                        // The reboot can cut off the response to a leave that took effect.
-                        let machine = stage.machine(first).await;
-                        if machine
-                            .condition("Joined")
-                            .is_some_and(|c| c.reason == "MemberGone")
-                        {
-                            return Ok(());
-                        }
-                        let left = common::leave_by_hand(stage.bed, first).await;
-                        left.map(drop).map_err(|e| e.to_string())
-                    };
-                    // Retry while its Talos API restarts.
-                    stage.wait("the machine to leave etcd", leave).await;
-                    node.power_cycle().await;
-                    "promoted"
-                }
-            };
-            let message = until(stage, &name, OperationPhase::Paused, part).await;
-            let resume = format!("kubectl ichor resume {name}");
-            assert!(message.contains(&resume), "{message}");
-            assert_eq!(told(stage, "Reboot"), [first.as_str()], "{message}");
-            stage.until_unlocked().await;
-            node.tell_hardware_uuid(None);
-            node.hold_learner(false);
-            let api = operations(stage);
-            api.delete(&name, &DeleteParams::default()).await.unwrap();
-        });
-        shown += 1;
-    }
-    println!("proof: {shown} ways of not coming back, each with its way out: 0 failed");
+            let left = common::leave_by_hand(stage.bed, first).await;
+            left.map_err(|e| e.to_string())
+        };
+        // Retry while its Talos API restarts.
+        stage.wait("the machine to leave etcd", leave).await;
+        node.power_cycle().await;
+        let message = until(stage, &name, OperationPhase::Paused, "promoted").await;
+        let resume = format!("kubectl ichor resume {name}");
+        assert!(message.contains(&resume), "{message}");
+        assert_eq!(told(stage, "Reboot"), [first.as_str()], "{message}");
+        stage.until_unlocked().await;
+        node.hold_learner(false);
+        let api = operations(stage);
+        api.delete(&name, &DeleteParams::default()).await.unwrap();
+    });
 }
 
 /// Imitates tuppr as its documentation describes it: checks that all Nodes are Ready, then cordons,
@@ -364,7 +263,7 @@ async fn foreign_tool(
 }
 
 #[test]
-#[ignore = "make proof: additional scenario"]
+#[ignore = "make proof: races with another tool in real time"]
 fn no_reboot_starts_while_another_tool_has_a_control_plane_down() {
     on_stage(&BED, async |stage| {
         let target = json!({"reboot": {"target": {"role": "controlplane"}}});

@@ -3,6 +3,5 @@
 mod abandoned;
 mod cluster;
 mod namespace;
-mod replaced;
 
 use crate::common::BED;

@@ -38,7 +38,7 @@ fn worker(name: &str, cluster: &str, address: &str) -> Value {
 }
 
 #[test]
-#[ignore = "make proof: additional scenario"]
+#[ignore = "make proof: needs the API server's validation of long names"]
 fn removal_without_a_cluster_is_blocked_until_canceled() {
     on_stage(&BED, async |stage| {
         // Both names have the maximum length.
@@ -181,7 +181,7 @@ fn api_server_rejects_invalid_clusters() {
 }
 
 #[test]
-#[ignore = "make proof: additional scenario"]
+#[ignore = "make proof: needs CRD validation"]
 fn objects_with_maximum_field_values_report_errors_and_can_be_deleted() {
     on_stage(&BED, async |stage| {
         let (name, of) = ("m".repeat(253), "c".repeat(253));
@@ -268,7 +268,7 @@ fn duplicate_address_is_denied() {
 }
 
 #[test]
-#[ignore = "make proof: additional scenario"]
+#[ignore = "make proof: needs RBAC"]
 fn forged_status_skips_no_removal_step() {
     on_stage(&BED, async |stage| {
         let editor: Api<TalosMachine> =
@@ -298,66 +298,5 @@ fn forged_status_skips_no_removal_step() {
             stage.machine_of("worker-1").now().stage,
             ichor_talos::Stage::Maintenance
         );
-    });
-}
-
-#[test]
-#[ignore = "make proof: additional scenario"]
-fn steps_forged_before_a_removal_are_discarded() {
-    on_stage(&BED, async |stage| {
-        let then = "2001-01-01T00:00:00Z";
-        let step = |name| json!({"name": name, "startedAt": then, "finishedAt": then});
-        let steps = ["Lock", "Check", "Drain", "LeaveEtcd", "Reset", "Confirm"].map(step);
-        let forged = Patch::Merge(json!({"status": {"removal": {
-            "step": "Finish", "steps": steps, "confirmed": true, "wiped": ["STATE"],
-            "lastWorkerWaivedBy": "somebody",
-        }}}));
-        stage
-            .machines()
-            .patch_status("worker-1", &PatchParams::default(), &forged)
-            .await
-            .unwrap();
-        stage
-            .until_machine("worker-1", "have no record of a removal", |m| {
-                let removal = m.status.clone().and_then(|s| s.removal).unwrap_or_default();
-                // This field is legitimately written by another component before the removal.
-                assert_eq!(removal.last_worker_waived_by.as_deref(), Some("somebody"));
-                if removal.step.is_none() && removal.steps.is_empty() && removal.wiped.is_empty() {
-                    Ok(())
-                } else {
-                    Err(format!("{removal:?}"))
-                }
-            })
-            .await;
-        stage.delete("worker-1").await;
-        stage.gone("worker-1").await;
-        assert_eq!(stage.changing_calls(), ["Reset of worker-1"]);
-    });
-}
-
-#[test]
-#[ignore = "make proof: additional scenario"]
-fn forged_intent_delays_the_removal_until_it_is_resolved() {
-    on_stage(&BED, async |stage| {
-        let forged = Patch::Merge(json!({"status": {"intent": {
-            "step": "Reset",
-            "operation": "nobody knows",
-            "instance": "",
-            "deadline": "2001-01-01T00:00:00Z",
-            "deadlineSeconds": 1,
-            "nodeID": stage.machine("worker-1").await.identity().node_id,
-            "bootID": stage.machine_of("worker-1").now().boot_id,
-        }}}));
-        stage
-            .machines()
-            .patch_status("worker-1", &PatchParams::default(), &forged)
-            .await
-            .unwrap();
-        stage.delete("worker-1").await;
-        // A reset may be in progress, so the agent sends none until it has ruled that out.
-        stage.moves("worker-1", "Confirm").await;
-        assert_eq!(stage.changing_calls(), [""; 0]);
-        stage.gone("worker-1").await;
-        assert_eq!(stage.calls_of("Reset").len(), 1);
     });
 }

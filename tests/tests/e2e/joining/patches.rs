@@ -1,7 +1,7 @@
 //! A new machine receives its established patches in its first configuration.
 
 use ichor_api::ConditionStatus;
-use ichor_api::conditions::{CONFIG_APPLIED, READY};
+use ichor_api::conditions::CONFIG_APPLIED;
 use ichor_talos::ApplyMode;
 use ichor_tests::secrets::MARK;
 use ichor_tests::sim::{Role, configuration};
@@ -71,127 +71,6 @@ fn a_replaced_worker_starts_with_its_patches_and_can_lose_them_again() {
         }
         until_unpatched(stage).await;
         assert_eq!(has(), [false, false, false, true]);
-    });
-}
-
-#[test]
-#[ignore = "make proof: a variant of the replaced worker"]
-fn a_held_edit_leaves_a_new_machine_with_the_value_of_the_others() {
-    on_stage(&BED, async |stage| {
-        settle_quickly(stage).await;
-        let domain = |name: &str| {
-            format!("{{apiVersion: v1alpha1, kind: KubeNetworkConfig, dnsDomain: {name}}}")
-        };
-        let mut network = patch("network", "worker", &domain("old.example"));
-        network.spec.allow = vec!["KubeNetworkConfig".to_owned()];
-        apply(stage, &network).await;
-        until(stage, "network", "Applied").await;
-        apply(stage, &patch("network", "worker", &domain("new.example"))).await;
-        until(stage, "network", "Refused").await;
-        stage.until_unlocked().await;
-
-        rejoin(stage, "worker-2").await;
-        stage
-            .until_condition(
-                "worker-2",
-                CONFIG_APPLIED,
-                ConditionStatus::False,
-                "Refused",
-            )
-            .await;
-        let config = stage.machine_of("worker-2").config();
-        assert!(config.contains("old.example"), "{config}");
-        delete(stage, "network").await;
-        until_unpatched(stage).await;
-    });
-}
-
-#[test]
-#[ignore = "make proof: a variant of the replaced worker"]
-fn a_new_machine_gets_a_long_value_of_an_unusable_patch_from_another_machine() {
-    on_stage(&BED, async |stage| {
-        settle_quickly(stage).await;
-        let long = MARK.repeat(200);
-        let note = format!("machine: {{nodeAnnotations: {{note: {long}}}}}");
-        apply(stage, &from_secret(stage, "note", &note).await).await;
-        until(stage, "note", "Applied").await;
-        from_secret(stage, "note", "machine: [").await;
-        until(stage, "note", "Unusable").await;
-        stage.until_unlocked().await;
-
-        rejoin(stage, "worker-2").await;
-        stage
-            .until_condition("worker-2", READY, ConditionStatus::True, "Healthy")
-            .await;
-        assert!(stage.machine_of("worker-2").config().contains(&long));
-        delete(stage, "note").await;
-        until_unpatched(stage).await;
-        assert!(!stage.machine_of("worker-2").config().contains(MARK));
-    });
-}
-
-#[test]
-#[ignore = "make proof: a variant of the replaced worker"]
-fn a_value_that_other_machines_adopted_outlives_the_patch_on_a_new_machine() {
-    on_stage(&BED, async |stage| {
-        settle_quickly(stage).await;
-        let workers = ["worker-1", "worker-2"].map(|name| stage.machine_of(name));
-        let mirror = "{apiVersion: v1alpha1, kind: RegistryMirrorConfig, name: a.example, endpoints: [{url: 'https://mirror.example'}]}";
-        let before = workers[0].config();
-        workers[0].reconfigure(format!("{before}---\n{mirror}\n"), ApplyMode::Now);
-        stage.delete("worker-2").await;
-        stage.gone("worker-2").await;
-        let mut adopting = patch("mirror", "worker", mirror);
-        adopting.spec.adopt = true;
-        apply(stage, &adopting).await;
-        until(stage, "mirror", "Applied").await;
-
-        let mut object = stage.object("worker-2", true);
-        object["spec"]["join"] = json!("Any");
-        stage.create(object).await;
-        stage
-            .until_condition("worker-2", CONFIG_APPLIED, ConditionStatus::True, "Applied")
-            .await;
-        delete(stage, "mirror").await;
-        until_unpatched(stage).await;
-        for worker in &workers {
-            assert!(worker.config().contains("mirror.example"));
-            worker.reconfigure(before.clone(), ApplyMode::Now);
-        }
-    });
-}
-
-#[test]
-#[ignore = "make proof: a variant of the replaced worker"]
-fn an_installation_setting_can_be_removed_from_a_machine_with_the_clusters_installer() {
-    on_stage(&BED, async |stage| {
-        settle_quickly(stage).await;
-        stage.delete("worker-2").await;
-        stage.gone("worker-2").await;
-        let node = stage.machine_of("worker-2");
-        node.disk_replaced();
-        let text = "{apiVersion: v1alpha1, kind: UnattendedInstallConfig, reboot: false}";
-        apply(stage, &patch("install", "worker", text)).await;
-        until(stage, "install", "Applied").await;
-        let installers = json!([{"target": {"machines": ["worker-2"]}, "repository": "registry.example/installer"}]);
-        stage.patch_cluster(json!({"spec": {"upgrades": {"installers": installers}, "rollout": {"paused": true}}})).await;
-
-        let mut object = stage.object("worker-2", true);
-        object["spec"]["join"] = json!("Any");
-        stage.create(object).await;
-        stage
-            .until_condition("worker-2", CONFIG_APPLIED, ConditionStatus::True, "Applied")
-            .await;
-        let has = || ["reboot: false", "registry.example"].map(|part| node.config().contains(part));
-        assert_eq!(has(), [true, true]);
-        delete(stage, "install").await;
-        until_unpatched(stage).await;
-        assert_eq!(has(), [false, true]);
-
-        stage
-            .patch_cluster(json!({"spec": {"upgrades": null, "rollout": null}}))
-            .await;
-        node.reconfigure(configuration(Role::Worker), ApplyMode::Now);
     });
 }
 

@@ -9,7 +9,7 @@ use super::stage::on_stage;
 use crate::common::SOON;
 
 #[test]
-#[ignore = "make proof: additional scenario"]
+#[ignore = "make proof: needs admission and Flux"]
 fn kustomization_error_returns_503_except_to_override_holders_and_exempt_accounts() {
     on_stage(async |stage| {
         let matcher = Matcher::parse("GET /kustomizations/infra").unwrap();
@@ -68,7 +68,7 @@ fn notice_reflects_the_kustomization_spec() {
 }
 
 #[test]
-#[ignore = "make proof: additional scenario"]
+#[ignore = "make proof: needs admission and Flux"]
 fn owner_labels_without_an_inventory_entry_do_not_imply_ownership() {
     on_stage(async |stage| {
         let labels = [

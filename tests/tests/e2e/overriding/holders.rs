@@ -20,7 +20,7 @@ async fn label(stage: &Stage, user: &str, namespace: &str) -> crate::common::Ran
 }
 
 #[test]
-#[ignore = "make proof: additional scenario"]
+#[ignore = "make proof: needs admission and RBAC"]
 fn wildcard_cluster_role_grants_override() {
     on_stage(async |stage| {
         stage
@@ -38,7 +38,7 @@ fn wildcard_cluster_role_grants_override() {
 }
 
 #[test]
-#[ignore = "make proof: additional scenario"]
+#[ignore = "make proof: needs admission and RBAC"]
 fn group_binding_grants_override_to_members() {
     on_stage(async |stage| {
         for role in ["ichor-editor", "ichor-override-role"] {
@@ -90,7 +90,7 @@ fn account_with_a_similar_name_is_not_exempt() {
 }
 
 #[test]
-#[ignore = "make proof: additional scenario"]
+#[ignore = "make proof: needs admission and RBAC"]
 fn role_binding_grants_override_only_in_its_namespace() {
     on_stage(async |stage| {
         let namespaces: Api<Namespace> = Api::all(stage.admin.clone());

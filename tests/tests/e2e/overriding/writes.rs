@@ -113,7 +113,7 @@ fn every_write_without_override_is_denied_and_names_the_manager_and_verb() {
 }
 
 #[test]
-#[ignore = "make proof: additional scenario"]
+#[ignore = "make proof: needs admission"]
 fn every_write_with_override_is_admitted_and_records_the_user() {
     on_stage(async |stage| {
         stage.grant().await;
@@ -160,7 +160,7 @@ fn every_write_with_override_is_admitted_and_records_the_user() {
 }
 
 #[test]
-#[ignore = "make proof: additional scenario"]
+#[ignore = "make proof: needs admission and kubectl"]
 fn kubectl_edit_is_gated_and_recorded() {
     on_stage(async |stage| {
         // The tests' editor adds a label below `labels:`, so that key must exist.
@@ -182,7 +182,7 @@ fn kubectl_edit_is_gated_and_recorded() {
 }
 
 #[test]
-#[ignore = "make proof: additional scenario"]
+#[ignore = "make proof: needs admission"]
 fn dry_run_is_not_recorded() {
     on_stage(async |stage| {
         stage.grant().await;
@@ -269,7 +269,7 @@ fn deleting_a_git_managed_machine_requires_override() {
 }
 
 #[test]
-#[ignore = "make proof: additional scenario"]
+#[ignore = "make proof: needs admission and RBAC"]
 fn status_writes_need_only_rbac_and_cannot_bypass_the_gate() {
     on_stage(async |stage| {
         let editor = stage.bed.client("editor").await.unwrap();

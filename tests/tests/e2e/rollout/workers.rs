@@ -169,7 +169,7 @@ fn a_removal_goes_first_and_its_worker_is_skipped() {
 }
 
 #[test]
-#[ignore = "make proof: additional scenario"]
+#[ignore = "make proof: needs a kubelet that registers under a new name"]
 fn a_wiped_worker_joins_under_a_new_name() {
     with_limit(1, async |stage| {
         stage.delete("worker-9").await;

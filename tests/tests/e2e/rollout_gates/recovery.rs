@@ -3,11 +3,10 @@
 
 use ichor_api::names;
 use ichor_tests::kubelet::READY;
-use jiff::{SignedDuration, Timestamp};
 use serde_json::json;
 
 use super::{BED, apply, completes, is_held, merge, reboot_of_workers, succeeds};
-use crate::common::{SOON, Stage, WORK, on_stage};
+use crate::common::{Stage, WORK, on_stage};
 
 #[test]
 fn unknown_or_rebuilding_storage_holds_the_rollout_until_it_recovers_or_is_waived() {
@@ -116,28 +115,5 @@ fn the_next_machine_waits_for_ready_replacements() {
         completes(stage, "web").await;
         assert_eq!(warnings(stage, "web").await, 0);
         succeeds(stage, "delete rs web -n", &[WORK]).await;
-    });
-}
-
-#[test]
-#[ignore = "make proof: restarts the agent"]
-fn the_wait_for_replacements_survives_a_restart_and_ends_with_a_warning() {
-    on_stage(&BED, async |stage| {
-        evict_slow_workload(stage, "stuck").await;
-        let agents = stage.bed.agents().unwrap();
-        agents.stop(None, SOON).await.unwrap();
-        let earlier = Timestamp::now() - SignedDuration::from_mins(5);
-        let patch =
-            json!([{"op": "replace", "path": "/status/machines/0/finishedAt", "value": earlier}]);
-        succeeds(
-            stage,
-            "patch top stuck --subresource=status --type=json -p",
-            &[&patch.to_string()],
-        )
-        .await;
-        agents.start_again(None).await.unwrap();
-        completes(stage, "stuck").await;
-        assert_eq!(warnings(stage, "stuck").await, 1);
-        succeeds(stage, "delete rs stuck -n", &[WORK]).await;
     });
 }

@@ -11,7 +11,7 @@ use super::BED;
 use crate::common::{denied, on_stage};
 
 #[test]
-#[ignore = "make proof: additional scenario"]
+#[ignore = "make proof: needs admission"]
 fn a_stripped_finalizer_leaves_a_record_that_names_the_node() {
     on_stage(&BED, async |stage| {
         let address = stage.machine("worker-1").await.spec.address;

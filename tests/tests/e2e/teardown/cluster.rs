@@ -74,62 +74,6 @@ fn deleted_cluster_releases_all_its_machines() {
     });
 }
 
-#[test]
-#[ignore = "make proof: additional scenario"]
-fn a_cluster_deleted_during_a_removal_is_torn_down() {
-    on_stage(&BED, async |stage| {
-        stage.blocked_pod("worker-1").await;
-        stage.delete("worker-1").await;
-        stage.stands("worker-1", "DrainFailed").await;
-        stage.until_cordoned("worker-1", true).await;
-        delete_cluster(stage).await;
-        all_gone(stage).await;
-        // The removal stops and its cordon is reverted.
-        stage.until_cordoned("worker-1", false).await;
-        assert_eq!(stage.changing_calls(), [""; 0]);
-        assert!(stage.pods().get_opt("on-worker-1").await.unwrap().is_some());
-    });
-}
-
-#[test]
-#[ignore = "make proof: additional scenario"]
-fn removal_past_its_leave_finishes_before_the_cluster_is_deleted() {
-    on_stage(&BED, async |stage| {
-        stage.join_spare().await;
-        let name = stage.voters[0].as_str();
-        stage.stop_at("after-leave-confirmed", name).await;
-        // The machine responds too slowly to be reset yet.
-        stage
-            .machine_of(name)
-            .slow(std::time::Duration::from_mins(5));
-        let agents = stage.bed.agents().unwrap();
-        agents.start_again(None).await.unwrap();
-        agents.wait_ready(1, crate::common::SOON).await.unwrap();
-        stage.stands(name, "NodeUnreachable").await;
-        delete_cluster(stage).await;
-        // Workers are released immediately. The control planes stay to confirm that the member
-        // left.
-        stage.gone("worker-1").await;
-        stage.gone("worker-2").await;
-        stage
-            .stays("the control planes are there", async || {
-                for name in stage.voters.iter().chain([&stage.spare]) {
-                    if stage.machines().get_opt(name).await.unwrap().is_none() {
-                        return Err(format!("{name} is gone"));
-                    }
-                }
-                Ok(())
-            })
-            .await;
-        stage.machine_of(name).slow(std::time::Duration::ZERO);
-        all_gone(stage).await;
-        let resets = stage.calls_of("Reset");
-        assert_eq!(resets.len(), 1);
-        assert_eq!(resets[0].node, name);
-        assert_eq!(stage.machine_of(name).now().stage, At::Maintenance);
-    });
-}
-
 async fn put(secrets: &Api<Secret>, key: &str, text: &str) {
     let data = Patch::Merge(json!({"stringData": {key: text}}));
     let params = PatchParams::default();
@@ -137,7 +81,7 @@ async fn put(secrets: &Api<Secret>, key: &str, text: &str) {
 }
 
 #[test]
-#[ignore = "make proof: additional scenario"]
+#[ignore = "make proof: needs CRD validation and a real kubeconfig"]
 fn own_cluster_is_never_reset_and_kubeconfigs_cannot_use_agent_resources() {
     on_stage(&BED, async |stage| {
         // The Reset policy is rejected without a kubeconfig Secret.

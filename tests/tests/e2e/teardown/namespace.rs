@@ -76,7 +76,7 @@ async fn gone(stage: &Stage, name: &str) {
 }
 
 #[test]
-#[ignore = "make proof: additional scenario"]
+#[ignore = "make proof: needs the namespace controller"]
 fn terminating_namespace_releases_all_machines() {
     on_stage(&BED, async |stage| {
         doomed(stage, "doomed", false).await;
@@ -105,7 +105,7 @@ fn terminating_namespace_releases_all_machines() {
 }
 
 #[test]
-#[ignore = "make proof: additional scenario"]
+#[ignore = "make proof: needs admission"]
 fn guarded_namespace_is_deleted_only_after_removing_the_label() {
     on_stage(&BED, async |stage| {
         doomed(stage, "guarded", true).await;

@@ -1,0 +1,150 @@
+//! A new machine receives its established patches in its first configuration.
+
+use ichor_talos::ApplyMode;
+use ichor_tests::secrets::MARK;
+use serde_json::{Value, json};
+
+use crate::api::items;
+use crate::api::resources::{MACHINE, PATCH};
+use crate::cases::procedures::remove;
+use crate::scenarios::identity::steps::{
+    condition, delete, healthy, manifest, put_secret, unlocked, with_workers,
+};
+use crate::world::World;
+
+const WORKER: &str = "worker-2";
+
+/// Creates a patch for the workers, and waits until it is applied.
+async fn apply(world: &World, name: &str, mut spec: Value) {
+    spec["target"] = json!({"role": "worker"});
+    world.create(PATCH, name, spec);
+    reports(world, name, "Applied").await;
+}
+
+async fn reports(world: &World, name: &str, reason: &str) {
+    let holds = || {
+        let patch = world.object(PATCH, name).unwrap();
+        patch.reason("Ready") == reason
+            && patch.condition("Ready")["observedGeneration"] == patch["metadata"]["generation"]
+    };
+    world.until(30, &format!("{name} is {reason}"), holds).await;
+    unlocked(world).await;
+}
+
+/// Deletes a patch, and waits until no machine has a recorded or pending change.
+async fn unpatch(world: &World, name: &str) {
+    delete(world, PATCH, name);
+    let is_unpatched = || {
+        world.api.list(MACHINE).iter().all(|machine| {
+            items(&machine["status"]["configuration"]).is_empty()
+                && items(&machine["status"]["pendingBootChanges"]).is_empty()
+        })
+    };
+    world.until(30, "all records are empty", is_unpatched).await;
+    unlocked(world).await;
+}
+
+async fn wipe(world: &World) {
+    remove(world, WORKER);
+    world.gone(MACHINE, WORKER).await;
+}
+
+fn rejoin(world: &World) {
+    let mut spec = manifest(world, WORKER);
+    spec["join"] = "Any".into();
+    world.create(MACHINE, WORKER, spec);
+}
+
+async fn config_applied(world: &World, status: &str, reason: &str) {
+    condition(
+        world,
+        MACHINE,
+        WORKER,
+        ["ConfigApplied", status, reason],
+        "",
+    )
+    .await;
+}
+
+#[test]
+fn a_held_edit_leaves_a_new_machine_with_the_value_of_the_others() {
+    with_workers(async |world| {
+        let domain = |name: &str| {
+            format!("{{apiVersion: v1alpha1, kind: KubeNetworkConfig, dnsDomain: {name}}}")
+        };
+        let allowed = json!({"patch": domain("old.example"), "allow": ["KubeNetworkConfig"]});
+        apply(world, "network", allowed).await;
+        let held = json!({"patch": domain("new.example"), "allow": null});
+        world.edit(PATCH, "network", json!({"spec": held}));
+        reports(world, "network", "Refused").await;
+
+        wipe(world).await;
+        rejoin(world);
+        config_applied(world, "False", "Refused").await;
+        let config = world.machine(WORKER).config();
+        assert!(config.contains("old.example"), "{config}");
+        unpatch(world, "network").await;
+    });
+}
+
+#[test]
+fn a_new_machine_gets_a_long_value_of_an_unusable_patch_from_another_machine() {
+    with_workers(async |world| {
+        let long = MARK.repeat(200);
+        let store = |text: &str| put_secret(world, "note", "configuration", "patch", text);
+        store(&format!("machine: {{nodeAnnotations: {{note: {long}}}}}"));
+        let source = json!({"secretKeyRef": {"name": "note", "key": "patch"}});
+        apply(world, "note", json!({"patchFrom": source})).await;
+        store("machine: [");
+        reports(world, "note", "Unusable").await;
+
+        wipe(world).await;
+        rejoin(world);
+        healthy(world, WORKER).await;
+        assert!(world.machine(WORKER).config().contains(&long));
+        unpatch(world, "note").await;
+        assert!(!world.machine(WORKER).config().contains(MARK));
+    });
+}
+
+#[test]
+fn a_value_that_other_machines_adopted_outlives_the_patch_on_a_new_machine() {
+    with_workers(async |world| {
+        let mirror = "{apiVersion: v1alpha1, kind: RegistryMirrorConfig, name: a.example, endpoints: [{url: 'https://mirror.example'}]}";
+        let other = world.machine("worker-1");
+        other.reconfigure(format!("{}---\n{mirror}\n", other.config()), ApplyMode::Now);
+        wipe(world).await;
+        apply(world, "mirror", json!({"patch": mirror, "adopt": true})).await;
+
+        rejoin(world);
+        config_applied(world, "True", "Applied").await;
+        unpatch(world, "mirror").await;
+        for machine in [other, world.machine(WORKER)] {
+            assert!(machine.config().contains("mirror.example"));
+        }
+    });
+}
+
+#[test]
+fn an_installation_setting_can_be_removed_from_a_machine_with_the_clusters_installer() {
+    with_workers(async |world| {
+        wipe(world).await;
+        let machine = world.machine(WORKER);
+        machine.disk_replaced();
+        let text = "{apiVersion: v1alpha1, kind: UnattendedInstallConfig, reboot: false}";
+        apply(world, "install", json!({"patch": text})).await;
+        let installer =
+            json!({"target": {"machines": [WORKER]}, "repository": "registry.example/installer"});
+        world.edit_cluster(
+            json!({"upgrades": {"installers": [installer]}, "rollout": {"paused": true}}),
+        );
+
+        rejoin(world);
+        config_applied(world, "True", "Applied").await;
+        let has =
+            || ["reboot: false", "registry.example"].map(|part| machine.config().contains(part));
+        assert_eq!(has(), [true, true]);
+        unpatch(world, "install").await;
+        assert_eq!(has(), [false, true]);
+    });
+}
