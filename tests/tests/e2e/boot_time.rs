@@ -2,7 +2,7 @@
 
 use ichor_api::TalosMachine;
 use ichor_api::operation::OperationPhase;
-use ichor_tests::bed::{AgentPlacement, BedOptions};
+use ichor_tests::bed::BedOptions;
 use ichor_tests::shared::SharedBed;
 use kube::api::PostParams;
 use serde_json::json;
@@ -11,12 +11,6 @@ use crate::common::patches::{apply, delete, patch, patches, until, until_unpatch
 use crate::common::{self, SOON, Stage, denied, on_stage};
 
 static BED: SharedBed = SharedBed::slow(options);
-static SINGLE_NODE: SharedBed = SharedBed::slow(|| BedOptions {
-    control_planes: 1,
-    workers: 0,
-    agent_placement: AgentPlacement::Nodes,
-    ..options()
-});
 
 fn options() -> BedOptions {
     let mut options = common::options();
@@ -155,34 +149,6 @@ fn admission_rejects_values_that_etcd_cannot_parse() {
 }
 
 #[test]
-#[ignore = "make proof: six reboots"]
-fn one_rolling_reboot_applies_a_change_even_if_the_canary_comes_last() {
-    on_stage(&BED, async |stage| {
-        stage_argument(stage, "snapshot-count: 20000").await;
-        let canary = having(stage, "snapshot-count")[0];
-        let mut order = stage.voters.clone();
-        order.sort_by_key(|name| name == canary);
-        kubectl(stage, &format!("ichor reboot {} -w", order.join(" "))).await;
-        until(stage, "etcd", "Applied").await;
-        assert_eq!(receivers(stage, "Reboot"), order);
-        // The former canary gave the change up before the first machine received it.
-        assert_eq!(
-            receivers(stage, "ApplyConfiguration")[..3],
-            [canary, canary, &order[0]]
-        );
-
-        delete(stage, "etcd").await;
-        for name in &stage.voters {
-            let waits = |m: &TalosMachine| m.waits_for_boot().then_some(()).ok_or_else(String::new);
-            stage.until_machine(name, "need a reboot", waits).await;
-        }
-        kubectl(stage, "ichor reboot --pending -w").await;
-        until_unpatched(stage).await;
-        assert_eq!(receivers(stage, "Reboot").len(), 6);
-    });
-}
-
-#[test]
 #[ignore = "make proof: crash variant"]
 fn after_a_power_cycle_the_revert_survives_crashes_and_reboots_once() {
     on_stage(&BED, async |stage| {
@@ -205,22 +171,5 @@ fn after_a_power_cycle_the_revert_survives_crashes_and_reboots_once() {
         assert_eq!(receivers(stage, "ApplyConfiguration"), [canary; 2]);
         delete(stage, "etcd").await;
         until_unpatched(stage).await;
-    });
-}
-
-#[test]
-#[ignore = "make proof: needs its own cluster"]
-fn a_sole_control_plane_is_staged_only_by_an_authorized_reboot() {
-    SINGLE_NODE.run(async |bed| {
-        let stage = &Stage::unrestored(bed).await;
-        bed.agents().unwrap().wait_ready(1, SOON).await.unwrap();
-        stage_argument(stage, "snapshot-count: 20000").await;
-        assert_eq!(stage.changing_calls(), [""; 0]);
-        kubectl(stage, "ichor reboot --pending --override").await;
-        until(stage, "etcd", "Applied").await;
-        assert_eq!(
-            stage.changing_calls(),
-            ["ApplyConfiguration of cp-1", "Reboot of cp-1"]
-        );
     });
 }

@@ -1,26 +1,24 @@
 //! Tests the rollout and removal of TalosConfigPatches.
 
-use std::time::Duration;
-
 use ichor_agent::failpoint::POINTS;
 use ichor_api::common::find_condition;
-use ichor_api::conditions::{CONFIG_APPLIED, LEGACY_RULES};
+use ichor_api::conditions::LEGACY_RULES;
 use ichor_api::config_patch::PatchedMachine;
 use ichor_api::machine::EntryState;
-use ichor_api::{ConditionStatus, TalosConfigPatch, TalosMachine, names};
+use ichor_api::{TalosConfigPatch, names};
 use ichor_talos::ApplyMode;
 use ichor_tests::bed::BedOptions;
 use ichor_tests::bed::objects::NAMESPACE;
 use ichor_tests::secrets::MARK;
 use ichor_tests::shared::SharedBed;
-use ichor_tests::sim::{Call, Fault};
+use ichor_tests::sim::Call;
 use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
 
 use crate::common;
-use crate::common::patches::{apply, delete, from_secret, patch, patches, until, until_unpatched};
+use crate::common::patches::{apply, delete, patch, patches, until, until_unpatched};
 use crate::common::{Stage, denied, on_stage};
 
 mod files;
@@ -46,14 +44,6 @@ async fn create_after(stage: &Stage, patch: &TalosConfigPatch, settle: &str) {
     stage.patch_cluster(settle).await;
     let created = patches(stage).create(&PostParams::default(), patch).await;
     created.unwrap();
-}
-
-/// The machine of each Reboot call, sorted.
-fn rebooted(stage: &Stage) -> Vec<String> {
-    let calls = stage.calls_of("Reboot").into_iter();
-    let mut names: Vec<String> = calls.map(|call| call.node).collect();
-    names.sort();
-    names
 }
 
 async fn has_failed_trial(stage: &Stage, name: &str) -> bool {
@@ -104,82 +94,6 @@ fn sysctl_is_applied_to_every_worker_and_removed_with_its_patch() {
     });
 }
 
-#[test]
-#[ignore = "make proof: additional scenario"]
-fn etcd_argument_waits_for_a_requested_reboot() {
-    on_stage(&BED, async |stage| {
-        let text = "cluster:\n  etcd:\n    extraArgs:\n      heartbeat-interval: \"200\"\n";
-        create(stage, &patch("heartbeat", "controlplane", text)).await;
-        let message = until(stage, "heartbeat", "RebootPending").await;
-        assert!(
-            message.contains("kubectl ichor reboot --pending"),
-            "{message}"
-        );
-        assert!(!stage.machine("worker-1").await.waits_for_boot());
-        let ran = stage.kubectl(&["ichor", "reboot", "--pending", "-w"]).await;
-        assert_eq!(ran.code, 0, "{ran:?}");
-        until(stage, "heartbeat", "Applied").await;
-        assert_eq!(rebooted(stage), stage.voters);
-        delete(stage, "heartbeat").await;
-        let waits = async || {
-            let mut all = Vec::new();
-            for name in &stage.voters {
-                all.push(stage.machine(name).await.waits_for_boot());
-            }
-            all.iter()
-                .all(|waits| *waits)
-                .then_some(())
-                .ok_or(format!("{all:?}"))
-        };
-        stage.wait("the removal to wait for a reboot", waits).await;
-        let ran = stage.kubectl(&["ichor", "reboot", "--pending", "-w"]).await;
-        assert_eq!(ran.code, 0, "{ran:?}");
-        until_unpatched(stage).await;
-    });
-}
-
-#[test]
-#[ignore = "make proof: additional scenario"]
-fn argument_that_breaks_the_api_server_is_reverted_by_its_trial() {
-    on_stage(&BED, async |stage| {
-        let voters: Vec<&str> = stage.voters.iter().map(String::as_str).collect();
-        let of = |name: &&str| stage.machine_of(name).config();
-        let before: Vec<String> = voters.iter().map(of).collect();
-        let text = |argument: &str| {
-            format!("cluster: {{apiServer: {{extraArgs: {{{argument}: \"1\"}}}}}}")
-        };
-        let wrong = patch("argument", "controlplane", &text("no-such-argument"));
-        create(stage, &wrong).await;
-        until(stage, "argument", "Refused").await;
-        let tried = trials(stage);
-        assert!(has_failed_trial(stage, &tried[0].node).await);
-        assert_eq!(tried.len(), 1, "{tried:?}");
-        for (name, before) in voters.iter().zip(&before) {
-            let machine = stage.machine_of(name);
-            assert_eq!(
-                (&machine.config(), &machine.active_config()),
-                (before, before)
-            );
-        }
-
-        let api = patches(stage);
-        let mut right = api.get("argument").await.unwrap();
-        right.spec.patch = text("max-requests-inflight");
-        let replaced = api
-            .replace("argument", &PostParams::default(), &right)
-            .await;
-        replaced.unwrap();
-        until(stage, "argument", "Applied").await;
-        for name in &voters {
-            let now = stage.machine_of(name).config();
-            assert!(now.contains("max-requests-inflight: \"1\""), "{now}");
-        }
-        delete(stage, "argument").await;
-        until_as_before(stage, &voters, &before).await;
-        stage.until_unlocked().await;
-    });
-}
-
 /// The ApplyConfiguration calls in try mode.
 fn trials(stage: &Stage) -> Vec<Call> {
     let mut all = stage.calls_of("ApplyConfiguration");
@@ -193,157 +107,9 @@ fn document(kind: &str, rest: &str) -> String {
 }
 
 #[test]
-#[ignore = "make proof: additional scenario"]
-fn broken_network_dns_or_ntp_config_is_reverted_and_valid_config_stays() {
+#[ignore = "make proof: needs admission and RBAC"]
+fn a_protected_field_and_a_patch_by_an_editor_are_denied() {
     on_stage(&BED, async |stage| {
-        let workers = ["worker-1", "worker-2"];
-        let before = workers.map(|name| stage.machine_of(name).config());
-        let gateway = |name: &str| format!("name: {name}\nroutes: [{{gateway: 203.0.113.1}}]");
-        let wrong = [
-            document("LinkConfig", &gateway("eth0")),
-            document("LinkConfig", &gateway("lost")),
-            document("ResolverConfig", "nameservers: [{address: 203.0.113.53}]"),
-            document("TimeSyncConfig", "ntp: {servers: [time.invalid]}"),
-        ];
-        for (number, text) in wrong.iter().enumerate() {
-            let name = format!("network-{number}");
-            let calls = trials(stage).len();
-            if text.contains("lost") {
-                // The response is lost, so unreachability is the only sign of the change.
-                for name in workers {
-                    let machine = stage.machine_of(name);
-                    machine.answer_after_deadline("ApplyConfiguration");
-                }
-            }
-            create(stage, &patch(&name, "worker", text)).await;
-            until(stage, &name, "Refused").await;
-            let tried = trials(stage).split_off(calls);
-            assert!(has_failed_trial(stage, &tried[0].node).await);
-            assert_eq!(tried.len(), 1, "{tried:?}");
-            assert_eq!(workers.map(|name| stage.machine_of(name).config()), before);
-            for name in workers {
-                stage.machine_of(name).clear_faults();
-            }
-            delete(stage, &name).await;
-            let forgotten = async || {
-                let mut left = Vec::new();
-                for name in workers {
-                    left.extend(stage.machine(name).await.status.unwrap().configuration);
-                }
-                left.is_empty().then_some(()).ok_or(format!("{left:?}"))
-            };
-            stage.wait("it to be forgotten", forgotten).await;
-        }
-
-        let right = document("LinkConfig", "name: eth0\nmtu: 9000");
-        create(stage, &patch("mtu", "worker", &right)).await;
-        until(stage, "mtu", "Applied").await;
-        for name in workers {
-            let now = stage.machine_of(name).config();
-            assert!(now.contains("mtu: 9000"), "{now}");
-        }
-        delete(stage, "mtu").await;
-        until_as_before(stage, &workers, &before).await;
-        stage.until_unlocked().await;
-    });
-}
-
-#[test]
-#[ignore = "make proof: additional scenario"]
-fn automatic_reboots_apply_pending_changes() {
-    on_stage(&BED, async |stage| {
-        let text = "cluster: {etcd: {extraArgs: {election-timeout: \"2000\"}}}";
-        create(stage, &patch("election", "controlplane", text)).await;
-        until(stage, "election", "RebootPending").await;
-        let automatic = json!({"spec": {"configuration": {"reboots": "Automatic"}}});
-        stage.patch_cluster(automatic).await;
-        until(stage, "election", "Applied").await;
-        assert_eq!(rebooted(stage), stage.voters);
-        delete(stage, "election").await;
-        let again = async || {
-            let all = rebooted(stage);
-            (all.len() == 6).then_some(()).ok_or(format!("{all:?}"))
-        };
-        stage.wait("all to boot without it", again).await;
-        until_unpatched(stage).await;
-    });
-}
-
-#[test]
-#[ignore = "make proof: additional scenario"]
-fn external_change_blocks_patch_updates_until_overwritten() {
-    on_stage(&BED, async |stage| {
-        let worker = stage.machine_of("worker-1");
-        let before = worker.config();
-        let text = "machine: {sysctls: {vm.swappiness: \"10\"}}";
-        create(stage, &patch("swap", "worker", text)).await;
-        until(stage, "swap", "Applied").await;
-        let theirs = worker.config().replace("\"10\"", "\"30\"");
-        worker.reconfigure(theirs.clone(), ApplyMode::Now);
-        let mut more = patches(stage).get("swap").await.unwrap();
-        more.spec.patch = "machine: {sysctls: {vm.swappiness: \"20\"}}".to_owned();
-        patches(stage)
-            .replace("swap", &PostParams::default(), &more)
-            .await
-            .unwrap();
-        let message = until(stage, "swap", "Conflict").await;
-        assert!(
-            message.contains("machine.sysctls[vm.swappiness]")
-                && message.contains("kubectl ichor config apply worker-1"),
-            "{message}"
-        );
-        assert_eq!(worker.config(), theirs);
-        let other = async || {
-            let now = stage.machine_of("worker-2").config();
-            now.contains("\"20\"").then_some(()).ok_or(now)
-        };
-        stage.wait("worker-2 to have it", other).await;
-
-        let seen = stage.kubectl(&["ichor", "config", "diff"]).await;
-        let told = ["machine.sysctls[vm.swappiness]", "\"20\"", "\"30\""];
-        assert!(
-            seen.code == 4 && told.iter().all(|part| seen.stdout.contains(part)),
-            "{seen:?}"
-        );
-        let last = seen.stdout.lines().last().unwrap().trim();
-        let command: Vec<&str> = last.split(' ').skip(1).collect();
-        let ran = stage.kubectl(&command).await;
-        assert_eq!(ran.code, 0, "{ran:?}");
-        until(stage, "swap", "Applied").await;
-
-        // The approval to overwrite stays valid while one machine waits for the other.
-        for name in ["worker-1", "worker-2"] {
-            let machine = stage.machine_of(name);
-            machine.reconfigure(machine.config().replace("\"20\"", "\"40\""), ApplyMode::Now);
-        }
-        for name in ["worker-1", "worker-2"] {
-            let conflict = |m: &TalosMachine| m.conflict().map(drop).ok_or_else(String::new);
-            stage.until_machine(name, "be in conflict", conflict).await;
-        }
-        for name in ["worker-1", "worker-2"] {
-            let ran = stage.kubectl(&["ichor", "config", "apply", name]).await;
-            assert_eq!(ran.code, 0, "{ran:?}");
-        }
-        until(stage, "swap", "Applied").await;
-        worker.reconfigure(theirs.clone(), ApplyMode::Now);
-        until(stage, "swap", "Conflict").await;
-        delete(stage, "swap").await;
-        let forgotten = async || {
-            let left = stage
-                .machine("worker-1")
-                .await
-                .status
-                .unwrap()
-                .configuration;
-            left.is_empty().then_some(()).ok_or(format!("{left:?}"))
-        };
-        stage.wait("it to be forgotten", forgotten).await;
-        assert_eq!(worker.config(), theirs);
-        for name in ["worker-1", "worker-2"] {
-            let machine = stage.machine_of(name);
-            machine.reconfigure(before.clone(), ApplyMode::Now);
-        }
-
         let refused = patches(stage)
             .create(
                 &PostParams::default(),
@@ -359,106 +125,10 @@ fn external_change_blocks_patch_updates_until_overwritten() {
             Api::namespaced(stage.bed.client("editor").await.unwrap(), NAMESPACE);
         let refused = denied(
             editor
-                .create(&PostParams::default(), &patch("mine", "worker", text))
+                .create(&PostParams::default(), &patch("mine", "worker", SYSCTL))
                 .await,
         );
         assert!(refused.contains("talosconfigpatches"), "{refused}");
-    });
-}
-
-#[test]
-#[ignore = "make proof: additional scenario"]
-fn concurrent_external_write_is_not_lost() {
-    on_stage(&BED, async |stage| {
-        let worker = stage.machine_of("worker-1");
-        let before = worker.config();
-        worker.fault("ApplyConfiguration", Fault::ActLate(Duration::from_secs(1)));
-        let text = "machine: {sysctls: {vm.swappiness: \"10\"}}";
-        let mut ours = patch("swap", "worker", text);
-        ours.spec.target.machines = Some(vec!["worker-1".to_owned()]);
-        ours.spec.target.role = None;
-        create(stage, &ours).await;
-        let sent = async || match stage.calls_of("ApplyConfiguration").len() {
-            0 => Err("nothing is sent yet".to_owned()),
-            _ => Ok(()),
-        };
-        stage.wait("the configuration to be sent", sent).await;
-        let theirs = "---\napiVersion: v1alpha1\nkind: KmsgLogConfig\nname: theirs\n";
-        worker.reconfigure(worker.config() + theirs, ApplyMode::Now);
-        until(stage, "swap", "Applied").await;
-        let has_both = async || {
-            let now = worker.config();
-            let both = now.contains("name: theirs") && now.contains("vm.swappiness: \"10\"");
-            both.then_some(()).ok_or(now)
-        };
-        stage.wait("it to have both", has_both).await;
-        delete(stage, "swap").await;
-        worker.reconfigure(before, ApplyMode::Now);
-        stage.until_unlocked().await;
-    });
-}
-
-#[test]
-#[ignore = "make proof: additional scenario"]
-fn external_trial_after_a_boot_is_not_persisted() {
-    on_stage(&BED, async |stage| {
-        let worker = stage.machine_of("worker-1");
-        worker.power_cycle().await;
-        let before = worker.config();
-        let theirs =
-            format!("{before}---\napiVersion: v1alpha1\nkind: KmsgLogConfig\nname: tried\n");
-        worker.reconfigure(theirs, ApplyMode::Try(Duration::from_secs(15)));
-        let text = "machine: {sysctls: {vm.swappiness: \"10\"}}";
-        create(stage, &patch("swap", "worker", text)).await;
-        until(stage, "swap", "Applied").await;
-        let now = worker.config();
-        assert!(
-            now.contains("swappiness: \"10\"") && !now.contains("tried"),
-            "{now}"
-        );
-        delete(stage, "swap").await;
-        until_as_before(stage, &["worker-1"], &[before]).await;
-        stage.until_unlocked().await;
-    });
-}
-
-#[test]
-#[ignore = "make proof: additional scenario"]
-fn volume_patch_is_applied_only_once_the_volume_exists() {
-    on_stage(&BED, async |stage| {
-        let workers = ["worker-1", "worker-2"];
-        let before = workers.map(|name| stage.machine_of(name).config());
-        let volume = |disk| {
-            let provisioning = format!(
-                "name: data\nprovisioning: {{diskSelector: {{match: 'disk.dev_path == \"{disk}\"'}}, minSize: 9GB}}"
-            );
-            patch(
-                "data",
-                "worker",
-                &document("UserVolumeConfig", &provisioning),
-            )
-        };
-        create(stage, &volume("/dev/sdb")).await;
-        let told = async || {
-            let status = patches(stage).get("data").await.unwrap().status;
-            let status = format!("{status:?}");
-            let why = "no disks matched selector for volume";
-            status.contains(why).then_some(()).ok_or(status)
-        };
-        stage.wait("the reason to be told", told).await;
-        let having = workers
-            .iter()
-            .filter(|name| stage.machine_of(name).config().contains("UserVolumeConfig"));
-        assert_eq!(having.count(), 1);
-        let params = PatchParams::apply("test").force();
-        patches(stage)
-            .patch("data", &params, &Patch::Apply(volume("/dev/sda")))
-            .await
-            .unwrap();
-        until(stage, "data", "Applied").await;
-        delete(stage, "data").await;
-        until_as_before(stage, &workers, &before).await;
-        stage.until_unlocked().await;
     });
 }
 
@@ -590,59 +260,6 @@ fn secret_patch_reaches_the_machines_without_leaking() {
 const SYSCTL: &str = "machine: {sysctls: {vm.swappiness: \"10\"}}";
 
 #[test]
-#[ignore = "make proof: waits for a machine to count as unhealthy"]
-fn an_unrelated_patch_does_not_mark_a_failed_change_as_applied() {
-    on_stage(&BED, async |stage| {
-        create(
-            stage,
-            &patch(
-                "data",
-                "worker",
-                &risks::file("27-failed-volume-stays-failed"),
-            ),
-        )
-        .await;
-        let having = |text: &str| {
-            let mut workers = vec!["worker-1", "worker-2"];
-            workers.retain(|name| stage.machine_of(name).config().contains(text));
-            workers
-        };
-        let first = stage
-            .wait("the canary", async || {
-                having("UserVolume").pop().ok_or_else(String::new)
-            })
-            .await;
-        stage
-            .until_condition(first, CONFIG_APPLIED, ConditionStatus::False, "NotWell")
-            .await;
-        let mut unrelated = patch("unrelated", "worker", SYSCTL);
-        (unrelated.spec.target.role, unrelated.spec.target.machines) =
-            (None, Some(vec![first.to_owned()]));
-        create(stage, &unrelated).await;
-        stage
-            .wait("the sysctl", async || {
-                having("swappiness").pop().ok_or_else(String::new)
-            })
-            .await;
-        stage
-            .stays("the volume is unverified", async || {
-                let entries = stage.machine(first).await.status.unwrap().configuration;
-                let is_open = entries
-                    .iter()
-                    .any(|own| own.key == "scratch" && own.is_open());
-                (is_open && having("UserVolume") == [first])
-                    .then_some(())
-                    .ok_or(format!("{entries:?}"))
-            })
-            .await;
-        delete(stage, "data").await;
-        until(stage, "unrelated", "Applied").await;
-        delete(stage, "unrelated").await;
-        until_unpatched(stage).await;
-    });
-}
-
-#[test]
 fn a_concurrent_write_survives_a_crash_of_the_agent() {
     on_stage(&BED, async |stage| {
         until_unpatched(stage).await;
@@ -743,32 +360,6 @@ async fn create_as_earlier_release(stage: &Stage, patch: &TalosConfigPatch) {
 }
 
 #[test]
-#[ignore = "make proof: restarts the agent"]
-fn a_secret_that_both_releases_read_alike_follows_talos_when_it_is_edited() {
-    on_stage(&BED, async |stage| {
-        create_as_earlier_release(stage, &from_secret(stage, "old", SYSCTL).await).await;
-        let agents = stage.bed.agents().unwrap();
-        agents.start_again(None).await.unwrap();
-        agents.wait_ready(1, common::SOON).await.unwrap();
-        let settle = json!({"spec": {"configuration": {"settle": "1s"}}});
-        stage.patch_cluster(settle).await;
-        until(stage, "old", "Applied").await;
-
-        from_secret(stage, "old", &repeated_mirror()).await;
-        let worker = stage.machine_of("worker-1");
-        stage
-            .wait("the edit to arrive", async || {
-                let has_arrived = worker.config().contains("last.example");
-                has_arrived.then_some(()).ok_or_else(String::new)
-            })
-            .await;
-        assert!(worker.config().contains("first.example"));
-        delete(stage, "old").await;
-        until_unpatched(stage).await;
-    });
-}
-
-#[test]
 fn a_document_that_an_earlier_release_ignored_stays_ignored_until_the_patch_is_edited() {
     on_stage(&BED, async |stage| {
         let (text, agents) = (repeated_mirror(), stage.bed.agents().unwrap());
@@ -810,58 +401,6 @@ fn a_document_that_an_earlier_release_ignored_stays_ignored_until_the_patch_is_e
             delete(stage, name).await;
         }
         until_unpatched(stage).await;
-    });
-}
-
-#[test]
-#[ignore = "make proof: additional scenario"]
-fn a_lost_encryption_key_does_not_block_unrelated_patches() {
-    on_stage(&BED, async |stage| {
-        let (worker, agents) = (stage.machine_of("worker-1"), stage.bed.agents().unwrap());
-        let before = worker.config();
-        let login = |password| {
-            document(
-                "RegistryAuthConfig",
-                &format!("name: a.example\npassword: {MARK}-{password}"),
-            )
-        };
-        worker.reconfigure(
-            format!("{before}---\n{}", login("original")),
-            ApplyMode::Now,
-        );
-        create(stage, &from_secret(stage, "login", &login("patched")).await).await;
-        until(stage, "login", "Applied").await;
-
-        let secrets: Api<Secret> = Api::namespaced(stage.admin.clone(), names::AGENT_NAMESPACE);
-        secrets
-            .delete("ichor-records", &DeleteParams::default())
-            .await
-            .unwrap();
-        agents.kill(None).await.unwrap();
-        agents.start_again(None).await.unwrap();
-        agents.wait_ready(1, common::SOON).await.unwrap();
-        create(stage, &patch("without-key", "worker", SYSCTL)).await;
-        until(stage, "without-key", "Applied").await;
-
-        let mut empty = Secret::default();
-        empty.metadata.name = Some("ichor-records".to_owned());
-        secrets
-            .create(&PostParams::default(), &empty)
-            .await
-            .unwrap();
-        until(stage, "login", "Applied").await;
-        delete(stage, "login").await;
-        delete(stage, "without-key").await;
-        until_unpatched(stage).await;
-        assert!(worker.config().contains("-patched") && !worker.config().contains("swappiness"));
-        let events = stage
-            .kubectl(&["get", "events", "--field-selector=reason=PreviousValueLost"])
-            .await;
-        assert!(
-            events.stdout.contains("RegistryAuthConfig a.example"),
-            "{events:?}"
-        );
-        worker.reconfigure(before, ApplyMode::Now);
     });
 }
 

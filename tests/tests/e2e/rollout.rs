@@ -1,6 +1,5 @@
 //! Tests rolling reboots. Boots are held and released by the tests, so no result depends on timing.
 
-mod configuration;
 mod in_cluster;
 mod workers;
 

@@ -341,7 +341,7 @@ fn three_all_purpose_nodes_upgrade_under_their_own_agent() {
 }
 
 #[test]
-#[ignore = "make proof: waits for several probes"]
+#[ignore = "make proof: needs the log of Talos reads"]
 fn an_unchanged_machine_is_not_asked_for_its_image_again() {
     on_bed(async |stage| {
         until_complete(

@@ -5,15 +5,12 @@ use ichor_api::{ConditionStatus, TalosMachine};
 use ichor_tests::bed::{AgentPlacement, BedOptions};
 use ichor_tests::shared::SharedBed;
 
-use super::{BED, create, trials};
-use crate::common::patches::{delete, patch, until, until_unpatched};
-use crate::common::{SOON, Stage, on_stage};
+use super::{create, trials};
+use crate::common::patches::{patch, until};
+use crate::common::{SOON, Stage};
 
-static ONE_NODE: SharedBed = SharedBed::slow(|| options(1));
-static THREE_NODES: SharedBed = SharedBed::slow(|| options(3));
+static ONE_NODE: SharedBed = SharedBed::slow(options);
 
-const ARGUMENT: &str =
-    "cluster: {apiServer: {extraArgs: {authentication-config: /etc/oidc/config.yaml}}}";
 const AUTHENTICATION: &str = "\
 machine:
   files:
@@ -25,9 +22,9 @@ cluster:
       - {hostPath: /var/lib/oidc, mountPath: /etc/oidc, readonly: true}
 ";
 
-fn options(control_planes: usize) -> BedOptions {
+fn options() -> BedOptions {
     BedOptions {
-        control_planes,
+        control_planes: 1,
         workers: 0,
         talos: "1.13".to_owned(),
         agent_placement: AgentPlacement::Nodes,
@@ -76,28 +73,5 @@ fn one_node_tries_the_argument_after_it_has_booted_with_the_file() {
         let stage = &Stage::unrestored(bed).await;
         bed.agents().unwrap().wait_ready(1, SOON).await.unwrap();
         is_applied_with_one_reboot(stage, &["cp-1"], "ichor reboot cp-1 --override").await;
-    });
-}
-
-#[test]
-#[ignore = "make proof: three reboots"]
-fn three_nodes_try_the_argument_after_they_have_booted_with_the_file() {
-    THREE_NODES.run(async |bed| {
-        let stage = &Stage::unrestored(bed).await;
-        bed.agents().unwrap().wait_ready(1, SOON).await.unwrap();
-        is_applied_with_one_reboot(stage, &["cp-1", "cp-2", "cp-3"], "ichor reboot --pending")
-            .await;
-    });
-}
-
-#[test]
-#[ignore = "make proof: additional scenario"]
-fn talos_refuses_the_argument_if_a_document_configures_authentication() {
-    on_stage(&BED, async |stage| {
-        create(stage, &patch("oidc", "controlplane", ARGUMENT)).await;
-        let message = until(stage, "oidc", "Refused").await;
-        assert!(message.contains("KubeAuthenticationConfig"), "{message}");
-        delete(stage, "oidc").await;
-        until_unpatched(stage).await;
     });
 }

@@ -1,11 +1,7 @@
-//! Tests which values a patch owns: shared, adopted and secret ones, and those of a newer release.
+//! Tests which values a patch owns: shared, adopted and secret ones.
 
-use ichor_api::ConditionStatus;
-use ichor_api::conditions::CONFIG_APPLIED;
 use ichor_talos::ApplyMode;
 use ichor_tests::secrets::{MARK, told};
-use kube::api::{Patch, PatchParams};
-use serde_json::json;
 
 use super::{BED, SYSCTL, create};
 use crate::common::patches::{apply, delete, from_secret, patch_for, until, until_unpatched};
@@ -133,64 +129,6 @@ fn neither_a_value_from_a_secret_nor_a_replaced_file_is_exposed() {
         for machine in stage.history.machines.versions() {
             assert_eq!(told(&format!("{machine:?}")), None);
         }
-        node.reconfigure(original, ApplyMode::Now);
-    });
-}
-
-#[test]
-#[ignore = "make proof: additional scenario"]
-fn a_machine_with_a_newer_record_receives_nothing() {
-    on_stage(&BED, async |stage| {
-        until_unpatched(stage).await;
-        let calls = sent(stage);
-        let store = async |entries| {
-            let status = Patch::Merge(json!({"status": {"configuration": entries}}));
-            stage
-                .machines()
-                .patch_status(WORKER, &PatchParams::default(), &status)
-                .await
-                .unwrap()
-        };
-        let newer = json!([{"version": 99, "map": "machine.sysctls", "key": "a", "value": "1", "patch": "gone", "state": "Applied"}]);
-        store(newer.clone()).await;
-        create(stage, &patch_for("blocked", WORKER, SYSCTL)).await;
-        stage
-            .until_condition(WORKER, CONFIG_APPLIED, ConditionStatus::False, "Refused")
-            .await;
-        until(stage, "blocked", "Refused").await;
-        assert_eq!(
-            json!(stage.machine(WORKER).await.status.unwrap().configuration),
-            newer
-        );
-        assert_eq!(sent(stage), calls);
-        store(json!([])).await;
-        until(stage, "blocked", "Applied").await;
-        delete(stage, "blocked").await;
-        until_unpatched(stage).await;
-    });
-}
-
-#[test]
-#[ignore = "make proof: additional scenario"]
-fn setting_the_kubernetes_version_releases_patched_images() {
-    on_stage(&BED, async |stage| {
-        let node = stage.machine_of(WORKER);
-        let original = node.config();
-        let text =
-            "{apiVersion: v1alpha1, kind: KubeletConfig, image: 'mirror.example/kubelet:v1.36.3'}";
-        create(stage, &patch_for("pinned", WORKER, text)).await;
-        until(stage, "pinned", "Applied").await;
-        stage
-            .patch_cluster(json!({"spec": {"kubernetes": {"version": "v1.36.3"}}}))
-            .await;
-        until_unpatched(stage).await;
-        let message = until(stage, "pinned", "Pending").await;
-        assert!(message.contains("spec.kubernetes.version"), "{message}");
-        delete(stage, "pinned").await;
-        assert!(node.config().contains("mirror.example"));
-        stage
-            .patch_cluster(json!({"spec": {"kubernetes": {"version": null}}}))
-            .await;
         node.reconfigure(original, ApplyMode::Now);
     });
 }

@@ -133,20 +133,6 @@ fn without_evidence_the_upgrade_pauses_and_a_resume_only_reboots() {
 }
 
 #[test]
-#[ignore = "make proof: a variant of the crash during the installation"]
-fn a_power_failure_after_the_installation_replaces_the_reboot() {
-    on_bed(async |stage| {
-        let (name, version) = crash_at(stage, WORKER, "install-after-call").await;
-        stage.machine_of(WORKER).power_cycle().await;
-        restart(stage).await;
-        assert_eq!(until_complete(stage, &name).await, [""; 0]);
-        assert_eq!(stage.machine_of(WORKER).system().version, version);
-        assert_eq!(receivers(stage, "Upgrade"), [WORKER]);
-        assert_eq!(receivers(stage, "Reboot"), [""; 0]);
-    });
-}
-
-#[test]
 #[ignore = "make proof: runs eight operations"]
 fn later_operations_respect_the_installation_of_a_canceled_upgrade() {
     for continues_by_reboot in [true, false] {

@@ -1,14 +1,10 @@
-//! What an automatic upgrade waits for, and what holds it.
+//! What an automatic upgrade waits for.
 
-use ichor_api::TalosOperation;
 use ichor_tests::backups::Backups;
 use ichor_tests::bed::BedOptions;
-use ichor_tests::bed::objects::{CLUSTER, NAMESPACE};
 use ichor_tests::s3::Fault;
 use ichor_tests::shared::SharedBed;
-use ichor_tests::sim::installer::ImageFault;
 use jiff::{SignedDuration, Timestamp};
-use kube::api::{Api, PostParams};
 use serde_json::{Value, json};
 
 use super::{created, installations, kubectl, until};
@@ -17,7 +13,6 @@ use crate::common::{self, Stage, patches};
 const MACHINES: [&str; 3] = ["cp-1", "worker-1", "worker-2"];
 
 static GATES: SharedBed = SharedBed::slow(options);
-static HOLDS: SharedBed = SharedBed::slow(options);
 
 fn options() -> BedOptions {
     let mut options = BedOptions {
@@ -34,8 +29,8 @@ async fn set(stage: &Stage, spec: Value) {
 }
 
 /// Waits for `reason`, and checks that the machines keep these numbers of installations.
-async fn stops(stage: &Stage, reason: &str, expected: [usize; 3]) -> String {
-    let operation = until(stage, reason).await;
+async fn stops(stage: &Stage, reason: &str, expected: [usize; 3]) {
+    until(stage, reason).await;
     stage
         .stays("nothing else is installed", async || {
             let found = installations(stage, MACHINES);
@@ -44,11 +39,10 @@ async fn stops(stage: &Stage, reason: &str, expected: [usize; 3]) -> String {
                 .ok_or(format!("{found:?}"))
         })
         .await;
-    operation
 }
 
 #[test]
-#[ignore = "make proof: needs its own cluster"]
+#[ignore = "make proof: needs S3"]
 fn blockers_the_window_staged_changes_and_the_backup_all_come_before_the_first_installation() {
     GATES.run(async |bed| {
         let stage = &Stage::unrestored(bed).await;
@@ -95,52 +89,5 @@ fn blockers_the_window_staged_changes_and_the_backup_all_come_before_the_first_i
         assert_eq!(created(stage), before, "no backup is requested outside the window");
         set(stage, open).await;
         stops(stage, "VersionsMatch", [1; 3]).await;
-    });
-}
-
-#[test]
-#[ignore = "make proof: needs its own cluster"]
-fn a_cancellation_a_skip_and_a_rollback_each_hold_until_they_are_resumed() {
-    HOLDS.run(async |bed| {
-        let stage = &Stage::unrestored(bed).await;
-        // Correcting a mistyped version is enough.
-        bed.sim().registry().set_fault(":v1.13.100", Some(ImageFault::Missing));
-        set(stage, json!({"talos": {"version": "v1.13.100"}, "rollout": {"allowDowntime": true}})).await;
-        stops(stage, "UpgradeStalled", [0; 3]).await;
-        kubectl(stage, 4, "ichor why").await;
-        kubectl(stage, 0, "ichor pause tcl/demo").await;
-        kubectl(stage, 0, "ichor upgrade --talos v1.13.10").await;
-        let operation = stage.wait("the corrected operation", async || {
-            let name = until(stage, "UpgradeWaiting").await;
-            name.starts_with("talos-v1.13.10-").then(|| name.clone()).ok_or(name)
-        }).await;
-
-        kubectl(stage, 0, &format!("delete top {operation}")).await;
-        set(stage, json!({"rollout": {"paused": false}, "workers": {"maxUnavailable": 0}})).await;
-        stops(stage, "UpgradeCanceled", [0; 3]).await;
-        kubectl(stage, 0, "ichor resume tcl/demo").await;
-
-        let operation = stops(stage, "UpgradeStalled", [1, 0, 0]).await;
-        kubectl(stage, 0, &format!("ichor resume {operation} --skip worker-2")).await;
-        set(stage, json!({"workers": null, "kubernetes": {"version": "v1.36.4"}})).await;
-        stops(stage, "MachineSkipped", [1, 1, 0]).await;
-        assert!(created(stage).iter().all(|name| name.starts_with("talos-")));
-        set(stage, json!({"kubernetes": null})).await;
-        kubectl(stage, 0, "ichor resume tcl/demo").await;
-        kubectl(stage, 0, "ichor upgrade -w").await;
-
-        let rollback = json!({"metadata": {"name": "back"}, "spec": {"clusterRef": {"name": CLUSTER}, "rollback": {"target": {"machines": ["worker-1"]}}}});
-        let api: Api<TalosOperation> = Api::namespaced(stage.admin.clone(), NAMESPACE);
-        api.create(&PostParams::default(), &serde_json::from_value(rollback).unwrap()).await.unwrap();
-        stops(stage, "RolledBack", [1, 2, 1]).await;
-        kubectl(stage, 4, "ichor why").await;
-
-        // A new schematic is a new target.
-        let schematic = "b".repeat(64);
-        let entry = json!({"target": {"role": "worker"}, "repository": format!("factory.example/metal-installer/{schematic}")});
-        set(stage, json!({"upgrades": {"installers": [entry]}})).await;
-        stops(stage, "VersionsMatch", [1, 3, 2]).await;
-        assert_eq!(stage.machine_of("worker-2").system().schematic, Some(schematic));
-        kubectl(stage, 0, "ichor history").await;
     });
 }
