@@ -68,6 +68,14 @@ impl World {
         calls.map(|call| call.node.clone()).collect()
     }
 
+    /// The mode of each reboot that `machine` has received.
+    pub fn reboot_modes(&self, machine: &str) -> Vec<Value> {
+        let monitor = self.monitor();
+        let calls = monitor.calls.iter();
+        let reboots = calls.filter(|call| call.method == "Reboot" && call.node == machine);
+        reboots.map(|call| call.request["mode"].clone()).collect()
+    }
+
     /// The machines that have begun a configuration trial, in order.
     pub fn trials(&self) -> Vec<String> {
         let monitor = self.monitor();

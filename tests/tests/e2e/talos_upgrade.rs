@@ -22,8 +22,7 @@ use serde_json::{Value, json};
 
 use crate::common::{self, History, SOON, Stage};
 use crate::in_cluster::single_node::on_single_node;
-use crate::in_cluster::three_nodes::on_three_nodes;
-use crate::rollout::{kubectl, until, until_complete, until_reason};
+use crate::rollout::{kubectl, until_complete, until_reason};
 
 const WORKER: &str = "worker-1";
 
@@ -316,27 +315,6 @@ fn a_single_node_upgrades_under_its_own_agent_only_with_allow_downtime() {
             .patch_cluster(json!({"spec": {"talos": {"version": null}, "rollout": null}}))
             .await;
         cancel(stage, "--all").await;
-    });
-}
-
-#[test]
-#[ignore = "make proof: a rolling reboot covers the agent's moves"]
-fn three_all_purpose_nodes_upgrade_under_their_own_agent() {
-    on_three_nodes(async |stage| {
-        let version = new_version(stage, "cp-1");
-        let name = create(stage, json!({"upgrade": {"talos": version}})).await;
-        for done in ["1/3", "2/3"] {
-            until(stage, &name, done, |o| {
-                o.status
-                    .as_ref()
-                    .is_some_and(|s| s.progress.as_deref() >= Some(done))
-            })
-            .await;
-        }
-        assert_eq!(until_complete(stage, &name).await, [""; 0]);
-        for machine in &stage.voters {
-            assert_upgraded_once(stage, machine, &version).await;
-        }
     });
 }
 

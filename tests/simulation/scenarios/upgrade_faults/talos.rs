@@ -1,7 +1,10 @@
 //! Talos installations that are blocked, fail or are interrupted. None is ever repeated.
 
+use std::time::Duration;
+
 use ichor_api::conditions::NODE_READY;
 use ichor_talos::ApplyMode;
+use ichor_tests::sim::Fault;
 use ichor_tests::sim::TalosVersion::V1_13;
 use ichor_tests::sim::installer::ImageFault;
 use serde_json::{Value, json};
@@ -9,10 +12,11 @@ use serde_json::{Value, json};
 use super::{cancel, until_complete, until_reason};
 use crate::api::resources::{NODE, OPERATION};
 use crate::api::text;
+use crate::clock;
 use crate::scenarios::configuration::fixture::{
-    crash_agents, on_cluster, status, stays, until_unlocked,
+    History, crash_agents, on_cluster, status, stays, until_unlocked,
 };
-use crate::world::Topology::{AllPurpose, Single};
+use crate::world::Topology::{AllPurpose, Dedicated, Single};
 use crate::world::World;
 
 const WORKER: &str = "worker-1";
@@ -76,6 +80,36 @@ async fn break_kubelet(world: &World, name: &str) {
         .await;
 }
 
+/// Checks that one installer run and one power cycle have brought the machine to [`VERSION`].
+async fn assert_upgraded_once(world: &World, name: &str) {
+    let node = world.machine(name);
+    let runs = node.installations();
+    assert!(runs.len() == 1 && runs[0].ends_with(VERSION), "{runs:?}");
+    assert_eq!(node.system().version, VERSION);
+    assert_ne!(node.boot_slots()[1].version, VERSION);
+    assert_eq!(world.reboot_modes(name), ["POWERCYCLE"]);
+    let status = status(world, name);
+    assert_eq!(status["talosVersion"], VERSION);
+    assert_eq!(status["installation"]["state"], "Booted");
+    until_uncordoned(world, name).await;
+}
+
+#[test]
+fn three_all_purpose_nodes_upgrade_under_their_own_agent() {
+    on_cluster(AllPurpose, 0, V1_13, async |world| {
+        let history = History::record(world, OPERATION).await;
+        world.create(OPERATION, "up", json!({"upgrade": {"talos": VERSION}}));
+        assert_eq!(until_complete(world, "up").await, [""; 0]);
+        let versions = history.versions();
+        for done in ["1/3", "2/3"] {
+            assert!(versions.iter().any(|o| o["status"]["progress"] == done));
+        }
+        for name in ["cp-1", "cp-2", "cp-3"] {
+            assert_upgraded_once(world, name).await;
+        }
+    });
+}
+
 #[test]
 fn the_right_version_with_the_old_schematic_is_a_fallback() {
     on_one_worker(async |world| {
@@ -97,6 +131,20 @@ fn the_right_version_with_the_old_schematic_is_a_fallback() {
         world.create(OPERATION, "back", json!({"rollback": {"target": target}}));
         until_reason(world, "back", "NoPreviousImage").await;
         cancel(world, "back").await;
+    });
+}
+
+/// tuppr#575
+#[test]
+fn nothing_is_installed_while_the_drain_is_blocked() {
+    on_cluster(Dedicated, 3, V1_13, async |world| {
+        world.set_budget(0);
+        upgrade(world, "up", WORKER, VERSION);
+        until_reason(world, "up", "DrainFailed").await;
+        assert_eq!(world.calls("Upgrade"), [""; 0]);
+        world.set_budget(1);
+        until_complete(world, "up").await;
+        assert_upgraded_once(world, WORKER).await;
     });
 }
 
@@ -161,6 +209,42 @@ fn a_broken_control_plane_gets_no_new_minor_version_without_a_backup() {
 }
 
 #[test]
+fn lost_and_late_responses_install_once() {
+    for fault in [Fault::AnswerLate, Fault::ActLate(Duration::from_secs(12))] {
+        on_one_worker(async |world| {
+            let worker = world.machine(WORKER);
+            worker.fault("Upgrade", fault);
+            if fault == Fault::AnswerLate {
+                // Without the kubelet's image, the upgrade also changes the configuration.
+                let config = worker.config();
+                let lines = config.split_inclusive('\n');
+                let omitted: String = lines.filter(|line| !line.contains("/kubelet:v")).collect();
+                assert_ne!(omitted, config);
+                worker.reconfigure(omitted, ApplyMode::Now);
+                worker.fault("ApplyConfiguration", fault);
+                worker.fault("Reboot", fault);
+            }
+            upgrade(world, "up", WORKER, VERSION);
+            until_complete(world, "up").await;
+            assert_upgraded_once(world, WORKER).await;
+        });
+    }
+}
+
+#[test]
+fn without_evidence_the_upgrade_pauses_and_a_resume_only_reboots() {
+    on_one_worker(async |world| {
+        crash_during_installation(world).await;
+        world.machine(WORKER).rotate_log();
+        until_paused(world, "up", "InstallUnconfirmed").await;
+        assert_eq!(world.calls("Reboot"), [""; 0]);
+        world.types("kubectl ichor resume up").await;
+        until_complete(world, "up").await;
+        assert_upgraded_once(world, WORKER).await;
+    });
+}
+
+#[test]
 fn a_power_failure_after_the_installation_replaces_the_reboot() {
     on_one_worker(async |world| {
         crash_during_installation(world).await;
@@ -170,4 +254,42 @@ fn a_power_failure_after_the_installation_replaces_the_reboot() {
         assert_eq!(world.calls("Upgrade"), [WORKER]);
         assert_eq!(world.calls("Reboot"), [""; 0]);
     });
+}
+
+#[test]
+fn later_operations_respect_the_installation_of_a_canceled_upgrade() {
+    for continues_by_reboot in [true, false] {
+        on_one_worker(async |world| {
+            set_fault(world, VERSION, Some(ImageFault::InstallerHangs));
+            upgrade(world, "up", WORKER, VERSION);
+            until_installing(world, true).await;
+            world.types("kubectl delete top up").await;
+            clock::seconds(1).await;
+            set_fault(world, VERSION, None);
+            let is_installed = || status(world, WORKER)["installation"]["state"] == "Installed";
+            world
+                .until(5, "the installation is recorded", is_installed)
+                .await;
+            until_uncordoned(world, WORKER).await;
+            until_unlocked(world).await;
+
+            let mut reboot = json!({"node": {"machineRef": {"name": WORKER}, "action": "Reboot"}});
+            let other = json!({"upgrade": {"talos": "v1.13.11", "target": {"machines": [WORKER]}}});
+            for (name, spec) in [("plain", reboot.clone()), ("other", other)] {
+                world.create(OPERATION, name, spec);
+                until_reason(world, name, "UpgradePending").await;
+                cancel(world, name).await;
+            }
+            assert_eq!(world.calls("Reboot"), [""; 0]);
+
+            if continues_by_reboot {
+                reboot["node"]["override"] = true.into();
+                world.create(OPERATION, "last", reboot);
+            } else {
+                upgrade(world, "last", WORKER, VERSION);
+            }
+            until_complete(world, "last").await;
+            assert_upgraded_once(world, WORKER).await;
+        });
+    }
 }

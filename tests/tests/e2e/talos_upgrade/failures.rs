@@ -5,10 +5,7 @@ use ichor_api::operation::OperationPhase;
 use ichor_tests::sim::installer::ImageFault;
 use serde_json::json;
 
-use super::{
-    WORKER, assert_upgraded_once, new_version, on_bed, receivers, resume, set_fault, until_paused,
-    upgrade,
-};
+use super::{WORKER, new_version, on_bed, receivers, resume, set_fault, until_paused, upgrade};
 use crate::common::SOON;
 use crate::rollout::{kubectl, until, until_complete, until_reason};
 
@@ -35,22 +32,6 @@ fn a_fallback_boot_pauses_and_only_a_resume_installs_again() {
         until_complete(stage, &name).await;
         assert_eq!(receivers(stage, "Upgrade"), [WORKER, WORKER, "worker-2"]);
         assert_eq!(stage.machine_of(WORKER).system().version, version);
-    });
-}
-
-/// tuppr#575
-#[test]
-#[ignore = "make proof: a unit test covers the order"]
-fn nothing_is_installed_while_the_drain_is_blocked() {
-    on_bed(async |stage| {
-        let version = new_version(stage, WORKER);
-        stage.blocked_pod(WORKER).await;
-        let name = upgrade(stage, &[WORKER], &version).await;
-        until_reason(stage, &name, "DrainFailed").await;
-        assert_eq!(receivers(stage, "Upgrade"), [""; 0]);
-        stage.free(WORKER).await;
-        until_complete(stage, &name).await;
-        assert_upgraded_once(stage, WORKER, &version).await;
     });
 }
 

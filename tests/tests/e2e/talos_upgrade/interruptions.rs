@@ -1,19 +1,13 @@
-//! Crashes, lost responses and cancellations never cause a second installation.
-
-use std::time::Duration;
+//! A crash never causes a second installation.
 
 use ichor_agent::failpoint::POINTS;
-use ichor_api::installation::InstallationState;
-use ichor_tests::sim::Fault;
 use ichor_tests::sim::installer::ImageFault;
-use serde_json::json;
 
 use super::{
-    WORKER, assert_upgraded_once, cancel, create, new_version, omit_kubelet_image, on_bed,
-    receivers, resume, set_fault, until_paused, until_record, upgrade,
+    WORKER, assert_upgraded_once, new_version, omit_kubelet_image, on_bed, set_fault, upgrade,
 };
 use crate::common::{SOON, Stage};
-use crate::rollout::{kubectl, until_complete, until_reason};
+use crate::rollout::until_complete;
 
 /// Starts an upgrade whose agent dies at `point`. Returns the operation's name and the version.
 async fn crash_at(stage: &Stage, machine: &str, point: &str) -> (String, String) {
@@ -97,76 +91,4 @@ fn killed_at_every_named_point_a_machine_is_installed_once() {
         "proof: killed at {} points of a Talos upgrade: 0 installed twice",
         points.len()
     );
-}
-
-#[test]
-#[ignore = "make proof: waits for three timeouts"]
-fn lost_and_late_responses_install_once() {
-    for fault in [Fault::AnswerLate, Fault::ActLate(Duration::from_secs(12))] {
-        on_bed(async |stage| {
-            let (worker, version) = (stage.machine_of(WORKER), new_version(stage, WORKER));
-            worker.fault("Upgrade", fault);
-            if fault == Fault::AnswerLate {
-                omit_kubelet_image(stage, WORKER);
-                worker.fault("ApplyConfiguration", fault);
-                worker.fault("Reboot", fault);
-            }
-            until_complete(stage, &upgrade(stage, &[WORKER], &version).await).await;
-            assert_upgraded_once(stage, WORKER, &version).await;
-        });
-    }
-}
-
-#[test]
-#[ignore = "make proof: waits for the installer's timeout"]
-fn without_evidence_the_upgrade_pauses_and_a_resume_only_reboots() {
-    on_bed(async |stage| {
-        let (name, version) = crash_at(stage, WORKER, "install-after-call").await;
-        stage.machine_of(WORKER).rotate_log();
-        restart(stage).await;
-        until_paused(stage, &name, "InstallUnconfirmed").await;
-        assert_eq!(receivers(stage, "Reboot"), [""; 0]);
-        resume(stage, &name).await;
-        until_complete(stage, &name).await;
-        assert_upgraded_once(stage, WORKER, &version).await;
-    });
-}
-
-#[test]
-#[ignore = "make proof: runs eight operations"]
-fn later_operations_respect_the_installation_of_a_canceled_upgrade() {
-    for continues_by_reboot in [true, false] {
-        on_bed(async |stage| {
-            let version = new_version(stage, WORKER);
-            set_fault(stage, &version, Some(ImageFault::InstallerHangs));
-            let name = upgrade(stage, &[WORKER], &version).await;
-            until_installing(stage).await;
-            kubectl(stage, &format!("delete talosoperation {name} --wait=false")).await;
-            set_fault(stage, &version, None);
-            until_record(stage, WORKER, |record| {
-                record.state == InstallationState::Installed
-            })
-            .await;
-            stage.until_cordoned(WORKER, false).await;
-            stage.until_unlocked().await;
-
-            let mut reboot = json!({"node": {"machineRef": {"name": WORKER}, "action": "Reboot"}});
-            let other = json!({"upgrade": {"talos": new_version(stage, WORKER), "target": {"machines": [WORKER]}}});
-            for spec in [reboot.clone(), other] {
-                let name = create(stage, spec).await;
-                until_reason(stage, &name, "UpgradePending").await;
-                cancel(stage, &name).await;
-            }
-            assert_eq!(receivers(stage, "Reboot"), [""; 0]);
-
-            reboot["node"]["override"] = json!(true);
-            let name = if continues_by_reboot {
-                create(stage, reboot).await
-            } else {
-                upgrade(stage, &[WORKER], &version).await
-            };
-            until_complete(stage, &name).await;
-            assert_upgraded_once(stage, WORKER, &version).await;
-        });
-    }
 }
