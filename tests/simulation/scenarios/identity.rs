@@ -3,19 +3,18 @@
 mod credentials;
 mod duplicates;
 mod members;
-pub(super) mod steps;
 
 use ichor_api::names;
 use ichor_talos::Stage;
 use serde_json::json;
 
-use self::steps::{
-    FORWARDER, assert_unchanged, blocked, changes, cordoned, healthy, identity, manifest, ready,
-    unmanage, with_workers,
-};
 use crate::api::items;
 use crate::api::resources::MACHINE;
 use crate::cases::procedures::remove;
+use crate::scenarios::steps::{
+    FORWARDER, assert_unchanged, blocked, changes, cordoned, healthy, identity, manifest, ready,
+    unmanage, with_workers,
+};
 
 #[test]
 fn machine_with_the_wrong_role_is_neither_adopted_nor_wiped() {
@@ -140,7 +139,7 @@ fn forged_intent_delays_the_removal_until_it_is_resolved() {
         world.edit(MACHINE, "worker-1", json!({"status": {"intent": forged}}));
         remove(world, "worker-1");
         // A reset may be in progress, so the agent sends none until it has ruled that out.
-        steps::condition(
+        super::steps::condition(
             world,
             MACHINE,
             "worker-1",

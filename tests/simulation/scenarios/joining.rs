@@ -4,8 +4,8 @@ mod patches;
 
 use serde_json::json;
 
-use super::identity::steps::{changes, unlocked, voters, without_workers};
 use crate::api::resources::MACHINE;
+use crate::scenarios::steps::{changes, unlocked, voters, without_workers};
 use crate::world::World;
 
 /// Declares `cp-4` without approving it, and waits until the agent has seen it.

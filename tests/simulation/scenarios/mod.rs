@@ -1,13 +1,16 @@
-//! Scenarios that need only the agent's logic. Each also checks all safety invariants.
+//! Scenarios that need only the agent's logic. Each also checks all safety invariants, and that no
+//! secret appears in a log, an object, an Event or the output of a command.
 
 mod agreement;
 mod configuration;
 mod identity;
 mod joining;
+mod leadership;
 mod locks;
 mod patches;
 mod reboots;
 mod removal;
+mod steps;
 mod teardown;
 mod unattended;
 mod upgrade_faults;
@@ -16,10 +19,11 @@ mod upgrades;
 use std::sync::Arc;
 
 use ichor_agent::Settings;
+use ichor_tests::secrets::told;
 use ichor_tests::sim::SimOptions;
 use serde_json::{Value, json};
 
-use crate::api::resources::{BUDGET, CLUSTER, EVENT, MACHINE, OPERATION, Resource};
+use crate::api::resources::{BUDGET, CLUSTER, EVENT, MACHINE, OPERATION, PATCH, Resource};
 use crate::api::{Stored, text};
 use crate::clock::simulate;
 use crate::world::{Topology, World};
@@ -48,7 +52,22 @@ fn scenario_with(
 ) {
     simulate(async || {
         let report = Report(World::with(topology, change).await);
+        let log = tempfile::NamedTempFile::new().unwrap();
+        let subscriber = tracing_subscriber::fmt()
+            .with_env_filter("ichor=debug")
+            .with_writer(log.reopen().unwrap());
+        // With `RUST_LOG`, the log is printed instead.
+        let _recording = std::env::var_os("RUST_LOG")
+            .is_none()
+            .then(|| tracing::subscriber::set_default(subscriber.finish()));
         test(&report.0).await;
+        assert_eq!(told(&std::fs::read_to_string(&log).unwrap()), None);
+        assert_eq!(told(&report.0.journal()), None);
+        for resource in [CLUSTER, MACHINE, OPERATION, PATCH, EVENT] {
+            for object in report.0.api.list(resource) {
+                assert_eq!(told(object.json()), None);
+            }
+        }
         assert_eq!(report.0.violations(), [""; 0]);
     });
 }

@@ -1,18 +1,16 @@
 //! Reboots and rollouts.
 
-mod leadership;
-
 use ichor_api::names;
 use serde_json::{Value, json};
 
-use super::identity::steps::{
-    adopt_spare, assert_unchanged, blocked, cordoned, pods_of, run_on, unlocked, with_workers,
-    without_workers,
-};
 use crate::api::resources::{DEPLOYMENT, EVENT, MACHINE, NODE, OPERATION, POD};
 use crate::api::{items, text};
 use crate::cases::procedures::{reboot, remove};
 use crate::clock;
+use crate::scenarios::steps::{
+    adopt_spare, assert_unchanged, blocked, cordoned, pods_of, run_on, unlocked, with_workers,
+    without_workers,
+};
 use crate::world::World;
 
 fn roll(world: &World, name: &str, target: Value) {
@@ -47,16 +45,9 @@ fn set_cordon(world: &World, name: &str, is_cordoned: bool) {
 #[test]
 fn rolling_reboot_is_sequential_and_skips_missing_machines() {
     with_workers(async |world| {
-        let command = world.run_command("kubectl ichor reboot --role controlplane -w");
-        // The safety checks recognize a user's request by its lack of a generated name.
-        let (output, ()) = tokio::join!(command, async {
-            let name = world.operation_with("Drain").await.name().to_owned();
-            world.edit(
-                OPERATION,
-                &name,
-                json!({"metadata": {"generateName": null}}),
-            );
-        });
+        let output = world
+            .run_command("kubectl ichor reboot --role controlplane -w")
+            .await;
         assert_eq!(output.code, 0);
         assert!(output.stdout.lines().last().unwrap().contains("3/3"));
         let mut rebooted = world.calls("Reboot");

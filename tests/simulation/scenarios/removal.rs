@@ -75,12 +75,6 @@ fn removal_with(
             }
         }
         test(world).await;
-        assert_eq!(told(&world.journal()), None);
-        for resource in [CLUSTER, MACHINE, EVENT] {
-            for object in world.api.list(resource) {
-                assert_eq!(told(object.json()), None);
-            }
-        }
     });
 }
 

@@ -7,15 +7,15 @@ use ichor_api::names;
 use ichor_talos::Stage;
 use serde_json::{Value, json};
 
-use super::identity::steps::{
-    adopt_spare, assert_unchanged, blocked, changes, condition, cordoned, crash_agents, create,
-    create_cluster, delete_cluster, identity, manifest, pods_of, ready, run_on, unmanage,
-    with_workers,
-};
 use crate::api::RequestFault;
 use crate::api::resources::{BUDGET, CLUSTER, DEPLOYMENT, MACHINE, POD};
 use crate::cases::procedures::remove;
 use crate::clock;
+use crate::scenarios::steps::{
+    adopt_spare, assert_unchanged, blocked, changes, condition, cordoned, crash_agents, create,
+    create_cluster, delete_cluster, identity, manifest, pods_of, ready, run_on, unmanage,
+    with_workers,
+};
 use crate::world::World;
 
 async fn all_gone(world: &World) {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use ichor_api::names;
 use ichor_tests::sim::{Call, Node, Role};
 use serde_json::Value;
 
@@ -249,8 +250,10 @@ impl World {
             let lists = items(&operation["status"]["machines"])
                 .iter()
                 .any(|m| m["name"] == *name);
-            // The tests name their own requests. `reboot --pending` asks for a configuration.
-            metadata["generateName"].is_null()
+            // Automatic reboots and `reboot --pending` ask for a configuration.
+            [names::AUTOMATIC, names::ONLY_PENDING]
+                .iter()
+                .all(|key| metadata["annotations"][key].is_null())
                 && (spec["node"]["machineRef"]["name"] == *name
                     || (!spec["reboot"].is_null() && lists))
         };

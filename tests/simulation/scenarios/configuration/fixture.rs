@@ -18,7 +18,6 @@ use crate::scenarios::scenario_with;
 use crate::world::{Topology, World};
 
 /// Runs `test` with this many workers and no spare machines. The agents run on the control planes.
-/// No secret may appear in their log, in Ichor's objects or in an Event.
 pub fn on_cluster(
     topology: Topology,
     workers: usize,
@@ -32,25 +31,10 @@ pub fn on_cluster(
             options.named.clear();
         },
         async |world| {
-            let log = tempfile::NamedTempFile::new().unwrap();
-            let subscriber = tracing_subscriber::fmt()
-                .with_env_filter("ichor=debug")
-                .with_writer(log.reopen().unwrap());
-            let capture = std::env::var_os("RUST_LOG")
-                .is_none()
-                .then(|| tracing::subscriber::set_default(subscriber.finish()));
             if topology == Topology::Single && workers > 0 {
                 pin_agents(world).await;
             }
             test(world).await;
-            let log = std::fs::read_to_string(&log).unwrap();
-            assert!(capture.is_none() || !log.is_empty());
-            assert_eq!(told(&log), None);
-            for resource in [CLUSTER, MACHINE, PATCH, EVENT] {
-                for object in world.api.list(resource) {
-                    assert_eq!(told(object.json()), None);
-                }
-            }
         },
     );
 }

@@ -7,12 +7,12 @@ use ichor_tests::secrets::MARK;
 use ichor_tests::sim::{SimCluster, SimOptions};
 use serde_json::json;
 
-use super::steps::{
-    assert_unchanged, changes, condition, crash_agents, delete, put_secret, unlocked, with_workers,
-};
 use crate::api::resources::{CLUSTER, MACHINE, SECRET};
 use crate::cases::procedures::remove;
 use crate::clock;
+use crate::scenarios::steps::{
+    assert_unchanged, changes, condition, crash_agents, delete, put_secret, unlocked, with_workers,
+};
 
 #[test]
 fn invalid_credentials_block_a_removal_and_report_the_cause() {

@@ -2,15 +2,15 @@
 
 use serde_json::{Value, json};
 
-use super::steps::{
-    FORWARDER, assert_unchanged, blocked, configure_spare, cordoned, create, create_cluster,
-    delete_cluster, healthy, identity, manifest, ready, unlocked, voters, with_workers,
-    without_workers,
-};
 use crate::api::resources::{CLUSTER, MACHINE, OPERATION};
 use crate::api::text;
 use crate::cases::procedures::{reboot, remove};
 use crate::clock;
+use crate::scenarios::steps::{
+    FORWARDER, assert_unchanged, blocked, configure_spare, cordoned, create, create_cluster,
+    delete_cluster, healthy, identity, manifest, ready, unlocked, voters, with_workers,
+    without_workers,
+};
 use crate::world::World;
 
 /// Creates a TalosMachine in the cluster `other` with the address of `name`, and returns its name.

@@ -4,13 +4,13 @@ use ichor_api::names;
 use ichor_tests::sim::Member;
 use serde_json::{Value, json};
 
-use super::steps::{
-    adopt_spare, assert_unchanged, blocked, configure_spare, create, identity, manifest, unlocked,
-    voters, without_workers,
-};
 use crate::api::items;
 use crate::api::resources::MACHINE;
 use crate::cases::procedures::remove;
+use crate::scenarios::steps::{
+    adopt_spare, assert_unchanged, blocked, configure_spare, create, identity, manifest, unlocked,
+    voters, without_workers,
+};
 use crate::world::World;
 
 /// Makes every control plane list one more member than etcd has.

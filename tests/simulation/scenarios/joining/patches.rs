@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::api::items;
 use crate::api::resources::{MACHINE, PATCH};
 use crate::cases::procedures::remove;
-use crate::scenarios::identity::steps::{
+use crate::scenarios::steps::{
     condition, delete, healthy, manifest, put_secret, unlocked, with_workers,
 };
 use crate::world::World;

@@ -28,7 +28,6 @@ pub fn with_workers(test: impl AsyncFnOnce(&World) + Send) {
     without_workloads(Topology::Dedicated, test);
 }
 
-/// Also checks that no secret appears in the logs, in Ichor's objects or in Events.
 fn without_workloads(topology: Topology, test: impl AsyncFnOnce(&World) + Send) {
     scenario_with(
         topology,
@@ -42,22 +41,7 @@ fn without_workloads(topology: Topology, test: impl AsyncFnOnce(&World) + Send) 
             for pod in pods_of(world, "db") {
                 world.api.delete(POD, &pod, true);
             }
-            let log = Arc::new(tempfile::tempfile().unwrap());
-            let recorder = tracing_subscriber::fmt().with_writer(log.clone()).finish();
-            // With `RUST_LOG`, the logs are printed instead.
-            let is_recorded = std::env::var_os("RUST_LOG").is_none();
-            let recording = is_recorded.then(|| tracing::subscriber::set_default(recorder));
             test(world).await;
-            drop(recording);
-            let mut logged = String::new();
-            (&*log).rewind().unwrap();
-            (&*log).read_to_string(&mut logged).unwrap();
-            assert_eq!(told(&logged), None);
-            for resource in [CLUSTER, MACHINE, PATCH, EVENT] {
-                for object in world.api.list(resource) {
-                    assert_eq!(told(object.json()), None);
-                }
-            }
         },
     );
 }

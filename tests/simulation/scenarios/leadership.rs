@@ -10,7 +10,7 @@ use crate::api::RequestFault;
 use crate::api::resources::MACHINE;
 use crate::cases::procedures::remove;
 use crate::clock;
-use crate::scenarios::identity::steps::{crash_agents, pods_of, with_workers};
+use crate::scenarios::steps::{crash_agents, pods_of, with_workers};
 use crate::world::World;
 
 async fn one_leads(world: &World) {
