@@ -126,6 +126,17 @@ impl States {
         self.operations.entries().remove(uid);
     }
 
+    /// Forgets one machine of an operation that has ended, and the operation with its last machine.
+    pub fn forget_target(&self, operation_uid: &str, machine: &str) {
+        self.operations.entries().retain(|uid, operation| {
+            uid != operation_uid || {
+                let mut targets = operation.targets.entries();
+                targets.remove(machine);
+                !targets.is_empty()
+            }
+        });
+    }
+
     /// Every claim on a cluster lock.
     pub fn locks(&self) -> Vec<Slot<LockState>> {
         let mut locks = Vec::new();

@@ -22,6 +22,14 @@ enum Concern {
     Components { machine: String, cause: NotReady },
 }
 
+/// What the other control planes must have ready.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Needed {
+    AllComponents,
+    /// For a Kubernetes upgrade, whose later steps may repair the other components.
+    ApiServer,
+}
+
 /// Describes each such control plane other than `target`. An unreachable one is left to the quorum check.
 pub(crate) async fn leaving(
     ctx: &Context,
@@ -29,6 +37,7 @@ pub(crate) async fn leaving(
     config: &TalosConfig,
     machines: &[TalosMachine],
     target: &str,
+    needed: Needed,
 ) -> Vec<String> {
     let is_target = |m: &&TalosMachine| m.metadata.name.as_deref() == Some(target);
     let peers = machines
@@ -36,6 +45,12 @@ pub(crate) async fn leaving(
         .filter(|m| counts_as_approved(m) && !m.is_being_deleted() && !is_target(m));
     let concerns = join_all(peers.map(|peer| concern(ctx, client, config, peer))).await;
     let mut concerns: Vec<Concern> = concerns.into_iter().flatten().collect();
+    concerns.retain(|concern| match concern {
+        Concern::Components { cause, .. } if needed == Needed::ApiServer => {
+            cause.may_affect_api_server()
+        }
+        _ => true,
+    });
     let is_components = |concern: &Concern| matches!(concern, Concern::Components { .. });
     // Otherwise no control plane could be repaired when the same fault affects several.
     if concerns.iter().any(is_components)

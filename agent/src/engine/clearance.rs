@@ -2,6 +2,7 @@
 
 use ichor_api::TalosMachine;
 use ichor_api::conditions::{BlockedReason, IntentStep};
+use ichor_rules::Rule;
 use ichor_rules::disruption::Disruption;
 
 use super::send::Unsent;
@@ -21,6 +22,20 @@ pub enum Clearance<'a> {
 impl<'a> From<Option<&'a Checked>> for Clearance<'a> {
     fn from(checked: Option<&'a Checked>) -> Self {
         checked.map_or(Self::Unchecked, Self::Checked)
+    }
+}
+
+/// Gives up the lock if another machine is disrupted. The earlier passes read that from the cache, and
+/// would repeat their decision for as long as the cache lags.
+pub(super) fn is_alone(clearance: Clearance<'_>) -> Result<(), Unsent> {
+    match clearance {
+        Clearance::Checked(checked)
+            if let Some(check) = checked.failed()
+                && check.rule == Rule::Alone =>
+        {
+            Err(Unsent::Refused(BlockedReason::Yielded, check.to_string()))
+        }
+        _ => Ok(()),
     }
 }
 

@@ -122,7 +122,7 @@ pub async fn forgotten_intent(
     let facts = intents.observe(ctx, machine, ctx.clock.now()).await?;
     let over = facts.is_some_and(|intent| intent.settle_due && !intent.sender_may_live);
     if over {
-        ctx.forget(&operation.uid);
+        ctx.states.forget_target(&operation.uid, &key.name);
     }
     Ok(over)
 }

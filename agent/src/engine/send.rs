@@ -13,7 +13,7 @@ use ichor_api::machine::{Intent, TalosMachineStatus};
 use ichor_lock::{DisruptiveLock, Permit, PermitError};
 use ichor_talos::CallError;
 
-use super::clearance::{Clearance, admit};
+use super::clearance::{Clearance, admit, is_alone};
 use super::intent::{IntentLog, intent_key, new_intent};
 use super::steps::Run;
 use crate::cluster::error::PassError;
@@ -198,8 +198,13 @@ async fn fenced<R: Request>(
     };
     let written = R::machine(&now).unwrap_or(&written);
     let restored = restored.map_err(|hold| Unsent::Refused(hold.reason(), hold.to_string()));
-    let admitted = |ready| admit(step, written, R::clearance(before, &now)).map(|()| ready);
-    let ready = match restored.and(ready).and_then(admitted) {
+    let clearance = R::clearance(before, &now);
+    let admitted = |ready| admit(step, written, clearance).map(|()| ready);
+    let ready = match restored
+        .and(is_alone(clearance))
+        .and(ready)
+        .and_then(admitted)
+    {
         Ok(ready) => ready,
         Err(why) => return withdraw(&mut run.intents, written, why).await,
     };

@@ -110,6 +110,10 @@ impl Api {
         self.with(|store| store.lists.get(&resource).copied().unwrap_or_default())
     }
 
+    pub fn stall_watches(&self, resource: Resource) {
+        self.with(|store| store.stall_watches(resource));
+    }
+
     pub fn close_watches(&self) {
         self.with(Store::close_watches);
     }

@@ -355,6 +355,13 @@ impl Store {
         receiver
     }
 
+    /// Keeps the current watches of `resource` open, but sends them nothing more.
+    pub fn stall_watches(&mut self, resource: Resource) {
+        for (selector, _) in &mut self.collections.entry(resource).or_default().watches {
+            "stalled".clone_into(&mut selector.namespace);
+        }
+    }
+
     pub fn close_watches(&mut self) {
         for collection in self.collections.values_mut() {
             collection.watches.clear();

@@ -3,11 +3,12 @@
 use serde_json::json;
 
 use super::scenario;
-use crate::api::resources::{LEASE, MACHINE, OPERATION, POD};
+use crate::api::resources::{DAEMON_SET, LEASE, MACHINE, OPERATION, POD};
 use crate::api::text;
 use crate::cases::procedures::{Request, join, reboot, remove};
 use crate::clock;
 use crate::world::Topology::Dedicated;
+use crate::world::workload;
 
 #[test]
 fn release_wakes_a_waiting_operation() {
@@ -126,5 +127,26 @@ fn requested_reboot_goes_before_the_next_machine_of_an_upgrade() {
             world.calls("Reboot")[3..],
             ["worker-1", "cp-1", "worker-2", "worker-3"]
         );
+    });
+}
+
+#[test]
+fn stalled_watch_does_not_hide_a_machine_that_waits_for_its_daemon_set() {
+    scenario(Dedicated, async |world| {
+        let mut driver = workload("driver", None);
+        driver["spec"]["template"]["metadata"]["annotations"] = json!({"broken-on": "v1.14.2"});
+        world.api.create(DAEMON_SET, "default", driver);
+        let upgrade = json!({"talos": "v1.14.2", "target": {"machines": ["worker-1"]}});
+        world.create(OPERATION, "up", json!({"upgrade": upgrade}));
+        world.reach("call-Reboot", "worker-1").await;
+        world.api.stall_watches(OPERATION);
+        world.operation_with("AwaitingDaemonSets").await;
+
+        remove(world, "worker-2");
+        let message = world.machine_with("worker-2", "Removal", "Yielded").await;
+        assert!(message.contains("worker-1"));
+        clock::minutes(1).await;
+        assert_eq!(world.calls("Reset"), [""; 0]);
+        assert!(world.journal().matches("intent-Reset").count() < 10);
     });
 }

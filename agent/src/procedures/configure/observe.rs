@@ -213,7 +213,15 @@ async fn check_safeguards(
             ctx.credentials.talos(cluster).await,
         )
     {
-        leaving = peers::leaving(ctx, &client, &config, machines, &machine.name_any()).await;
+        leaving = peers::leaving(
+            ctx,
+            &client,
+            &config,
+            machines,
+            &machine.name_any(),
+            peers::Needed::AllComponents,
+        )
+        .await;
     }
     let safeguards = Safeguards {
         waits_for_others: true,

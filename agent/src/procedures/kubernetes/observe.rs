@@ -254,7 +254,15 @@ async fn check_safeguards(
             .await
             .map_err(Blocked::check)?;
         let relied_on = [&observed.peers[..], std::slice::from_ref(machine)].concat();
-        leaving = peers::leaving(ctx, &client, &config, &relied_on, &machine.name_any()).await;
+        leaving = peers::leaving(
+            ctx,
+            &client,
+            &config,
+            &relied_on,
+            &machine.name_any(),
+            peers::Needed::ApiServer,
+        )
+        .await;
     }
     let safeguards = Safeguards::of_restart(cluster, machine, machines, &leaving);
     safeguards

@@ -24,7 +24,7 @@ use crate::cluster::error::PassError;
 use crate::cluster::etcd::{self, Observation, ever_listed};
 use crate::cluster::facts::{DrainFact, NodeFact};
 use crate::cluster::owner::{self, Owner};
-use crate::cluster::peers::leaving;
+use crate::cluster::peers::{Needed, leaving};
 use crate::cluster::probe::{complete, look, node_name, read_node};
 use crate::cluster::safeguards::{Checked, Safeguards};
 use crate::cluster::{control_plane, machines};
@@ -273,7 +273,15 @@ async fn probe(
         async {
             match (&kubernetes, &config) {
                 (Ok(client), Ok(config)) if is_starting && found.is_control_plane() => {
-                    leaving(ctx, client, config, machines, &request.machine_ref.name).await
+                    leaving(
+                        ctx,
+                        client,
+                        config,
+                        machines,
+                        &request.machine_ref.name,
+                        Needed::AllComponents,
+                    )
+                    .await
                 }
                 _ => Vec::new(),
             }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ichor_api::conditions::{IntentStep, RemovalStep};
+use ichor_api::conditions::{IntentStep, NODE_READY, RemovalStep};
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_k8s::reader::{FreshMachines, ReadError};
 use ichor_rules::taken_back::with_taken_back;
@@ -24,9 +24,10 @@ use crate::cluster::facts::IntentFacts;
 use crate::cluster::key::Key;
 use crate::cluster::machines::related;
 use crate::cluster::owner;
-use crate::cluster::peers::leaving;
+use crate::cluster::peers::{Needed, leaving};
 use crate::cluster::probe::{complete, look, read_node};
 use crate::cluster::safeguards::{Checked, Safeguards};
+use crate::cluster::status::is_true;
 use crate::engine::join_config::rejoin;
 use crate::engine::steps::Run;
 use crate::runtime::context::Context;
@@ -114,7 +115,15 @@ pub(super) async fn observe(
     let peers = async {
         match (&kubernetes, &config) {
             (Ok(client), Ok(config)) if scope.peers => {
-                leaving(ctx, client, config, &machines, &key.name).await
+                leaving(
+                    ctx,
+                    client,
+                    config,
+                    &machines,
+                    &key.name,
+                    Needed::AllComponents,
+                )
+                .await
             }
             (Err(error), _) if scope.peers => vec![format!("their Nodes cannot be read ({error})")],
             _ => Vec::new(),
@@ -178,7 +187,9 @@ pub(super) async fn observe(
                 allows_downtime: machine.is_past_leave()
                     || machine.consents(ichor_api::names::ALLOW_LAST_WORKER)
                     || removal.is_some_and(|r| r.last_worker_waived_by.is_some()),
-                waits_for_others: node_down == Some(false) && !machine.is_past_leave(),
+                // The Node is not read again after the drain.
+                waits_for_others: node_down.map_or(is_true(&machine, NODE_READY), |down| !down)
+                    && !machine.is_past_leave(),
                 requester: &key.uid,
                 // The final check before a call also appears to have no lock.
                 lists_clusters: !run.lock.is_held(),
