@@ -75,6 +75,19 @@ pub(crate) async fn leaving(
     concerns.into_iter().map(message).collect()
 }
 
+/// Describes the maintenance of `machine` itself, if someone else has cordoned it.
+pub(crate) async fn maintenance(client: &Client, machine: &TalosMachine) -> Option<String> {
+    let node_name = node_name(machine, None)?;
+    let reader = DirectReader::new(client.clone());
+    let node = reader.get_cluster::<Node>(&node_name).await.ok()??;
+    is_cordoned_externally(&node).then(|| cordoned(&machine.name_any(), &node_name))
+}
+
+fn cordoned(machine: &str, node: &str) -> String {
+    let uncordon = Command::new("kubectl uncordon").arg(node);
+    format!("{machine} is cordoned (if no maintenance is planned: {uncordon})")
+}
+
 async fn probe(ctx: &Context, config: &TalosConfig, machine: &TalosMachine) -> Option<Answer> {
     let deadline = ctx.settings.etcd_deadline;
     let talos = ctx.connect(config, &machine.spec.address);
@@ -97,12 +110,7 @@ async fn concern(
             format!("{name} is in the Talos stage {}", answer.stage)
         }
         (_, Err(error)) => format!("the Node of {name} cannot be read ({error})"),
-        (_, Ok(Some(node))) if is_cordoned_externally(&node) => {
-            format!(
-                "{name} is cordoned (if no maintenance is planned: {})",
-                Command::new("kubectl uncordon").arg(node_name)
-            )
-        }
+        (_, Ok(Some(node))) if is_cordoned_externally(&node) => cordoned(&name, &node_name),
         (answer, Ok(_)) => {
             let cause = control_plane::check(client, &node_name, &answer?)
                 .await

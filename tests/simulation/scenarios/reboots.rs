@@ -176,3 +176,36 @@ fn the_wait_for_replacements_survives_a_restart_and_ends_with_a_warning() {
         assert_eq!(warnings.len(), 1);
     });
 }
+
+#[test]
+fn no_reboot_starts_while_another_tool_has_a_control_plane_down() {
+    with_workers(async |world| {
+        roll(world, "rolling", json!({"role": "controlplane"}));
+        // Imitates tuppr as its documentation describes it: checks that all Nodes are Ready, then
+        // cordons, drains and reboots one and waits for it. It ignores etcd and all locks.
+        let all_ready = || world.api.list(NODE).iter().all(|node| node.is_ready());
+        let mut absences = Vec::new();
+        for name in ["cp-3", "cp-2", "cp-1"] {
+            world.until(10, "all Nodes are Ready", all_ready).await;
+            set_cordon(world, name, true);
+            clock::seconds(2).await;
+            let began = clock::now();
+            world.cut_power(name).await;
+            world.until(1, "the Node is down", || !all_ready()).await;
+            world.restore_power(name).await;
+            world.until(10, "the Nodes are back", all_ready).await;
+            absences.push(began..=clock::now());
+            set_cordon(world, name, false);
+        }
+        completes(world, "rolling").await;
+        let mut calls = world.changing_requests();
+        calls.retain(|call| call.method == "Reboot");
+        assert_eq!(calls.len(), 3, "{calls:?}");
+        for call in calls {
+            assert!(
+                !absences.iter().any(|absence| absence.contains(&call.time)),
+                "{call:?}"
+            );
+        }
+    });
+}

@@ -262,31 +262,6 @@ async fn foreign_tool(
     }
 }
 
-#[test]
-#[ignore = "make proof: races with another tool in real time"]
-fn no_reboot_starts_while_another_tool_has_a_control_plane_down() {
-    on_stage(&BED, async |stage| {
-        let target = json!({"reboot": {"target": {"role": "controlplane"}}});
-        let name = create(stage, target).await;
-        let away = std::cell::RefCell::default();
-        tokio::join!(foreign_tool(stage, &away), async {
-            until(stage, &name, OperationPhase::Complete, "Complete").await;
-        });
-        let calls = stage.calls_of("Reboot");
-        assert_eq!(calls.len(), 3, "{calls:?}");
-        for call in calls {
-            for (other, from, to) in away.borrow().iter() {
-                let was_away = *from <= call.time && call.time <= *to;
-                assert!(
-                    !was_away,
-                    "{} was told to while {other} was away",
-                    call.node
-                );
-            }
-        }
-    });
-}
-
 /// Kills the agent at `point` of a reboot. `index` selects the machine.
 fn killed_at(index: usize, point: &'static str) {
     on_stage(&BED, async |stage| {

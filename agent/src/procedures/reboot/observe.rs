@@ -24,7 +24,7 @@ use crate::cluster::error::PassError;
 use crate::cluster::etcd::{self, Observation, ever_listed};
 use crate::cluster::facts::{DrainFact, NodeFact};
 use crate::cluster::owner::{self, Owner};
-use crate::cluster::peers::{Needed, leaving};
+use crate::cluster::peers::{Needed, leaving, maintenance};
 use crate::cluster::probe::{complete, look, node_name, read_node};
 use crate::cluster::safeguards::{Checked, Safeguards};
 use crate::cluster::{control_plane, machines};
@@ -261,7 +261,7 @@ async fn probe(
     let uid = of.metadata.uid.clone().unwrap_or_default();
     let is_starting =
         snapshot.left_boot.is_none() && observed.orders.pause != Some(Pause::AfterFailure);
-    let ((target, talos), mut observation, leaving) = tokio::join!(
+    let ((target, talos), mut observation, mut leaving) = tokio::join!(
         look(ctx, found, config.as_deref(), false),
         async {
             let config = config.as_ref().ok().filter(|_| found.is_control_plane())?;
@@ -367,6 +367,18 @@ async fn probe(
             Seen::Machine(answer) => answer.member_id,
             _ => None,
         };
+        // The tool that has cordoned this control plane continues with the next one once this one is
+        // Ready. Only an operation for this machine alone may reboot it meanwhile.
+        let is_one_of_several = operation
+            .status
+            .as_ref()
+            .is_some_and(|s| s.machines.len() > 1);
+        if let (Ok(client), true) = (
+            &kubernetes,
+            found.is_control_plane() && is_one_of_several && !is_repair,
+        ) {
+            leaving.extend(maintenance(client, found).await);
+        }
         let may_be_last = is_repair || found.consents(names::ALLOW_LAST_WORKER);
         let safeguards = Safeguards {
             cluster: of,
