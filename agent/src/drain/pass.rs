@@ -17,7 +17,7 @@ use kube::{Client, ResourceExt as _};
 use super::calls::{bounded, budgets, is_not_found, pods_on};
 use super::conditions::publish;
 use super::evict::Answer;
-use super::report::{Left, came_back, sentence, status};
+use super::report::{Left, came_back, is_late, sentence, status};
 use super::wave::{Sent, send};
 use super::{
     AgentPod, DrainError, DrainLimits, DrainOutcome, DrainPass, DrainRequest, Held, cordon,
@@ -245,6 +245,13 @@ pub(super) async fn run(
             .chain(&no_node)
             .fold(sentence, |all, more| format!("{all}. {more}"))
     };
+    // Evicting pods that their controller puts back on the Node is no progress.
+    let is_futile = went
+        && request.elapsed >= limits.operator_wait
+        && scene
+            .must_go
+            .iter()
+            .all(|(pod, _)| is_late(pod, &status, cordoned_at));
     let mut outcome = if left.is_empty() {
         DrainOutcome::Drained
     } else if is_cleared {
@@ -253,7 +260,7 @@ pub(super) async fn run(
         }
     } else if scene.refuses() {
         DrainOutcome::Refused { message: message() }
-    } else if went || left.iter().any(|l| l.moves && l.reason != "Agent") {
+    } else if !is_futile && (went || left.iter().any(|l| l.moves && l.reason != "Agent")) {
         DrainOutcome::Progressing
     } else {
         DrainOutcome::Blocked { message: message() }

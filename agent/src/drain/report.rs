@@ -277,15 +277,9 @@ pub(super) fn came_back(
     left: &[Left<'_>],
     cordoned_at: Option<Timestamp>,
 ) -> Option<String> {
-    let started = status.started_at.as_ref()?.0;
-    let late = |pod: &Pod| {
-        let created = pod.metadata.creation_timestamp.as_ref();
-        created.is_some_and(|created| created.0.duration_since(started) > SKEW)
-            || cordoned_at.is_some_and(|at| has_returned(pod, at))
-    };
     let names: Vec<_> = left
         .iter()
-        .filter(|l| late(l.pod))
+        .filter(|l| is_late(l.pod, status, cordoned_at))
         .map(|l| match controller(l.pod) {
             Some(owner) => format!(
                 "{} (owned by {} {})",
@@ -302,6 +296,14 @@ pub(super) fn came_back(
             some_of(&names)
         )
     })
+}
+
+/// Whether the pod came to the Node during the drain.
+pub(super) fn is_late(pod: &Pod, status: &DrainStatus, cordoned_at: Option<Timestamp>) -> bool {
+    let (created, started) = (&pod.metadata.creation_timestamp, &status.started_at);
+    let times = created.as_ref().zip(started.as_ref());
+    times.is_some_and(|(created, started)| created.0.duration_since(started.0) > SKEW)
+        || cordoned_at.is_some_and(|at| has_returned(pod, at))
 }
 
 /// When the wait for a newly listed pod began: at its creation or the drain's start, whichever is

@@ -71,6 +71,11 @@ fn workload_pinned_to_the_node_is_reported_as_returning() {
             })
             .await;
         assert_mentions(&message(), &["default/pinned-", "ReplicaSet pinned"]);
+        world
+            .machine_with("worker-1", "Removal", "DrainFailed")
+            .await;
+        clock::minutes(1).await;
+        assert_eq!(world.run_command("kubectl ichor why").await.code, 4);
         assert_eq!(changes(world), [""; 0]);
         world
             .types("kubectl scale deployment/pinned --replicas=0")
