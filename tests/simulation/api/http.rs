@@ -54,9 +54,6 @@ impl Api {
                     }
                     _ => api.with(|store| respond(store, &request)),
                 };
-                if let Some(RequestFault::LostResponse) = fault {
-                    return Err(std::io::ErrorKind::ConnectionReset.into());
-                }
                 travel().await?;
                 let (code, body) = response.unwrap_or_else(|Failure(status)| {
                     (

@@ -22,8 +22,6 @@ pub use self::store::{Change, Stored};
 pub enum RequestFault {
     /// The request has no effect, and gets this status code.
     Status(u16),
-    /// The request takes effect, but its connection breaks before the response.
-    LostResponse,
     /// The request arrives late.
     Delay(Duration),
 }

@@ -11,14 +11,11 @@ mod storage;
 use ichor_agent::Settings;
 use ichor_api::{TalosMachine, names};
 use ichor_talos::Stage;
-use ichor_tests::secrets::told;
 use ichor_tests::sim::{SimOptions, TalosVersion};
 use serde_json::{Value, json};
 
 use super::scenario_with;
-use crate::api::resources::{
-    BUDGET, CLUSTER, DEPLOYMENT, EVENT, LEASE, MACHINE, NODE, POD, Resource,
-};
+use crate::api::resources::{BUDGET, CLUSTER, DEPLOYMENT, LEASE, MACHINE, NODE, POD, Resource};
 use crate::api::{Stored, items, merge, selects, text};
 use crate::cases::procedures::remove;
 use crate::clock;

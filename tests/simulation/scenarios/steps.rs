@@ -1,15 +1,11 @@
 //! Small clusters without workloads, and the steps that their scenarios share.
 
-use std::io::{Read as _, Seek as _};
-use std::sync::Arc;
-
 use base64::Engine as _;
 use ichor_api::names;
-use ichor_tests::secrets::told;
 use serde_json::{Value, json};
 
 use crate::api::resources::{
-    BUDGET, CLUSTER, DEPLOYMENT, EVENT, LEASE, MACHINE, NODE, PATCH, POD, Resource, SECRET,
+    BUDGET, CLUSTER, DEPLOYMENT, LEASE, MACHINE, NODE, POD, Resource, SECRET,
 };
 use crate::api::{Stored, text};
 use crate::scenarios::scenario_with;

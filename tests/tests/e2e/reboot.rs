@@ -1,17 +1,13 @@
 //! Tests reboots and shutdowns.
 
-use std::time::Duration;
-
 use ichor_agent::failpoint::POINTS;
 use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosOperation, names};
 use ichor_tests::bed::objects::{CLUSTER, NAMESPACE};
 use ichor_tests::shared::SharedBed;
-use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::storage::v1::VolumeAttachment;
 use kube::Api;
-use kube::api::{DeleteParams, ListParams, PostParams};
+use kube::api::{DeleteParams, PostParams};
 use serde_json::{Value, json};
 
 use crate::common;
@@ -228,38 +224,6 @@ fn reboot_that_returns_a_learner_pauses_the_rollout_until_resumed() {
         let api = operations(stage);
         api.delete(&name, &DeleteParams::default()).await.unwrap();
     });
-}
-
-/// Imitates tuppr as its documentation describes it: checks that all Nodes are Ready, then cordons,
-/// drains and reboots one and waits for it. It ignores etcd and all locks.
-async fn foreign_tool(
-    stage: &Stage,
-    away: &std::cell::RefCell<Vec<(String, Timestamp, Timestamp)>>,
-) {
-    for name in stage.voters.iter().rev() {
-        let all_ready = async || {
-            let nodes = stage.nodes().list(&ListParams::default()).await.unwrap();
-            let ready = |node: &Node| {
-                let conditions = node.status.as_ref().and_then(|s| s.conditions.as_ref());
-                let mut conditions = conditions.into_iter().flatten();
-                conditions.any(|c| c.type_ == "Ready" && c.status == "True")
-            };
-            nodes
-                .iter()
-                .all(ready)
-                .then_some(())
-                .ok_or_else(String::new)
-        };
-        stage.wait("all Nodes to be Ready", all_ready).await;
-        assert_eq!(stage.kubectl(&["cordon", name]).await.code, 0);
-        tokio::time::sleep(Duration::from_secs(2)).await;
-        let began = Timestamp::now();
-        stage.machine_of(name).power_cycle().await;
-        stage.wait("the Nodes to be back", all_ready).await;
-        away.borrow_mut()
-            .push((name.clone(), began, Timestamp::now()));
-        assert_eq!(stage.kubectl(&["uncordon", name]).await.code, 0);
-    }
 }
 
 /// Kills the agent at `point` of a reboot. `index` selects the machine.

@@ -5,13 +5,12 @@ use std::rc::Rc;
 
 use futures::StreamExt as _;
 use ichor_api::names::{AGENT_APP, AGENT_NAMESPACE};
-use ichor_tests::secrets::told;
 use ichor_tests::sim::TalosVersion;
 use kube::api::{ApiResource, DynamicObject, GroupVersionKind};
 use kube::runtime::{WatchStreamExt as _, watcher};
 use serde_json::{Value, json};
 
-use crate::api::resources::{CLUSTER, DEPLOYMENT, EVENT, LEASE, MACHINE, PATCH, POD, Resource};
+use crate::api::resources::{DEPLOYMENT, LEASE, MACHINE, POD, Resource};
 use crate::api::{Stored, text};
 use crate::clock;
 use crate::scenarios::scenario_with;
