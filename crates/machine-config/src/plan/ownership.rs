@@ -71,7 +71,13 @@ impl<'s> Ownership<'s> {
         if this.is_known && old.is_none_or(|old| old.previous.is_none()) {
             this.adopt(&recorded, &layers);
         }
-        this.original = this.with_current_image(&this.original);
+        // Without its image, a component would fall back to Talos' default version. Only an image
+        // that is not verified yet is reverted with its patch.
+        this.original = if old.is_none_or(|old| old.state == EntryState::Applied) {
+            this.with_image(&this.original)
+        } else {
+            this.with_current_image(&this.original)
+        };
         this.target = this.merged(value)?;
         // A change of ownership alone must not reorder a list.
         if (this.original != unadopted || this.adopted_by != adopters)
@@ -114,13 +120,16 @@ impl<'s> Ownership<'s> {
 
     /// While Kubernetes upgrades own the images, patches neither set nor restore one.
     fn with_current_image(&self, content: &Content) -> Content {
-        let steps = self
-            .slot
-            .store
-            .context
-            .manages_kubernetes
-            .then(|| risk::image_steps(self.slot.entry))
-            .flatten();
+        if self.slot.store.context.manages_kubernetes {
+            self.with_image(content)
+        } else {
+            content.clone()
+        }
+    }
+
+    /// `content` with the component image that the machine has.
+    fn with_image(&self, content: &Content) -> Content {
+        let steps = risk::image_steps(self.slot.entry);
         let (Some(steps), Some(actual)) = (steps, self.actual.get()) else {
             return content.clone();
         };
