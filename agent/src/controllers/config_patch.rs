@@ -2,6 +2,7 @@
 //! and reports each patch's rollout in its status.
 
 pub(super) mod parser;
+mod removal;
 mod status;
 
 use std::collections::{BTreeSet, HashMap};

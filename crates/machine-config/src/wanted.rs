@@ -53,6 +53,29 @@ impl Said {
                 .any(|layer| self.sets(entry, layer))
     }
 
+    /// Whether the record of `machine` has a value of this patch that the patch no longer sets there.
+    pub fn has_dropped_value_on(&self, machine: &TalosMachine) -> bool {
+        let Ok(entries) = &self.entries else {
+            return false;
+        };
+        let is_dropped = |own: &ConfigurationEntry| {
+            let is_dropped = |layer: &Layer| {
+                layer.patch == self.name()
+                    && !(self.reaches(machine)
+                        && entries.contains_key(&layer.entry(&Entry::of(own))))
+            };
+            // Most records have no entry of this patch, and need not be decoded.
+            (own.patch == self.name() || own.value.contains(self.name()))
+                && codec::layers(&own.value, &own.patch).iter().any(is_dropped)
+        };
+        self.patch.metadata.namespace == machine.metadata.namespace
+            && self.patch.spec.cluster_ref == machine.spec.cluster_ref
+            && on_record(machine)
+                .iter()
+                .filter(|own| !own.patch.is_empty())
+                .any(is_dropped)
+    }
+
     pub(crate) fn sets(&self, entry: &Entry, layer: &Layer) -> bool {
         let mut parts = self.entries.iter().flat_map(|entries| &entries.parts);
         parts.any(|part| part.value == layer.value && part.entry == layer.entry(entry))

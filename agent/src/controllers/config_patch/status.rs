@@ -22,6 +22,7 @@ use ichor_text as text;
 use ichor_text::shell::Command;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
+use super::removal;
 use crate::cluster::status::write;
 use crate::procedures::configure::{
     held_changes, held_reason, refusal, reports_held_change, reverted,
@@ -46,10 +47,13 @@ pub(super) async fn update(
 ) -> Option<TalosConfigPatch> {
     let mut told: Vec<PatchedMachine> = machines
         .iter()
-        .filter(|(machine, wanted)| {
-            said.reaches(machine) && contributions(said, wanted).next().is_some()
+        .filter_map(|(machine, wanted)| {
+            let is_target = said.reaches(machine) && contributions(said, wanted).next().is_some();
+            match is_target.then(|| progress(said, machine, wanted, failed)) {
+                Some(progress) if progress.state != PatchState::Applied => Some(progress),
+                progress => removal::progress(patch, said, machine).or(progress),
+            }
         })
-        .map(|(machine, wanted)| progress(said, machine, wanted, failed))
         .collect();
     told.sort_by_key(|machine| (machine.state == PatchState::Applied, machine.name.clone()));
     let count = |state| {
