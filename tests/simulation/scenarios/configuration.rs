@@ -1,6 +1,7 @@
 //! Applying, trying and reverting configuration patches.
 
 mod boot_time;
+mod dropping;
 pub(super) mod fixture;
 mod ownership;
 mod risks;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use ichor_api::conditions::{ConfigurationReason, IntentStep};
 use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::{TalosCluster, TalosMachine};
+use ichor_machine_config::disruption::is_disruptive;
 use ichor_machine_config::{Change, Effect, Plan, Said, Trial, Wanted, boot, on_record};
 use ichor_talos::TalosClient;
 
@@ -55,6 +56,11 @@ impl Observed {
     pub fn begins_disruption(&self) -> bool {
         self.snapshot.begins_restart()
             && matches!(&self.snapshot.plan, Ok(plan) if plan.trial == Trial::None)
+    }
+
+    /// Whether the change takes effect at once and restarts nothing, so that it cannot affect quorum.
+    pub fn is_harmless(&self) -> bool {
+        matches!(&self.snapshot.plan, Ok(plan) if plan.effect == Effect::Live && !plan.entries.iter().any(is_disruptive))
     }
 
     pub fn is_in_trial(&self) -> bool {

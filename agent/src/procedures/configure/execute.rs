@@ -126,13 +126,19 @@ impl Procedure for Configure<'_> {
                 }
                 Ok(Outcome::Again)
             }
-            Step::AcquireLock => match run.acquire(ctx, priority(machine), false).await {
+            Step::AcquireLock => match run
+                .acquire(ctx, priority(machine), observed.is_harmless())
+                .await
+            {
                 // Confirming a trial is urgent. A new change checks its turn again under the lock.
                 Ok(()) if observed.is_in_trial() => {
                     observed.snapshot.lock_held = true;
                     return Ok(Pass::Continue(Box::new(observed)));
                 }
-                Ok(()) => Ok(Outcome::Again),
+                Ok(()) => {
+                    run.state.has_limited_lock = observed.is_harmless();
+                    Ok(Outcome::Again)
+                }
                 Err(refused) => {
                     report(ctx, machine, Reason::Waiting, &refused.message).await?;
                     Ok(Outcome::After(if observed.is_in_trial() {
@@ -142,6 +148,11 @@ impl Procedure for Configure<'_> {
                     }))
                 }
             },
+            Step::Send if run.state.has_limited_lock && !observed.is_harmless() => {
+                run.release(ctx).await;
+                run.state.has_limited_lock = false;
+                Ok(Outcome::Again)
+            }
             Step::Send => apply(ctx, key, run, &observed).await,
             Step::Settle => {
                 let accepted = observed.snapshot.intent.as_ref();

@@ -39,6 +39,8 @@ pub struct State {
     pub(super) is_excused: bool,
     /// The machine's name servers responded before the trial.
     pub(super) finds_names: bool,
+    /// The lock was acquired for a harmless change, without a check that the membership is stable.
+    pub(super) has_limited_lock: bool,
 }
 
 impl State {
@@ -52,6 +54,7 @@ impl State {
             was_late: false,
             is_excused: false,
             finds_names: true,
+            has_limited_lock: false,
         }
     }
 }
