@@ -7,10 +7,11 @@ use ichor_machine_config::patch_text::{PatchError, limits};
 use ichor_machine_config::{Sensitivity, yaml};
 
 use crate::files::{self, Text};
+use crate::placeholders::{self, Unreplaced};
 use crate::problem::Problem;
 use crate::project::{Content, Project, Scope};
 use crate::tree::{Node, Tree as _};
-use crate::{Error, Options, Stdin, omni, talhelper, topf, verify};
+use crate::{Error, Options, Stdin, identity, omni, talhelper, topf, verify};
 
 fn in_file(path: &Path) -> impl Fn(Problem) -> Error {
     move |problem| Error::Input {
@@ -65,11 +66,17 @@ fn read_file(
     let text = text.map_err(in_file(path))?;
     limits::check(&text.content)
         .map_err(|limit| in_file(path)(PatchError::Exceeds(limit).into()))?;
-    let documents = yaml::parse(&text.content)
-        .map_err(Problem::from)
-        .map_err(in_file(path))?;
+    let documents = placeholders::parse(&text.content).map_err(in_file(path))?;
     let first = documents.first().cloned().unwrap_or(Node::Null);
-    if !(topf::is_config(&first) || talhelper::is_config(&first) || omni::is_template(&first)) {
+    let is_literal = topf::is_config(&first) || omni::is_template(&first);
+    let is_plain = !is_literal && !talhelper::is_config(&first);
+    project.unreplaced = match (options.env_files, is_literal, is_plain) {
+        ([_, ..], true, _) => Unreplaced::Fail,
+        ([_, ..], _, true) => Unreplaced::FailTemplates,
+        // talhelper renders templates too, so what remains was escaped on purpose.
+        _ => Unreplaced::Warn,
+    };
+    if is_plain {
         if let Err(error @ PatchError::Exceeds(_)) = ichor_machine_config::read(&text.content) {
             return Err(in_file(path)(error.into()));
         }
@@ -114,22 +121,13 @@ fn read_file(
 
 /// Adds a patch for `talosctl`, which substitutes nothing.
 fn add_plain(project: &mut Project<'_>, path: &Path, mut content: Content, options: &Options<'_>) {
-    for document in &mut content.documents {
-        if !options.env_files.is_empty() {
+    if !options.env_files.is_empty() {
+        for document in &mut content.documents {
             project.variables.substitute(document);
-        } else if document
-            .scalars()
-            .iter()
-            .any(|text| text.contains("${") || text.contains("{{"))
-        {
-            project.warnings.insert(format!(
-                "{} contains ${{ or {{{{, which is kept literally, as talosctl does. To substitute variables, add --env-file.",
-                path.display()
-            ));
         }
     }
     project.hosts.extend(options.machines.iter().cloned());
-    let scope = match options.role {
+    let scope = match options.role.or_else(|| identity::role(&content.documents)) {
         // Every setting applies to control planes, so none is dropped if the role is unknown.
         role if !options.machines.is_empty() => Scope::Hosts(
             role.unwrap_or(MachineRole::ControlPlane),

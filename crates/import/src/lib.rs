@@ -4,11 +4,13 @@
 //! checks. The crate reads files and runs `sops`, but writes nothing and uses no cluster.
 
 mod files;
+mod identity;
 mod input;
 mod json_patch;
 mod manifests;
 mod naming;
 mod omni;
+mod placeholders;
 mod problem;
 mod project;
 mod talhelper;

@@ -9,12 +9,15 @@ use ichor_rules::credentials::Purpose;
 use serde_json::{Value, json};
 
 use crate::naming::{describe, slug};
+use crate::placeholders;
 use crate::problem::Problem;
 use crate::project::{Project, ROLES, Scope, Source};
 use crate::tree::{Node, identity};
 
 /// The TalosMachine label that selects the members of an Omni machine set.
 const MACHINE_SET: &str = "machine-set";
+pub const KUBERNETES_IMAGES: &str =
+    "to upgrade Kubernetes, set spec.kubernetes.version of the TalosCluster";
 const FIREWALL_RULE: &str = "NetworkRuleConfig";
 const FIREWALL_DEFAULT: &str = "NetworkDefaultActionConfig";
 
@@ -136,7 +139,16 @@ fn accept(
         });
         project.omit(&source.origin, refusal);
     }
-    entries
+    for image in entries.images() {
+        project.leave_with(&image, KUBERNETES_IMAGES);
+    }
+    let entries = entries.without_images(None);
+    let text = patch(&entries, MachineRole::ControlPlane).unwrap_or_default();
+    if placeholders::check(project, source, &yaml::parse(&text).unwrap_or_default()) {
+        entries
+    } else {
+        Entries::default()
+    }
 }
 
 /// `spec.target`, and the end of the object's name.

@@ -20,6 +20,18 @@ pub enum Problem {
     Patch(#[from] PatchError),
     #[error("{0}. Replace the template with its result")]
     Template(#[from] TemplateError),
+    #[error(
+        "line {0}: the file is not YAML. It appears to be a Jinja, Go or Terraform template, which must be rendered first. Render each machine's configuration, and import them with --rendered DIR"
+    )]
+    Unrendered(u64),
+    #[error(
+        "--env-file did not replace a placeholder. Render each machine's configuration, and import them with --rendered DIR"
+    )]
+    Placeholder,
+    #[error(
+        "the value is encrypted or refers to a secret manager, and the machine would receive it literally. Resolve it first, as with `op inject` or `vals eval`"
+    )]
+    Reference,
     #[error("line {0} must have the form NAME: VALUE or NAME=VALUE")]
     Assignment(usize),
     #[error("expected {0}")]

@@ -5,14 +5,14 @@ use std::fmt::Display;
 use std::path::Path;
 
 use ichor_api::MachineRole;
-use ichor_machine_config::yaml;
 
 use crate::Env;
+use crate::placeholders::{self, Unreplaced};
 use crate::problem::Problem;
 use crate::tree::{Node, Tree as _, reencode};
 use crate::variables::Variables;
 use crate::verify::Configuration;
-use crate::{files, json_patch};
+use crate::{files, identity, json_patch};
 
 pub const ROLES: [MachineRole; 2] = [MachineRole::ControlPlane, MachineRole::Worker];
 
@@ -76,11 +76,14 @@ pub struct Source {
     pub origin: String,
     pub scope: Scope,
     pub content: Content,
+    pub unreplaced: Unreplaced,
 }
 
 pub struct Project<'a> {
     pub env: &'a Env,
     pub variables: Variables,
+    /// How the placeholders of the file that is being read are treated.
+    pub unreplaced: Unreplaced,
     /// The machine configurations of `--against`.
     pub configurations: Vec<Configuration>,
     pub cluster: Option<String>,
@@ -103,6 +106,7 @@ impl<'a> Project<'a> {
         Self {
             env,
             variables: Variables::new(env.clone()),
+            unreplaced: Unreplaced::Warn,
             configurations: Vec::new(),
             cluster: None,
             sources: Vec::new(),
@@ -150,15 +154,18 @@ impl<'a> Project<'a> {
             | "endpoint"
             | "clusterEndpoint"
             | "secretsPath"
-            | "secretsProvider" => {
-                "new machines take these from spec.talos.configSecretRef of the TalosCluster"
-            }
+            | "secretsProvider" => identity::ADVICE,
             "ipAddress" | "ip" => "the address is spec.address of each TalosMachine",
             _ if field.starts_with("networkInterfaces.") => {
                 "not converted to link documents. To check the result, add --against"
             }
             _ => "not a field that the import converts",
         };
+        self.leave_with(field, advice);
+    }
+
+    /// Reports a field that does not become a patch, with the advice for it.
+    pub fn leave_with(&mut self, field: &str, advice: &'static str) {
         self.unmanaged
             .entry(advice)
             .or_default()
@@ -178,7 +185,7 @@ impl<'a> Project<'a> {
     pub fn read(&self, path: &Path) -> Result<Content, Problem> {
         let text = files::read(path, self.env)?;
         Ok(Content {
-            documents: yaml::parse(&text.content)?,
+            documents: placeholders::parse(&text.content)?,
             was_encrypted: text.ciphertext.is_some(),
         })
     }
@@ -215,6 +222,7 @@ impl<'a> Project<'a> {
             }
             content.documents = vec![patch];
         }
+        identity::remove(self, &mut content.documents, &scope);
         content.documents.retain(|document| !document.is_blank());
         if !content.documents.is_empty() {
             self.sources.push(Source {
@@ -222,6 +230,7 @@ impl<'a> Project<'a> {
                 origin: origin.to_string(),
                 scope,
                 content,
+                unreplaced: self.unreplaced,
             });
         }
     }

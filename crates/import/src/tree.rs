@@ -99,6 +99,22 @@ impl Tree for Node {
     }
 }
 
+/// Removes the value at a dotted path, and each map that this leaves empty. Returns whether it existed.
+pub fn take(node: &mut Node, path: &str) -> bool {
+    let Node::Map(fields) = node else {
+        return false;
+    };
+    let (first, rest) = path.split_once('.').unwrap_or((path, ""));
+    let Some(index) = fields.iter().position(|(key, _)| key == first) else {
+        return false;
+    };
+    let existed = rest.is_empty() || take(&mut fields[index].1, rest);
+    if existed && (rest.is_empty() || fields[index].1.is_blank()) {
+        fields.remove(index);
+    }
+    existed
+}
+
 /// A string.
 pub fn quoted(text: impl Into<String>) -> Node {
     Node::Scalar {

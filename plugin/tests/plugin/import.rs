@@ -209,10 +209,7 @@ fn a_partial_import_is_explicit_and_never_has_half_a_firewall() {
         ),
     ]);
     let words = "DIR/a.yaml DIR/block.yaml DIR/rule.yaml --of demo --machine w-1";
-    assert_fails(
-        &files.import(words),
-        &["machine.token", "machine.type", "ingres"],
-    );
+    assert_fails(&files.import(words), &["Cannot be imported", "ingres"]);
     let ran = files.import(&format!("{words} --partial"));
     assert_eq!(
         values(&ran, ""),

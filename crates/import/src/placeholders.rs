@@ -1,0 +1,148 @@
+//! Finds text that another program was meant to replace before Talos reads it.
+
+use ichor_machine_config::patch_text::PatchError;
+use ichor_machine_config::yaml;
+
+use crate::problem::Problem;
+use crate::project::{Project, Source};
+use crate::template::has_vals_reference;
+use crate::tree::{Node, Tree as _};
+
+/// The URL schemes with which secret managers refer to a value.
+const SCHEMES: [&str; 14] = [
+    "ak",
+    "akeyless",
+    "awssecrets",
+    "azurekeyvault",
+    "bitwarden",
+    "bw",
+    "bws",
+    "doppler",
+    "gcpsecrets",
+    "infisical",
+    "op",
+    "pass",
+    "sops",
+    "vault",
+];
+
+/// What happens to a placeholder that is still in a patch.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Unreplaced {
+    Warn,
+    /// Variables were substituted, so a remaining `${` was escaped on purpose.
+    FailTemplates,
+    Fail,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Placeholder {
+    Variable,
+    Template,
+    Reference,
+    /// A reference within a file or manifest, whose reader may resolve it.
+    EmbeddedReference,
+}
+
+fn has_reference(text: &str) -> bool {
+    let has_scheme = text.match_indices("://").any(|(at, _)| {
+        let mut words = text[..at].rsplit(|c: char| !c.is_ascii_alphanumeric());
+        words.next().is_some_and(|word| SCHEMES.contains(&word))
+    });
+    has_scheme
+        || has_vals_reference(text)
+        || ["ENC[", "<path:", "$ANSIBLE_VAULT;"]
+            .iter()
+            .any(|mark| text.contains(mark))
+}
+
+fn classify(text: &str) -> impl Iterator<Item = Placeholder> {
+    let reference = if text.trim().contains('\n') {
+        Placeholder::EmbeddedReference
+    } else {
+        Placeholder::Reference
+    };
+    let is_template = ["{{", "{%", "%{ ", "%{~"]
+        .iter()
+        .any(|mark| text.contains(mark));
+    [
+        has_reference(text).then_some(reference),
+        is_template.then_some(Placeholder::Template),
+        text.contains("${").then_some(Placeholder::Variable),
+    ]
+    .into_iter()
+    .flatten()
+}
+
+/// Collects the placeholders in keys and values, each with its path.
+fn find(node: &Node, path: &str, found: &mut Vec<(String, Placeholder)>) {
+    found.extend(classify(node.string()).map(|kind| (path.to_owned(), kind)));
+    for item in node.elements() {
+        find(item, path, found);
+    }
+    for (key, value) in node.members() {
+        found.extend(classify(key).map(|kind| (path.to_owned(), kind)));
+        find(
+            value,
+            format!("{path}.{key}").trim_start_matches('.'),
+            found,
+        );
+    }
+}
+
+/// Reports the placeholders in `documents`. Returns whether the patch can be imported.
+pub fn check(project: &mut Project<'_>, source: &Source, documents: &[Node]) -> bool {
+    let mut found = Vec::new();
+    for document in documents {
+        find(document, document.at("kind").string(), &mut found);
+    }
+    let mut is_usable = true;
+    for (path, placeholder) in found {
+        let place = format!("{}: {path}", source.origin);
+        let verdict = match (placeholder, source.unreplaced) {
+            (Placeholder::Reference, _) => Err(Problem::Reference),
+            (Placeholder::Template, Unreplaced::Fail | Unreplaced::FailTemplates)
+            | (Placeholder::Variable, Unreplaced::Fail) => Err(Problem::Placeholder),
+            (Placeholder::EmbeddedReference, _) => Ok(
+                "contains an encrypted value or a secret manager's reference, which is kept literally.",
+            ),
+            (Placeholder::Template, _) => Ok(
+                "contains a template expression, which is kept literally. If it is a placeholder, render the configurations and import them with --rendered.",
+            ),
+            (Placeholder::Variable, _) => Ok(
+                "contains ${, which is kept literally. To substitute variables in a talosctl patch, add --env-file.",
+            ),
+        };
+        match verdict {
+            Ok(warning) => {
+                project.warnings.insert(format!("{place} {warning}"));
+            }
+            Err(problem) => {
+                project.omit_whole(place, problem);
+                is_usable = false;
+            }
+        }
+    }
+    is_usable
+}
+
+/// Parses a file, and recognizes a template that is not YAML until it is rendered.
+pub fn parse(text: &str) -> Result<Vec<Node>, Problem> {
+    yaml::parse(text).map_err(|error| {
+        let PatchError::NotYaml { line, .. } = error else {
+            return error.into();
+        };
+        let has_variable = (1..)
+            .zip(text.lines())
+            .any(|(number, text)| number == line && text.contains("${"));
+        if has_variable
+            || ["{{", "{%", "{#", "%{"]
+                .iter()
+                .any(|mark| text.contains(mark))
+        {
+            Problem::Unrendered(line)
+        } else {
+            error.into()
+        }
+    })
+}

@@ -1,0 +1,6 @@
+//! Tests the conversion of each kind of input.
+
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "test helpers")]
+
+mod patches;
+mod support;

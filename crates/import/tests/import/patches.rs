@@ -1,0 +1,122 @@
+//! Plain patch files.
+
+use ichor_api::MachineRole;
+use ichor_import::Options;
+use serde_json::json;
+
+use crate::support::{Files, Outcome, options, run};
+
+fn import(text: &str) -> Outcome {
+    Files::new(&[("p.yaml", text)]).import("p.yaml")
+}
+
+fn import_with_variables(text: &str) -> Outcome {
+    let files = Files::new(&[("p.yaml", text), ("env", "schematic=abc")]);
+    run(
+        Options {
+            files: &[files.path("p.yaml")],
+            env_files: &[files.path("env")],
+            ..options()
+        },
+        "",
+    )
+}
+
+#[test]
+fn a_placeholder_is_named_and_fails_with_an_env_file() {
+    let text =
+        "machine:\n  install:\n    image: images.example.test/installer/{{ schematic }}:v1.14.1";
+    import_with_variables(text).assert_fails(&["machine.install.image", "--rendered"]);
+    for text in [
+        text,
+        "machine: {install: {image: '${A}'}}",
+        "machine: {sysctls: {'${A}': b}}",
+    ] {
+        let outcome = import(text);
+        outcome.manifests();
+        assert!(outcome.messages.contains("kept literally"), "{text}");
+    }
+    let escaped = import_with_variables("machine: {sysctls: {a: '$${A} ${schematic}'}}");
+    assert_eq!(
+        escaped.patches()[0].1[0]["machine"]["sysctls"]["a"],
+        "${A} abc"
+    );
+}
+
+#[test]
+fn a_reference_to_a_secret_is_never_imported_silently() {
+    for value in [
+        "op://a/hidden",
+        "KEY=ref+vault://hidden",
+        "ENC[AES256_GCM,data:hidden]",
+        "<path:hidden#b>",
+    ] {
+        let outcome = import(&format!("machine: {{env: {{A: '{value}'}}}}"));
+        outcome.assert_fails(&["machine.env.A", "secret manager"]);
+        assert!(!outcome.messages.contains("hidden"));
+    }
+    let embedded =
+        import(r#"cluster: {inlineManifests: [{name: a, contents: "a: b\nc: op://d"}]}"#);
+    embedded.manifests();
+    assert!(embedded.messages.contains("kept literally"));
+    assert_eq!(import("machine: {env: {A: 'noop://a'}}").messages, "");
+}
+
+#[test]
+fn jinja_and_terraform_templates_must_be_rendered_first() {
+    for text in [
+        "machine:\n  {% if a %}\n  type: worker\n  {% endif %}\n",
+        "machine:\n  token: {{ token }}\n",
+        "machine:\n  certSANs:\n%{ for a in b ~}\n    - ${a}\n%{ endfor ~}\n",
+        "machine:\n  certSANs: [${a}]\n",
+    ] {
+        import(text).assert_fails(&["must be rendered first", "--rendered"]);
+    }
+    assert!(!import("machine: [").messages.contains("--rendered"));
+}
+
+#[test]
+fn component_images_are_left_out() {
+    let outcome = import(
+        "machine: {kubelet: {image: 'kubelet:{{ version }}'}}\ncluster: {proxy: {image: p, disabled: true}}\n---\n{apiVersion: v1alpha1, kind: KubeSchedulerConfig, image: s}",
+    );
+    assert_eq!(
+        outcome.patches(),
+        [(
+            json!({"role": "controlplane"}),
+            vec![json!({"cluster": {"proxy": {"disabled": true}}})]
+        )]
+    );
+    assert_eq!(
+        outcome.left_out,
+        "KubeSchedulerConfig.image cluster.proxy.image machine.kubelet.image"
+    );
+}
+
+#[test]
+fn the_type_selects_the_role_and_is_left_out_with_keys_and_tokens() {
+    let files = Files::new(&[(
+        "p.yaml",
+        "machine: {type: worker, token: 'op://a/b', sysctls: {a: b}}",
+    )]);
+    let outcome = files.import("p.yaml");
+    assert_eq!(
+        outcome.patches(),
+        [(
+            json!({"role": "worker"}),
+            vec![json!({"machine": {"sysctls": {"a": "b"}}})]
+        )]
+    );
+    assert_eq!(outcome.left_out, "machine.token machine.type");
+    let role = Some(MachineRole::ControlPlane);
+    run(
+        Options {
+            files: &[files.path("p.yaml")],
+            role,
+            ..options()
+        },
+        "",
+    )
+    .assert_fails(&["machine.type"]);
+    import("machine: {token: {$patch: delete}, sysctls: {a: b}}").assert_fails(&["machine.token"]);
+}
