@@ -30,13 +30,34 @@ pub struct Entries {
     pub(crate) legacy: BTreeSet<Entry>,
 }
 
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, Eq)]
 pub(crate) struct Part {
     pub entry: Entry,
     /// The value as it is recorded.
     pub value: String,
     sensitivity: Sensitivity,
     sets_image: bool,
+    origin: Origin,
+}
+
+/// Parts are equal if they set the same value, in whichever form.
+impl PartialEq for Part {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.entry, &self.value, self.sensitivity, self.sets_image)
+            == (
+                &other.entry,
+                &other.value,
+                other.sensitivity,
+                other.sets_image,
+            )
+    }
+}
+
+/// The document of the patch that a part was written in.
+#[derive(Clone, Default, PartialEq, Eq)]
+struct Origin {
+    index: usize,
+    kind: String,
 }
 
 /// How one entry of a patch would be applied.
@@ -278,6 +299,7 @@ pub fn read(patch: &str) -> Result<(Entries, Vec<PatchError>), PatchError> {
     let mut reader = Reader {
         found: Entries::default(),
         refused: Vec::new(),
+        origin: Origin::default(),
     };
     for node in &nodes {
         let (parts, errors) = (reader.found.parts.len(), decoder.errors.len());
@@ -306,6 +328,7 @@ pub fn read(patch: &str) -> Result<(Entries, Vec<PatchError>), PatchError> {
 struct Reader {
     found: Entries,
     refused: Vec<PatchError>,
+    origin: Origin,
 }
 
 impl Reader {
@@ -321,6 +344,8 @@ impl Reader {
             mut content,
         }: Document,
     ) {
+        self.origin.index += 1;
+        self.origin.kind.clone_from(&kind);
         if kind == LEGACY {
             return self.add(Entry::new("", ""), content);
         }
@@ -403,69 +428,50 @@ impl Reader {
             entry,
             sensitivity,
             sets_image,
+            origin: self.origin.clone(),
         });
     }
 }
 
-/// A patch that sets those of `entries` that machines of `role` use, if there are any.
+/// A patch that sets those of `entries` that machines of `role` use, if there are any. Each setting
+/// stays in its document, because Talos rejects some fields beside the documents that replace them.
 pub fn patch(entries: &Entries, role: MachineRole) -> Option<String> {
-    let (mut legacy, mut others) = (BTreeMap::new(), Vec::new());
-    for (index, Part { entry, value, .. }) in entries
+    let used = entries
         .parts
         .iter()
-        .enumerate()
-        .filter(|(_, part)| part.entry.applies_to(role))
+        .filter(|part| part.entry.applies_to(role));
+    let (wholes, fields): (Vec<_>, Vec<_>) = used.partition(|part| part.entry.is_document());
+    let mut documents = BTreeMap::new();
+    for Part {
+        entry,
+        value,
+        origin,
+        ..
+    } in wholes.into_iter().chain(fields)
     {
         let content = entries.long.expanded(codec::decode(entry, value))?;
+        let document = documents.entry(origin.index).or_insert_with(|| Document {
+            kind: origin.kind.clone(),
+            name: String::new(),
+            content: json!({}),
+        });
         if entry.is_document() {
-            others.push(
-                Document {
-                    kind: entry.map.clone(),
-                    name: entry.key.clone(),
-                    content,
-                }
-                .whole(),
-            );
-        } else {
-            // One document cannot both delete a field and set it.
-            let earlier = entries.parts[..index]
-                .iter()
-                .filter(|part| part.entry == *entry || part.entry.contains(entry));
-            config::insert(
-                legacy.entry(earlier.count()).or_default(),
-                &entry.steps(),
-                content,
-            );
-        }
-    }
-    for entry in entries
-        .implied
-        .iter()
-        .filter(|entry| !entries.contains_key(entry))
-    {
-        let mut content = Value::Null;
-        for (field, setting) in moved_into(&entry.map) {
-            if let Some(last) = legacy.values_mut().next_back()
-                && let Some(value) = config::at(last, &setting.steps()).cloned()
+            document.name.clone_from(&entry.key);
+            document.content = content;
+        } else if !is_deletion(&document.content) {
+            let mut steps = entry.steps();
+            if let Some((field, setting)) =
+                moved_into(&origin.kind).find(|(_, setting)| is_within(&entry.map, &setting.map))
             {
-                config::remove(last, &setting.steps());
-                content[field] = value;
+                steps.drain(..setting.steps().len());
+                steps.insert(0, field);
             }
+            config::insert(&mut document.content, &steps, content);
         }
-        others.extend(content.is_object().then(|| {
-            Document {
-                kind: entry.map.clone(),
-                name: String::new(),
-                content,
-            }
-            .whole()
-        }));
     }
-    legacy.retain(|_, document| *document != json!({}));
-    let all: Vec<_> = legacy
+    let all: Vec<_> = documents
         .values()
-        .chain(&others)
-        .map(yaml::render_value)
+        .map(|document| yaml::render_value(&document.whole()))
         .collect();
     (!all.is_empty()).then(|| all.join("---\n"))
 }

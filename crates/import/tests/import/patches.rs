@@ -2,6 +2,7 @@
 
 use ichor_api::MachineRole;
 use ichor_import::Options;
+use ichor_machine_config::patch_text::documents;
 use serde_json::json;
 
 use crate::support::{Files, Outcome, options, run};
@@ -119,4 +120,18 @@ fn the_type_selects_the_role_and_is_left_out_with_keys_and_tokens() {
     )
     .assert_fails(&["machine.type"]);
     import("machine: {token: {$patch: delete}, sysctls: {a: b}}").assert_fails(&["machine.token"]);
+}
+
+#[test]
+fn settings_stay_in_their_documents() {
+    for text in [
+        "{apiVersion: v1alpha1, kind: KubeletConfig, defaultRuntimeSeccompProfileEnabled: true, config: {maxPods: 200}}
+---
+{apiVersion: v1alpha1, kind: KubeNodeConfig, labels: {rack: left}, nodeIP: {validSubnets: [192.0.2.0/24]}}",
+        "{apiVersion: v1alpha1, kind: SysctlConfig, params: {a: b}}\n---\nmachine: {sysctls: {a: c}}",
+        "{apiVersion: v1alpha1, kind: SysctlConfig, $patch: delete}",
+    ] {
+        let expected: Vec<_> = documents(text).unwrap().into_iter().map(|(_, document)| document).collect();
+        assert_eq!(import(text).patches()[0].1, expected);
+    }
 }
