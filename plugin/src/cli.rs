@@ -416,9 +416,9 @@ pub enum ConfigAction {
     },
     /// Preview which machines a patch reaches and how each path is applied. Changes nothing
     Plan(ConfigPlanArgs),
-    /// Convert talosctl, talhelper, topf or Omni patches to TalosConfigPatch manifests and print them
+    /// Convert talosctl, talhelper, topf or Omni patches, or complete configurations, to TalosConfigPatch manifests and print them
     #[command(
-        after_help = "Examples:\n  kubectl ichor config import talconfig.yaml > patches.yaml\n  kubectl ichor config import sysctls.yaml --role worker --of prod"
+        after_help = "Examples:\n  kubectl ichor config import talconfig.yaml > patches.yaml\n  kubectl ichor config import sysctls.yaml --role worker --of prod\n  kubectl ichor config import --rendered clusterconfig --of prod"
     )]
     Import(ImportArgs),
 }

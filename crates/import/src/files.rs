@@ -25,7 +25,11 @@ pub struct Text {
 
 impl Text {
     pub fn of(bytes: &[u8]) -> Result<Self, Problem> {
-        if bytes.len() as u64 >= MAX_BYTES {
+        Self::within(bytes, MAX_BYTES)
+    }
+
+    pub fn within(bytes: &[u8], limit: u64) -> Result<Self, Problem> {
+        if bytes.len() as u64 >= limit {
             return Err(PatchError::Exceeds(Limit::Size).into());
         }
         let content = decode(bytes).ok_or(Problem::Encoding)?;
@@ -37,9 +41,13 @@ impl Text {
 }
 
 pub fn read(path: &Path, env: &Env) -> Result<Text, Problem> {
+    read_within(path, env, MAX_BYTES)
+}
+
+pub fn read_within(path: &Path, env: &Env, limit: u64) -> Result<Text, Problem> {
     let mut bytes = Vec::new();
-    File::open(path)?.take(MAX_BYTES).read_to_end(&mut bytes)?;
-    let stored = Text::of(&bytes)?;
+    File::open(path)?.take(limit).read_to_end(&mut bytes)?;
+    let stored = Text::within(&bytes, limit)?;
     // An embedded manifest may be encrypted too, but its metadata is indented further.
     let is_metadata = |line: &str| {
         ["sops:", "sops_mac=", "\t\"sops\":"]
@@ -65,7 +73,7 @@ pub fn read(path: &Path, env: &Env) -> Result<Text, Problem> {
     }
     Ok(Text {
         ciphertext: Some(stored.content),
-        ..Text::of(&decrypted.stdout)?
+        ..Text::within(&decrypted.stdout, limit)?
     })
 }
 

@@ -11,7 +11,7 @@ use crate::placeholders::{self, Unreplaced};
 use crate::problem::Problem;
 use crate::project::{Content, Project, Scope};
 use crate::tree::{Node, Tree as _};
-use crate::{Error, Options, Stdin, identity, omni, talhelper, topf, verify};
+use crate::{Error, Options, Stdin, identity, omni, rendered, talhelper, topf, verify};
 
 fn in_file(path: &Path) -> impl Fn(Problem) -> Error {
     move |problem| Error::Input {
@@ -25,6 +25,9 @@ pub fn read(
     options: &Options<'_>,
     stdin: &mut Stdin<'_>,
 ) -> Result<(), Error> {
+    if let Some(path) = options.rendered {
+        return rendered::read(project, path, stdin).map_err(in_file(path));
+    }
     if let Some(directory) = options.against {
         project.configurations =
             verify::load(directory, project.env).map_err(in_file(directory))?;

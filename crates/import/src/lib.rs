@@ -1,4 +1,5 @@
-//! Converts the patches of `talosctl`, talhelper, topf and Omni to TalosConfigPatches.
+//! Converts the patches of `talosctl`, talhelper, topf and Omni, or complete machine
+//! configurations, to TalosConfigPatches.
 //!
 //! [`convert`] reads the input, and [`Conversion::manifests`] returns the result if it passes all
 //! checks. The crate reads files and runs `sops`, but writes nothing and uses no cluster.
@@ -13,6 +14,7 @@ mod omni;
 mod placeholders;
 mod problem;
 mod project;
+mod rendered;
 mod talhelper;
 mod template;
 mod topf;
@@ -44,6 +46,8 @@ pub type Stdin<'a> = dyn FnMut(u64) -> std::io::Result<Vec<u8>> + 'a;
 pub struct Options<'a> {
     /// The input files, in the order in which they apply. `-` is standard input.
     pub files: &'a [PathBuf],
+    /// Complete machine configurations, to import instead of files: a directory, a file or `-`.
+    pub rendered: Option<&'a Path>,
     /// The name of the TalosCluster. Defaults to the name in the input.
     pub cluster: Option<&'a str>,
     /// The role that plain patch files target.
@@ -97,6 +101,9 @@ pub enum Error {
     /// difference.
     #[error("the patches do not match the machine configurations")]
     Mismatch(Vec<String>),
+    /// Like [`Error::Mismatch`], for the configurations of [`Options::rendered`].
+    #[error("the patches would change the configurations that they were made from")]
+    Inexact(Vec<String>),
 }
 
 /// The converted input, before it is checked.
@@ -192,9 +199,13 @@ impl Conversion<'_> {
         if patches.iter().any(|patch| patch.priority > MAX_PRIORITY) {
             return Err(Error::Priority);
         }
-        let changes = options.against.map(|_| verify::changes(&project, &patches));
+        let reference = options.rendered.or(options.against);
+        let changes = reference.map(|_| verify::changes(&project, &patches));
         if let Some(changes) = changes.filter(|changes| !changes.is_empty()) {
-            return Err(Error::Mismatch(changes));
+            return Err(match options.rendered {
+                Some(_) => Error::Inexact(changes),
+                None => Error::Mismatch(changes),
+            });
         }
         Ok(Manifests {
             secrets: patches.iter().filter_map(Imported::secret).collect(),
@@ -202,7 +213,7 @@ impl Conversion<'_> {
                 .iter()
                 .map(|patch| patch.manifest(&cluster))
                 .collect(),
-            checked: options.against.map(|_| project.configurations.len()),
+            checked: reference.map(|_| project.configurations.len()),
             cluster,
         })
     }

@@ -16,6 +16,8 @@ use crate::tree::{Node, identity};
 
 /// The TalosMachine label that selects the members of an Omni machine set.
 const MACHINE_SET: &str = "machine-set";
+/// A selector must not be empty, so a patch for all machines selects those without this label.
+const NO_SHARED_PATCH: &str = "no-shared-patch";
 pub const KUBERNETES_IMAGES: &str =
     "to upgrade Kubernetes, set spec.kubernetes.version of the TalosCluster";
 const FIREWALL_RULE: &str = "NetworkRuleConfig";
@@ -75,6 +77,8 @@ pub fn build(
         for role in ROLES
             .into_iter()
             .filter(|role| source.scope.has_role(*role))
+            // Workers accept fewer settings, so what suits them suits both roles.
+            .filter(|role| source.scope != Scope::Shared || *role == MachineRole::Worker)
         {
             let scope = if source.scope == Scope::All {
                 Scope::Role(role)
@@ -160,6 +164,13 @@ fn target(
 ) -> Option<(Value, String)> {
     Some(match scope {
         Scope::All | Scope::Role(_) => (json!({"role": role}), role.as_str().to_owned()),
+        Scope::Shared => {
+            let requirement = json!({"key": NO_SHARED_PATCH, "operator": "DoesNotExist"});
+            (
+                json!({"selector": {"matchExpressions": [requirement]}}),
+                "all".to_owned(),
+            )
+        }
         Scope::Hosts(_, hosts) => {
             let names: BTreeSet<&String> =
                 hosts.iter().filter_map(|host| machines.get(host)).collect();

@@ -36,6 +36,8 @@ pub enum Problem {
     Assignment(usize),
     #[error("expected {0}")]
     Expected(&'static str),
+    #[error("{0}: {1}")]
+    InFile(String, Box<Problem>),
     #[error("unknown field")]
     UnknownField,
     #[error("{0}. Rewrite the operation as a strategic merge patch")]

@@ -19,7 +19,10 @@ pub const ROLES: [MachineRole; 2] = [MachineRole::ControlPlane, MachineRole::Wor
 /// The machines that receive a patch.
 #[derive(Clone, PartialEq)]
 pub enum Scope {
+    /// Both roles, with a patch for each.
     All,
+    /// Both roles, with one patch.
+    Shared,
     Role(MachineRole),
     /// Machines by the names or IDs that the input uses.
     Hosts(MachineRole, Vec<String>),
@@ -34,7 +37,7 @@ impl Scope {
 
     pub fn has_role(&self, role: MachineRole) -> bool {
         match self {
-            Self::All => true,
+            Self::All | Self::Shared => true,
             Self::Role(own) | Self::Hosts(own, _) => *own == role,
             Self::MachineSet(..) => role == MachineRole::Worker,
         }

@@ -18,8 +18,8 @@ use crate::tree::{Node, Tree as _, identity};
 
 /// The complete configuration of one machine.
 pub struct Configuration {
-    stem: String,
-    text: String,
+    pub stem: String,
+    pub text: String,
     pub role: MachineRole,
     pub documents: Vec<Node>,
 }

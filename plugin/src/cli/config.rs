@@ -12,8 +12,11 @@ use super::parse::{parse_cluster, parse_config_patch, parse_machine};
 #[derive(Args, Clone, Debug)]
 pub struct ImportArgs {
     /// Patch files in the order in which they apply, a talconfig.yaml, a topf.yaml or an Omni cluster template. Use - for stdin
-    #[arg(value_name = "FILE", required = true, value_hint = ValueHint::FilePath)]
+    #[arg(value_name = "FILE", required_unless_present = "rendered", value_hint = ValueHint::FilePath)]
     pub files: Vec<PathBuf>,
+    /// Import complete machine configurations: a directory of HOST.yaml files, or the output of talosctl get machineconfig -o yaml. Use - for stdin
+    #[arg(long, value_name = "PATH", value_hint = ValueHint::AnyPath, conflicts_with_all = ["files", "role", "machine", "env_file", "against"])]
+    pub rendered: Option<PathBuf>,
     /// The TalosCluster to target. Defaults to the cluster name in the input
     #[arg(long, value_name = "CLUSTER", value_parser = parse_cluster)]
     pub of: Option<String>,

@@ -22,6 +22,7 @@ pub fn run(
     output::only(format, &output::DOCUMENTS, "config import")?;
     let options = Options {
         files: &args.files,
+        rendered: args.rendered.as_deref(),
         cluster: args.of.as_deref(),
         role: args.role,
         machines: &args.machine,
@@ -35,10 +36,16 @@ pub fn run(
     let conversion = ichor_import::convert(options, &env.vars, &mut |limit| io.read_all(limit))?;
     report(&conversion, io);
     let manifests = conversion.manifests().inspect_err(|error| {
-        if let ImportError::Mismatch(changes) = error {
+        if let ImportError::Mismatch(changes) | ImportError::Inexact(changes) = error {
             list("Differences from the machine configurations:", changes, io);
         }
     })?;
+    if args.rendered.is_some() && args.secrets_file.is_none() && !manifests.secrets.is_empty() {
+        return Err(failure(
+            "some settings may contain credentials, which --rendered does not print",
+            "Add --secrets-file FILE.",
+        ));
+    }
     if let Some(checked) = manifests.checked {
         io.note(&format!(
             "Checked {}: the patches change nothing.",
@@ -46,6 +53,9 @@ pub fn run(
         ));
     }
     print(manifests, args.secrets_file.as_deref(), format, io)?;
+    if args.rendered.is_some() {
+        io.note("Shared and role patches also reach machines that were not in the input. To check them: kubectl ichor config plan -f FILE");
+    }
     if args.prefix.is_none() {
         io.note("They replace any patches with the same names. If you import in several steps, add --prefix NAME.");
     }
@@ -64,6 +74,9 @@ impl From<ImportError> for Error {
             ImportError::Unresolved(_) => "Export them, or add --env-file FILE.",
             ImportError::Partial => "Correct them, or add --partial to import the rest.",
             ImportError::Priority => "Set a lower --priority.",
+            ImportError::Inexact(_) => {
+                "Remove these settings from a copy of the input, and import the copy."
+            }
             ImportError::Mismatch(_) => {
                 "Update the input or the configurations. To accept these changes, omit --against."
             }

@@ -512,3 +512,18 @@ fn malformed_talconfigs_are_refused() {
         assert_fails(&ichor_env(&[], "config import -", Some(&text)), &[field]);
     }
 }
+
+#[test]
+fn rendered_configurations_print_no_credentials() {
+    let files = Files::new(&[(
+        "all/w-1.yaml",
+        "machine: {type: worker, token: hidden-1, env: {TOKEN: hidden-2}, sysctls: {a: b}}",
+    )]);
+    let words = "--rendered DIR/all --of demo";
+    let refused = files.import(words);
+    assert_fails(&refused, &["--secrets-file"]);
+    let ran = files.import(&format!("{words} --secrets-file DIR/out.yaml"));
+    assert_eq!(values(&ran, "/machine"), [json!({"sysctls": {"a": "b"}})]);
+    assert!(!format!("{refused:?}{ran:?}").contains("hidden"), "{ran:?}");
+    assert_eq!(files.import(&format!("{words} DIR/all/w-1.yaml")).code, 2);
+}

@@ -44,6 +44,7 @@ impl Files {
 pub fn options<'a>() -> Options<'a> {
     Options {
         files: &[],
+        rendered: None,
         cluster: Some("main"),
         role: None,
         machines: &[],

@@ -1,0 +1,312 @@
+//! Implements `--rendered`: divides complete machine configurations into shared, role and host patches.
+
+mod defaults;
+mod load;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use ichor_api::MachineRole;
+use ichor_api::config_patch::PATCH_LIMIT;
+use ichor_machine_config::{Class, Entry, Sensitivity, patch, risk, yaml};
+
+use crate::manifests::KUBERNETES_IMAGES;
+use crate::problem::Problem;
+use crate::project::{Project, ROLES, Scope};
+use crate::tree::{Node, Tree as _, identity, map, take};
+use crate::verify::Configuration;
+use crate::{Stdin, identity as keys};
+
+/// Leaves room below the limit of a patch for the settings that users add later.
+const SETTINGS_PER_PATCH: usize = 80;
+
+const CLUSTER: [(&str, &str); 3] = [
+    ("", "cluster.clusterName"),
+    ("", "cluster.controlPlane.endpoint"),
+    ("KubeClusterConfig", ""),
+];
+const INSTALLERS: [(&str, &str); 2] = [
+    ("", "machine.install.image"),
+    ("UnattendedInstallConfig", "installer.image"),
+];
+
+/// One entry of a machine, as a patch that sets nothing else.
+#[derive(PartialEq)]
+struct Setting {
+    entry: Entry,
+    text: String,
+}
+
+struct Machine {
+    host: String,
+    role: MachineRole,
+    settings: Vec<Setting>,
+}
+
+pub fn read(project: &mut Project<'_>, path: &Path, stdin: &mut Stdin<'_>) -> Result<(), Problem> {
+    let configurations = load::load(project, path, stdin)?;
+    let mut machines = Vec::new();
+    for configuration in &configurations {
+        if !project.hosts.insert(configuration.stem.clone()) {
+            return Err(Problem::Expected("only one configuration for each machine"));
+        }
+        let name = find(
+            &configuration.documents,
+            "cluster.clusterName",
+            "KubeClusterConfig",
+            "clusterName",
+        );
+        if let Some(name) = name
+            && project.cluster.get_or_insert_with(|| name.to_owned()) != name
+        {
+            return Err(Problem::Expected("only one cluster in an import"));
+        }
+        let documents = without_generated(project, configuration)?;
+        machines.push(Machine {
+            host: configuration.stem.clone(),
+            role: configuration.role,
+            settings: settings(project, configuration, &documents),
+        });
+    }
+    project.configurations = configurations;
+    let mut groups = vec![("all", Scope::Shared, Vec::new())];
+    groups.extend(ROLES.map(|role| (role.as_str(), Scope::Role(role), Vec::new())));
+    for machine in &machines {
+        groups.push((
+            "machine",
+            Scope::host(machine.role, &machine.host),
+            Vec::new(),
+        ));
+        for setting in &machine.settings {
+            let scope = scope(setting, machine, &machines);
+            if let Some((.., settings)) = groups.iter_mut().find(|group| group.1 == scope)
+                && !settings.contains(&setting)
+            {
+                settings.push(setting);
+            }
+        }
+    }
+    for (name, scope, settings) in groups {
+        let origin = match &scope {
+            Scope::Hosts(_, hosts) => hosts.concat(),
+            _ => format!("{name} machines"),
+        };
+        for documents in combine(&settings)? {
+            project.add(name, &origin, scope.clone(), Ok(documents.into()));
+        }
+    }
+    Ok(())
+}
+
+/// A value that is at `path` in the main document, or in `field` of a Talos 1.14 document.
+fn find<'a>(documents: &'a [Node], path: &str, kind: &str, field: &str) -> Option<&'a str> {
+    documents.iter().find_map(|document| {
+        document
+            .at(if identity(document).0 == kind {
+                field
+            } else {
+                path
+            })
+            .text()
+    })
+}
+
+/// The documents without identity, keys, installer and defaults.
+fn without_generated(
+    project: &mut Project<'_>,
+    configuration: &Configuration,
+) -> Result<Vec<Node>, Problem> {
+    let original = &configuration.documents;
+    let mut documents = original.clone();
+    let endpoint = find(
+        original,
+        "cluster.controlPlane.endpoint",
+        "KubeClusterConfig",
+        "endpoint",
+    );
+    for document in &mut documents {
+        if identity(document).0 == "KubeServiceAccountConfig"
+            && document.at("issuer.issuerURL").text() == endpoint
+        {
+            take(document, "issuer.issuerURL");
+        }
+    }
+    let secrets = keys::remove(project, &mut documents, &Scope::Role(configuration.role));
+    keys::leave_out(project, &mut documents, &CLUSTER, keys::ADVICE);
+    let advice = "to change the image, set spec.upgrades.installers of the TalosCluster";
+    keys::leave_out(project, &mut documents, &INSTALLERS, advice);
+    // A key may have been copied to another setting, and free text may hold one without a label.
+    for secret in secrets
+        .iter()
+        .flat_map(Node::scalars)
+        .filter(|text| looks_random(text))
+    {
+        project.variables.mark_whole(secret, Sensitivity::Secret);
+    }
+    let texts = documents.iter().flat_map(Node::scalars);
+    let words = texts.flat_map(|text| text.split(|c: char| !c.is_ascii_alphanumeric() && c != '+'));
+    for word in words.filter(|word| looks_random(word)) {
+        project.variables.mark_whole(word, Sensitivity::Possible);
+    }
+    defaults::subtract(&mut documents)?;
+    defaults::add_deletions(&mut documents, configuration);
+    Ok(documents)
+}
+
+fn looks_random(text: &str) -> bool {
+    text.len() >= 20
+        && text.contains(|c: char| c.is_ascii_digit())
+        && text.contains(char::is_alphabetic)
+}
+
+fn settings(
+    project: &mut Project<'_>,
+    configuration: &Configuration,
+    documents: &[Node],
+) -> Vec<Setting> {
+    let mut settings = Vec::new();
+    for piece in documents.iter().flat_map(pieces) {
+        let (entries, refusals) = ichor_machine_config::read(&yaml::render(&piece))
+            .unwrap_or_else(|error| (ichor_machine_config::Entries::default(), vec![error]));
+        for refusal in refusals {
+            project.may_lack_rules |= piece.get("portSelector").is_some();
+            project.omit(&configuration.stem, refusal);
+        }
+        for image in entries.images() {
+            project.leave_with(&image, KUBERNETES_IMAGES);
+        }
+        let entries = entries.without_images(None);
+        for entry in entries.keys() {
+            let mut one = entries.clone();
+            one.retain(|other| other == entry);
+            match patch(&one, configuration.role) {
+                Some(text) => settings.push(Setting {
+                    entry: entry.clone(),
+                    text,
+                }),
+                None => project.leave_with(&entry.title(), "workers do not use this setting"),
+            }
+        }
+    }
+    settings
+}
+
+/// Divides a document, because a complete configuration can exceed the limits of one patch.
+fn pieces(document: &Node) -> Vec<Node> {
+    let single = |key: &str, value: Node| Node::Map(vec![(key.to_owned(), value)]);
+    let chunks = |value: &Node| -> Vec<Node> {
+        match value.members() {
+            fields if fields.len() > SETTINGS_PER_PATCH => fields
+                .chunks(SETTINGS_PER_PATCH)
+                .map(|chunk| Node::Map(chunk.to_vec()))
+                .collect(),
+            _ => vec![value.clone()],
+        }
+    };
+    match identity(document).0 {
+        "" => {
+            let mut all = Vec::new();
+            for (section, content) in document.members() {
+                if !matches!(content, Node::Map(_)) {
+                    all.push(single(section, content.clone()));
+                }
+                for (field, value) in content.members() {
+                    all.extend(
+                        chunks(value)
+                            .into_iter()
+                            .map(|chunk| single(section, single(field, chunk))),
+                    );
+                }
+            }
+            all
+        }
+        "SysctlConfig" | "SysfsConfig" => {
+            let header = [
+                ("apiVersion", document.at("apiVersion")),
+                ("kind", document.at("kind")),
+            ];
+            let each = chunks(document.at("params")).into_iter();
+            each.map(|chunk| map(header.into_iter().chain([("params", &chunk)])))
+                .collect()
+        }
+        _ => vec![document.clone()],
+    }
+}
+
+/// The widest scope in which all machines have `setting`.
+fn scope(setting: &Setting, machine: &Machine, machines: &[Machine]) -> Scope {
+    let has = |other: &Machine| other.settings.contains(setting);
+    let peers = || machines.iter().filter(|other| other.role == machine.role);
+    if peers().count() < machines.len() && machines.iter().all(has) {
+        Scope::Shared
+    } else if peers().all(has) && (peers().count() > 1 || !may_be_individual(&setting.entry)) {
+        Scope::Role(machine.role)
+    } else {
+        Scope::host(machine.role, &machine.host)
+    }
+}
+
+/// Whether a value that only one machine shows could be wrong for the next machine of its role.
+fn may_be_individual(entry: &Entry) -> bool {
+    let map = entry.map.as_str();
+    if map.starts_with("cluster.") || (map.starts_with("Kube") && map != "KubeNodeConfig") {
+        return false;
+    }
+    matches!(
+        risk(map, &entry.key, None).class,
+        Class::Network | Class::Install
+    ) || map.ends_with("VolumeConfig")
+        || map.starts_with("machine.node")
+        || [
+            "machine.certSANs",
+            "machine.disks",
+            "ExtensionServiceConfig",
+        ]
+        .contains(&map)
+}
+
+/// Joins settings into as few patches as the limits allow.
+fn combine(settings: &[&Setting]) -> Result<Vec<Vec<Node>>, Problem> {
+    let mut patches: Vec<BTreeMap<(String, usize), Node>> = Vec::new();
+    let mut names = Vec::new();
+    let (mut count, mut size) = (0, 0);
+    for setting in settings {
+        if patches.is_empty()
+            || count == SETTINGS_PER_PATCH
+            || size + setting.text.len() > PATCH_LIMIT / 2
+        {
+            patches.push(BTreeMap::new());
+            (count, size) = (0, 0);
+        }
+        (count, size) = (count + 1, size + setting.text.len());
+        for document in yaml::parse(&setting.text)? {
+            let (kind, name) = identity(&document);
+            // Documents of one kind keep their order, which matters for authorizers.
+            let key = (kind.to_owned(), name.to_owned());
+            let index = names
+                .iter()
+                .position(|known| *known == key)
+                .unwrap_or(names.len());
+            names.push(key);
+            if let Some(patch) = patches.last_mut() {
+                join(
+                    patch.entry((kind.to_owned(), index)).or_insert(Node::Null),
+                    &document,
+                );
+            }
+        }
+    }
+    Ok(patches
+        .into_iter()
+        .map(|patch| patch.into_values().collect())
+        .collect())
+}
+
+fn join(into: &mut Node, from: &Node) {
+    if from.members().is_empty() {
+        into.clone_from(from);
+    }
+    for (key, value) in from.members() {
+        join(into.slot(key), value);
+    }
+}
