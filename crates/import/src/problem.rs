@@ -18,7 +18,9 @@ pub enum Problem {
     Sops(String),
     #[error(transparent)]
     Patch(#[from] PatchError),
-    #[error("{0}. Replace the template with its result")]
+    #[error(
+        "{0}. Render each machine's configuration with your tool, and import them with --rendered DIR"
+    )]
     Template(#[from] TemplateError),
     #[error(
         "line {0}: the file is not YAML. It appears to be a Jinja, Go or Terraform template, which must be rendered first. Render each machine's configuration, and import them with --rendered DIR"

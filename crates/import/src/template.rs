@@ -1,13 +1,15 @@
 //! Renders the subset of Go templates that patches commonly use. Anything else is an error.
 
+mod collections;
 mod functions;
 mod syntax;
+mod versions;
 
 use ichor_api::config_patch::PATCH_LIMIT;
 
 use self::functions::{is_truthy, print};
 use self::syntax::{Keyword, Operand, Part, Pipeline};
-use crate::tree::{Node, plain, quoted};
+use crate::tree::{Node, Tree as _, plain, quoted};
 use crate::variables::Variables;
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -20,9 +22,13 @@ pub enum TemplateError {
     Missing(String),
     #[error("the template prints a list, a map or an unset value")]
     Unprintable,
+    #[error("the template stops with fail or required")]
+    Failed,
     #[error("the template's result is too large")]
     TooLarge,
 }
+
+const MAX_VALUE_DEPTH: usize = 100;
 
 type Result<T> = std::result::Result<T, TemplateError>;
 
@@ -47,6 +53,23 @@ pub fn has_vals_reference(text: &str) -> bool {
         rest.trim_start_matches(char::is_alphanumeric)
             .starts_with("://")
     })
+}
+
+/// A loop that assigns to a variable can double its size or deepen it in each round.
+fn is_too_large(value: &Node) -> bool {
+    fn size(node: &Node, depth: usize) -> Option<usize> {
+        let items = node.elements().iter().map(|item| ("", item));
+        let fields = node
+            .members()
+            .iter()
+            .map(|(key, item)| (key.as_str(), item));
+        items
+            .chain(fields)
+            .try_fold(1 + node.string().len(), |sum, (key, item)| {
+                Some(sum + key.len() + size(item, depth.checked_sub(1)?)?)
+            })
+    }
+    size(value, MAX_VALUE_DEPTH).is_none_or(|size| size > PATCH_LIMIT)
 }
 
 struct Renderer<'a> {
@@ -83,6 +106,7 @@ impl Renderer<'_> {
                         _ if !is_truthy(&value) => self.run(otherwise, dot)?,
                         Keyword::If => self.run(body, dot)?,
                         Keyword::With => self.run(body, &value)?,
+                        Keyword::Range if pipeline.assigns => return Err(TemplateError::Syntax),
                         Keyword::Range => self.range(value, &pipeline.declares, body)?,
                     }
                     self.locals.truncate(outer);
@@ -126,8 +150,14 @@ impl Renderer<'_> {
             });
         }
         let value = piped.ok_or(TemplateError::Syntax)?;
-        if let Some(name) = pipeline.declares.last() {
-            self.locals.push((name.clone(), value.clone()));
+        match (pipeline.declares.as_slice(), pipeline.assigns) {
+            ([], _) => {}
+            ([.., name], false) => self.locals.push((name.clone(), value.clone())),
+            ([name], true) => {
+                let local = self.locals.iter_mut().rfind(|(own, _)| own == name);
+                local.ok_or(TemplateError::Syntax)?.1.clone_from(&value);
+            }
+            _ => return Err(TemplateError::Syntax),
         }
         Ok(value)
     }
@@ -149,13 +179,15 @@ impl Renderer<'_> {
         }
         arguments.extend(piped);
         let result = functions::call(name, &arguments, self.variables)?;
-        if let Node::Scalar { text, plain: false } = &result {
-            if text.len() > PATCH_LIMIT {
-                return Err(TemplateError::TooLarge);
-            }
+        if is_too_large(&result) {
+            return Err(TemplateError::TooLarge);
+        }
+        if matches!(result, Node::Scalar { plain: false, .. }) || name.starts_with("split") {
             // A value that is derived from a secret is secret too.
             let sensitivity = self.variables.sensitivity(&Node::List(arguments));
-            self.variables.mark(text, sensitivity);
+            for text in result.scalars() {
+                self.variables.mark(text, sensitivity);
+            }
         }
         Ok(result)
     }
@@ -164,7 +196,16 @@ impl Renderer<'_> {
         match operand {
             Operand::Literal(value) => Ok(value.clone()),
             Operand::Function(name) => self.call(name, &[], None, dot),
-            Operand::Group(pipeline) => self.evaluate(pipeline, dot),
+            Operand::Group(pipeline, path) => {
+                let value = self.evaluate(pipeline, dot)?;
+                let field = path
+                    .split('.')
+                    .skip(1)
+                    .try_fold(&value, |node, key| node.get(key));
+                field
+                    .cloned()
+                    .ok_or_else(|| TemplateError::Missing(path.clone()))
+            }
             Operand::Field(path) => {
                 let (variable, keys) = path.split_once('.').unwrap_or((path, ""));
                 let local = self.locals.iter().rfind(|(name, _)| name == variable);
@@ -244,7 +285,7 @@ mod tests {
             "{{end}}",
             "{{.S",
             "{{}}",
-            "{{not (.M).a}}",
+            "{{not (.M).c}}",
             &groups,
             &blocks,
         ] {

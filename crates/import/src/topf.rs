@@ -1,5 +1,7 @@
 //! Reads a `topf.yaml` and its directories `all`, `control-plane`, `worker` and `node/HOST`.
 
+mod schematic;
+
 use std::path::{Path, PathBuf};
 
 use ichor_api::MachineRole;
@@ -7,7 +9,7 @@ use ichor_machine_config::yaml;
 
 use crate::problem::Problem;
 use crate::project::{Content, Project, ROLES, Scope};
-use crate::tree::{Node, Tree as _, identity, map, quoted, reencode};
+use crate::tree::{Node, Tree as _, identity, map, quoted, reencode, take};
 use crate::{files, template};
 
 pub fn is_config(document: &Node) -> bool {
@@ -23,6 +25,7 @@ fn role_name(role: MachineRole) -> &'static str {
 
 pub fn read(project: &mut Project<'_>, folder: &Path, mut config: Node) -> Result<(), Problem> {
     reencode(&mut config);
+    resolve_schematics(project, folder, &mut config);
     project.cluster = config.at("clusterName").text().map(str::to_owned);
     project.leave_others(
         &config,
@@ -81,13 +84,13 @@ pub fn read(project: &mut Project<'_>, folder: &Path, mut config: Node) -> Resul
                     .filter(|(own, host, _)| *own == role && host.overlaps(&scope));
                 // A template that needs nothing of a node but its role also suits future machines.
                 if !matches!(scope, Scope::Hosts(..))
-                    && let Ok(shared) = render(project, &path, &data(&config, role, None))
+                    && let Ok(shared) = render(project, &path, &shared_data(&config, role))
                 {
                     add(project, &path, &Scope::Role(role), Ok(shared));
                     continue;
                 }
                 for (_, host, node) in hosts {
-                    let content = render(project, &path, &data(&config, role, Some(node)));
+                    let content = render(project, &path, &data(&config, node));
                     add(project, &path, host, content);
                 }
             }
@@ -118,28 +121,74 @@ fn patch_files(directory: &Path) -> std::io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-fn data(config: &Node, role: MachineRole, node: Option<&Node>) -> Node {
+/// Replaces each `schematicId: "@FILE"` whose ID can be computed.
+fn resolve_schematics(project: &Project<'_>, folder: &Path, owner: &mut Node) {
+    if let Some(file) = owner.at("schematicId").string().strip_prefix('@')
+        && let Ok(content) = project.read(&folder.join(file))
+        && let Some(id) = content.documents.first().and_then(schematic::id)
+    {
+        *owner.slot("schematicId") = quoted(id);
+    }
+    if owner.get("nodes").is_some()
+        && let Node::List(nodes) = owner.slot("nodes")
+    {
+        for node in nodes {
+            resolve_schematics(project, folder, node);
+        }
+    }
+}
+
+/// What the templates of a node can use.
+fn data(config: &Node, node: &Node) -> Node {
+    let own_or_common = |field| {
+        if node.at(field).is_blank() {
+            config.at(field)
+        } else {
+            node.at(field)
+        }
+    };
     let mut data = map([
         ("ClusterName", config.at("clusterName")),
         ("ClusterEndpoint", config.at("clusterEndpoint")),
         ("KubernetesVersion", config.at("kubernetesVersion")),
         ("TalosVersion", config.at("talosVersion")),
-        ("Node.Role", &quoted(role_name(role))),
+        // topf asks the machine, which runs this version if it is up to date with the files.
+        (
+            "Node.RuntimeData.TalosVersion",
+            own_or_common("talosVersion"),
+        ),
     ]);
     data.slot("Data").clone_from(config.at("data"));
-    if let Some(node) = node {
-        for (name, field) in [
-            ("Host", "host"),
-            ("IP", "ip"),
-            ("Data", "data"),
-            ("TalosVersion", "talosVersion"),
-        ] {
-            data.slot("Node").slot(name).clone_from(node.at(field));
+    for (name, field) in [
+        ("Host", "host"),
+        ("Role", "role"),
+        ("IP", "ip"),
+        ("Data", "data"),
+        ("TalosVersion", "talosVersion"),
+    ] {
+        data.slot("Node").slot(name).clone_from(node.at(field));
+    }
+    let schematic = own_or_common("schematicId");
+    if !schematic.string().starts_with('@') {
+        data.put("SchematicID", schematic);
+    }
+    data
+}
+
+/// What the templates of all present and future nodes of a role can use.
+fn shared_data(config: &Node, role: MachineRole) -> Node {
+    let mut data = data(config, &map([("role", &quoted(role_name(role)))]));
+    for path in ["Node.Host", "Node.IP", "Node.Data"] {
+        take(&mut data, path);
+    }
+    let nodes = config.at("nodes").elements().iter();
+    for node in nodes.filter(|node| node.at("role").string() == role_name(role)) {
+        if !node.at("talosVersion").is_blank() {
+            take(&mut data, "Node.TalosVersion");
+            take(&mut data, "Node.RuntimeData");
         }
-        let schematic = node.get("schematicId").unwrap_or(config.at("schematicId"));
-        // `@FILE` stands for an ID that topf computes.
-        if !schematic.string().starts_with('@') {
-            data.put("SchematicID", schematic);
+        if !node.at("schematicId").is_blank() {
+            take(&mut data, "SchematicID");
         }
     }
     data

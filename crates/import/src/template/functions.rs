@@ -2,8 +2,9 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use ichor_machine_config::yaml;
 
-use super::{Result, TemplateError};
+use super::{Result, TemplateError, collections, versions};
 use crate::tree::{Node, Tree as _, plain, quoted};
 use crate::variables::Variables;
 
@@ -34,6 +35,10 @@ pub fn call(name: &str, arguments: &[Node], variables: &mut Variables) -> Result
         ),
         ("ne", [value, other]) => plain(value.text() != Some(print(other)?)),
         ("default", [default, value]) => if is_truthy(value) { value } else { default }.clone(),
+        ("coalesce", values) => or_null(values.iter().find(|value| is_truthy(value))),
+        ("required", [_, value]) if value.is_set() && *value != quoted("") => value.clone(),
+        ("required" | "fail", _) => return Err(TemplateError::Failed),
+        ("toYaml", [value]) => quoted(yaml::render(value).trim_end_matches('\n')),
         ("ternary", [yes, no, condition]) => if is_truthy(condition) { yes } else { no }.clone(),
         ("hasKey", [map, key]) => plain(map.get(print(key)?).is_some()),
         ("index", [value, keys @ ..]) => or_null(keys.iter().try_fold(value, |node, key| {
@@ -56,10 +61,37 @@ pub fn call(name: &str, arguments: &[Node], variables: &mut Variables) -> Result
             variables.unresolved.insert(name.string().to_owned());
             String::new()
         })),
-        _ => print_all(arguments)
-            .ok()
-            .and_then(|texts| on_strings(name, &texts))
+        _ => collections::call(name, arguments)
+            .or_else(|| on_integers(name, arguments))
+            .or_else(|| on_strings(name, &print_all(arguments).ok()?))
             .ok_or_else(|| TemplateError::Function(name.to_owned()))?,
+    })
+}
+
+fn on_integers(name: &str, arguments: &[Node]) -> Option<Node> {
+    // Go reads a leading zero as octal in some functions, and compares strings as text.
+    let is_comparison = ["lt", "le", "gt", "ge"].contains(&name);
+    let number = |node: &Node| {
+        let number: i64 = node.text()?.parse().ok()?;
+        (*node == plain(number) || (!is_comparison && *node == quoted(number.to_string())))
+            .then_some(number)
+    };
+    let numbers = arguments.iter().map(number).collect::<Option<Vec<_>>>()?;
+    Some(match (name, numbers.as_slice()) {
+        ("lt", [a, b]) => plain(a < b),
+        ("le", [a, b]) => plain(a <= b),
+        ("gt", [a, b]) => plain(a > b),
+        ("ge", [a, b]) => plain(a >= b),
+        ("int" | "int64" | "atoi", [a]) => plain(a),
+        ("add1", [a]) => plain(a.checked_add(1)?),
+        ("add", all) => plain(all.iter().copied().try_fold(0, i64::checked_add)?),
+        ("mul", all @ [_, ..]) => plain(all.iter().copied().try_fold(1, i64::checked_mul)?),
+        ("sub", &[a, b]) => plain(a.checked_sub(b)?),
+        ("div", &[a, b]) => plain(a.checked_div(b)?),
+        ("mod", &[a, b]) => plain(a.checked_rem(b)?),
+        ("max", all) => plain(all.iter().max()?),
+        ("min", all) => plain(all.iter().min()?),
+        _ => return None,
     })
 }
 
@@ -67,6 +99,20 @@ fn on_strings(name: &str, arguments: &[&str]) -> Option<Node> {
     Some(match (name, arguments) {
         ("toString", &[text]) => quoted(text),
         ("quote", &[text]) => quoted(serde_json::Value::from(text).to_string()),
+        ("squote", &[text]) => quoted(format!("'{text}'")),
+        ("semverCompare", &[constraints, version]) => {
+            plain(versions::compare(constraints, version)?)
+        }
+        ("trimAll", &[set, text]) => quoted(text.trim_matches(|c| set.contains(c))),
+        ("b64dec", &[text]) => quoted(String::from_utf8(STANDARD.decode(text).ok()?).ok()?),
+        ("split", &[separator, text]) if !separator.is_empty() => {
+            let parts = text.split(separator).enumerate();
+            Node::Map(
+                parts
+                    .map(|(index, part)| (format!("_{index}"), quoted(part)))
+                    .collect(),
+            )
+        }
         ("upper", &[text]) => quoted(text.to_uppercase()),
         ("lower", &[text]) => quoted(text.to_lowercase()),
         ("trim", &[text]) => quoted(text.trim()),

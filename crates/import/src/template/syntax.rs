@@ -27,6 +27,8 @@ pub enum Keyword {
 #[derive(Default)]
 pub struct Pipeline {
     pub declares: Vec<String>,
+    /// Whether the variable exists already, as in `$a = 1`.
+    pub assigns: bool,
     pub commands: Vec<Vec<Operand>>,
 }
 
@@ -35,7 +37,8 @@ pub enum Operand {
     /// A path that starts with a dot or a variable.
     Field(String),
     Function(String),
-    Group(Pipeline),
+    /// A pipeline in parentheses, and the path that follows it.
+    Group(Pipeline, String),
 }
 
 /// What ended a sequence of parts.
@@ -156,7 +159,8 @@ impl<'a> Parser<'a> {
         loop {
             if let Some(operand) = self.operand(depth)? {
                 command.push(operand);
-            } else if self.eat(",") || self.eat(":=") {
+            } else if let Some(token) = [",", ":=", "="].into_iter().find(|token| self.eat(token)) {
+                pipeline.assigns = token == "=";
                 match command.pop() {
                     Some(Operand::Field(name)) if name.starts_with('$') => {
                         pipeline.declares.push(name);
@@ -175,10 +179,16 @@ impl<'a> Parser<'a> {
     fn operand(&mut self, depth: usize) -> Result<Option<Operand>> {
         if self.eat("(") {
             let group = self.pipeline(depth + 1)?;
-            if !self.eat(")") || self.0.starts_with('.') {
+            if !self.eat(")") {
                 return Err(Syntax);
             }
-            return Ok(Some(Operand::Group(group)));
+            let path = if self.0.starts_with('.') {
+                self.next_word()
+            } else {
+                ""
+            };
+            self.eat(path);
+            return Ok(Some(Operand::Group(group, path.to_owned())));
         }
         if self.eat("`") {
             return Ok(Some(Operand::Literal(quoted(self.until("`")?))));

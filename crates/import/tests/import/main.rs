@@ -5,3 +5,4 @@
 mod patches;
 mod rendered;
 mod support;
+mod topf;
