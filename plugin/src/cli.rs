@@ -25,7 +25,7 @@ use self::complete::{
     complete_namespace, complete_object,
 };
 use self::config::or_patch;
-pub use self::config::{ConfigPlanArgs, ImportArgs, Named};
+pub use self::config::{ConfigPlanArgs, ImportArgs, Named, RenderArgs};
 pub use self::operations::{Mode, OperateArgs, PauseArgs, ResumeArgs, SelectionArgs, Target};
 use self::parse::{
     parse_cluster, parse_cluster_or_machine, parse_machine, parse_machine_or_node,
@@ -317,7 +317,7 @@ pub enum Command {
     /// Delete configuration patches. Opens a pull request if they are managed from Git
     #[command(name = "delete-patch")]
     DeletePatch(DeletePatchArgs),
-    /// Preview, compare, apply and import configuration patches
+    /// Preview, compare, apply, import and render configuration patches
     Config {
         /// What is done.
         #[command(subcommand)]
@@ -421,6 +421,11 @@ pub enum ConfigAction {
         after_help = "Examples:\n  kubectl ichor config import talconfig.yaml > patches.yaml\n  kubectl ichor config import sysctls.yaml --role worker --of prod\n  kubectl ichor config import --rendered clusterconfig --of prod"
     )]
     Import(ImportArgs),
+    /// Write each machine's complete Talos configuration from manifests, without contacting a cluster
+    #[command(
+        after_help = "Examples:\n  kubectl ichor config render -f cluster.yaml -f patches.yaml --base generated --output-dir rendered"
+    )]
+    Render(RenderArgs),
 }
 
 /// What can be planned.

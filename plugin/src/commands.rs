@@ -17,6 +17,7 @@ pub mod pause;
 pub mod plan;
 pub mod removal;
 pub mod remove;
+pub mod render;
 pub mod replace;
 pub mod resume;
 pub mod resume_cluster;

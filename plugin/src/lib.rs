@@ -40,8 +40,8 @@ use crate::cli::{Cli, Command, ConfigAction, DrainAction, Mode, PlanAction};
 use crate::commands::operate::{self, Selection};
 use crate::commands::{
     approve, completion, config, doctor, drain, history, import, init, override_, pause,
-    plan as plan_command, removal, remove, replace, resume, status, update_patch, version, where_,
-    why,
+    plan as plan_command, removal, remove, render, replace, resume, status, update_patch, version,
+    where_, why,
 };
 use crate::error::{Error, exit};
 use crate::format::Given;
@@ -128,6 +128,9 @@ fn execute(cli: &Cli, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
         Command::Config {
             action: ConfigAction::Import(args),
         } => return import::run(args, output, env, io),
+        Command::Config {
+            action: ConfigAction::Render(args),
+        } => return render::run(args, output, env, io),
         Command::Version(args) if args.client => return version::client_only(output, io),
         _ => {}
     }
@@ -285,7 +288,7 @@ pub async fn dispatch(
             ConfigAction::Plan(args) => {
                 Box::pin(config::plan::run(&session, args, output, io)).await
             }
-            ConfigAction::Import(_) => Ok(exit::DONE),
+            ConfigAction::Import(_) | ConfigAction::Render(_) => Ok(exit::DONE),
         },
         Command::Completion(_) | Command::Complete { .. } => Ok(exit::DONE),
     };

@@ -2,7 +2,8 @@
 //! configurations, to TalosConfigPatches.
 //!
 //! [`convert`] reads the input, and [`Conversion::manifests`] returns the result if it passes all
-//! checks. The crate reads files and runs `sops`, but writes nothing and uses no cluster.
+//! checks. [`render()`] turns manifests back into configurations.
+//! The crate reads files and runs `sops`, but writes nothing and uses no cluster.
 
 mod files;
 mod identity;
@@ -14,6 +15,7 @@ mod omni;
 mod placeholders;
 mod problem;
 mod project;
+mod render;
 mod rendered;
 mod talhelper;
 mod template;
@@ -31,6 +33,7 @@ use serde_json::Value;
 use crate::manifests::Imported;
 use crate::problem::Problem;
 use crate::project::Project;
+pub use crate::render::{RenderError, render};
 
 /// The highest `spec.priority` that the API accepts.
 const MAX_PRIORITY: i32 = 1000;

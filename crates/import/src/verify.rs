@@ -103,7 +103,7 @@ pub fn changes(project: &Project<'_>, patches: &[Imported]) -> Vec<String> {
 }
 
 /// Replaces the agent's key in local plans. It does not encrypt, so their values are never printed.
-struct InMemory;
+pub struct InMemory;
 
 impl Seal for InMemory {
     fn seal(&self, text: &str) -> String {

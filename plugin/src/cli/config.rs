@@ -49,6 +49,20 @@ pub struct ImportArgs {
     pub partial: bool,
 }
 
+/// Arguments of `config render`.
+#[derive(Args, Clone, Debug)]
+pub struct RenderArgs {
+    /// A file with the TalosCluster, its TalosMachines, its TalosConfigPatches or their Secrets. Use - for stdin. Can be repeated
+    #[arg(short, long, value_name = "FILE", required = true, value_hint = ValueHint::FilePath)]
+    pub filename: Vec<PathBuf>,
+    /// A directory with controlplane.yaml and worker.yaml from talosctl gen config, or MACHINE.yaml for one machine
+    #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
+    pub base: PathBuf,
+    /// The directory in which to create MACHINE.yaml for each machine. No file is overwritten
+    #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
+    pub output_dir: PathBuf,
+}
+
 /// Arguments of `config plan`.
 #[derive(Args, Clone, Debug)]
 pub struct ConfigPlanArgs {

@@ -181,7 +181,7 @@ fn to_yaml(objects: &[Value]) -> Result<String, Error> {
 }
 
 /// Never overwrites a file, which could be the cluster's own `secrets.yaml`.
-fn write_private(path: &Path, text: &str) -> std::io::Result<()> {
+pub(super) fn write_private(path: &Path, text: &str) -> std::io::Result<()> {
     let mut options = std::fs::OpenOptions::new();
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);

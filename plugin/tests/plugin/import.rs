@@ -527,3 +527,37 @@ fn rendered_configurations_print_no_credentials() {
     assert!(!format!("{refused:?}{ran:?}").contains("hidden"), "{ran:?}");
     assert_eq!(files.import(&format!("{words} DIR/all/w-1.yaml")).code, 2);
 }
+
+#[cfg(unix)]
+#[test]
+fn config_render_writes_private_files_and_overwrites_none() {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    let folder = tempfile::tempdir().unwrap();
+    let words = format!(
+        "config render -f tests/plugin/render/cluster.yaml --base tests/plugin/render --output-dir {}/new",
+        folder.path().display()
+    );
+    let ran = ichor_env(&[], &words, None);
+    assert!(
+        ran.code == 0 && !format!("{ran:?}").contains("hidden"),
+        "{ran:?}"
+    );
+    let path = folder.path().join("new/w-1.yaml");
+    assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+    let text = std::fs::read_to_string(path).unwrap();
+    for part in [
+        "hidden",
+        "kubelet:v1.36.4",
+        "example.test/installer:v1.14.1",
+    ] {
+        assert!(text.contains(part), "{text}");
+    }
+    assert_fails(&ichor_env(&[], &words, None), &["w-1.yaml already exists"]);
+    let patch = ichor_env(
+        &[],
+        &format!("{words} -f -"),
+        Some("machine: {sysctls: {a: b}}"),
+    );
+    assert_fails(&patch, &["config import"]);
+}

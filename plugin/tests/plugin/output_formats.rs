@@ -76,6 +76,11 @@ const CASES: &[(&str, &[&str], bool)] = &[
     ("config plan", &["-f FILE"], false),
     ("config apply", &["w-1"], true),
     ("config import", &["FILE --of demo"], false),
+    (
+        "config render",
+        &["-f tests/plugin/render/cluster.yaml --base tests/plugin/render --output-dir FILE.d"],
+        false,
+    ),
     ("override approve", &["w-new -y"], true),
     ("override reject", &["w-new"], true),
     ("override update-patch", &["p1 -f FILE"], true),

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "test helpers")]
 
 mod patches;
+mod render;
 mod rendered;
 mod support;
 mod topf;

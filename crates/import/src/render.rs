@@ -1,0 +1,254 @@
+//! The reverse of an import: merges manifests into a complete configuration for each machine.
+
+mod versions;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine};
+use ichor_machine_config::patch_text::PatchError;
+use ichor_machine_config::{
+    Context, PlanError, Said, guarded_paths, merge_all, secrets, title, validate, wanted, yaml,
+};
+use ichor_upgrade::Version;
+use serde_json::Value;
+
+use crate::problem::Problem;
+use crate::verify::InMemory;
+use crate::{Env, files, identity};
+
+/// Why nothing was rendered. No message quotes a value, but names may contain unprintable characters.
+#[derive(Debug, thiserror::Error)]
+pub enum RenderError {
+    /// A manifest does not have the form of its kind.
+    #[error("{0} is invalid. To see why: kubectl apply --dry-run=server -f FILE")]
+    Invalid(String),
+    /// The manifests repeat an object.
+    #[error("{0} is defined twice")]
+    Duplicate(String),
+    /// The manifests have no TalosCluster, or several.
+    #[error("the manifests must contain exactly one TalosCluster")]
+    Cluster,
+    /// No TalosMachine belongs to the cluster.
+    #[error("the manifests contain no TalosMachine of the TalosCluster. Add them with -f FILE")]
+    NoMachines,
+    /// A version field is missing or invalid.
+    #[error("the TalosCluster has no valid {0}. Set it to the version that the machines run")]
+    Version(&'static str),
+    /// The installer of a machine is unknown.
+    #[error(
+        "the installer for {0} is unknown. Add an entry for the machine to spec.upgrades.installers of the TalosCluster"
+    )]
+    Installer(String),
+    /// The Secret of a patch is missing or encrypted.
+    #[error(
+        "the Secret of TalosConfigPatch {0} is missing or encrypted. Add it, decrypted, with -f FILE"
+    )]
+    Secret(String),
+    /// A patch is refused.
+    #[error("TalosConfigPatch {0}: {1}")]
+    Patch(String, PatchError),
+    /// A base configuration is unreadable or has another role.
+    #[error("{}: {}", .0.display(), .1)]
+    Base(PathBuf, Box<Problem>),
+    /// The patches cannot be merged into a machine's base.
+    #[error("{0}: {1}")]
+    Merge(String, PlanError),
+    /// A machine cannot receive a setting.
+    #[error("{machine}: {setting}: {cause}")]
+    Held {
+        /// The TalosMachine.
+        machine: String,
+        /// The entry.
+        setting: String,
+        /// The explanation.
+        cause: String,
+    },
+    /// An image cannot be written without changing something else.
+    #[error("{0}: failed to set the images. Remove YAML aliases from the base configuration")]
+    Uneditable(String),
+    /// The Talos version does not have a field of the result.
+    #[error("{0}: the configuration is invalid for spec.talos.version: {1}")]
+    Rejected(String, PatchError),
+}
+
+type Result<T> = std::result::Result<T, RenderError>;
+
+/// The configuration of each TalosMachine in `objects`, by name. They contain the cluster's keys.
+///
+/// The directory `base` has the files of the join Secret: `MACHINE.yaml`, or else `ROLE.yaml`.
+pub fn render(objects: &[Value], base: &Path, env: &Env) -> Result<BTreeMap<String, String>> {
+    let clusters: Vec<TalosCluster> = of_kind(objects, "TalosCluster", serde_json::from_value)?;
+    let [cluster] = clusters.as_slice() else {
+        return Err(RenderError::Cluster);
+    };
+    let version = |text: Option<&String>, field| {
+        text.and_then(|text| text.parse::<Version>().ok())
+            .ok_or(RenderError::Version(field))
+    };
+    let talos = version(cluster.spec.talos.version.as_ref(), "spec.talos.version")?;
+    let kubernetes = cluster
+        .spec
+        .kubernetes
+        .as_ref()
+        .and_then(|spec| spec.version.as_ref());
+    let kubernetes = version(kubernetes, "spec.kubernetes.version")?;
+    let objects = in_namespace(objects, cluster.metadata.namespace.as_deref());
+    let is_own = |name: &String| cluster.metadata.name.as_ref() == Some(name);
+    let patches =
+        of_kind::<TalosConfigPatch>(&objects, "TalosConfigPatch", serde_json::from_value)?
+            .into_iter()
+            .filter(|patch| is_own(&patch.spec.cluster_ref.name))
+            .map(|patch| read_patch(patch, &objects))
+            .collect::<Result<Vec<_>>>()?;
+    let mut all = BTreeMap::new();
+    for machine in of_kind::<TalosMachine>(&objects, "TalosMachine", serde_json::from_value)? {
+        if !is_own(&machine.spec.cluster_ref.name) || machine.spec.rejected {
+            continue;
+        }
+        let name = machine.metadata.name.clone().unwrap_or_default();
+        let installer = ichor_upgrade::installer(cluster, &machine, &talos)
+            .map_err(|_| RenderError::Installer(name.clone()))?;
+        // The record in an exported status describes another configuration than the base.
+        let machine = TalosMachine {
+            status: None,
+            ..machine
+        };
+        let text = read_base(base, &name, &machine, env)?;
+        let text = merge(text, &name, &machine, &patches, &talos)?;
+        let text = versions::set(text, machine.spec.role, &kubernetes, &installer.image)
+            .ok_or_else(|| RenderError::Uneditable(name.clone()))?;
+        validate(&text, &talos.to_string())
+            .map_err(|error| RenderError::Rejected(name.clone(), error))?;
+        all.insert(name, text);
+    }
+    if all.is_empty() {
+        return Err(RenderError::NoMachines);
+    }
+    Ok(all)
+}
+
+/// The objects that name `namespace` or none, without that field.
+fn in_namespace(objects: &[Value], namespace: Option<&str>) -> Vec<Value> {
+    let mut objects = objects.to_vec();
+    objects.retain_mut(|object| {
+        let metadata = object.get_mut("metadata").and_then(Value::as_object_mut);
+        let own = metadata.and_then(|metadata| metadata.remove("namespace"));
+        own.zip(namespace)
+            .is_none_or(|(own, namespace)| own == namespace)
+    });
+    objects
+}
+
+fn of_kind<T>(
+    objects: &[Value],
+    kind: &str,
+    decode: fn(Value) -> serde_json::Result<T>,
+) -> Result<Vec<T>> {
+    let (mut all, mut names) = (Vec::new(), Vec::new());
+    for object in objects.iter().filter(|object| object["kind"] == kind) {
+        let name = object["metadata"]["name"].as_str().unwrap_or_default();
+        let title = format!("{kind} {name}");
+        if names.contains(&name) {
+            return Err(RenderError::Duplicate(title));
+        }
+        names.push(name);
+        // A machine's name becomes a file name.
+        let is_name = name.starts_with(|c: char| c.is_ascii_alphanumeric())
+            && name
+                .chars()
+                .all(|c| c.is_ascii_alphanumeric() || "-.".contains(c));
+        all.push(
+            decode(object.clone())
+                .ok()
+                .filter(|_| is_name)
+                .ok_or(RenderError::Invalid(title))?,
+        );
+    }
+    Ok(all)
+}
+
+fn read_patch(mut patch: TalosConfigPatch, objects: &[Value]) -> Result<Said> {
+    let name = patch.metadata.name.clone().unwrap_or_default();
+    let target = &patch.spec.target;
+    let targets = [
+        target.role.is_some(),
+        target.machines.is_some(),
+        target.selector.is_some(),
+    ];
+    if targets.iter().filter(|is_set| **is_set).count() != 1 {
+        return Err(RenderError::Invalid(format!("TalosConfigPatch {name}")));
+    }
+    // Guards protect running machines, and a base is not one.
+    patch.spec.allow = guarded_paths().map(str::to_owned).collect();
+    let said = match &patch.spec.patch_from {
+        Some(source) => {
+            let reference = &source.secret_key_ref;
+            let text = secret(objects, &reference.name, &reference.key)
+                .ok_or_else(|| RenderError::Secret(name.clone()))?;
+            Said {
+                entries: secrets(&text, &InMemory),
+                patch,
+            }
+        }
+        None => Said::by(patch),
+    };
+    match said.entries {
+        Ok(_) => Ok(said),
+        Err(error) => Err(RenderError::Patch(name, error)),
+    }
+}
+
+fn secret(objects: &[Value], name: &str, key: &str) -> Option<String> {
+    let secret = objects.iter().find(|object| {
+        object["kind"] == "Secret" && object["metadata"]["name"] == name && object["sops"].is_null()
+    })?;
+    match secret["stringData"][key].as_str() {
+        Some(text) => Some(text.to_owned()),
+        None => ichor_text::decode(&STANDARD.decode(secret["data"][key].as_str()?).ok()?),
+    }
+}
+
+fn read_base(directory: &Path, name: &str, machine: &TalosMachine, env: &Env) -> Result<String> {
+    let mut path = directory.join(format!("{name}.yaml"));
+    if !path.exists() {
+        path = directory.join(format!("{}.yaml", machine.spec.role.as_str()));
+    }
+    let checked = files::read(&path, env).and_then(|text| {
+        if identity::role(&yaml::parse(&text.content)?) == Some(machine.spec.role) {
+            Ok(text.content)
+        } else {
+            Err(Problem::Expected(
+                "a complete configuration whose machine.type is the role of the TalosMachine",
+            ))
+        }
+    });
+    checked.map_err(|problem| RenderError::Base(path, Box::new(problem)))
+}
+
+fn merge(
+    base: String,
+    name: &str,
+    machine: &TalosMachine,
+    patches: &[Said],
+    talos: &Version,
+) -> Result<String> {
+    let talos = talos.to_string();
+    let context = Context {
+        talos_version: Some(&talos),
+        seal: Some(&InMemory),
+        ..Context::new(patches, machine)
+    };
+    let plan = merge_all(&context, &[], &wanted(patches, machine), &base)
+        .map_err(|error| RenderError::Merge(name.to_owned(), error))?;
+    match plan.held.into_iter().next() {
+        Some(held) => Err(RenderError::Held {
+            machine: name.to_owned(),
+            setting: title(&held.map, &held.key),
+            cause: held.message,
+        }),
+        None => Ok(plan.text.unwrap_or(base)),
+    }
+}
