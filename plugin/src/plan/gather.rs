@@ -60,7 +60,7 @@ impl Snapshot {
             cluster: cluster?,
             machines: machines?,
             operations: match operations {
-                Err(error) if error.is_forbidden() => Vec::new(),
+                Err(error) if error.is_forbidden() || error.is_undefined() => Vec::new(),
                 listed => listed?,
             },
             lock: lock?,
