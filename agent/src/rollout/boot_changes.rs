@@ -48,6 +48,21 @@ pub fn allows_downtime(subject: Subject<'_>) -> bool {
     subject.operation.is_automatic() && subject.cluster.is_some_and(|c| c.rollout().allow_downtime)
 }
 
+/// Whether `machine` has boot-time changes while a reboot waits for some to be staged.
+pub fn awaits_staging(ctx: &Context, machine: &TalosMachine) -> bool {
+    let is_staging = |operation: &TalosOperation| {
+        let mut entries = entries(operation).iter();
+        let staging = ichor_api::reason::Reason::Staging.as_str();
+        !operation.phase().is_over() && entries.any(|entry| entry.reason == staging)
+    };
+    let namespace = machine.namespace().unwrap_or_default();
+    machine.waits_for_boot()
+        && ctx
+            .watched_operations(&namespace, &machine.spec.cluster_ref.name)
+            .iter()
+            .any(|operation| is_staging(operation))
+}
+
 /// What the reboot of a machine waits for so that the boot applies its pending changes. The caller
 /// must not hold the lock meanwhile. The wait is bounded, because the reboot may be the very thing
 /// that unblocks the configuration, unless the machine would boot with a value that has failed.

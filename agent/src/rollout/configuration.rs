@@ -84,6 +84,7 @@ fn is_due(ctx: &Context, machine: &TalosMachine) -> Due {
     if is_in_progress(machine)
         || recorded.iter().any(|own| own.boot_id.is_some())
         || boot::is_reverting(machine)
+        || super::boot_changes::awaits_staging(ctx, machine)
         || is_resumed(machine)
         || configure::is_trial_resumed(machine)
         || overwritten(machine).is_some()

@@ -108,6 +108,11 @@ impl Order for CanaryFirst {
         checked.err().map(|refusal| refusal.message)
     }
 
+    fn stages_first(&self, ctx: &Context, cluster: &TalosCluster, machine: &TalosMachine) -> bool {
+        super::boot_changes::awaits_staging(ctx, machine)
+            && super::gates::schedule(cluster, crate::runtime::time::now()).is_err()
+    }
+
     async fn request_revert(
         &self,
         ctx: &Context,

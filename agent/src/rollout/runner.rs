@@ -250,7 +250,7 @@ impl<'c> Runner<'c> {
             |status| {
                 // A machine that has finished since the proposal is no longer in the way.
                 let phases = |machines: &[OperationMachine]| {
-                    Vec::from_iter(machines.iter().map(|m| m.phase))
+                    machines.iter().map(|m| m.phase).collect::<Vec<_>>()
                 };
                 let is_current = phases(&status.machines) == phases(entries(operation));
                 let refusal = proposal.refusal.as_ref().filter(|_| is_current);

@@ -36,7 +36,11 @@ struct Waiter {
 
 impl Waiter {
     fn describe(&self) -> String {
-        format!("the {} of {}", self.operation.purpose, self.subject())
+        let purpose = match self.operation.purpose.as_str() {
+            "configure" => "configuration",
+            purpose => purpose,
+        };
+        format!("the {purpose} of {}", self.subject())
     }
 
     fn subject(&self) -> String {

@@ -3,7 +3,9 @@
 use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::{TalosMachine, TalosOperation};
 
-use crate::{boot, on_record, risk::risk};
+use crate::record::read_record;
+use crate::wanted::{current, withhold};
+use crate::{Effect, Wanted, boot, changes, on_record, risk::risk};
 
 /// Whether the entry is on trial or is restarting a service. A staged entry is neither.
 pub fn is_disruptive(own: &ConfigurationEntry) -> bool {
@@ -30,4 +32,24 @@ pub fn disrupted<'m>(
         )
     };
     machines.into_iter().filter(is_disrupted).collect()
+}
+
+/// `wanted` without the new changes that need a trial or restart a service. Those are normally sent
+/// before a boot-time change is staged.
+pub fn without_restarts(wanted: &Wanted, machine: &TalosMachine) -> Wanted {
+    let (mut rest, recorded) = (wanted.clone(), read_record(on_record(machine)));
+    for change in changes(wanted, on_record(machine)) {
+        let entry = &change.0;
+        let risk = risk(&entry.map, &entry.key, None);
+        let is_new = recorded
+            .get(entry)
+            .is_none_or(|own| own.state == EntryState::Applied);
+        if is_new
+            && (risk.class.effect() == Effect::Tried || risk.restarts)
+            && !boot::contains(machine.pending_boot_changes(), &change)
+        {
+            withhold(&mut rest, entry, &recorded, current);
+        }
+    }
+    rest
 }

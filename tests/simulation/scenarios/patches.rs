@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::{closed_window, scenario};
-use crate::api::resources::{MACHINE, NODE, OPERATION};
+use crate::api::resources::{MACHINE, NODE, OPERATION, PATCH};
 use crate::cases::procedures::{Request, reboot, remove};
 use crate::clock;
 use crate::world::Topology::{AllPurpose, Dedicated};
@@ -150,5 +150,51 @@ fn trial_is_not_sent_if_a_peer_is_cordoned_just_before_the_call() {
         world.types("kubectl uncordon cp-2").await;
         world.settle().await;
         assert_eq!(world.trials(), ["cp-1"]);
+    });
+}
+
+#[test]
+fn pending_reboot_stages_its_changes_while_the_window_holds_a_trial() {
+    scenario(Dedicated, async |world| {
+        Request::ManualBootPatch.make(world, "proxy").await;
+        world
+            .machine_with("worker-3", "ConfigApplied", "RebootPending")
+            .await;
+        world.edit_cluster(json!({"rollout": closed_window()}));
+        Request::KubeletPatch.make(world, "pods").await;
+        clock::minutes(1).await;
+        world.types("kubectl ichor reboot --pending -w").await;
+        for name in ["worker-1", "worker-2", "worker-3"] {
+            assert!(world.booted_config(name).contains("BOOT_proxy"));
+        }
+        assert_eq!(world.trials(), [""; 0]);
+        world.edit_cluster(json!({"rollout": {"windows": null}}));
+        world.settle().await;
+    });
+}
+
+#[test]
+fn requested_reboot_boots_the_corrected_value_while_a_pause_holds_a_trial() {
+    scenario(Dedicated, async |world| {
+        let patch = |value| json!({"machine": {"env": {"BOOT_proxy": value}}});
+        world.create_patch("proxy", "worker-1", &patch("wrong"));
+        world
+            .machine_with("worker-1", "ConfigApplied", "RebootPending")
+            .await;
+        world.edit_cluster(json!({"rollout": {"paused": true}}));
+        world.edit(
+            PATCH,
+            "proxy",
+            json!({"spec": {"patch": patch("right").to_string()}}),
+        );
+        Request::KubeletPatch.make(world, "pods").await;
+        clock::minutes(1).await;
+        world.types("kubectl ichor reboot worker-1 -w").await;
+        assert!(
+            world
+                .booted_config("worker-1")
+                .contains("BOOT_proxy: right")
+        );
+        assert_eq!(world.trials(), [""; 0]);
     });
 }

@@ -35,6 +35,10 @@ pub trait Order: Sync {
         all: &[&TalosMachine],
     ) -> Option<String>;
 
+    /// Whether a reboot waits for `machine` to stage its changes, while a pause or a maintenance
+    /// window holds the restarts that would come first.
+    fn stages_first(&self, ctx: &Context, cluster: &TalosCluster, machine: &TalosMachine) -> bool;
+
     /// Requests the reboot that activates the staged revert of the failed boot `boot_id`.
     async fn request_revert(
         &self,

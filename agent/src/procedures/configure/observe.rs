@@ -1,11 +1,13 @@
 //! Reads the state of one machine, its cluster and its patches for one configuration step.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosConfigPatch, TalosMachine};
 use ichor_k8s::reader::ReadError;
 use ichor_machine_config::boot::{self, Reboots};
+use ichor_machine_config::disruption::without_restarts;
 use ichor_machine_config::{Said, on_record};
 use ichor_rules::taken_back::with_taken_back;
 use kube::core::PartialObjectMeta;
@@ -60,7 +62,12 @@ pub(super) async fn observe(
     kind?;
     let patches = ctx.patches().ok_or(PassError::Gone)?;
     let others: Vec<&TalosMachine> = machines.iter().collect();
-    let wanted = ichor_machine_config::due(&patches, &machine, &others);
+    let due = ichor_machine_config::due(&patches, &machine, &others);
+    let wanted = if order.stages_first(ctx, &cluster, &machine) {
+        Cow::Owned(without_restarts(&due, &machine))
+    } else {
+        Cow::Borrowed(&due)
+    };
 
     let recorded = without_waived_conflicts(&machine, &wanted);
     let changes = outstanding(&wanted, &recorded, &machine);
@@ -68,7 +75,7 @@ pub(super) async fn observe(
 
     let state = &mut *run.state;
     let settle = settle_time(&ctx.settings, key, &cluster, &patches);
-    let settles_in = settle.saturating_sub(unchanged_for(state, &wanted, ctx.clock.now()));
+    let settles_in = settle.saturating_sub(unchanged_for(state, &due, ctx.clock.now()));
     // Pending and staged changes had settled when they were recorded.
     let settled =
         settles_in.is_zero() || is_reverting || (changes.is_empty() && machine.waits_for_boot());
@@ -158,7 +165,7 @@ pub(super) async fn observe(
         machine,
         all: &others,
         patches: &patches,
-        wanted,
+        wanted: due,
         recorded,
         changes,
         settle,

@@ -56,7 +56,7 @@ async fn a_finished_machine_ends_the_pauses_of_the_others() {
         let task = runner.tasks.spawn(async move { Ok(outcome) });
         runner.running.insert(task.id(), name.to_owned());
         end_task(&mut runner).await;
-        assert_eq!(Vec::from_iter(runner.due.keys()), [name]);
+        assert_eq!(runner.due.keys().collect::<Vec<_>>(), [name]);
     }
 }
 
