@@ -76,8 +76,8 @@ pub struct Safeguards<'a> {
     pub requester: &'a str,
     /// Whether a removal also looks for a duplicate TalosCluster that is not reported yet.
     pub lists_clusters: bool,
-    /// Whether this is the final check before a call.
-    pub is_final: bool,
+    /// Whether `Alone` must not use the cache, as in the final check before a call.
+    pub reads_directly: bool,
 }
 
 impl<'a> Safeguards<'a> {
@@ -99,7 +99,7 @@ impl<'a> Safeguards<'a> {
             waits_for_others: false,
             requester: "",
             lists_clusters: false,
-            is_final: false,
+            reads_directly: false,
         }
     }
 
@@ -214,7 +214,7 @@ impl<'a> Safeguards<'a> {
                 workers,
             )
         };
-        if self.is_final {
+        if self.reads_directly {
             let machines = ctx.reader.machines_of(namespace, name).await?;
             let operations = activity::operations(ctx, namespace, name).await?;
             return Ok(check(

@@ -25,8 +25,7 @@ impl<'a> From<Option<&'a Checked>> for Clearance<'a> {
     }
 }
 
-/// Gives up the lock if another machine is disrupted. The earlier passes read that from the cache, and
-/// would repeat their decision for as long as the cache lags.
+/// Gives up the lock if another machine is disrupted. The earlier passes read that from the cache.
 pub(super) fn is_alone(clearance: Clearance<'_>) -> Result<(), Unsent> {
     match clearance {
         Clearance::Checked(checked)

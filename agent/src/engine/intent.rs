@@ -71,6 +71,8 @@ pub struct IntentLog {
     pub accepted: Option<String>,
     /// How many consecutive permits expired before their call was sent.
     pub(super) stale_permits: u32,
+    /// The last final check found a disrupted machine that the earlier passes had missed.
+    pub(super) cache_lags: bool,
 }
 
 impl IntentLog {

@@ -199,6 +199,7 @@ async fn fenced<R: Request>(
     let written = R::machine(&now).unwrap_or(&written);
     let restored = restored.map_err(|hold| Unsent::Refused(hold.reason(), hold.to_string()));
     let clearance = R::clearance(before, &now);
+    run.intents.cache_lags = is_alone(clearance).is_err();
     let admitted = |ready| admit(step, written, clearance).map(|()| ready);
     let ready = match restored
         .and(is_alone(clearance))

@@ -40,7 +40,7 @@ pub struct Run<S> {
     /// Whether the current pass has asked for the lock, and has to wait for it.
     pub(super) is_waiting: bool,
     /// Whether the current observation is the final check before a call.
-    pub is_final: bool,
+    pub(super) is_final: bool,
 }
 
 /// What a waiting procedure does with the lock.
@@ -115,6 +115,11 @@ impl<S: Send + Sync> Run<S> {
             is_waiting: false,
             is_final: false,
         }
+    }
+
+    /// Whether the safety checks must not use the cache.
+    pub fn reads_directly(&self) -> bool {
+        self.is_final || self.intents.cache_lags
     }
 
     /// Takes the cluster lock. `completes`: the operation may run while the cluster is transitioning.

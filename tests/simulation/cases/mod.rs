@@ -187,12 +187,15 @@ fn enumerate() -> Vec<Case> {
     let phases = in_parallel(&plain, |case| case.run().phases);
     let mut cases = plain.clone();
     for (case, mut phases) in plain.iter().zip(phases) {
-        // A machine verifies a boot-time change meanwhile, so timing decides whether this wait shows.
+        // A machine stages and verifies a boot-time change meanwhile, so timing decides whether these
+        // waits show. Only a sole control plane always stages during its reboot.
         if matches!(
             case.procedure,
             Request::BootPatch | Request::ManualBootPatch
         ) {
-            phases.retain(|phase| phase != "AwaitingDaemonSets");
+            let is_single = case.topology == Topology::Single;
+            phases
+                .retain(|phase| phase != "AwaitingDaemonSets" && (phase != "Staging" || is_single));
         }
         for phase in [START.to_owned()].into_iter().chain(phases) {
             let fitting = Disturbance::all()

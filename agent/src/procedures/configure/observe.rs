@@ -189,7 +189,7 @@ pub(super) async fn observe(
         snapshot.gate = order.holds_restart(ctx, &cluster, machine, &others).await;
     }
     if is_sending_restart || (begins_restart && snapshot.gate.is_none()) {
-        let check = check_safeguards(ctx, &cluster, machine, &machines, run.is_final);
+        let check = check_safeguards(ctx, &cluster, machine, &machines, run.reads_directly());
         let checked = Box::pin(check).await?;
         snapshot.gate = snapshot
             .gate
@@ -211,7 +211,7 @@ async fn check_safeguards(
     cluster: &TalosCluster,
     machine: &TalosMachine,
     machines: &FreshMachines,
-    is_final: bool,
+    reads_directly: bool,
 ) -> Result<Checked, PassError> {
     let mut leaving = Vec::new();
     if machine.is_control_plane()
@@ -232,7 +232,7 @@ async fn check_safeguards(
     }
     let safeguards = Safeguards {
         waits_for_others: true,
-        is_final,
+        reads_directly,
         ..Safeguards::of_restart(cluster, machine, machines, &leaving)
     };
     safeguards.check(ctx, Disruption::Restart).await

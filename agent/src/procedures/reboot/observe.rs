@@ -393,7 +393,7 @@ async fn probe(
                 && snapshot.node_ready != Some(false),
             requester: &run.operation.uid,
             lists_clusters: false,
-            is_final: run.is_final,
+            reads_directly: run.reads_directly(),
         };
         let disruption = if repairs_sole_voter {
             Disruption::RepairSoleVoter

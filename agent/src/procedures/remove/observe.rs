@@ -193,7 +193,7 @@ pub(super) async fn observe(
                 requester: &key.uid,
                 // The final check before a call also appears to have no lock.
                 lists_clusters: !run.lock.is_held(),
-                is_final: run.is_final,
+                reads_directly: run.reads_directly(),
             };
             Some(Box::pin(safeguards.check(ctx, Disruption::Remove)).await?)
         }

@@ -42,10 +42,8 @@ struct Upgrade<'a> {
     version: Version,
     /// Control planes first.
     machines: Vec<TalosMachine>,
-    /// The control planes that are being removed, and whose API servers may still run.
-    leaving: Vec<TalosMachine>,
-    /// Whether any machine is being removed. Its Node exists until the removal ends.
-    has_removals: bool,
+    /// The machines that are being removed. Their Nodes exist until the removal ends.
+    removed: Vec<TalosMachine>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -102,10 +100,9 @@ pub async fn advance(
                 cluster,
                 version,
                 machines,
-                has_removals: all.iter().any(TalosMachine::is_being_deleted),
-                leaving: all
+                removed: all
                     .iter()
-                    .filter(|m| m.is_control_plane() && membership(m) == Membership::Leaving)
+                    .filter(|m| m.is_being_deleted())
                     .cloned()
                     .collect(),
             };
@@ -248,7 +245,9 @@ impl Upgrade<'_> {
                 .and_then(|s| s.api_server_version.as_deref());
             !is_current(version.unwrap_or(from))
         };
-        if let Some(machine) = self.leaving.iter().find(is_outdated) {
+        let may_serve =
+            |m: &&TalosMachine| m.is_control_plane() && membership(m) == Membership::Leaving;
+        if let Some(machine) = self.removed.iter().filter(may_serve).find(is_outdated) {
             let message = format!(
                 "waiting for the removal of control plane {}, because every API server must run {} before any other component",
                 machine.name_any(),

@@ -2,8 +2,9 @@
 
 use std::time::{Duration, Instant};
 
+use ichor_api::cluster::Reboots;
 use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason};
-use ichor_api::{ConditionStatus, TalosMachine};
+use ichor_api::{ConditionStatus, TalosCluster, TalosMachine};
 use ichor_machine_config::wanted;
 use ichor_text::printable;
 
@@ -51,7 +52,16 @@ pub async fn wait(
             ));
             return Ok(());
         }
-        if !is_transient || started.elapsed() > TIMEOUT {
+        let reason = machine.condition(CONFIG_APPLIED).map(|c| c.reason.as_str());
+        let reboots_automatically = reason == Some(ConfigurationReason::RebootPending.as_str())
+            && has_automatic_reboots(session, &machine).await?;
+        if reboots_automatically && kept.is_none() {
+            io.note(&format!(
+                "The agent reboots {name} to apply its remaining patches."
+            ));
+            return Ok(());
+        }
+        if !(is_transient || reboots_automatically) || started.elapsed() > TIMEOUT {
             let (result, then) = match kept {
                 Some(old) => (
                     format!("{old} was not removed because its replacement {name}"),
@@ -72,7 +82,14 @@ pub async fn wait(
     }
 }
 
-/// Whether the patches of `new` may be waiting for `old` to leave. The agent changes nothing during a
+async fn has_automatic_reboots(session: &Session, machine: &TalosMachine) -> Result<bool, Error> {
+    let (reader, name) = (session.reader(), &machine.spec.cluster_ref.name);
+    let cluster = reader.get::<TalosCluster>(&session.namespace, name).await?;
+    let configuration = cluster.and_then(|cluster| cluster.spec.configuration);
+    Ok(configuration.is_some_and(|c| c.reboots == Reboots::Automatic))
+}
+
+/// Whether the patches of `new` may be waiting for `old` to leave. The agent restarts nothing during a
 /// control plane membership change, and an unhealthy worker counts against `maxUnavailable`.
 fn needs_removal(new: &TalosMachine, old: &TalosMachine) -> bool {
     use ConfigurationReason::{NeedsUpgrade, RebootPending, Waiting};

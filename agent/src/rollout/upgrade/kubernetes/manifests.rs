@@ -62,7 +62,7 @@ impl Upgrade<'_> {
             minutes(settings.configuration_boot)
         );
         // A DaemonSet cannot finish while a machine is down that was skipped or is being removed.
-        if self.included().count() < self.machines.len() || self.has_removals {
+        if self.included().count() < self.machines.len() || !self.removed.is_empty() {
             return self.complete(applied.unapplied, Some(problem)).await;
         }
         let message =

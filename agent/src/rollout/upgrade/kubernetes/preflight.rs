@@ -156,7 +156,7 @@ impl Upgrade<'_> {
                 && self
                     .machines
                     .iter()
-                    .chain(&self.leaving)
+                    .chain(&self.removed)
                     .all(|m| m.identity().node_name != node.metadata.name)
         });
         unmanaged.map_or(Ok(()), |node| {
