@@ -33,7 +33,7 @@ use serde_json::Value;
 use crate::manifests::Imported;
 use crate::problem::Problem;
 use crate::project::Project;
-pub use crate::render::{RenderError, render};
+pub use crate::render::{RenderError, Rendered, render};
 
 /// The highest `spec.priority` that the API accepts.
 const MAX_PRIORITY: i32 = 1000;
@@ -142,7 +142,7 @@ pub fn convert<'a>(
         .map(str::to_owned)
         .or_else(|| project.cluster.as_deref().map(naming::cluster))
         .ok_or(Error::NoCluster)?;
-    let mut machines = naming::machines(&project);
+    let mut machines = naming::machines(&mut project, options.rename);
     for (host, machine) in options.rename {
         if !project.hosts.contains(host) {
             return Err(Error::UnknownHost(host.clone()));

@@ -147,12 +147,18 @@ fn accept(
         project.leave_with(&image, KUBERNETES_IMAGES);
     }
     let entries = entries.without_images(None);
-    let text = patch(&entries, MachineRole::ControlPlane).unwrap_or_default();
-    if placeholders::check(project, source, &yaml::parse(&text).unwrap_or_default()) {
-        entries
-    } else {
-        Entries::default()
+    let mut accepted = entries.clone();
+    for entry in entries.keys() {
+        let mut one = entries.clone();
+        one.retain(|other| other == entry);
+        let text = patch(&one, MachineRole::ControlPlane).unwrap_or_default();
+        let parsed = yaml::parse(&text).unwrap_or_default();
+        if !placeholders::check(project, source, &entry.title(), &parsed) {
+            project.may_lack_rules |= entry.map == FIREWALL_RULE;
+            accepted.retain(|other| other != entry);
+        }
     }
+    accepted
 }
 
 /// `spec.target`, and the end of the object's name.
@@ -223,7 +229,7 @@ fn split(
             (Sensitivity::Secret, _)
             | (_, Sensitivity::Secret)
             | (Sensitivity::Possible, Sensitivity::Possible) => true,
-            (Sensitivity::Possible, _) => mentions_credentials(&text),
+            (Sensitivity::Possible, _) | (_, Sensitivity::Possible) => mentions_credentials(&text),
             _ => false,
         }
     };
@@ -249,7 +255,7 @@ fn split(
     parts
 }
 
-/// Whether free text, such as a file or a manifest, appears to contain credentials.
+/// Whether a setting has a word that usually accompanies credentials.
 fn mentions_credentials(text: &str) -> bool {
     let text = text.to_lowercase();
     [

@@ -58,8 +58,11 @@ pub fn describe(documents: &[Node]) -> String {
 }
 
 /// The TalosMachine of each host. `init` names it after the Node, and Talos names the Node after
-/// the host name. A host that is known only by an address or a UUID has none.
-pub fn machines(project: &Project<'_>) -> BTreeMap<String, String> {
+/// the host name. The caller applies `rename`, whose hosts get no warning.
+pub fn machines(
+    project: &mut Project<'_>,
+    rename: &[(String, String)],
+) -> BTreeMap<String, String> {
     let mut documents = project
         .sources
         .iter()
@@ -68,30 +71,56 @@ pub fn machines(project: &Project<'_>) -> BTreeMap<String, String> {
         document.at("machine.kubelet.registerWithFQDN").is_true()
             || document.at("registerWithFQDN").is_true()
     });
-    let names = project.hosts.iter().filter_map(|host| {
+    let mut names = BTreeMap::new();
+    for host in &project.hosts {
         let own = project.sources.iter().filter(
             |source| matches!(&source.scope, Scope::Hosts(_, hosts) if hosts.contains(host)),
         );
-        let configured = own
-            .flat_map(|source| &source.content.documents)
-            .rev()
-            .find_map(|document| {
-                let path = if identity(document).0 == "HostnameConfig" {
-                    "hostname"
-                } else {
-                    "machine.network.hostname"
-                };
-                document.at(path).text()
-            });
-        let is_id = host.parse::<std::net::IpAddr>().is_ok()
-            || host.split('-').map(str::len).eq([8, 4, 4, 4, 12]);
-        let name = configured.or((!is_id).then_some(host.as_str()))?;
+        let own: Vec<&Node> = own.flat_map(|source| &source.content.documents).collect();
+        let configured = own.iter().copied().rev().find_map(|document| {
+            let path = if identity(document).0 == "HostnameConfig" {
+                "hostname"
+            } else {
+                "machine.network.hostname"
+            };
+            document.at(path).text()
+        });
+        let presumed = presumed_name(project, host);
+        let Some(name) = configured.or(presumed) else {
+            continue;
+        };
+        // The cluster's name could also be a part of the host name.
+        let is_guess = configured.is_none() && name != host.as_str();
         let name = if keeps_domain {
             name
         } else {
-            name.split('.').next()?
+            name.split('.').next().unwrap_or(name)
         };
-        Some((host.clone(), name.to_lowercase().replace('_', "-")))
-    });
-    names.collect()
+        let name = name.to_lowercase().replace('_', "-");
+        if is_guess && !own.is_empty() && !rename.iter().any(|(other, _)| other == host) {
+            project.warnings.insert(format!(
+                "the patches of {host} target TalosMachine {name}, because the file sets no host name and is named like CLUSTER-HOST.yaml. If the machine has another name, add --rename {host}=MACHINE."
+            ));
+        }
+        names.insert(host.clone(), name);
+    }
+    names
+}
+
+/// The host name of a host that configures none. An address, a UUID or a file's role is not one.
+fn presumed_name<'a>(project: &Project<'_>, host: &'a str) -> Option<&'a str> {
+    let mut name = host;
+    if project.file_hosts.contains(host) {
+        // talhelper writes CLUSTER-HOST.yaml.
+        let cluster = project.cluster.as_deref().unwrap_or_default();
+        name = host
+            .strip_prefix(format!("{cluster}-").as_str())
+            .unwrap_or(host);
+        if ["", "controlplane", "control-plane", "worker", "stdin"].contains(&name) {
+            return None;
+        }
+    }
+    let is_id = name.parse::<std::net::IpAddr>().is_ok()
+        || name.split('-').map(str::len).eq([8, 4, 4, 4, 12]);
+    (!is_id).then_some(name)
 }

@@ -90,8 +90,8 @@ fn find(node: &Node, path: &str, found: &mut Vec<(String, Placeholder)>) {
     }
 }
 
-/// Reports the placeholders in `documents`. Returns whether the patch can be imported.
-pub fn check(project: &mut Project<'_>, source: &Source, documents: &[Node]) -> bool {
+/// Reports the placeholders in `documents`, which set the entry `title`. Returns whether it can be imported.
+pub fn check(project: &mut Project<'_>, source: &Source, title: &str, documents: &[Node]) -> bool {
     let mut found = Vec::new();
     for document in documents {
         find(document, document.at("kind").string(), &mut found);
@@ -118,7 +118,11 @@ pub fn check(project: &mut Project<'_>, source: &Source, documents: &[Node]) -> 
                 project.warnings.insert(format!("{place} {warning}"));
             }
             Err(problem) => {
-                project.omit_whole(place, problem);
+                if path == title {
+                    project.omit(place, problem);
+                } else {
+                    project.omit(format!("{}: {title} (at {path})", source.origin), problem);
+                }
                 is_usable = false;
             }
         }

@@ -93,6 +93,8 @@ pub struct Project<'a> {
     pub sources: Vec<Source>,
     /// The machines that the input lists.
     pub hosts: BTreeSet<String>,
+    /// The names of the files of `--rendered` that do not name their node.
+    pub file_hosts: BTreeSet<String>,
     /// False if the input lists all machines, and none is a worker.
     pub has_workers: bool,
     /// What could not be imported, with the reason. This makes the import partial.
@@ -114,6 +116,7 @@ impl<'a> Project<'a> {
             cluster: None,
             sources: Vec::new(),
             hosts: BTreeSet::new(),
+            file_hosts: BTreeSet::new(),
             has_workers: true,
             omitted: BTreeSet::new(),
             may_lack_rules: false,

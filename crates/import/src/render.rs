@@ -2,12 +2,12 @@
 
 mod versions;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine};
+use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, names::GROUP};
 use ichor_machine_config::patch_text::PatchError;
 use ichor_machine_config::{
     Context, PlanError, Said, guarded_paths, merge_all, secrets, title, validate, wanted, yaml,
@@ -19,6 +19,21 @@ use crate::problem::Problem;
 use crate::verify::InMemory;
 use crate::{Env, files, identity};
 
+const KINDS: [&str; 4] = [
+    "TalosCluster",
+    "TalosConfigPatch",
+    "TalosMachine",
+    "TalosOperation",
+];
+
+/// The result of rendering.
+pub struct Rendered {
+    /// The configuration of each TalosMachine, by name. They contain the cluster's keys.
+    pub configurations: BTreeMap<String, String>,
+    /// The TalosConfigPatches that target none of these machines.
+    pub unused: BTreeSet<String>,
+}
+
 /// Why nothing was rendered. No message quotes a value, but names may contain unprintable characters.
 #[derive(Debug, thiserror::Error)]
 pub enum RenderError {
@@ -28,6 +43,14 @@ pub enum RenderError {
     /// The manifests repeat an object.
     #[error("{0} is defined twice")]
     Duplicate(String),
+    /// An object of Ichor's API group has an unknown kind.
+    #[error("{0} has a kind that Ichor does not define. Set kind to one of: {kinds}", kinds = KINDS.join(", "))]
+    UnknownKind(String),
+    /// Patches belong to another cluster or namespace.
+    #[error(
+        "the {0} of these TalosConfigPatches does not match the TalosCluster: {1}. Correct the field, or remove them from the input"
+    )]
+    Foreign(&'static str, String),
     /// The manifests have no TalosCluster, or several.
     #[error("the manifests must contain exactly one TalosCluster")]
     Cluster,
@@ -76,10 +99,11 @@ pub enum RenderError {
 
 type Result<T> = std::result::Result<T, RenderError>;
 
-/// The configuration of each TalosMachine in `objects`, by name. They contain the cluster's keys.
+/// Renders the configuration of each TalosMachine in `objects`.
 ///
 /// The directory `base` has the files of the join Secret: `MACHINE.yaml`, or else `ROLE.yaml`.
-pub fn render(objects: &[Value], base: &Path, env: &Env) -> Result<BTreeMap<String, String>> {
+pub fn render(objects: &[Value], base: &Path, env: &Env) -> Result<Rendered> {
+    check_kinds(objects)?;
     let clusters: Vec<TalosCluster> = of_kind(objects, "TalosCluster", serde_json::from_value)?;
     let [cluster] = clusters.as_slice() else {
         return Err(RenderError::Cluster);
@@ -95,14 +119,21 @@ pub fn render(objects: &[Value], base: &Path, env: &Env) -> Result<BTreeMap<Stri
         .as_ref()
         .and_then(|spec| spec.version.as_ref());
     let kubernetes = version(kubernetes, "spec.kubernetes.version")?;
-    let objects = in_namespace(objects, cluster.metadata.namespace.as_deref());
+    let namespace = cluster.metadata.namespace.as_deref();
+    check_patches(objects, "metadata.namespace", namespace)?;
+    check_patches(
+        objects,
+        "spec.clusterRef.name",
+        cluster.metadata.name.as_deref(),
+    )?;
+    let objects = in_namespace(objects, namespace);
     let is_own = |name: &String| cluster.metadata.name.as_ref() == Some(name);
     let patches =
         of_kind::<TalosConfigPatch>(&objects, "TalosConfigPatch", serde_json::from_value)?
             .into_iter()
-            .filter(|patch| is_own(&patch.spec.cluster_ref.name))
             .map(|patch| read_patch(patch, &objects))
             .collect::<Result<Vec<_>>>()?;
+    let mut unused: Vec<&Said> = patches.iter().collect();
     let mut all = BTreeMap::new();
     for machine in of_kind::<TalosMachine>(&objects, "TalosMachine", serde_json::from_value)? {
         if !is_own(&machine.spec.cluster_ref.name) || machine.spec.rejected {
@@ -116,6 +147,7 @@ pub fn render(objects: &[Value], base: &Path, env: &Env) -> Result<BTreeMap<Stri
             status: None,
             ..machine
         };
+        unused.retain(|said| !said.reaches(&machine));
         let text = read_base(base, &name, &machine, env)?;
         let text = merge(text, &name, &machine, &patches, &talos)?;
         let text = versions::set(text, machine.spec.role, &kubernetes, &installer.image)
@@ -127,7 +159,50 @@ pub fn render(objects: &[Value], base: &Path, env: &Env) -> Result<BTreeMap<Stri
     if all.is_empty() {
         return Err(RenderError::NoMachines);
     }
-    Ok(all)
+    Ok(Rendered {
+        configurations: all,
+        unused: unused
+            .iter()
+            .filter_map(|said| said.patch.metadata.name.clone())
+            .collect(),
+    })
+}
+
+fn name_of(object: &Value) -> &str {
+    object["metadata"]["name"].as_str().unwrap_or_default()
+}
+
+/// Refuses a misspelled kind, which could be a patch.
+fn check_kinds(objects: &[Value]) -> Result<()> {
+    for object in objects {
+        let api_version = object["apiVersion"].as_str().unwrap_or_default();
+        let kind = object["kind"].as_str().unwrap_or_default();
+        if api_version.split('/').next() == Some(GROUP) && !KINDS.contains(&kind) {
+            let title = format!("{kind} {}", name_of(object));
+            return Err(RenderError::UnknownKind(title.trim().to_owned()));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses the patches that set `field` to another value than `expected`, if there is one.
+fn check_patches(objects: &[Value], field: &'static str, expected: Option<&str>) -> Result<()> {
+    let pointer = format!("/{}", field.replace('.', "/"));
+    let mut foreign = Vec::new();
+    for object in objects {
+        let own = object.pointer(&pointer).filter(|own| !own.is_null());
+        let differs = own
+            .zip(expected)
+            .is_some_and(|(own, expected)| own.as_str() != Some(expected));
+        if object["kind"] == "TalosConfigPatch" && differs {
+            foreign.push(name_of(object));
+        }
+    }
+    if foreign.is_empty() {
+        Ok(())
+    } else {
+        Err(RenderError::Foreign(field, foreign.join(", ")))
+    }
 }
 
 /// The objects that name `namespace` or none, without that field.
@@ -137,7 +212,7 @@ fn in_namespace(objects: &[Value], namespace: Option<&str>) -> Vec<Value> {
         let metadata = object.get_mut("metadata").and_then(Value::as_object_mut);
         let own = metadata.and_then(|metadata| metadata.remove("namespace"));
         own.zip(namespace)
-            .is_none_or(|(own, namespace)| own == namespace)
+            .is_none_or(|(own, namespace)| own.is_null() || own == namespace)
     });
     objects
 }
@@ -149,7 +224,7 @@ fn of_kind<T>(
 ) -> Result<Vec<T>> {
     let (mut all, mut names) = (Vec::new(), Vec::new());
     for object in objects.iter().filter(|object| object["kind"] == kind) {
-        let name = object["metadata"]["name"].as_str().unwrap_or_default();
+        let name = name_of(object);
         let title = format!("{kind} {name}");
         if names.contains(&name) {
             return Err(RenderError::Duplicate(title));

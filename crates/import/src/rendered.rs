@@ -144,8 +144,7 @@ fn without_generated(
         project.variables.mark_whole(secret, Sensitivity::Secret);
     }
     let texts = documents.iter().flat_map(Node::scalars);
-    let words = texts.flat_map(|text| text.split(|c: char| !c.is_ascii_alphanumeric() && c != '+'));
-    for word in words.filter(|word| looks_random(word)) {
+    for word in texts.flat_map(random_words) {
         project.variables.mark_whole(word, Sensitivity::Possible);
     }
     defaults::subtract(&mut documents)?;
@@ -157,6 +156,23 @@ fn looks_random(text: &str) -> bool {
     text.len() >= 20
         && text.contains(|c: char| c.is_ascii_digit())
         && text.contains(char::is_alphabetic)
+}
+
+/// The parts of `text` that could be keys or tokens.
+fn random_words(text: &str) -> Vec<&str> {
+    let mut found = Vec::new();
+    for token in text.split(|c: char| !c.is_ascii_alphanumeric() && !"+/-_".contains(c)) {
+        // Base64 and UUIDs contain separators. So do paths, but those have one case and few digits.
+        let has_both_cases =
+            token.contains(char::is_uppercase) && token.contains(char::is_lowercase);
+        let digits = token.chars().filter(char::is_ascii_digit).count();
+        if has_both_cases || digits > 4 {
+            found.push(token);
+        }
+        found.extend(token.split(['/', '-', '_']));
+    }
+    found.retain(|word| looks_random(word));
+    found
 }
 
 fn settings(

@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::io::Read as _;
 use std::path::Path;
 
+use ichor_import::Rendered;
 use ichor_text::{count, decode, printable};
 use serde_json::{Value, json};
 
@@ -27,8 +28,17 @@ pub fn run(
     for path in &args.filename {
         objects.extend(read(path, io)?);
     }
-    let configurations = ichor_import::render(&objects, &args.base, &env.vars)
+    let Rendered {
+        configurations,
+        unused,
+    } = ichor_import::render(&objects, &args.base, &env.vars)
         .map_err(|error| failure(format!("nothing was rendered: {error}"), ""))?;
+    for name in &unused {
+        io.note(&format!(
+            "Warning: TalosConfigPatch {} is in no configuration, because it targets none of the rendered machines. Check its spec.target, or add its TalosMachines with -f FILE.",
+            printable(name)
+        ));
+    }
     let path_of = |name: &str| args.output_dir.join(format!("{name}.yaml"));
     if let Some(path) = configurations
         .keys()

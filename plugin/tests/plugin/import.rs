@@ -561,3 +561,34 @@ fn config_render_writes_private_files_and_overwrites_none() {
     );
     assert_fails(&patch, &["config import"]);
 }
+
+#[test]
+fn config_render_names_the_patches_that_it_does_not_use() {
+    let folder = tempfile::tempdir().unwrap();
+    let words = format!(
+        "config render -f tests/plugin/render/cluster.yaml -f - --base tests/plugin/render --output-dir {}/new",
+        folder.path().display()
+    );
+    let render = |cluster: &str| {
+        let patch = json!({
+            "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosConfigPatch", "metadata": {"name": "tuning"},
+            "spec": {"clusterRef": {"name": cluster}, "target": {"machines": ["w-9"]}, "patch": "machine: {sysctls: {a: b}}"},
+        });
+        ichor_env(&[], &words, Some(&patch.to_string()))
+    };
+    assert_fails(&render("other"), &["spec.clusterRef.name", "tuning"]);
+    let ran = render("demo");
+    assert!(
+        ran.code == 0 && ran.err.contains("TalosConfigPatch tuning"),
+        "{ran:?}"
+    );
+}
+
+#[test]
+fn an_input_whose_settings_are_all_left_out_fails() {
+    let files = Files::new(&[("p.yaml", "machine: {kubelet: {image: 'kubelet:v1.36.4'}}")]);
+    assert_fails(
+        &files.import("DIR/p.yaml --of demo"),
+        &["machine.kubelet.image", "no settings"],
+    );
+}

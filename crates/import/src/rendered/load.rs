@@ -80,6 +80,12 @@ fn configurations(
     text: &str,
 ) -> Result<Vec<Configuration>, Problem> {
     let documents = placeholders::parse(text)?;
+    if documents
+        .iter()
+        .all(|document| document.at("node").is_blank())
+    {
+        project.file_hosts.insert(stem.to_owned());
+    }
     if !documents.first().is_some_and(is_resource) {
         return Ok(configuration(stem, documents).into_iter().collect());
     }

@@ -64,6 +64,16 @@ fn a_reference_to_a_secret_is_never_imported_silently() {
 }
 
 #[test]
+fn only_a_reference_in_a_firewall_rule_omits_the_default_action() {
+    let block = "{apiVersion: v1alpha1, kind: NetworkDefaultActionConfig, ingress: block}";
+    let rule = "{apiVersion: v1alpha1, kind: NetworkRuleConfig, name: 'op://a', portSelector: {ports: [80], protocol: tcp}, ingress: [{subnet: 192.0.2.0/24}]}";
+    import(&format!("{block}\n---\n{rule}")).assert_fails(&["could block traffic"]);
+    let outcome = import(&format!("{block}\n---\nmachine: {{env: {{A: 'op://a'}}}}"));
+    outcome.assert_fails(&["machine.env.A"]);
+    assert!(!outcome.messages.contains("could block traffic"));
+}
+
+#[test]
 fn jinja_and_terraform_templates_must_be_rendered_first() {
     for text in [
         "machine:\n  {% if a %}\n  type: worker\n  {% endif %}\n",

@@ -85,6 +85,7 @@ fn an_import_renders_to_its_input_at_the_versions_of_the_cluster() {
         ));
         objects.extend(secrets);
         let rendered = render(&objects, &base.path(""), &Env::new()).unwrap();
+        assert!(rendered.unused.is_empty());
         for ((name, _), original) in HOSTS.iter().zip(originals) {
             let mut expected = parsed(&original.replace("v1.36.3", "v1.36.4"));
             let image = json!(format!("example.test/installer:v1.{minor}.1"));
@@ -95,7 +96,7 @@ fn an_import_renders_to_its_input_at_the_versions_of_the_cluster() {
                 Some(index) => expected[index]["installer"]["image"] = image,
                 None => expected[0]["machine"]["install"]["image"] = image,
             }
-            assert_eq!(parsed(&rendered[*name]), expected);
+            assert_eq!(parsed(&rendered.configurations[*name]), expected);
         }
     }
 }
@@ -108,7 +109,10 @@ fn a_deleted_component_gets_no_image() {
     let objects = [cluster(14), vec![object("TalosConfigPatch", "a", spec)]].concat();
     let base = base(14);
     assert!(
-        render(&objects, &base.path(""), &Env::new()).unwrap()["cp-1"].contains("enabled: false")
+        render(&objects, &base.path(""), &Env::new())
+            .unwrap()
+            .configurations["cp-1"]
+            .contains("enabled: false")
     );
     let text = generated(14, "controlplane");
     let without: Vec<_> = text
@@ -117,7 +121,10 @@ fn a_deleted_component_gets_no_image() {
         .collect();
     std::fs::write(base.path("cp-1.yaml"), without.join("---\n")).unwrap();
     assert!(
-        !render(&cluster(14), &base.path(""), &Env::new()).unwrap()["cp-1"].contains("kube-proxy:")
+        !render(&cluster(14), &base.path(""), &Env::new())
+            .unwrap()
+            .configurations["cp-1"]
+            .contains("kube-proxy:")
     );
 }
 
@@ -149,4 +156,36 @@ fn incomplete_manifests_are_refused() {
             .unwrap_err();
         assert!(error.to_string().contains(words), "{error}");
     }
+}
+
+#[test]
+fn no_patch_is_dropped_silently() {
+    let base = base(14);
+    let render_with = |pointer: &str, value: Value| {
+        let spec = json!({"clusterRef": {"name": "main"}, "target": {"machines": ["w-1"]}, "patch": "machine: {sysctls: {a: b}}"});
+        let mut patch = object("TalosConfigPatch", "tuning", spec);
+        patch["metadata"]["namespace"] = json!("own");
+        *patch.pointer_mut(pointer).unwrap() = value;
+        let mut objects = cluster(14);
+        objects[0]["metadata"]["namespace"] = json!("own");
+        objects.push(patch);
+        render(&objects, &base.path(""), &Env::new()).map(|rendered| rendered.unused)
+    };
+    for (pointer, words) in [
+        ("/spec/clusterRef/name", "spec.clusterRef.name"),
+        ("/metadata/namespace", "metadata.namespace"),
+        ("/kind", "does not define"),
+    ] {
+        let error = render_with(pointer, json!("other"))
+            .unwrap_err()
+            .to_string();
+        assert!(error.contains(words) && error.contains("tuning"), "{error}");
+    }
+    assert!(
+        render_with("/metadata/namespace", Value::Null)
+            .unwrap()
+            .is_empty()
+    );
+    let unused = render_with("/spec/target/machines/0", json!("w-9")).unwrap();
+    assert!(unused.contains("tuning"));
 }

@@ -201,6 +201,76 @@ fn credentials_reach_only_secrets() {
     );
 }
 
+/// A generated configuration with more fields in `machine`, one on each line.
+fn with_fields(host: &str, fields: &[&str]) -> String {
+    let more = format!("\nmachine:\n    {}\n", fields.join("\n    "));
+    generated(13, host).replacen("\nmachine:\n", &more, 1)
+}
+
+#[test]
+fn random_words_are_recognized_with_separators_and_outside_free_text() {
+    let config = with_fields(
+        "cp-1",
+        &[
+            "env: {S3_ACCESS: hiddenXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLE}",
+            "logging: {destinations: [{endpoint: 'tcp://example.test:514/?token=hidden-0123-4567-89ab-cdef', format: json_lines}]}",
+            "nodeAnnotations: {token: hidden1123456789abcdefgh, commit: shown0123456789abcdefgh, token-file: /shown/k8s/credentials/file}",
+        ],
+    );
+    let more = "\n    apiServer:\n        extraArgs: {some-token: hidden2123456789abcdefgh}\n";
+    let outcome = import(&[("cp-1", config.replacen("\n    apiServer:\n", more, 1))]);
+    let public = format!("{:?}{}", outcome.manifests().patches, outcome.messages);
+    assert!(!public.contains("hidden"), "{public}");
+    assert_eq!(public.matches("shown").count(), 2, "{public}");
+    let secrets = format!("{:?}", outcome.manifests().secrets);
+    assert_eq!(secrets.matches("hidden").count(), 4, "{secrets}");
+}
+
+#[test]
+fn a_partial_import_omits_only_the_entry_with_a_reference() {
+    let config = with_fields("w-1", &["env: {A: 'op://a/b', B: c}", "sysctls: {a: b}"]);
+    let files = Files::new(&[("w-1.yaml", &config), ("w-2.yaml", &config)]);
+    let outcome = run(
+        Options {
+            rendered: Some(&files.path("")),
+            partial: true,
+            ..options()
+        },
+        "",
+    );
+    assert_eq!(
+        outcome.patches(),
+        [(
+            json!({"role": "worker"}),
+            sorted("machine: {sysctls: {a: b}}")
+        )]
+    );
+    assert!(outcome.messages.contains("machine.env (at machine.env.A)"));
+}
+
+#[test]
+fn a_file_without_a_host_name_is_not_named_after_its_cluster_or_role() {
+    let config = with_fields("w-1", &["nodeLabels: {rack: a}"]);
+    let target = json!({"machines": ["w-1"]});
+    let outcome = import(&[("demo-w-1", config.clone())]);
+    assert_eq!(outcome.patches()[0].0, target);
+    assert!(outcome.messages.contains("--rename demo-w-1=MACHINE"));
+    import(&[("worker", config.clone())]).assert_fails(&["--rename worker=MACHINE"]);
+    for host in ["worker", "demo-w-2"] {
+        let files = Files::new(&[(&format!("{host}.yaml"), &config)]);
+        let outcome = run(
+            Options {
+                rendered: Some(&files.path("")),
+                rename: &[(host.to_owned(), "w-1".to_owned())],
+                ..options()
+            },
+            "",
+        );
+        assert_eq!(outcome.patches()[0].0, target);
+        assert_eq!(outcome.messages, "");
+    }
+}
+
 #[test]
 fn a_configuration_with_more_entries_than_a_patch_may_have_is_divided() {
     let sysctls: serde_json::Map<_, _> = (0..150).map(|n| (format!("a{n}"), json!("b"))).collect();
