@@ -201,7 +201,7 @@ fn exit_code(output: &Output) -> Option<i32> {
 }
 
 #[test]
-#[ignore = "make proof: additional scenario"]
+#[ignore = "make proof: needs real processes"]
 fn killing_the_playground_stops_its_children() {
     let mut playground =
         Playground::up(&["--agents", "0", "--control-planes", "1", "--workers", "0"]);

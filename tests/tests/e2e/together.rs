@@ -248,7 +248,7 @@ async fn several(bed: &Bed, targets: &[&str], stays: usize, left: usize) {
 }
 
 #[test]
-#[ignore = "make proof: additional scenario"]
+#[ignore = "make proof: needs an API that is served by the machines' etcd"]
 fn two_concurrent_removals_are_serialized_without_api_downtime() {
     on_bed(options(5, 1), async |bed| {
         // With 5 declared, add one and delete two. The second removal would leave 4.
@@ -279,7 +279,7 @@ fn three_concurrent_removals_with_two_leaders_keep_quorum() {
 }
 
 #[test]
-#[ignore = "make proof: additional scenario"]
+#[ignore = "make proof: needs an API that is served by the machines' etcd"]
 fn five_concurrent_removals_keep_quorum() {
     for agents in [1, 2] {
         on_bed(options(5, agents), async |bed| {
@@ -536,7 +536,7 @@ fn quick(mut options: BedOptions) -> BedOptions {
 }
 
 #[test]
-#[ignore = "make proof: additional scenario"]
+#[ignore = "make proof: needs an API that is served by the machines' etcd"]
 fn member_frozen_before_the_final_check_blocks_the_removal() {
     on_bed(quick(options(5, 1)), async |bed| {
         assert!(

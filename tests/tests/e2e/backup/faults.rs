@@ -132,7 +132,7 @@ fn a_full_spool_fails_the_backup() {
 }
 
 #[test]
-#[ignore = "make proof: additional scenario"]
+#[ignore = "make proof: needs S3 and real etcd"]
 fn backups_continue_with_a_full_database_a_lost_member_and_a_held_lock() {
     on_stage(&BED, async |stage| {
         let backups = Backups::enable(stage.bed).await.unwrap();
