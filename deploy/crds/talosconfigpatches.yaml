@@ -290,6 +290,13 @@ spec:
                         A CamelCase identifier for the cause, such as `Waiting`, `Conflict` or
                         `NotWell`.
                       type: string
+                    removing:
+                      description: >-
+                        The settings that the patch no longer sets, and that the machine still has. At most
+                        20 are listed.
+                      items:
+                        type: string
+                      type: array
                     since:
                       description: When the machine entered this state.
                       format: date-time

@@ -80,7 +80,10 @@ pub(crate) async fn maintenance(client: &Client, machine: &TalosMachine) -> Opti
     let node_name = node_name(machine, None)?;
     let reader = DirectReader::new(client.clone());
     let node = reader.get_cluster::<Node>(&node_name).await.ok()??;
-    is_cordoned_externally(&node).then(|| cordoned(&machine.name_any(), &node_name))
+    is_cordoned_externally(&node).then(|| {
+        let cordoned = cordoned(&machine.name_any(), &node_name);
+        format!("{cordoned}, so another tool may take down the next one")
+    })
 }
 
 fn cordoned(machine: &str, node: &str) -> String {

@@ -3,9 +3,11 @@
 //! All checks use direct reads. Only `Alone`, which concerns every machine, uses the cache until the
 //! final check before a call.
 
+use ichor_api::machine::EntryState;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_k8s::reader::FreshMachines;
 use ichor_machine_config::disruption::disrupted;
+use ichor_machine_config::on_record;
 use ichor_rules::Check;
 use ichor_rules::belonging::duplicate_of;
 use ichor_rules::count::{Basis, count};
@@ -131,14 +133,13 @@ impl<'a> Safeguards<'a> {
             )
         };
         let declared = cluster.spec.control_plane.count;
-        // A configuration change cannot finish before etcd is repaired, or back at its declared size.
-        let restores_etcd = members.is_some_and(|members| {
-            let is_surplus = usize::try_from(declared).is_ok_and(|n| members.all.len() > n);
-            members.all.iter().any(|member| {
-                member.machine.as_ref() == Some(name)
-                    && (!member.healthy_voter() || (is_surplus && disruption == Disruption::Remove))
-            })
-        });
+        // Most configuration changes cannot finish before etcd is repaired, or back at its declared size.
+        let mut own_member = members.iter().flat_map(|members| &members.all);
+        let own_member = own_member.find(|member| member.machine.as_ref() == Some(name));
+        let repairs_etcd = own_member.is_some_and(|member| !member.healthy_voter());
+        let is_surplus = disruption == Disruption::Remove
+            && own_member.is_some()
+            && members.is_some_and(|m| usize::try_from(declared).is_ok_and(|n| m.all.len() > n));
         let mut checks = Vec::new();
         for safeguard in disruption.safeguards(self.machine) {
             checks.extend(match safeguard {
@@ -186,8 +187,8 @@ impl<'a> Safeguards<'a> {
                     }
                 }
                 Safeguard::Duplicate => duplicate_cluster(cluster),
-                Safeguard::Alone if self.waits_for_others && !restores_etcd => {
-                    Box::pin(self.alone(ctx)).await?
+                Safeguard::Alone if self.waits_for_others && !repairs_etcd => {
+                    Box::pin(self.alone(ctx, is_surplus)).await?
                 }
                 Safeguard::Alone => None,
             });
@@ -199,7 +200,8 @@ impl<'a> Safeguards<'a> {
         })
     }
 
-    async fn alone(&self, ctx: &Context) -> Result<Option<Check>, PassError> {
+    /// A surplus control plane waits only for the trials of workers.
+    async fn alone(&self, ctx: &Context, is_surplus: bool) -> Result<Option<Check>, PassError> {
         let (namespace, name) = (
             &self.cluster.namespace().unwrap_or_default(),
             &self.cluster.name_any(),
@@ -207,12 +209,14 @@ impl<'a> Safeguards<'a> {
         let check = |machines: Vec<&TalosMachine>, operations: Vec<&TalosOperation>| {
             let is_worker = |m: &&&TalosMachine| is_member(m) && !m.is_control_plane();
             let workers = machines.iter().filter(is_worker).count();
-            alone(
-                self.machine,
-                &disrupted(machines, &operations),
-                self.cluster,
-                workers,
-            )
+            let is_on_trial = |m: &TalosMachine| {
+                on_record(m)
+                    .iter()
+                    .any(|own| own.state == EntryState::Tried)
+            };
+            let mut disrupted = disrupted(machines, &operations);
+            disrupted.retain(|m| !is_surplus || (!m.is_control_plane() && is_on_trial(m)));
+            alone(self.machine, &disrupted, self.cluster, workers)
         };
         if self.reads_directly {
             let machines = ctx.reader.machines_of(namespace, name).await?;

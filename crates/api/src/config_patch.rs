@@ -132,6 +132,9 @@ pub struct PatchedMachine {
     /// A human-readable explanation of the state.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
+    /// The settings that the patch no longer sets, and that the machine still has. At most 20 are listed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub removing: Vec<String>,
     /// When the machine entered this state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Time>,

@@ -34,9 +34,9 @@ pub fn disrupted<'m>(
     machines.into_iter().filter(is_disrupted).collect()
 }
 
-/// `wanted` without the new changes that need a trial or restart a service. Those are normally sent
-/// before a boot-time change is staged.
-pub fn without_restarts(wanted: &Wanted, machine: &TalosMachine) -> Wanted {
+/// `wanted` without the new changes that take effect before a boot, which are normally sent first.
+/// Live ones are withheld too, because they may have to be sent together with a trial.
+pub fn only_boot_changes(wanted: &Wanted, machine: &TalosMachine) -> Wanted {
     let (mut rest, recorded) = (wanted.clone(), read_record(on_record(machine)));
     for change in changes(wanted, on_record(machine)) {
         let entry = &change.0;
@@ -45,7 +45,7 @@ pub fn without_restarts(wanted: &Wanted, machine: &TalosMachine) -> Wanted {
             .get(entry)
             .is_none_or(|own| own.state == EntryState::Applied);
         if is_new
-            && (risk.class.effect() == Effect::Tried || risk.restarts)
+            && risk.class.effect() != Effect::AtBoot
             && !boot::contains(machine.pending_boot_changes(), &change)
         {
             withhold(&mut rest, entry, &recorded, current);

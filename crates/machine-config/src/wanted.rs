@@ -53,27 +53,20 @@ impl Said {
                 .any(|layer| self.sets(entry, layer))
     }
 
-    /// Whether the record of `machine` has a value of this patch that the patch no longer sets there.
-    pub fn has_dropped_value_on(&self, machine: &TalosMachine) -> bool {
+    /// Whether `own`, an entry in the record of `machine`, has a value that this patch no longer
+    /// sets there.
+    pub fn has_dropped(&self, own: &ConfigurationEntry, machine: &TalosMachine) -> bool {
         let Ok(entries) = &self.entries else {
             return false;
         };
-        let is_dropped = |own: &ConfigurationEntry| {
-            let is_dropped = |layer: &Layer| {
-                layer.patch == self.name()
-                    && !(self.reaches(machine)
-                        && entries.contains_key(&layer.entry(&Entry::of(own))))
-            };
-            // Most records have no entry of this patch, and need not be decoded.
-            (own.patch == self.name() || own.value.contains(self.name()))
-                && codec::layers(&own.value, &own.patch).iter().any(is_dropped)
+        let is_dropped = |layer: &Layer| {
+            let entry = layer.entry(&Entry::of(own));
+            let is_set = entries.contains_key(&entry) || entries.implied.contains(&entry);
+            layer.patch == self.name() && !(is_set && self.reaches(machine))
         };
-        self.patch.metadata.namespace == machine.metadata.namespace
-            && self.patch.spec.cluster_ref == machine.spec.cluster_ref
-            && on_record(machine)
-                .iter()
-                .filter(|own| !own.patch.is_empty())
-                .any(is_dropped)
+        // Most entries belong to other patches, and need not be decoded.
+        (own.patch == self.name() || (!own.patch.is_empty() && own.value.contains(self.name())))
+            && codec::layers(&own.value, &own.patch).iter().any(is_dropped)
     }
 
     pub(crate) fn sets(&self, entry: &Entry, layer: &Layer) -> bool {

@@ -2,38 +2,77 @@
 
 use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason};
 use ichor_api::config_patch::{PatchState, PatchedMachine};
-use ichor_api::machine::EntryState;
+use ichor_api::machine::ConfigurationEntry;
 use ichor_api::{TalosConfigPatch, TalosMachine};
-use ichor_machine_config::{Said, on_record};
+use ichor_machine_config::{Said, on_record, title};
+use ichor_rules::deletion::list;
 use kube::ResourceExt as _;
 
-/// The state of `patch` on `machine`, if the machine has not lost a dropped value yet.
-pub(super) fn progress(
+use crate::procedures::configure::refusal;
+
+/// The length of `status.machines[].removing`.
+const LISTED: usize = 20;
+
+/// Adds the outstanding removals to `progress`, the state of the values that the patch still sets.
+pub(super) fn add(
+    progress: Option<PatchedMachine>,
     patch: &TalosConfigPatch,
     said: &Said,
     machine: &TalosMachine,
 ) -> Option<PatchedMachine> {
-    let name = machine.name_any();
-    // A value that is being removed no longer names its patch, so a pending patch waits for all of them.
-    let mut reported = patch.status.iter().flat_map(|status| &status.machines);
-    let is_removing = reported.any(|m| m.name == name && m.state == PatchState::Pending)
-        && on_record(machine)
-            .iter()
-            .any(|own| own.patch.is_empty() && own.state != EntryState::Failed);
-    if !is_removing && !said.has_dropped_value_on(machine) {
-        return None;
+    if patch.metadata.namespace != machine.metadata.namespace
+        || patch.spec.cluster_ref != machine.spec.cluster_ref
+    {
+        return progress;
     }
-    let condition = machine
-        .condition(CONFIG_APPLIED)
-        .filter(|c| c.reason != ConfigurationReason::Applied.as_str());
+    let name = machine.name_any();
+    let mut reported = patch.status.iter().flat_map(|status| &status.machines);
+    let reported = reported.find(|m| m.name == name);
+    // Once its removal is sent, an entry no longer names its patch.
+    let is_outstanding = |own: &&ConfigurationEntry| {
+        let is_reported = |m: &PatchedMachine| m.removing.contains(&title(&own.map, &own.key));
+        said.has_dropped(own, machine)
+            || (own.patch.is_empty() && reported.is_some_and(is_reported))
+    };
+    let outstanding = on_record(machine).iter().filter(is_outstanding);
+    let outstanding: Vec<_> = outstanding.take(LISTED).collect();
+    let removing: Vec<_> = outstanding
+        .iter()
+        .map(|own| title(&own.map, &own.key))
+        .collect();
+    let (state, reason, message) = match progress {
+        _ if removing.is_empty() => return progress,
+        Some(progress) if progress.state != PatchState::Applied => {
+            (progress.state, progress.reason, progress.message)
+        }
+        _ => describe(&outstanding, &removing, machine),
+    };
     Some(PatchedMachine {
         name,
-        state: PatchState::Pending,
-        reason: condition.map(|c| c.reason.clone()).unwrap_or_default(),
-        message: match condition {
-            Some(condition) => condition.message.clone(),
-            None => "a value that the patch no longer sets is still on the machine".to_owned(),
-        },
+        state,
+        reason,
+        message,
+        removing,
         since: None,
     })
+}
+
+fn describe(
+    outstanding: &[&ConfigurationEntry],
+    titles: &[String],
+    machine: &TalosMachine,
+) -> (PatchState, String, String) {
+    let mut sent = outstanding.iter().filter(|own| own.patch.is_empty());
+    if let Some((reason, message)) = sent.find_map(|own| refusal(own, machine)) {
+        return (PatchState::Refused, reason.to_string(), message);
+    }
+    let waiting = format!("waiting to remove {}", list(titles));
+    match machine.condition(CONFIG_APPLIED) {
+        Some(c) if c.reason != ConfigurationReason::Applied.as_str() => (
+            PatchState::Pending,
+            c.reason.clone(),
+            format!("{waiting}: {}", c.message),
+        ),
+        _ => (PatchState::Pending, String::new(), waiting),
+    }
 }

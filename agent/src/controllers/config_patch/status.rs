@@ -49,10 +49,8 @@ pub(super) async fn update(
         .iter()
         .filter_map(|(machine, wanted)| {
             let is_target = said.reaches(machine) && contributions(said, wanted).next().is_some();
-            match is_target.then(|| progress(said, machine, wanted, failed)) {
-                Some(progress) if progress.state != PatchState::Applied => Some(progress),
-                progress => removal::progress(patch, said, machine).or(progress),
-            }
+            let progress = is_target.then(|| progress(said, machine, wanted, failed));
+            removal::add(progress, patch, said, machine)
         })
         .collect();
     told.sort_by_key(|machine| (machine.state == PatchState::Applied, machine.name.clone()));
@@ -339,6 +337,7 @@ fn held(
         },
         reason: reason.as_str().to_owned(),
         message: change.message.clone(),
+        removing: Vec::new(),
         since: None,
     }
 }
@@ -377,6 +376,7 @@ fn progress_of(
             state: PatchState::Refused,
             reason: ConfigurationReason::Reverted.as_str().to_owned(),
             message,
+            removing: Vec::new(),
             since: None,
         };
     }
@@ -394,6 +394,7 @@ fn progress_of(
             state: PatchState::Refused,
             reason: reason.as_str().to_owned(),
             message,
+            removing: Vec::new(),
             since: None,
         };
     }
@@ -425,6 +426,7 @@ fn progress_of(
             state: PatchState::Pending,
             reason: reboot_pending.to_owned(),
             message,
+            removing: Vec::new(),
             since: None,
         };
     }
@@ -457,6 +459,7 @@ fn progress_of(
             }
             None => String::new(),
         },
+        removing: Vec::new(),
         since: None,
     }
 }

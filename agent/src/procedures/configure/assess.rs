@@ -58,9 +58,12 @@ impl Observed {
             && matches!(&self.snapshot.plan, Ok(plan) if plan.trial == Trial::None)
     }
 
-    /// Whether the change takes effect at once and restarts nothing, so that it cannot affect quorum.
+    /// Whether the call cannot affect quorum: it ends a trial, or its change is live and restarts nothing.
     pub fn is_harmless(&self) -> bool {
-        matches!(&self.snapshot.plan, Ok(plan) if plan.effect == Effect::Live && !plan.entries.iter().any(is_disruptive))
+        self.snapshot.plan.as_ref().is_ok_and(|plan| {
+            plan.trial != Trial::None
+                || (plan.effect == Effect::Live && !plan.entries.iter().any(is_disruptive))
+        })
     }
 
     pub fn is_in_trial(&self) -> bool {

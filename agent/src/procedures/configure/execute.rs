@@ -132,6 +132,7 @@ impl Procedure for Configure<'_> {
             {
                 // Confirming a trial is urgent. A new change checks its turn again under the lock.
                 Ok(()) if observed.is_in_trial() => {
+                    run.state.has_limited_lock = observed.is_harmless();
                     observed.snapshot.lock_held = true;
                     return Ok(Pass::Continue(Box::new(observed)));
                 }

@@ -7,7 +7,7 @@ use ichor_api::upgrade::Component;
 use ichor_api::{TalosConfigPatch, TalosMachine};
 use ichor_k8s::reader::ReadError;
 use ichor_machine_config::boot::{self, Reboots};
-use ichor_machine_config::disruption::without_restarts;
+use ichor_machine_config::disruption::only_boot_changes;
 use ichor_machine_config::{Said, on_record};
 use ichor_rules::taken_back::with_taken_back;
 use kube::core::PartialObjectMeta;
@@ -64,7 +64,7 @@ pub(super) async fn observe(
     let others: Vec<&TalosMachine> = machines.iter().collect();
     let due = ichor_machine_config::due(&patches, &machine, &others);
     let wanted = if order.stages_first(ctx, &cluster, &machine) {
-        Cow::Owned(without_restarts(&due, &machine))
+        Cow::Owned(only_boot_changes(&due, &machine))
     } else {
         Cow::Borrowed(&due)
     };

@@ -375,7 +375,10 @@ async fn probe(
             .is_some_and(|s| s.machines.len() > 1);
         if let (Ok(client), true) = (
             &kubernetes,
-            found.is_control_plane() && is_one_of_several && !is_repair,
+            found.is_control_plane()
+                && is_one_of_several
+                && !is_repair
+                && etcd::asked(machines).len() > 1,
         ) {
             leaving.extend(maintenance(client, found).await);
         }

@@ -73,7 +73,11 @@ impl<'s> Ownership<'s> {
         }
         // Without its image, a component would fall back to Talos' default version. Only an image
         // that is not verified yet is reverted with its patch.
-        this.original = if old.is_none_or(|old| old.state == EntryState::Applied) {
+        let is_verified = old.is_none_or(|old| old.state == EntryState::Applied);
+        // A document that patches created may have replaced the older form, which has its own image.
+        let was_created =
+            slot.entry.is_document() && unadopted.value.is_none() && adopters.is_empty();
+        this.original = if is_verified && !was_created {
             this.with_image(&this.original)
         } else {
             this.with_current_image(&this.original)

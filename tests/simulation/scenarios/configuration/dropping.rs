@@ -100,3 +100,32 @@ fn four_control_planes_block_only_the_changes_that_restart_something() {
         assert_eq!(world.trials(), [""; 0]);
     });
 }
+
+#[test]
+fn patch_does_not_wait_for_the_staged_removal_of_another_patch() {
+    scenario(AllPurpose, async |world| {
+        world.create_patch(
+            "proxy",
+            "cp-1",
+            &json!({"machine": {"env": {"BOOT_proxy": "1"}}}),
+        );
+        until_current(world, (PATCH, "proxy"), "Ready", "RebootPending").await;
+        world.types("kubectl ichor reboot --pending -w").await;
+        applied(world, "proxy").await;
+        world.create_patch(
+            "live",
+            "cp-2",
+            &json!({"machine": {"sysctls": {"user.live": "1"}}}),
+        );
+        world.types("kubectl delete tcp proxy").await;
+        world
+            .machine_with("cp-1", "ConfigApplied", "RebootPending")
+            .await;
+        world.create_patch(
+            "other",
+            "cp-1",
+            &json!({"machine": {"sysctls": {"user.other": "1"}}}),
+        );
+        applied(world, "other").await;
+    });
+}

@@ -1,5 +1,7 @@
 //! The last step of a Kubernetes upgrade: apply Talos' manifests and wait for their workloads.
 
+use ichor_api::TalosMachine;
+use ichor_api::conditions::NODE_READY;
 use ichor_api::kubernetes::UnappliedManifest;
 use ichor_api::operation::OperationPhase::{Complete, Paused, Pending, Running};
 use ichor_rules::deletion::list;
@@ -7,7 +9,7 @@ use ichor_text::count;
 use kube::ResourceExt as _;
 
 use super::{Stop, Upgrade, end};
-use crate::cluster::status::write;
+use crate::cluster::status::{is_true, write};
 use crate::engine::Blocked;
 use crate::engine::Outcome;
 use crate::procedures::kubernetes::connect;
@@ -62,7 +64,8 @@ impl Upgrade<'_> {
             minutes(settings.configuration_boot)
         );
         // A DaemonSet cannot finish while a machine is down that was skipped or is being removed.
-        if self.included().count() < self.machines.len() || !self.removed.is_empty() {
+        let is_down = |m: &TalosMachine| m.is_past_leave() || !is_true(m, NODE_READY);
+        if self.included().count() < self.machines.len() || self.removed.iter().any(is_down) {
             return self.complete(applied.unapplied, Some(problem)).await;
         }
         let message =
