@@ -263,13 +263,15 @@ impl World {
             .filter(is_requested);
         let mut monitor = self.monitor();
         let booted = monitor.boots[name].1.clone();
-        requests.any(|operation| {
-            monitor
-                .requested_reboots
-                .insert((operation.uid().to_owned(), name.clone()))
-        }) || machine.boot_slots()[0] != machine.system()
+        // A request justifies one reboot, and a reboot for another cause does not use it up.
+        machine.boot_slots()[0] != machine.system()
             || environment(&machine.config()) != environment(&booted)
             || !self.is_healthy(machine)
+            || requests.any(|operation| {
+                monitor
+                    .requested_reboots
+                    .insert((operation.uid().to_owned(), name.clone()))
+            })
     }
 
     /// Checks and records that Ichor takes down a machine, or one of its components.
