@@ -292,8 +292,8 @@ spec:
                       type: string
                     removing:
                       description: >-
-                        The settings that the patch no longer sets, and that the machine still has. At most
-                        20 are listed.
+                        The settings that the patch no longer sets, and that the machine still has. At
+                        most 20 are listed.
                       items:
                         type: string
                       type: array
