@@ -51,10 +51,10 @@ impl Snapshot {
         let reader = session.reader();
         let of_cluster = format!("spec.clusterRef.name={name}");
         let (cluster, machines, operations, lock) = tokio::join!(
-            reader.get::<TalosCluster>(&session.namespace, name),
-            reader.machines_of(&session.namespace, name),
-            reader.list(&session.namespace, Some(&of_cluster)),
-            lock(session, name),
+            Box::pin(reader.get::<TalosCluster>(&session.namespace, name)),
+            Box::pin(reader.machines_of(&session.namespace, name)),
+            Box::pin(reader.list(&session.namespace, Some(&of_cluster))),
+            Box::pin(lock(session, name)),
         );
         Ok(Self {
             cluster: cluster?,
@@ -74,7 +74,7 @@ pub async fn plan_for(
     machine: &TalosMachine,
     action: Option<NodeAction>,
 ) -> Result<Plan, Error> {
-    let snapshot = Snapshot::read(session, &machine.spec.cluster_ref.name).await?;
+    let snapshot = Box::pin(Snapshot::read(session, &machine.spec.cluster_ref.name)).await?;
     Box::pin(plan_in(session, &snapshot, machine, action)).await
 }
 

@@ -14,7 +14,7 @@ fn rollout(phases: &[OperationPhase]) -> TalosOperation {
     let machines: Vec<_> = phases.iter().enumerate().map(entry).collect();
     let object = json!({
         "metadata": {"name": "rollout", "namespace": "default", "uid": "rollout"},
-        "spec": {"clusterRef": {"name": "demo"}, "reboot": {}},
+        "spec": {"clusterRef": {"name": "demo"}, "reboot": {"target": {}}},
         "status": {"phase": "Running", "machines": machines},
     });
     serde_json::from_value(object).unwrap()
