@@ -430,13 +430,18 @@ impl Bed {
             .map(Into::into)
             .collect();
         let (mut out, mut err) = (Vec::new(), Vec::new());
-        let code = {
+        let run = || {
             let mut io = Io::new(&mut out, &mut err, input.as_bytes());
             io.in_is_terminal = terminal;
             io.err_is_terminal = terminal;
             io.out_is_terminal = terminal;
             kubectl_ichor::run(args, env, &mut io)
         };
+        // The program's main thread has this stack. An unoptimized override exceeds a test's 2 MiB.
+        let code = std::thread::scope(|scope| {
+            let thread = std::thread::Builder::new().stack_size(8 << 20);
+            thread.spawn_scoped(scope, run).unwrap().join().unwrap()
+        });
         let ran = Ran {
             code,
             out: String::from_utf8(out).unwrap(),
