@@ -47,6 +47,8 @@ impl EngineState {
 pub struct ClusterState {
     pub etcd: Mutex<EtcdTimers>,
     pub nodes: Mutex<LastNodes>,
+    /// The machines that this process may have sent a restart, which the cache may not show yet.
+    pub restarted: Mutex<HashSet<String>>,
     /// The backup schedule's failures. Whoever uses the cluster's bucket locks this.
     pub backups: Mutex<Retries>,
 }
@@ -157,6 +159,7 @@ impl Context {
         self.states.clusters.get(uid, || ClusterState {
             etcd: Mutex::new(EtcdTimers::new(&self.settings)),
             nodes: Mutex::default(),
+            restarted: Mutex::default(),
             backups: Mutex::default(),
         })
     }

@@ -3,10 +3,12 @@
 //! All checks use direct reads. Only `Alone`, which concerns every machine, uses the cache until the
 //! final check before a call.
 
+use std::sync::Arc;
+
 use ichor_api::machine::EntryState;
-use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
+use ichor_api::{TalosCluster, TalosMachine};
 use ichor_k8s::reader::FreshMachines;
-use ichor_machine_config::disruption::disrupted;
+use ichor_machine_config::disruption::{disrupted, is_restarting};
 use ichor_machine_config::on_record;
 use ichor_rules::Check;
 use ichor_rules::belonging::duplicate_of;
@@ -188,7 +190,7 @@ impl<'a> Safeguards<'a> {
                 }
                 Safeguard::Duplicate => duplicate_cluster(cluster),
                 Safeguard::Alone if self.waits_for_others && !repairs_etcd => {
-                    Box::pin(self.alone(ctx, is_surplus)).await?
+                    Box::pin(self.alone(ctx, disruption, is_surplus)).await?
                 }
                 Safeguard::Alone => None,
             });
@@ -201,36 +203,61 @@ impl<'a> Safeguards<'a> {
     }
 
     /// A surplus control plane waits only for the trials of workers.
-    async fn alone(&self, ctx: &Context, is_surplus: bool) -> Result<Option<Check>, PassError> {
+    async fn alone(
+        &self,
+        ctx: &Context,
+        disruption: Disruption,
+        is_surplus: bool,
+    ) -> Result<Option<Check>, PassError> {
         let (namespace, name) = (
             &self.cluster.namespace().unwrap_or_default(),
             &self.cluster.name_any(),
         );
-        let check = |machines: Vec<&TalosMachine>, operations: Vec<&TalosOperation>| {
-            let is_worker = |m: &&&TalosMachine| is_member(m) && !m.is_control_plane();
-            let workers = machines.iter().filter(is_worker).count();
-            let is_on_trial = |m: &TalosMachine| {
-                on_record(m)
-                    .iter()
-                    .any(|own| own.state == EntryState::Tried)
-            };
-            let mut disrupted = disrupted(machines, &operations);
-            disrupted.retain(|m| !is_surplus || (!m.is_control_plane() && is_on_trial(m)));
-            alone(self.machine, &disrupted, self.cluster, workers)
-        };
+        let mut machines = ctx.watched_of(namespace, name);
+        let mut operations = ctx.watched_operations(namespace, name);
         if self.reads_directly {
-            let machines = ctx.reader.machines_of(namespace, name).await?;
-            let operations = activity::operations(ctx, namespace, name).await?;
-            return Ok(check(
-                machines.iter().collect(),
-                operations.iter().collect(),
-            ));
+            let listed = activity::operations(ctx, namespace, name).await?;
+            operations = listed.into_iter().map(Arc::new).collect();
+            self.refresh(ctx, disruption, &mut machines).await?;
         }
-        let machines = ctx.watched_of(namespace, name);
-        let operations = ctx.watched_operations(namespace, name);
-        Ok(check(
-            machines.iter().map(AsRef::as_ref).collect(),
-            operations.iter().map(AsRef::as_ref).collect(),
-        ))
+        let is_worker = |m: &&Arc<TalosMachine>| is_member(m) && !m.is_control_plane();
+        let workers = machines.iter().filter(is_worker).count();
+        let is_on_trial = |m: &TalosMachine| {
+            on_record(m)
+                .iter()
+                .any(|own| own.state == EntryState::Tried)
+        };
+        let operations: Vec<_> = operations.iter().map(AsRef::as_ref).collect();
+        let mut disrupted = disrupted(machines.iter().map(AsRef::as_ref), &operations);
+        disrupted.retain(|m| !is_surplus || (!m.is_control_plane() && is_on_trial(m)));
+        Ok(alone(self.machine, &disrupted, self.cluster, workers))
+    }
+
+    /// Reads the cached `machines` again that may be restarting. Only the leader sends restarts, so
+    /// no list of all machines is needed.
+    async fn refresh(
+        &self,
+        ctx: &Context,
+        disruption: Disruption,
+        machines: &mut [Arc<TalosMachine>],
+    ) -> Result<(), PassError> {
+        let namespace = self.cluster.namespace().unwrap_or_default();
+        let state = ctx.cluster_state(&self.cluster.uid().unwrap_or_default());
+        let mut restarted = state.restarted.lock().await;
+        for machine in machines {
+            let name = machine.name_any();
+            if (restarted.contains(&name) || is_restarting(machine))
+                && let Some(current) = ctx.reader.get::<TalosMachine>(&namespace, &name).await?
+            {
+                if !is_restarting(&current) {
+                    restarted.remove(&name);
+                }
+                *machine = Arc::new(current);
+            }
+        }
+        if disruption == Disruption::Restart {
+            restarted.insert(self.machine.name_any());
+        }
+        Ok(())
     }
 }
