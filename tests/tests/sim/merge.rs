@@ -104,7 +104,36 @@ fn other_forms(config: &str) -> Vec<Path> {
     each.collect()
 }
 
-/// Two cases for Talos: a stack of patches around `focus`, and their deletion.
+/// For each Kubernetes component image in `config`, a patch that sets it.
+/// A document that `original` lacks is deleted together with its image.
+fn images(config: &str, original: &str) -> Vec<(String, String)> {
+    let mut patches = Vec::new();
+    for (_, document) in documents(config).unwrap() {
+        let sections = "machine/kubelet cluster/apiServer cluster/controllerManager cluster/scheduler cluster/proxy";
+        for section in sections.split(' ') {
+            let (top, name) = section.split_once('/').unwrap();
+            if let Some(image) = document[top][name].get("image") {
+                let patch = json!({top: {name: {"image": image}}});
+                patches.push((section.to_owned(), patch.to_string()));
+            }
+        }
+        let kinds = "KubeletConfig KubeAPIServerConfig KubeControllerManagerConfig KubeSchedulerConfig KubeProxyConfig";
+        if let Some(kind) = kinds.split(' ').find(|kind| document["kind"] == *kind)
+            && let Some(image) = document.get("image")
+            && documents(original)
+                .unwrap()
+                .iter()
+                .any(|(_, d)| d["kind"] == kind)
+        {
+            let patch = json!({"apiVersion": "v1alpha1", "kind": kind, "image": image});
+            patches.push((kind.to_owned(), patch.to_string()));
+        }
+    }
+    patches
+}
+
+/// Two cases for Talos: a stack of patches around `focus`, and their deletion, which keeps each
+/// component's last image.
 fn stack(seed: u64, focus: &Path, refused: &[Path], configs: &[(String, Vec<Path>)]) -> [Value; 2] {
     let mut generator = Generator::new(seed, 0.3);
     let usable = configs
@@ -114,6 +143,7 @@ fn stack(seed: u64, focus: &Path, refused: &[Path], configs: &[(String, Vec<Path
     generator.excluded = [refused, others].concat();
     let (mut config, mut original) = (base.clone(), base.clone());
     let (mut texts, mut patches, mut record) = (Vec::new(), Vec::new(), Vec::new());
+    let mut kept = BTreeMap::new();
     for index in 0..generator.random.random_range(2..5) {
         let mut document = generator.document(focus);
         let mut patch = said(index, &text(&document));
@@ -143,12 +173,15 @@ fn stack(seed: u64, focus: &Path, refused: &[Path], configs: &[(String, Vec<Path
         if index == 0 && !deletes_document && generator.random.random() {
             (patches, record, original) = (Vec::new(), Vec::new(), config.clone());
         }
+        if texts.iter().any(|text| text.contains("\"image\"")) {
+            kept.extend(images(&config, &original));
+        }
     }
     let applied = json!({"config": base, "patches": texts, "ours": config});
     converge(&[], &mut record, &mut config);
     [
         applied,
-        json!({"config": original, "patches": [], "ours": config}),
+        json!({"config": original, "patches": kept.values().collect::<Vec<_>>(), "ours": config}),
     ]
 }
 
