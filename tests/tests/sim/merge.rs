@@ -112,14 +112,17 @@ fn images(config: &str, original: &str) -> Vec<(String, String)> {
         let sections = "machine/kubelet cluster/apiServer cluster/controllerManager cluster/scheduler cluster/proxy";
         for section in sections.split(' ') {
             let (top, name) = section.split_once('/').unwrap();
-            if let Some(image) = document[top][name].get("image") {
+            if let Some(image) = document[top][name]
+                .get("image")
+                .filter(|image| *image != "")
+            {
                 let patch = json!({top: {name: {"image": image}}});
                 patches.push((section.to_owned(), patch.to_string()));
             }
         }
         let kinds = "KubeletConfig KubeAPIServerConfig KubeControllerManagerConfig KubeSchedulerConfig KubeProxyConfig";
         if let Some(kind) = kinds.split(' ').find(|kind| document["kind"] == *kind)
-            && let Some(image) = document.get("image")
+            && let Some(image) = document.get("image").filter(|image| *image != "")
             && documents(original)
                 .unwrap()
                 .iter()

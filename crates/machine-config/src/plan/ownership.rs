@@ -138,7 +138,8 @@ impl<'s> Ownership<'s> {
             return content.clone();
         };
         let mut value = content.value.clone();
-        if let Some(image) = config::at(actual, steps) {
+        // Talos reads an empty image as none.
+        if let Some(image) = config::at(actual, steps).filter(|image| *image != "") {
             config::insert(value.get_or_insert_default(), steps, image.clone());
         }
         self.slot.content(value)
