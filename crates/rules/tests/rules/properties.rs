@@ -198,6 +198,9 @@ proptest! {
 // ---- etcd ----
 
 proptest! {
+    // Four of five generated removals are refused, which is close to the default limit for rejects.
+    #![proptest_config(ProptestConfig { max_global_rejects: 16_384, ..ProptestConfig::default() })]
+
     #[test]
     fn live_etcd_away_owners_and_transition_agree_with_the_oracle(
         (list, id, long, declared) in question(),
