@@ -26,13 +26,15 @@ pub trait Rollout: Sync {
     /// What to do with the machine, unless it has finished.
     fn orders(&self, subject: Subject<'_>) -> Option<Orders>;
 
-    /// What the reboot waits for without the lock, if anything. `timer` measures that wait.
+    /// What the reboot waits for without the lock, if anything. `timer` measures that wait,
+    /// and `boot` is the machine's current boot ID.
     fn before_reboot(
         &self,
         ctx: &Context,
         timer: &mut Timers<()>,
         subject: Subject<'_>,
         all: &[TalosMachine],
+        boot: Option<&str>,
     ) -> Staging;
 
     fn after_reboot(&self, machine: &TalosMachine, ended_boot: &str) -> BootOutcome;

@@ -2,7 +2,7 @@
 //! requests.
 
 use ichor_api::cluster::Reboots as Policy;
-use ichor_api::conditions::ConfigurationReason as Reason;
+use ichor_api::conditions::{ConfigurationReason as Reason, READY};
 use ichor_api::machine::ConfigurationEntry;
 use ichor_api::operation::{
     MachineReference, NodeAction, NodeOperation, OperationPhase, RebootOperation,
@@ -71,9 +71,10 @@ pub(crate) fn before_reboot(
     timer: &mut Timers<()>,
     subject: Subject<'_>,
     machines: &[TalosMachine],
+    boot: Option<&str>,
 ) -> Staging {
     let is_staged = |m: &TalosMachine| on_record(m).iter().any(|own| own.boot_id.is_some());
-    match await_staging(ctx, timer, subject, machines) {
+    match await_staging(ctx, timer, subject, machines, boot) {
         Some(message) => Staging::Awaited(message),
         None if applies_configuration(subject.operation)
             && !subject.machine.is_some_and(is_staged) =>
@@ -92,6 +93,7 @@ fn await_staging(
     timer: &mut Timers<()>,
     subject: Subject<'_>,
     machines: &[TalosMachine],
+    boot: Option<&str>,
 ) -> Option<String> {
     let (operation, machine) = (subject.operation, subject.machine?);
     let all: Vec<&TalosMachine> = machines.iter().collect();
@@ -115,7 +117,15 @@ fn await_staging(
         .extend(has_downtime.then(|| machine.name_any()));
     let in_flight =
         super::progress::names(entries(operation), |m| m.phase == OperationPhase::Running);
-    let mut pending = awaited(&reboots, machine, &all);
+    // A machine that restarted for another cause may have applied its staged changes already.
+    let mut staged_in = on_record(machine).iter().flat_map(|own| &own.boot_id);
+    let has_booted = boot.is_some_and(|boot| staged_in.any(|staged_in| staged_in != boot));
+    let mut pending = if has_booted && applies_configuration(operation) {
+        let message = "checking the configuration that the machine has booted with";
+        Some((machine, message.to_owned()))
+    } else {
+        awaited(&reboots, machine, &all)
+    };
     if pending.is_none() && in_flight.is_empty() && boot::is_ready(machine) {
         pending = companions(subject, &reboots, &all)
             .into_iter()
@@ -290,6 +300,7 @@ pub async fn reboot_pending(
     // A machine that is about to receive more would need a second reboot.
     waiting.retain(|m| {
         m.waits_for_boot()
+            && !is_unreachable(m)
             && !m.is_being_deleted()
             && !lacks(m, &patches, &all)
             && reported_reason(m) != Some(Reason::Sending)
@@ -371,6 +382,13 @@ pub async fn reboot_pending(
     let api: Api<TalosOperation> = Api::namespaced(ctx.client.clone(), &namespace);
     api.create(&PostParams::default(), &operation).await?;
     Ok(())
+}
+
+/// A reboot of such a machine could only be skipped, and would then be requested again.
+fn is_unreachable(machine: &TalosMachine) -> bool {
+    let unreachable = ichor_api::reason::Reason::NodeUnreachable.as_str();
+    let ready = machine.condition(READY);
+    ready.is_some_and(|ready| ready.reason == unreachable)
 }
 
 /// An empty operation. `generateName` marks it for deletion some days after it ends.

@@ -98,8 +98,9 @@ impl Rollout for Member {
         timer: &mut Timers<()>,
         subject: Subject<'_>,
         all: &[TalosMachine],
+        boot: Option<&str>,
     ) -> Staging {
-        boot_changes::before_reboot(ctx, timer, subject, all)
+        boot_changes::before_reboot(ctx, timer, subject, all, boot)
     }
 
     fn after_reboot(&self, machine: &TalosMachine, ended_boot: &str) -> BootOutcome {

@@ -419,7 +419,11 @@ async fn probe(
                 machine: Some(found),
                 cluster: Some(of),
             };
-            match rollout.before_reboot(ctx, timer, subject, machines) {
+            let boot = match &snapshot.seen {
+                Seen::Machine(answer) => Some(answer.boot_id.as_str()),
+                _ => None,
+            };
+            match rollout.before_reboot(ctx, timer, subject, machines, boot) {
                 Staging::Settled => {}
                 Staging::Awaited(message) => snapshot.staging = Some(message),
                 Staging::Impossible(message) => {
