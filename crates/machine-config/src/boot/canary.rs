@@ -70,6 +70,7 @@ impl Reboots {
 
 /// The command that reboots the machines among `all` for which `is_pending` holds. The only control
 /// plane of a cluster comes first, because `--pending` alone would stay blocked on it.
+/// Without `--queue`, a blocked drain of the first machine would refuse the command.
 pub fn reboot_command(
     all: &[&TalosMachine],
     is_pending: impl Fn(&TalosMachine) -> bool,
@@ -83,7 +84,7 @@ pub fn reboot_command(
         Some(machine) => Command::new("kubectl ichor reboot")
             .arg(machine.name_any())
             .words("--override"),
-        None => Command::new("kubectl ichor reboot --pending"),
+        None => Command::new("kubectl ichor reboot --pending --queue"),
     }
 }
 
