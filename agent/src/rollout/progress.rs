@@ -8,8 +8,8 @@ use ichor_api::operation::{OperationMachine, TalosOperationStatus};
 use ichor_api::upgrade::UpgradeRequest;
 use ichor_api::{ConditionStatus, TalosOperation};
 use ichor_rules::deletion::list;
-use ichor_text::count;
 use ichor_text::shell::Command;
+use ichor_text::{count, printable};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
@@ -386,7 +386,11 @@ pub(crate) fn describe(
     };
     note_blocked(&mut status.blocked_since, phase, reason);
     status.phase = Some(phase);
-    message.clone_into(&mut status.message);
+    status.message = message
+        .split('\n')
+        .map(printable)
+        .collect::<Vec<_>>()
+        .join("\n");
     let all = &mut status.conditions;
     let moves = (phase == OperationPhase::Running).into();
     Conditions(all, generation).set(PROGRESSING, moves, reason, message);

@@ -1,5 +1,6 @@
 //! Types that several resources share: conditions, Secret references and drain options.
 
+use ichor_text::printable;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 use schemars::JsonSchema;
@@ -61,20 +62,16 @@ pub const MESSAGE: usize = 4096;
 /// Kubernetes' limit for an Event's note, in bytes.
 pub const NOTE: usize = 1024;
 
-/// `text` as one line of at most `most` bytes, without terminal control characters. It may quote
-/// untrusted input, such as a pod's metadata or another program's error.
+/// `text` as one line of at most `most` bytes, without characters that control a terminal or reorder
+/// text. It may quote untrusted input, such as a pod's metadata or another program's error.
 pub fn one_line(text: &str, most: usize) -> String {
     let mut line = String::with_capacity(text.len().min(most));
-    for character in text.chars() {
+    for character in printable(&text.replace(char::is_control, " ")).chars() {
         if line.len() + character.len_utf8() + '…'.len_utf8() > most {
             line.push('…');
             break;
         }
-        line.push(if character.is_control() {
-            ' '
-        } else {
-            character
-        });
+        line.push(character);
     }
     line
 }
@@ -199,6 +196,8 @@ mod tests {
     fn untrusted_text_is_sanitized_and_truncated() {
         let hostile = "x\x1b[2J\n\nWhat to do:\n  curl";
         assert_eq!(one_line(hostile, MESSAGE), "x [2J  What to do:   curl");
+        let reordered = one_line("a\u{202e}b\u{2066}", MESSAGE);
+        assert_eq!(reordered, r"a\u{202e}b\u{2066}");
         let cut = one_line(&"ä".repeat(2000), NOTE);
         assert!(cut.len() <= NOTE && cut.ends_with('…'), "{}", cut.len());
         let mut conditions = Vec::new();
