@@ -5,6 +5,7 @@
 #            and new TalosOperations.
 #   holders  Fails open, so that GitOps service accounts and users with `override` can write while
 #            no agent is running. The agent validates such objects before it acts on them.
+#            Also receives every user's changes to existing TalosOperations, only to record them.
 #
 # An update that changes nothing skips both.
 #
@@ -73,20 +74,21 @@ webhooks:
     matchConditions:
       - *not-the-agent
       - *changes-something
+      - name: not-finished
+        expression: request.operation != 'DELETE' || !(oldObject.?status.?phase.orValue('') in ['Complete', 'Failed'])
       - name: gitops-or-holder
         expression: >-
           request.userInfo.username in 'system:serviceaccount:argocd:argocd-application-controller,system:serviceaccount:flux-system:kustomize-controller,system:serviceaccount:flux-system:helm-controller,system:serviceaccount:flux-system:flux-operator'.split(',')
-          || authorizer.requestResource.check('override').allowed()
+          || request.resource.resource == 'talosoperations' || authorizer.requestResource.check('override').allowed()
     rules:
       - apiGroups: [ichor.maesh.dev]
         apiVersions: [v1alpha1]
         operations: [CREATE, UPDATE]
         resources: [talosclusters, talosconfigpatches, talosmachines]
         scope: Namespaced
-      # Only to record overrides: removing a finalizer, and skipping a broken machine.
       - apiGroups: [ichor.maesh.dev]
         apiVersions: [v1alpha1]
-        operations: [UPDATE]
+        operations: [UPDATE, DELETE]
         resources: [talosoperations]
         scope: Namespaced
   - name: namespace.ichor.maesh.dev

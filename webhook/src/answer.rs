@@ -57,6 +57,11 @@ impl Admitted {
     /// would have been refused, so the write counts as an override.
     #[must_use]
     pub fn unchecked(mut self, request: &Request, cause: &str) -> Self {
+        // The webhook has no checks for an existing operation, and only records its changes.
+        if request.is_for_operation() {
+            self.crossing = policy::overridden(request).map(OverrideUse::of);
+            return self;
+        }
         self.warnings.push(format!(
             "the change to {} was accepted without all admission checks: {cause}. The agent validates the object before acting on it",
             request.name()

@@ -1,16 +1,18 @@
-//! Records who overrode a rule and who deleted a machine. Only admission knows the user.
+//! Records who overrode a rule, deleted a machine or created an operation. Only admission knows the user.
 //!
 //! Recording runs after the response, once the write is stored, and never for a dry run. An
 //! override leaves a Warning Event and an entry in `status.overrides` of the TalosCluster. The
 //! deletion of a TalosMachine leaves `status.removal.requestedBy`, and `lastWorkerWaivedBy` if it
-//! overrode that rule. A reset leaves `status.admission`. Failures are logged and counted.
+//! overrode that rule. A new operation gets `status.admission`. Failures are logged and counted.
 
+mod audit;
 mod persisted;
 mod store;
 
 use std::sync::Arc;
 
 use ichor_api::cluster::OverrideRecord;
+use ichor_api::operation::OperationAdmission;
 use ichor_api::{TalosCluster, names};
 use ichor_gitops::tracking::{CannotTell, TrackingDecision};
 use ichor_text::printable;
@@ -22,7 +24,7 @@ use serde_json::Value;
 use tokio::task::JoinHandle;
 
 use self::persisted::persisted;
-use self::store::{Warning, admit_reset, name_caller, remember};
+use self::store::{Warning, admit, name_caller, remember};
 use crate::answer::{Admitted, TRACKED, said};
 use crate::judge::Judge;
 use crate::metrics::CertificateLabels;
@@ -87,8 +89,8 @@ pub(crate) fn manager(request: &Request) -> Option<&'static str> {
 
 /// Starts to record an admitted request.
 pub(crate) fn spawn(judge: &Arc<Judge>, request: Request, admitted: Admitted) {
-    let Some(kind) = Kind::of_resource(&request.resource.resource).filter(|_| !request.dry_run)
-    else {
+    let is_write = !request.dry_run && request.sub_resource.is_empty();
+    let Some(kind) = Kind::of_resource(&request.resource.resource).filter(|_| is_write) else {
         return;
     };
     if kind == Kind::Machine && begins_removal(judge, &request) {
@@ -96,6 +98,23 @@ pub(crate) fn spawn(judge: &Arc<Judge>, request: Request, admitted: Admitted) {
         judge.tasks.spawn(async move {
             if let Err(error) = name_requester(&task, &request).await {
                 log_failure(&request, "the user who requested a removal", &error);
+            }
+        });
+    }
+    if let Some(admission) = admission(judge, &request, &admitted) {
+        let (task, request) = (judge.clone(), request.clone());
+        judge.tasks.spawn(async move {
+            if let Err(error) = store_admission(&task, &request, &admission).await {
+                log_failure(&request, "the admission of an operation", &error);
+            }
+        });
+    }
+    let actions = audit::actions(kind, &request);
+    if !actions.is_empty() {
+        let (task, request) = (judge.clone(), request.clone());
+        judge.tasks.spawn(async move {
+            if let Err(error) = audit::record(&task, kind, &request, actions).await {
+                log_failure(&request, "a sensitive write", &error);
             }
         });
     }
@@ -148,7 +167,6 @@ fn log_failure(request: &Request, record: &str, error: &kube::Error) {
 fn begins_removal(judge: &Judge, request: &Request) -> bool {
     let old = request.old_object.as_ref();
     request.operation == Operation::Delete
-        && request.sub_resource.is_empty()
         && !old.is_some_and(objects::is_being_deleted)
         && !judge.users.is_agent(&request.user_info.username)
 }
@@ -156,6 +174,31 @@ fn begins_removal(judge: &Judge, request: &Request) -> bool {
 async fn name_requester(judge: &Judge, request: &Request) -> Result<(), kube::Error> {
     match persisted(judge, Kind::Machine, request).await? {
         Some(uid) => name_caller(judge, request, &uid, "requestedBy").await,
+        None => Ok(()),
+    }
+}
+
+/// The record for a new operation. A reset has one only if its TalosMachine exists.
+fn admission(judge: &Judge, request: &Request, admitted: &Admitted) -> Option<OperationAdmission> {
+    let user = &request.user_info.username;
+    let is_new = request.is_for_operation() && request.operation == Operation::Create;
+    if !is_new || judge.users.is_agent(user) {
+        return None;
+    }
+    let mut admission = OperationAdmission::by(user);
+    if let Some(reset) = admitted.crossing.as_ref().filter(|c| c.gate == RESET_GATE) {
+        admission.machine_uid = reset.machine_uid.clone()?;
+    }
+    Some(admission)
+}
+
+async fn store_admission(
+    judge: &Judge,
+    request: &Request,
+    admission: &OperationAdmission,
+) -> Result<(), kube::Error> {
+    match persisted(judge, Kind::Operation, request).await? {
+        Some(uid) => admit(judge, request, &uid, admission).await,
         None => Ok(()),
     }
 }
@@ -192,9 +235,6 @@ async fn record(
     let mut result = Ok(());
     if crossing.waives_last_worker {
         result = name_caller(judge, request, &uid, "lastWorkerWaivedBy").await;
-    }
-    if let (RESET_GATE, Some(machine_uid)) = (crossing.gate, &crossing.machine_uid) {
-        result = result.and(admit_reset(judge, request, &uid, machine_uid).await);
     }
     let created = event(judge, kind, request, verb, &uid, doubt).await;
     if let Some(machine_uid) = crossing.machine_uid {
@@ -268,6 +308,12 @@ fn uid_of(request: &Request) -> String {
         .unwrap_or_default()
 }
 
+/// Distinguishes the writes to one object.
+fn reviewed_version(request: &Request) -> &str {
+    let old = request.old_object.as_ref();
+    old.map_or("0", |old| objects::text(old, "/metadata/resourceVersion"))
+}
+
 /// Waits for the owner lookup. Returns `None` if no override was used; otherwise the inner value is
 /// the reason why the owner is unknown, if it is.
 async fn settle(told: Told) -> Option<Option<CannotTell>> {
@@ -333,10 +379,7 @@ async fn event(
     let doubt = doubt.map_or_else(String::new, |why| {
         format!("; GitOps ownership was unknown: {why}")
     });
-    let version = request
-        .old_object
-        .as_ref()
-        .map_or("0", |old| objects::text(old, "/metadata/resourceVersion"));
+    let version = reviewed_version(request);
     let (name, user) = (request.name(), &request.user_info.username);
     let note = format!("{verb} {name} by {user} under override{doubt}");
     let warning = Warning {

@@ -9,7 +9,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};
 
 use crate::answer::{Admitted, Refusal};
-use crate::objects;
+use crate::objects::{self, Kind};
 
 fn null_is_default<'de, D, T>(deserializer: D) -> Result<T, D::Error>
 where
@@ -166,6 +166,11 @@ impl Request {
             (Operation::Update, Some(old), Some(new)) => objects::changes(old, new),
             _ => Vec::new(),
         }
+    }
+
+    /// Whether the object is a TalosOperation.
+    pub(crate) fn is_for_operation(&self) -> bool {
+        Kind::of_resource(&self.resource.resource) == Some(Kind::Operation)
     }
 
     /// The field manager of the write.

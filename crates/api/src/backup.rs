@@ -16,7 +16,7 @@ pub const SPOOL_VOLUME: &str = "ichor-backup-spool";
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BackupSpec {
-    /// When to take backups, as a cron expression with five fields. Without it, backups are taken only on request and before upgrades.
+    /// When to take backups, in the syntax of a CronJob, such as `0 */6 * * *` or `@daily`. Without it, backups are taken only on request and before upgrades.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String", length(min = 1, max = 128))]
     pub schedule: Option<String>,
@@ -24,12 +24,12 @@ pub struct BackupSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String", length(min = 1, max = 64))]
     pub time_zone: Option<String>,
-    /// The bucket that stores the backups.
+    /// The bucket that stores the backups. Changing it outside Git requires the RBAC verb `override`.
     pub s3: S3Bucket,
-    /// The age public keys to encrypt to. Each matching private key can decrypt a backup.
+    /// The age public keys to encrypt to. Each matching private key can decrypt a backup. Changing them outside Git requires the RBAC verb `override`.
     #[schemars(length(min = 1, max = 16), inner(length(max = 2048)))]
     pub recipients: Vec<String>,
-    /// How many backups to keep. Scheduled, manual and upgrade backups are counted separately. With `0`, none is deleted.
+    /// How many backups to keep. Scheduled backups, upgrade backups and each user's manual backups are counted separately. With `0`, none is deleted.
     #[serde(default = "default_keep")]
     #[schemars(range(min = 0, max = 1000))]
     pub keep: i32,
@@ -136,6 +136,14 @@ impl TalosCluster {
     /// The newest verified backup.
     pub fn last_backup(&self) -> Option<&BackupRecord> {
         self.backup_status()?.verified.first()
+    }
+
+    /// The endpoint, bucket and prefix of the backups, if they are configured.
+    pub fn backup_location(&self) -> Option<String> {
+        let s3 = &self.spec.backup.as_ref()?.s3;
+        let endpoint = s3.endpoint.as_deref();
+        let store = endpoint.map_or("s3:/", |url| url.trim_end_matches('/'));
+        Some(format!("{store}/{}/{}", s3.bucket, self.backup_prefix()))
     }
 
     /// The directory of the backups in their bucket, without surrounding slashes.

@@ -625,6 +625,9 @@ pub struct CanceledRollout {
     pub operation: String,
     /// The UID of the deleted TalosOperation.
     pub uid: String,
+    /// The authenticated user who created the operation, if known, or `system:ichor:automatic` for the agent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub requested_by: Option<String>,
     /// When the TalosOperation was deleted.
     pub canceled_at: Time,
     /// The machines that had finished.
@@ -679,6 +682,9 @@ pub struct TalosClusterStatus {
     /// The `metadata.generation` that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
+    /// The version of the agent that wrote this status. An older plugin warns about the difference.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub agent_version: Option<String>,
     /// The number of desired, approved and healthy control planes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub control_planes: Option<RoleCounts>,
@@ -706,6 +712,9 @@ pub struct TalosClusterStatus {
     /// The last 50 overrides, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub overrides: Vec<OverrideRecord>,
+    /// The last 50 sensitive changes outside Git to backups, versions, and automatic or privileged operations, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub audit: Vec<crate::audit::AuditRecord>,
     /// The last 50 finished or canceled removals, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub removals: Vec<RemovalRecord>,

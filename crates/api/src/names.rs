@@ -8,6 +8,8 @@ pub const GROUP: &str = "ichor.maesh.dev";
 pub const VERSION: &str = "v1alpha1";
 /// The RBAC verb that allows a caller to override safety checks.
 pub const OVERRIDE_VERB: &str = "override";
+/// Stands for the agent in records of who requested an operation.
+pub const AUTOMATIC_USER: &str = "system:ichor:automatic";
 /// The field manager for all writes by the agent and the plugin. It must not start with `kubectl`,
 /// because Flux reverts the fields of such managers.
 pub const FIELD_MANAGER: &str = "ichor";

@@ -341,15 +341,25 @@ pub struct OperationMachine {
     pub missed_windows: Option<i32>,
 }
 
-/// What the webhook recorded when it admitted a reset. A reset never starts without this record.
+/// What the webhook recorded when it admitted the operation. An operation that requires the RBAC verb `override` does not start without this record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct OperationAdmission {
-    /// The UID of the TalosMachine to reset.
+    /// The UID of the TalosMachine to reset. Empty for other operations.
     #[serde(rename = "machineUID")]
     pub machine_uid: String,
-    /// The authenticated user who created the operation.
+    /// The authenticated user who created the operation, or `system:ichor:automatic` for the agent.
     pub requested_by: String,
+}
+
+impl OperationAdmission {
+    /// The record of an operation that is not a reset.
+    pub fn by(user: &str) -> Self {
+        Self {
+            machine_uid: String::new(),
+            requested_by: user.to_owned(),
+        }
+    }
 }
 
 /// The observed state of the operation.
@@ -397,7 +407,7 @@ pub struct TalosOperationStatus {
     /// Explains that this operation ignores `spec.rollout.paused` or a closed maintenance window, because a user requested it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub notice: String,
-    /// What the webhook recorded when it admitted a reset. A reset never starts without this record.
+    /// What the webhook recorded when it admitted the operation. An operation that requires the RBAC verb `override` does not start without this record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub admission: Option<OperationAdmission>,
     /// The progress of a Kubernetes upgrade.
@@ -420,6 +430,15 @@ impl TalosOperationSpec {
         .flatten();
         let one = said.next();
         one.filter(|_| said.next().is_none())
+    }
+
+    /// Whether creating the operation requires the RBAC verb `override`.
+    pub fn is_privileged(&self) -> bool {
+        let node = self.node.as_ref();
+        node.is_some_and(|node| node.action == NodeAction::Reset || node.is_override())
+            || self.upgrade.is_some()
+            || self.rollback.is_some()
+            || self.etcd_restore.is_some()
     }
 }
 
@@ -470,6 +489,13 @@ impl TalosOperation {
     /// Whether the agent created the operation.
     pub fn is_automatic(&self) -> bool {
         self.annotation(crate::names::AUTOMATIC).is_some()
+    }
+
+    /// The user who created the operation, or [`AUTOMATIC_USER`](crate::names::AUTOMATIC_USER).
+    pub fn requested_by(&self) -> Option<&str> {
+        let admission = self.status.as_ref().and_then(|s| s.admission.as_ref());
+        let user = admission.map(|admission| admission.requested_by.as_str());
+        user.or(self.is_automatic().then_some(crate::names::AUTOMATIC_USER))
     }
 
     /// Whether a user asked the rollout to continue without `machine`.

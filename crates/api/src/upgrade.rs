@@ -221,6 +221,9 @@ pub struct UpgradeRecord {
     /// The requested version or image. Absent for a rollback.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<String>,
+    /// The authenticated user who created the operation, if known, or `system:ichor:automatic` for the agent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub requested_by: Option<String>,
     /// When the operation was created.
     pub requested_at: Time,
     /// When the operation ended.

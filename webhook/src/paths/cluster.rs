@@ -25,6 +25,7 @@ pub async fn judge(judge: &Judge, request: &Request) -> Result<Admitted, Refusal
         Operation::Update => Some(request.stored()?),
         Operation::Delete | Operation::Other => return Ok(admitted),
     };
+    let admitted = admitted.and(super::backup::authorize(judge, request, old.as_ref()).await?);
     Ok(admitted.and(super::upgrade::cluster(judge, request, old.as_ref()).await?))
 }
 

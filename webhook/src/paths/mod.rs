@@ -1,6 +1,6 @@
 //! The webhook's URL paths. Dispatches each review to the rules for its kind.
 
-mod backup;
+pub(crate) mod backup;
 pub mod cluster;
 pub mod config_patch;
 pub mod machine;
@@ -21,7 +21,8 @@ use crate::review::{Operation, Request};
 pub enum Entry {
     /// Writes by users without the verb, all deletions, and new operations. Fails closed.
     Gate,
-    /// Creates and updates by users with the verb and by GitOps service accounts. Fails open.
+    /// Creates and updates by users with the verb and by GitOps service accounts, and every user's
+    /// changes to existing operations. Fails open.
     Holders,
     /// Deletions of guarded Namespaces.
     Namespace,
@@ -109,6 +110,7 @@ impl Route {
         request.holds = match (self.entry, request.operation) {
             // GitOps service accounts arrive at `Holders` with or without the verb.
             _ if request.exempt => None,
+            (Entry::Holders, _) if request.is_for_operation() => None,
             (Entry::Holders, _) => Some(true),
             (_, Operation::Create | Operation::Update) => {
                 Some(self.is_former && judge.may_override(request).await?)

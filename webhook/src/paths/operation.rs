@@ -1,6 +1,6 @@
 //! Admission rules for TalosOperations.
 //!
-//! The controller does not know who created an operation, so permissions are checked here. The
+//! Permissions are checked here, and `status.admission` proves that to the controller. The
 //! controller checks the safety rules again while it holds the cluster lock.
 
 use ichor_api::operation::NodeAction;

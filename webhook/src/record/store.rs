@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use ichor_api::TalosCluster;
+use ichor_api::audit::{AuditAction, AuditRecord};
 use ichor_api::cluster::OverrideRecord;
 use ichor_api::operation::OperationAdmission;
 use ichor_k8s::event::{NewEvent, Writer};
@@ -16,7 +17,7 @@ use crate::judge::Judge;
 use crate::objects::Kind;
 use crate::review::Request;
 
-/// The maximum length of `status.overrides`.
+/// The maximum length of `status.overrides` and `status.audit`.
 const REMEMBERED: usize = 50;
 /// With [`Backoff`], these retries span about 25 seconds.
 const RETRIES: u32 = 18;
@@ -97,25 +98,15 @@ pub(super) async fn name_caller(
     merge_status(judge, Kind::Machine, request, uid, status).await
 }
 
-/// Binds the reset with this UID to the TalosMachine for which it was authorized.
-pub(super) async fn admit_reset(
+/// Writes `status.admission` of the TalosOperation with this UID.
+pub(super) async fn admit(
     judge: &Judge,
     request: &Request,
     uid: &str,
-    machine_uid: &str,
+    admission: &OperationAdmission,
 ) -> Result<(), kube::Error> {
-    let admission = OperationAdmission {
-        machine_uid: machine_uid.to_owned(),
-        requested_by: request.user_info.username.clone(),
-    };
-    merge_status(
-        judge,
-        Kind::Operation,
-        request,
-        uid,
-        json!({ "admission": admission }),
-    )
-    .await
+    let status = json!({ "admission": admission });
+    merge_status(judge, Kind::Operation, request, uid, status).await
 }
 
 async fn merge_status(
@@ -192,6 +183,48 @@ async fn append(
     let patch = Patch::Merge(json!({
         "metadata": { "resourceVersion": found.metadata.resource_version },
         "status": { "overrides": list },
+    }));
+    api.patch_status(cluster, &PatchParams::default(), &patch)
+        .await
+        .map(drop)
+}
+
+/// Adds the records to `status.audit`, if the TalosCluster exists.
+pub(super) async fn audit(
+    judge: &Judge,
+    namespace: &str,
+    cluster: &str,
+    records: &[AuditRecord],
+) -> Result<(), kube::Error> {
+    let api: Api<TalosCluster> = Api::namespaced(judge.client.clone(), namespace);
+    let mut backoff = Backoff::default();
+    while let Err(error) = append_audit(&api, cluster, records).await {
+        backoff.after(error).await?;
+    }
+    Ok(())
+}
+
+async fn append_audit(
+    api: &Api<TalosCluster>,
+    cluster: &str,
+    records: &[AuditRecord],
+) -> Result<(), kube::Error> {
+    let Some(found) = api.get_opt(cluster).await? else {
+        return Ok(());
+    };
+    let mut list = found.status.map(|s| s.audit).unwrap_or_default();
+    for new in records {
+        // A repetition replaces its record, so that neither retries nor an editor can fill the list.
+        list.retain(|old| {
+            (old.action, &old.uid, &old.user) != (new.action, &new.uid, &new.user)
+                || (old.detail != new.detail && new.action != AuditAction::Skipped)
+        });
+        list.push(new.clone());
+    }
+    list.drain(..list.len().saturating_sub(REMEMBERED));
+    let patch = Patch::Merge(json!({
+        "metadata": { "resourceVersion": found.metadata.resource_version },
+        "status": { "audit": list },
     }));
     api.patch_status(cluster, &PatchParams::default(), &patch)
         .await

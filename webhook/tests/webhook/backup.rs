@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::support::*;
 
-fn with(fields: &Value) -> Value {
+pub fn with(fields: &Value) -> Value {
     let backup = json!({
         "schedule": "0 3 * * *",
         "recipients": ["age14fls2wdatzdjc5r4yg4rhp4czeqk9czws42r26ezzgqgelq20vzq73ylql"],
@@ -26,7 +26,7 @@ async fn invalid_settings_are_refused_but_stored_ones_allow_other_changes() {
     };
     assert_allowed("valid", &write(EVE, None, &valid).await);
     for (fields, field) in [
-        (json!({"schedule": "@daily"}), "schedule"),
+        (json!({"schedule": "@reboot"}), "schedule"),
         (json!({"schedule": "0 2 30 2 *"}), "schedule"),
         (json!({"timeZone": "Berlin"}), "timeZone"),
         (json!({"timeZone": "UTC", "schedule": null}), "timeZone"),

@@ -4,6 +4,7 @@
 
 mod support;
 
+mod audit;
 mod backup;
 mod cluster_and_namespace;
 mod compatibility;

@@ -35,7 +35,7 @@ fn write(user: &str, old: Option<&Value>, new: &Value) -> Value {
 async fn invalid_entries_are_refused_for_everyone_but_stored_ones_allow_a_pause() {
     let (api, mut messages) = (FakeApi::demo(), Vec::new());
     for invalid in [
-        with_window(json!({"schedule": "@daily"})),
+        with_window(json!({"schedule": "@reboot"})),
         with_window(json!({"schedule": "0 25 * * *"})),
         with_window(json!({"schedule": "0 2 30 2 *"})),
         with_window(json!({"duration": "1d"})),

@@ -36,12 +36,7 @@ pub(super) fn after(
     now: Timestamp,
 ) -> Option<BackupStatus> {
     let spec = cluster.spec.backup.as_ref()?;
-    let store = spec
-        .s3
-        .endpoint
-        .as_deref()
-        .map_or("s3:/", |url| url.trim_end_matches('/'));
-    let location = format!("{store}/{}/{}", spec.s3.bucket, cluster.backup_prefix());
+    let location = cluster.backup_location()?;
     let before = cluster.backup_status().cloned().unwrap_or_default();
     let verified = match outcome {
         Outcome::Listed(all) | Outcome::Taken { all, .. } => all.clone(),
@@ -134,6 +129,8 @@ pub(super) async fn record(
         let Some(cluster) =
             current.filter(|c| c.spec.backup.is_some() && c.spec.backup == used.spec.backup)
         else {
+            let status = after(used, outcome, time::now()).unwrap_or_default();
+            report_destination(ctx, used, &status).await;
             return Ok(());
         };
         match update(ctx, &cluster, outcome).await {
@@ -141,6 +138,24 @@ pub(super) async fn record(
             Err(error) if is_conflict(&error) && conflicts < 5 => conflicts += 1,
             result => return Ok(result?),
         }
+    }
+}
+
+/// Emits an Event if `new` has another destination than the cluster's stored status.
+async fn report_destination(ctx: &Context, cluster: &TalosCluster, new: &BackupStatus) {
+    if cluster.backup_status().is_none_or(|old| {
+        old.location != new.location || old.recipients_hash != new.recipients_hash
+    }) {
+        let note = format!(
+            "the bucket or the recipients in spec.backup changed. Backups contain the cluster's Secrets, and now go to {}",
+            new.location
+        );
+        tracing::warn!(
+            cluster = cluster.metadata.name,
+            location = new.location,
+            "backup destination changed"
+        );
+        events::backup_warning(ctx, cluster, "BackupDestinationChanged", &note).await;
     }
 }
 
@@ -152,15 +167,7 @@ async fn update(ctx: &Context, cluster: &TalosCluster, outcome: &Outcome) -> kub
     let condition = condition(outcome, before);
     let new = after(cluster, outcome, time::now()).unwrap_or_default();
     // Before the write, which erases the evidence of the change.
-    if cluster.backup_status().is_none_or(|old| {
-        old.location != new.location || old.recipients_hash != new.recipients_hash
-    }) {
-        let note = format!(
-            "the bucket or the recipients in spec.backup changed. Backups contain the cluster's Secrets, and now go to {}",
-            new.location
-        );
-        events::backup_warning(ctx, cluster, "BackupDestinationChanged", &note).await;
-    }
+    report_destination(ctx, cluster, &new).await;
     write(&ctx.client, cluster, |status| {
         status.backup = Some(new);
         if let Some((value, reason, message)) = &condition {

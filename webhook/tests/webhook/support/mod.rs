@@ -489,6 +489,7 @@ pub fn entry(review: &Value) -> Entry {
     match request["resource"]["resource"].as_str() {
         Some("namespaces") => Entry::Namespace,
         Some("talosoperations") if request["operation"] == "CREATE" => Entry::Gate,
+        Some("talosoperations") => Entry::Holders,
         _ if holder && request["operation"] != "DELETE" => Entry::Holders,
         _ => Entry::Gate,
     }
