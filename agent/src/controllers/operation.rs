@@ -1,16 +1,19 @@
 //! The TalosOperation controller: runs each operation, and deletes generated ones some days after they end.
 
+pub(super) mod admission;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use ichor_api::common::find_condition;
-use ichor_api::conditions::{NOT_ACTED_ON, PROGRESSING};
+use ichor_api::conditions::{FAILED, NOT_ACTED_ON, PROGRESSING};
 use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosOperation, names};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::Api;
 use kube::runtime::controller::Controller;
 
+use self::admission::Verdict;
 use super::{changed, drive, on_error, pass, reset, watched};
 use crate::cluster::error::PassError;
 use crate::cluster::finalizers;
@@ -45,6 +48,12 @@ fn why_declined(operation: &TalosOperation) -> Option<&'static str> {
     (progressing.reason == NOT_ACTED_ON).then_some(
         "the operation was not run, because an earlier release of Ichor declined it. Create a new operation if it is still needed",
     )
+}
+
+fn was_declined(operation: &TalosOperation) -> bool {
+    let status = operation.status.as_ref();
+    let failed = status.and_then(|status| find_condition(&status.conditions, FAILED));
+    failed.is_some_and(|failed| failed.reason == NOT_ACTED_ON)
 }
 
 /// Fails the operation, so that no later release starts it.
@@ -89,6 +98,19 @@ async fn reconcile(
     if !begun && operation.phase().is_over() {
         ctx.forget(&uid);
         return Ok(tidy(&ctx, &operation).await?);
+    }
+    // A user can add the finalizer to an operation that has nothing to clean up.
+    if begun && (operation.spec.etcd_snapshot.is_some() || was_declined(&operation)) {
+        finalizers::set(&ctx.client, operation.as_ref(), &finalizer, false).await?;
+        return Ok(None);
+    }
+    // A reset checks its own record, which also identifies the machine.
+    if !reset::is_reset(&operation) {
+        match Box::pin(admission::check(&ctx, &operation)).await? {
+            Verdict::Run => {}
+            Verdict::Wait(delay) => return Ok(Some(delay)),
+            Verdict::Decline(message) => return decline(&ctx, &operation, message).await,
+        }
     }
     if operation.spec.etcd_snapshot.is_some() {
         return super::backup::operation::run(&ctx, &operation).await;
@@ -145,7 +167,10 @@ pub async fn run(
         kube::runtime::reflector::ObjectRef<TalosOperation>,
     >,
 ) {
-    let (store, stream) = watched::<TalosOperation>(&ctx, |operation| changed(operation, None));
+    let (store, stream) = watched::<TalosOperation>(&ctx, |operation| {
+        let admission = operation.status.as_ref().and_then(|s| s.admission.as_ref());
+        changed(operation, admission.map(|_| "admitted"))
+    });
     let _ = ctx.operations.set(store.clone());
     let passes = Controller::for_stream(stream, store)
         .reconcile_on(tokio_stream::wrappers::UnboundedReceiverStream::new(wakes))

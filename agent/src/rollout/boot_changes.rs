@@ -4,7 +4,7 @@
 use ichor_api::cluster::Reboots as Policy;
 use ichor_api::conditions::{ConfigurationReason as Reason, READY};
 use ichor_api::machine::ConfigurationEntry;
-use ichor_api::operation::{
+use ichor_api::operation::{OperationAdmission, 
     MachineReference, NodeAction, NodeOperation, OperationPhase, RebootOperation,
     TalosOperationSpec,
 };
@@ -263,11 +263,16 @@ pub(crate) async fn request_revert(
     operation.metadata.name = Some(name.clone());
     let api: Api<TalosOperation> =
         Api::namespaced(ctx.client.clone(), &machine.namespace().unwrap_or_default());
-    match api.create(&PostParams::default(), &operation).await {
-        Ok(_) => {}
-        Err(kube::Error::Api(status)) if status.is_already_exists() => {}
-        Err(error) => return Err(error.into()),
-    }
+    let stored = match api.create(&PostParams::default(), &operation).await {
+        Err(kube::Error::Api(status)) if status.is_already_exists() => api.get(&name).await?,
+        created => created?,
+    };
+    // The annotation `automatic` would make the revert wait for a maintenance window.
+    write(&ctx.client, &stored, |status| {
+        let admission = || OperationAdmission::by(names::AUTOMATIC_USER);
+        status.admission.get_or_insert_with(admission);
+    })
+    .await?;
     write(&ctx.client, machine, |status| {
         if let Some(failure) = &mut status.boot_failure {
             failure.operation = Some(name);

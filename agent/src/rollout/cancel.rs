@@ -95,6 +95,7 @@ pub async fn record(
                 records.push(CanceledRollout {
                     operation: operation.name_any(),
                     uid,
+                    requested_by: operation.requested_by().map(str::to_owned),
                     canceled_at,
                     done,
                     remaining,

@@ -1,6 +1,9 @@
-//! Renders `history`: finished removals, finished operations and canceled rollouts.
+//! Renders `history`: finished removals and operations, canceled rollouts and scheduled backups.
 
+use ichor_api::audit::AuditRecord;
+use ichor_api::backup::BackupTrigger;
 use ichor_api::cluster::{RemovalOutcome, RemovalRecord};
+use ichor_api::names::AUTOMATIC_USER;
 use ichor_api::operation::OperationPhase;
 use ichor_api::upgrade::{UpgradeOutcome, UpgradeRecord};
 use ichor_api::{TalosCluster, TalosOperation};
@@ -71,7 +74,7 @@ pub fn removals(clusters: &[TalosCluster]) -> Vec<Removal<'_>> {
 }
 
 /// One row of the history.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Entry<'a> {
     namespace: &'a str,
@@ -93,6 +96,12 @@ pub struct Entry<'a> {
     /// The component and the version or image of an upgrade.
     #[serde(skip_serializing_if = "Option::is_none")]
     to: Option<String>,
+    /// The key of a backup.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<&'a str>,
+    /// Who paused, resumed or canceled the operation, or skipped a part of it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    audit: Vec<&'a AuditRecord>,
     /// Set for a rollout.
     #[serde(flatten)]
     machines: Option<Machines<'a>>,
@@ -121,9 +130,7 @@ impl<'a> From<Removal<'a>> for Entry<'a> {
             requested_at: Some(&record.requested_at),
             finished_at: Some(&record.finished_at),
             outcome: record.outcome.as_str(),
-            message: None,
-            to: None,
-            machines: None,
+            ..Self::default()
         }
     }
 }
@@ -138,13 +145,14 @@ fn finished(operation: &TalosOperation) -> Option<Entry<'_>> {
         machine: single_machine(operation),
         uid: meta.uid.as_deref(),
         operation: meta.name.as_deref(),
-        requested_by: status.admission.as_ref().map(|a| a.requested_by.as_str()),
+        requested_by: operation.requested_by(),
         requested_at: meta.creation_timestamp.as_ref(),
         finished_at: status.finished_at.as_ref(),
         outcome: phase.as_str(),
         message: (phase == OperationPhase::Failed).then_some(status.message.as_str()),
-        to: None,
+        key: status.backup.as_ref().map(|backup| backup.key.as_str()),
         machines: operation.is_rollout().then(|| Machines::of(operation)),
+        ..Entry::default()
     })
 }
 
@@ -160,17 +168,32 @@ fn canceled(cluster: &TalosCluster) -> impl Iterator<Item = Entry<'_>> {
         machine: None,
         uid: Some(&record.uid),
         operation: Some(&record.operation),
-        requested_by: None,
-        requested_at: None,
+        requested_by: record.requested_by.as_deref(),
         finished_at: Some(&record.canceled_at),
         outcome: "Canceled",
-        message: None,
-        to: None,
         machines: Some(Machines {
             done: record.done.iter().map(String::as_str).collect(),
             remaining: record.remaining.iter().map(String::as_str).collect(),
             ..Machines::default()
         }),
+        ..Entry::default()
+    })
+}
+
+/// Scheduled backups have no operation.
+fn scheduled_backups(cluster: &TalosCluster) -> impl Iterator<Item = Entry<'_>> {
+    let status = cluster.backup_status().into_iter();
+    let backups = status.flat_map(|status| &status.verified);
+    let scheduled = backups.filter(|backup| backup.trigger == BackupTrigger::Scheduled);
+    scheduled.map(|backup| Entry {
+        namespace: namespace_of(&cluster.metadata),
+        cluster: name_of(&cluster.metadata),
+        type_: "EtcdSnapshot",
+        requested_by: Some(AUTOMATIC_USER),
+        finished_at: Some(&backup.taken_at),
+        outcome: OperationPhase::Complete.as_str(),
+        key: Some(&backup.key),
+        ..Entry::default()
     })
 }
 
@@ -186,7 +209,7 @@ fn upgrade<'a>(cluster: &'a TalosCluster, record: &'a UpgradeRecord) -> Option<E
         machine: None,
         uid: Some(&record.uid),
         operation: Some(&record.operation),
-        requested_by: None,
+        requested_by: record.requested_by.as_deref(),
         requested_at: Some(&record.requested_at),
         finished_at: record.finished_at.as_ref(),
         outcome: match record.outcome? {
@@ -195,12 +218,11 @@ fn upgrade<'a>(cluster: &'a TalosCluster, record: &'a UpgradeRecord) -> Option<E
             UpgradeOutcome::Canceled => "Canceled",
             UpgradeOutcome::Superseded => "Superseded",
         },
-        message: None,
         to: record
             .to
             .as_ref()
             .map(|to| format!("{} {to}", record.component)),
-        machines: None,
+        ..Entry::default()
     })
 }
 
@@ -229,10 +251,19 @@ pub fn entries<'a>(
             if let Some(at) = entries.iter().position(|other| other.uid == entry.uid) {
                 let details = entries.remove(at);
                 (entry.machines, entry.message) = (details.machines, details.message);
+                entry.requested_by = entry.requested_by.or(details.requested_by);
             }
             entries.push(entry);
         }
     }
+    let statuses = clusters.iter().flat_map(|cluster| &cluster.status);
+    for record in statuses.flat_map(|status| &status.audit) {
+        let uid = Some(record.uid.as_str());
+        if let Some(entry) = entries.iter_mut().find(|entry| entry.uid == uid) {
+            entry.audit.push(record);
+        }
+    }
+    entries.extend(clusters.iter().flat_map(scheduled_backups));
     entries.sort_by_key(|entry| std::cmp::Reverse(entry.finished_at));
     entries
 }
@@ -254,6 +285,7 @@ pub fn lines(entries: &[Entry<'_>], clock: Clock) -> Vec<String> {
     for entry in entries {
         let mut details = Vec::from_iter(entry.operation.map(str::to_owned));
         details.extend(entry.to.clone());
+        details.extend(entry.key.map(str::to_owned));
         let mut machine = entry.machine.unwrap_or_default().to_owned();
         if let Some(Machines {
             done,
@@ -277,6 +309,7 @@ pub fn lines(entries: &[Entry<'_>], clock: Clock) -> Vec<String> {
                 }
             }
         }
+        details.extend(entry.audit.iter().map(|record| record.summary()));
         details.extend(entry.message.map(str::to_owned));
         let span = entry.requested_at.zip(entry.finished_at);
         table.row([
@@ -289,7 +322,11 @@ pub fn lines(entries: &[Entry<'_>], clock: Clock) -> Vec<String> {
                 |(start, end)| human(seconds_between(start, end.0)),
             ),
             clock.age(entry.finished_at),
-            entry.requested_by.unwrap_or(UNKNOWN).to_owned(),
+            match entry.requested_by {
+                Some(AUTOMATIC_USER) => "<automatic>",
+                user => user.unwrap_or(UNKNOWN),
+            }
+            .to_owned(),
             entry.type_.to_owned(),
             details.join("; "),
         ]);

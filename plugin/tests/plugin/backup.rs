@@ -22,6 +22,17 @@ fn report(cluster: &Cluster, words: &str) -> Value {
     serde_json::from_str(&ichor(&cluster.server, &format!("{words} -o json")).out).unwrap()
 }
 
+#[test]
+fn history_lists_a_scheduled_backup_as_automatic() {
+    let cluster = Cluster::start();
+    configure(&cluster);
+    let entry = &report(&cluster, "history")[0];
+    assert_eq!(entry["key"], KEY);
+    assert_eq!(entry["requestedBy"], "system:ichor:automatic");
+    let table = ichor(&cluster.server, "history").out;
+    assert!(table.contains("<automatic>"), "{table}");
+}
+
 fn doctor(cluster: &Cluster) -> String {
     let out = ichor(&cluster.server, "doctor --timeout=0").out;
     let line = out.lines().find(|line| line.contains("backups of demo"));

@@ -252,7 +252,16 @@ fn doctor_notices_changes_that_the_agent_ignores() {
             list(&[patch]),
         );
     });
-    for server in [deleted, declared, patched] {
+    let admitted = installed(|state| {
+        let status = json!({"admission": {"machineUID": "", "requestedBy": "alice"}});
+        let metadata = json!({"name": "reboot", "creationTimestamp": ago(150)});
+        put(
+            state,
+            "/apis/ichor.maesh.dev/v1alpha1/talosoperations",
+            list(&[json!({"metadata": metadata, "status": status})]),
+        );
+    });
+    for server in [deleted, declared, patched, admitted] {
         expect(
             ichor(&server, "doctor"),
             4,

@@ -1,4 +1,4 @@
-//! A Kubernetes API server in memory. It has no admission, authorization, defaults or validation.
+//! A Kubernetes API server in memory. It has no admission rules, authorization, defaults or validation.
 
 mod contract;
 mod http;
@@ -101,6 +101,11 @@ impl Api {
                 store.delete(resource, old, &options).unwrap();
             }
         });
+    }
+
+    /// Sets whether a new operation gets its admission record. An older webhook writes none.
+    pub fn record_admissions(&self, is_recorded: bool) {
+        self.with(|store| store.has_old_webhook = !is_recorded);
     }
 
     /// How often clients have listed `resource`.

@@ -4,10 +4,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use ichor_api::names;
+use ichor_api::operation::OperationAdmission;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
-use super::resources::{BUDGET, POD, Resource};
+use super::resources::{BUDGET, OPERATION, POD, Resource};
 use super::select::{Selector, items, merge, selects, text};
 use crate::clock;
 
@@ -136,6 +138,8 @@ pub struct Store {
     pub version: u64,
     /// While set, writes are checked and answered, but not stored.
     pub is_dry_run: bool,
+    /// While set, new operations get no admission record.
+    pub has_old_webhook: bool,
     /// The writes that no observer has seen yet.
     pub unobserved: Vec<Change>,
     /// How often clients have listed each resource.
@@ -183,6 +187,13 @@ impl Store {
             },
         });
         merge(&mut object, &defaults);
+        // The webhook does not see the agent's operations: automatic ones and reverts.
+        let metadata = &object["metadata"];
+        let is_from_agent = metadata["annotations"].get(names::AUTOMATIC).is_some()
+            || metadata["generateName"] == "revert-";
+        if resource == OPERATION && !is_from_agent && !self.has_old_webhook {
+            object["status"] = json!({"admission": OperationAdmission::by("admin")});
+        }
         Ok(self.commit(resource, None, Some(object)))
     }
 

@@ -1,6 +1,7 @@
 //! Scenarios that need only the agent's logic. Each also checks all safety invariants, and that no
 //! secret appears in a log, an object, an Event or the output of a command.
 
+mod admission;
 mod agreement;
 mod configuration;
 mod identity;

@@ -106,6 +106,11 @@ fn a_value_that_breaks_etcd_reaches_one_control_plane_and_is_reverted() {
             .await;
         assert_eq!(receivers(stage, "ApplyConfiguration"), [canary; 2]);
         assert_eq!(receivers(stage, "Reboot"), [canary; 2]);
+        let history = kubectl(stage, "ichor history").await;
+        for (name, user) in [("revert-", "<automatic>"), (operation, "admin")] {
+            let row = history.lines().find(|row| row.contains(name));
+            assert!(row.is_some_and(|row| row.contains(user)), "{history}");
+        }
         let why = stage.kubectl(&["ichor", "why", canary]).await;
         assert!(
             why.stdout

@@ -13,10 +13,8 @@ use ichor_text::printable;
 use ichor_text::shell::Command;
 use kube::ResourceExt as _;
 
+use crate::controllers::operation::admission::WAIT as ADMISSION_WAIT;
 use crate::runtime::time::minutes;
-
-/// How long the webhook has to write `status.admission`, including its retries.
-const ADMISSION_WAIT: Duration = Duration::from_secs(60);
 
 const RETRY: &str = "Create a new operation if the reset is still needed";
 

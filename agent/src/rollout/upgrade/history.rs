@@ -154,6 +154,7 @@ fn start(
         uid: operation.uid().unwrap_or_default(),
         component,
         to: request.to().map(str::to_owned),
+        requested_by: operation.requested_by().map(str::to_owned),
         requested_at: operation.creation_timestamp().unwrap_or(Time(time::now())),
         finished_at: None,
         outcome: None,

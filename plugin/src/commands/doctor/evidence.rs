@@ -1,6 +1,6 @@
 //! Optional reads that explain a failed check. `doctor` works without permission for them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ichor_api::{TalosCluster, TalosMachine, names};
 use k8s_openapi::api::core::v1::{Node, Pod, Secret};
@@ -18,7 +18,7 @@ use crate::view::reachability::is_cut_off;
 #[derive(Deserialize)]
 struct Object {
     metadata: ObjectMeta,
-    status: Option<IgnoredAny>,
+    status: Option<BTreeMap<String, IgnoredAny>>,
 }
 
 pub(super) async fn gather(
@@ -115,8 +115,9 @@ async fn without_status(
     );
     let objects = session.list::<Object, Object>(request, &path, "").await;
     let objects = objects.into_iter().flatten();
+    // Every pod's webhook writes `admission`, even if the controllers do not run.
     objects
-        .filter(|o| o.status.is_none())
+        .filter(|o| o.status.iter().flatten().all(|(key, _)| key == "admission"))
         .map(|o| (kind, o.metadata))
         .collect()
 }

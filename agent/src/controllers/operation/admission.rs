@@ -1,0 +1,82 @@
+//! Holds a new operation until the webhook has recorded who created it.
+//!
+//! While Ichor is being upgraded, an older pod can admit an operation without knowing its rules.
+//! Only the agent's account can write status, so a record there proves that the rules were applied.
+
+use std::time::Duration;
+
+use ichor_api::operation::OperationAdmission;
+use ichor_api::{TalosCluster, TalosOperation};
+use kube::ResourceExt as _;
+
+use crate::cluster::error::PassError;
+use crate::cluster::status::write;
+use crate::runtime::context::Context;
+use crate::runtime::time::elapsed;
+
+/// How long the webhook has to write `status.admission`, including its retries.
+pub(in crate::controllers) const WAIT: Duration = Duration::from_secs(60);
+/// How long an operation that needs no proof waits for the name of its user.
+const SHORT_WAIT: Duration = Duration::from_secs(5);
+
+pub(super) enum Verdict {
+    Run,
+    Wait(Duration),
+    Decline(&'static str),
+}
+
+pub(super) async fn check(ctx: &Context, operation: &TalosOperation) -> Result<Verdict, PassError> {
+    // A phase means that a leader has accepted the operation, perhaps one of an earlier release.
+    let status = operation.status.as_ref();
+    if status.is_some_and(|status| status.admission.is_some() || status.phase.is_some())
+        || is_from_agent(operation)
+    {
+        return Ok(Verdict::Run);
+    }
+    let created = operation.metadata.creation_timestamp.as_ref();
+    let age = created.map_or(Duration::MAX, elapsed);
+    if age < SHORT_WAIT && !operation.is_being_deleted() {
+        return Ok(Verdict::Wait(SHORT_WAIT.saturating_sub(age)));
+    }
+    if !operation.spec.is_privileged() {
+        return Ok(Verdict::Run);
+    }
+    let namespace = operation.namespace().unwrap_or_default();
+    let name = &operation.spec.cluster_ref.name;
+    let cluster = ctx.reader.get::<TalosCluster>(&namespace, name).await?;
+    if let Some(user) = cluster.as_ref().and_then(|c| overridden_by(c, operation)) {
+        let admission = OperationAdmission::by(user);
+        write(&ctx.client, operation, |s| s.admission = Some(admission)).await?;
+        return Ok(Verdict::Wait(SHORT_WAIT));
+    }
+    if age >= WAIT || operation.is_being_deleted() {
+        return Ok(Verdict::Decline(
+            "the operation was not run, because it requires the RBAC verb override and has no admission record: an older agent pod admitted it, or the webhook was interrupted. Create a new operation when all agent pods run this release",
+        ));
+    }
+    let message = "waiting for the webhook to record who requested the operation";
+    write(&ctx.client, operation, |s| {
+        message.clone_into(&mut s.message);
+    })
+    .await?;
+    Ok(Verdict::Wait(SHORT_WAIT))
+}
+
+/// Older admission policies do not protect the annotation, so it covers only what the agent creates.
+fn is_from_agent(operation: &TalosOperation) -> bool {
+    let upgrade = operation.spec.upgrade.as_ref();
+    operation.is_automatic()
+        && (!operation.spec.is_privileged() || upgrade.is_some_and(|u| u.image.is_empty()))
+}
+
+/// The previous release applies the same rules, but records the user only in `status.overrides`.
+fn overridden_by<'c>(cluster: &'c TalosCluster, operation: &TalosOperation) -> Option<&'c str> {
+    let (name, created) = (operation.name_any(), operation.creation_timestamp()?);
+    let record = cluster.status.as_ref()?.overrides.iter().find(|record| {
+        (record.verb.as_str(), record.kind.as_str()) == ("create", "TalosOperation")
+            && record.name == name
+            // An earlier record belongs to a deleted operation with the same name.
+            && record.time >= created
+    })?;
+    Some(&record.user)
+}

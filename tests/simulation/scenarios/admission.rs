@@ -1,0 +1,97 @@
+//! Operations that a webhook of an earlier release admitted, and finalizers that users add.
+
+use ichor_api::names;
+use serde_json::{Value, json};
+
+use super::scenario;
+use crate::api::resources::{CLUSTER, OPERATION};
+use crate::clock;
+use crate::world::Topology::Dedicated;
+use crate::world::World;
+
+/// Creates an operation with Ichor's finalizer, as any editor can.
+fn create(world: &World, name: &str, annotations: &Value, mut spec: Value) {
+    spec["clusterRef"] = json!({"name": "demo"});
+    let finalizers = [names::OPERATION_FINALIZER];
+    let metadata = json!({"name": name, "annotations": annotations, "finalizers": finalizers});
+    let operation = json!({"metadata": metadata, "spec": spec});
+    world.api.create(OPERATION, "default", operation);
+}
+
+fn installer(world: &World) -> Value {
+    let version = world.machine("worker-1").system().version;
+    let image = format!("factory.test/metal-installer/{}:{version}", "d".repeat(64));
+    json!({"upgrade": {"image": image, "target": {"machines": ["worker-1"]}}})
+}
+
+fn record_override(world: &World, verb: &str) {
+    let record = json!({"verb": verb, "kind": "TalosOperation", "name": "up", "user": "alice", "time": clock::stamp()});
+    let status = json!({"status": {"overrides": [record]}});
+    world.api.patch(CLUSTER, &world.cluster(), &status);
+}
+
+#[test]
+fn a_privileged_operation_without_a_record_changes_nothing() {
+    scenario(Dedicated, async |world| {
+        world.api.record_admissions(false);
+        world.edit_cluster(json!({"talos": {"version": world.machine("cp-1").system().version}}));
+        // An administrator created an earlier operation with the same name.
+        record_override(world, "create");
+        clock::seconds(2).await;
+        let node =
+            json!({"machineRef": {"name": "worker-1"}, "action": "Reboot", "override": true});
+        let rollback = json!({"rollback": {"target": {"machines": ["worker-1"]}}});
+        let operations = [
+            ("up", json!({}), installer(world)),
+            ("marked", json!({names::AUTOMATIC: "x"}), installer(world)),
+            ("back", json!({}), rollback),
+            ("forced", json!({}), json!({"node": node})),
+        ];
+        for (name, annotations, spec) in &operations {
+            create(world, name, annotations, spec.clone());
+        }
+        for (name, ..) in operations {
+            assert!(world.end_of(name).await.contains("no admission record"));
+            let operation = world.object(OPERATION, name).unwrap();
+            assert_eq!(operation.reason("Failed"), "NotActedOn");
+            world.api.delete(OPERATION, &operation, false);
+            world.gone(OPERATION, name).await;
+        }
+        assert_eq!(world.changing_requests().len(), 0);
+        assert_eq!(world.cluster()["status"]["upgrade"]["hold"], Value::Null);
+    });
+}
+
+#[test]
+fn what_the_previous_release_admitted_runs_and_history_names_the_user_if_known() {
+    scenario(Dedicated, async |world| {
+        world.api.record_admissions(false);
+        create(world, "up", &json!({}), installer(world));
+        record_override(world, "create");
+        assert!(world.end_of("up").await.starts_with("Complete"));
+        let node = json!({"machineRef": {"name": "worker-2"}, "action": "Reboot"});
+        world.create(OPERATION, "plain", json!({"node": node}));
+        assert!(world.end_of("plain").await.starts_with("Complete"));
+
+        // The record of an upgrade outlives its operation.
+        let upgrade = world.object(OPERATION, "up").unwrap();
+        world.api.delete(OPERATION, &upgrade, false);
+        world.gone(OPERATION, "up").await;
+        let history = world.types("kubectl ichor history").await;
+        for (kind, user) in [("Upgrade", "alice"), ("Reboot", "<unknown>")] {
+            let row = history.lines().find(|row| row.contains(kind));
+            assert!(row.is_some_and(|row| row.contains(user)), "{history}");
+        }
+    });
+}
+
+#[test]
+fn a_finalizer_does_not_block_the_deletion_of_a_backup_operation() {
+    scenario(Dedicated, async |world| {
+        create(world, "backup", &json!({}), json!({"etcdSnapshot": {}}));
+        world.end_of("backup").await;
+        let operation = world.object(OPERATION, "backup").unwrap();
+        world.api.delete(OPERATION, &operation, false);
+        world.gone(OPERATION, "backup").await;
+    });
+}
