@@ -30,6 +30,7 @@ mod override_argocd;
 mod override_flux;
 mod override_trail;
 mod patches_at_random;
+mod permissions;
 mod reboot;
 mod recovery;
 mod removal;
