@@ -7,6 +7,10 @@ replicas: 2
 # Additional flags for the agent, such as `--observe=10s`.
 extraArgs: []
 
+# Additional environment variables for the agent, as in a Pod's `env`, such as
+# `{name: HTTPS_PROXY, value: "http://proxy.example.com:3128"}`.
+extraEnv: []
+
 # Namespaces other than `ichor-clusters` that contain TalosClusters. The agent gets permission to
 # read Secrets in each of them.
 clusterNamespaces: []

@@ -234,14 +234,17 @@ fn chart_renders_the_same_objects_as_the_manifests() {
 
     // Each remaining value changes only its own setting.
     let mut changed = template(
-        "--set image=here/agent:v9,replicas=3,clusterNamespaces={mine},gitopsAccounts={system:serviceaccount:a:b} --set 'extraArgs={--observe=10s,--argocd-namespace=a: b}'",
+        "--set image=here/agent:v9,replicas=3,clusterNamespaces={mine},gitopsAccounts={system:serviceaccount:a:b} --set 'extraArgs={--observe=10s,--argocd-namespace=a: b}' --set 'extraEnv[0].name=HTTPS_PROXY,extraEnv[0].value=http://proxy:3128'",
     );
     let image = format!(
         "ghcr.io/maesh-dev/ichor-agent:v{}",
         env!("CARGO_PKG_VERSION")
     );
     let expected = shipped
-        .replace(&image, "here/agent:v9")
+        .replace(
+            &format!("image: {image}"),
+            "- {name: HTTPS_PROXY, value: 'http://proxy:3128'}\n        image: here/agent:v9",
+        )
         .replace("\n  replicas: 2\n", "\n  replicas: 3\n")
         .replace(
             "- run\n",
