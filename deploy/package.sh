@@ -28,9 +28,9 @@ diff --old-group-format="$own" --new-group-format="$theirs" --changed-group-form
   "$out/install.yaml" "$out/install-cert-manager.yaml" >"$chart/all" || [ $? = 1 ]
 
 accounts=$(sed -n '/name: ICHOR_OVERRIDE_EXEMPT_USERS/{n;s/^ *value: //p;q}' "$chart/all")
-# kustomize sorts keys, so the container's `env` ends at `image`.
+# kustomize sorts keys, so the agent container's `env` ends at `image`.
 sed -i -e 's/^\( *image:\) \(.*\)$/\1 {{ .Values.image | default "\2" }}/' \
-  -e 's/^\( *\)image: /{{- range .Values.extraEnv }}\n\1- {{ toJson . }}\n{{- end }}\n&/' \
+  -e '/name: ICHOR_OVERRIDE_EXEMPT_USERS/,/image: /s/^\( *\)image: /{{- range .Values.extraEnv }}\n\1- {{ toJson . }}\n{{- end }}\n&/' \
   -e 's/^  replicas: 2$/  replicas: {{ .Values.replicas }}/' \
   -e 's/^\( *- \)run$/&\n{{- range .Values.extraArgs }}\n\1{{ quote . }}\n{{- end }}/' \
   -e "s/$accounts/{{ join \",\" .Values.gitopsAccounts }}/" "$chart/all"

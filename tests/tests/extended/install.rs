@@ -241,9 +241,11 @@ fn chart_renders_the_same_objects_as_the_manifests() {
         env!("CARGO_PKG_VERSION")
     );
     let expected = shipped
-        .replace(
-            &format!("image: {image}"),
-            "- {name: HTTPS_PROXY, value: 'http://proxy:3128'}\n        image: here/agent:v9",
+        .replace(&image, "here/agent:v9")
+        .replacen(
+            "image: here/",
+            "- {name: HTTPS_PROXY, value: 'http://proxy:3128'}\n        image: here/",
+            1,
         )
         .replace("\n  replicas: 2\n", "\n  replicas: 3\n")
         .replace(
