@@ -51,7 +51,7 @@ impl RolloutSpec {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MaintenanceWindow {
-    /// When the window opens, as a cron expression with five fields, such as `0 2 * * SUN`.
+    /// When the window opens, in the syntax of a CronJob, such as `0 2 * * SUN` or `@weekly`.
     #[schemars(length(min = 1, max = 128))]
     pub schedule: String,
     /// How long the window stays open, such as `4h` or `1h30m`. At least one minute.

@@ -3,4 +3,5 @@
 
 pub mod expression;
 pub mod health;
+mod schedule;
 pub mod window;

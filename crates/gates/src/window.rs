@@ -1,19 +1,17 @@
 //! Computes when a maintenance window is open.
 
-use cronexpr::Crontab;
 use ichor_api::rollout::MaintenanceWindow;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp, Zoned};
 
-/// More than any daylight saving shift.
-const MAX_SHIFT: SignedDuration = SignedDuration::from_hours(3);
+use crate::schedule::Schedule;
 
 /// Why a window is invalid. Each message starts with the name of the field.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WindowError {
     /// The schedule has too few or too many fields.
     #[error(
-        "schedule {0:?} must have five fields (minute, hour, day of month, month, day of week), such as \"0 2 * * SUN\""
+        "schedule {0:?} must have five fields (minute, hour, day of month, month, day of week), such as \"0 2 * * SUN\", or be a macro such as @daily"
     )]
     Fields(String),
     /// A field of the schedule is invalid, with the cause.
@@ -56,35 +54,12 @@ pub fn next_time(
     zone: Option<&str>,
     after: Timestamp,
 ) -> Result<Zoned, WindowError> {
-    let (schedule, name) = (parse_schedule(schedule)?, zone.unwrap_or("UTC"));
+    let (schedule, name) = (Schedule::parse(schedule)?, zone.unwrap_or("UTC"));
     let zone = TimeZone::get(name).ok().filter(|zone| !zone.is_unknown());
     let zone = zone.ok_or_else(|| WindowError::TimeZone(name.to_owned()))?;
-    first_after(&schedule, &zone, after).ok_or(WindowError::NeverOpens)
-}
-
-fn parse_schedule(text: &str) -> Result<Crontab, WindowError> {
-    if text.split_ascii_whitespace().count() != 5 {
-        return Err(WindowError::Fields(text.to_owned()));
-    }
-    cronexpr::parse_crontab(&format!("{text} UTC")).map_err(|error| {
-        // The library draws a caret under the input, followed by the cause.
-        let error = error.to_string();
-        let cause = error.rsplit("^ ").next().unwrap_or_default();
-        WindowError::Schedule(text.to_owned(), cause.to_owned())
-    })
-}
-
-/// The schedule runs on wall-clock time, and the zone is applied afterward. A time that daylight
-/// saving skips or repeats therefore still occurs exactly once.
-fn first_after(schedule: &Crontab, zone: &TimeZone, after: Timestamp) -> Option<Zoned> {
-    let start = TimeZone::UTC
-        .to_timestamp(zone.to_datetime(after - MAX_SHIFT))
-        .ok()?;
     schedule
-        .iter_after(start)
-        .ok()?
-        .map_while(|time| zone.to_zoned(time.ok()?.datetime()).ok())
-        .find(|opening| opening.timestamp() > after)
+        .first_after(&zone, after)
+        .ok_or(WindowError::NeverOpens)
 }
 
 #[cfg(test)]
@@ -128,9 +103,16 @@ mod tests {
     }
 
     #[test]
+    fn a_window_with_an_interval_opens_and_closes() {
+        let at = |now| next("@every 12h", "1h", "UTC", now).unwrap();
+        assert_eq!(at("2026-01-01T12:59Z"), None);
+        assert_eq!(at("2026-01-01T13:00Z"), "2026-01-02T00:00Z".parse().ok());
+    }
+
+    #[test]
     fn an_invalid_window_names_its_field() {
         for (schedule, duration, zone, field) in [
-            ("@daily", "4h", "UTC", "schedule"),
+            ("@reboot", "4h", "UTC", "schedule"),
             ("0 0 2 * * *", "4h", "UTC", "schedule"),
             ("0 25 * * *", "4h", "UTC", "schedule"),
             ("*/0 2 * * *", "4h", "UTC", "schedule"),
