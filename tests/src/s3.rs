@@ -5,8 +5,10 @@ use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use http::{Method, Request, Response};
+use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -37,12 +39,27 @@ pub enum Fault {
     Status(Method, u16),
     /// Flips one bit of a backup when it is downloaded.
     Corrupt,
+    /// Responds with this status and S3 error code if the method matches and the URL contains the text.
+    Refuse(Method, String, u16, &'static str),
+    /// Requires `Content-MD5` on each PUT, as AWS does with a default retention period.
+    ObjectLock,
+    /// Adds this key to each listing.
+    ExtraKey(&'static str),
+    /// Alters a backup on its way to the store.
+    Damage(fn(&mut Vec<u8>)),
+    /// Reads uploads at this many bytes per second.
+    Slow(u32),
+    /// Does not process requests with this method until the fault is cleared.
+    Stall(Method),
+    /// Serves an object only once it has this age.
+    LateGet(Duration),
 }
 
 #[derive(Default)]
 struct State {
     fault: Option<Fault>,
     headers: BTreeSet<String>,
+    stalled: usize,
 }
 
 /// A running server. Dropping it stops the listener.
@@ -124,6 +141,11 @@ impl S3Server {
         self.handler.state().fault = fault;
     }
 
+    /// How many requests [`Fault::Stall`] has delayed.
+    pub fn stalled(&self) -> usize {
+        self.handler.state().stalled
+    }
+
     /// The names of all request headers so far.
     pub fn headers(&self) -> BTreeSet<String> {
         self.handler.state().headers.clone()
@@ -156,6 +178,14 @@ impl Handler {
                 .trim_start_matches('/')
                 .replace("%3A", ":"),
         );
+        let (is_put, is_listing) = (
+            request.method() == Method::PUT,
+            request
+                .uri()
+                .query()
+                .is_some_and(|query| query.contains("list-type=")),
+        );
+        let is_backup = file.extension().is_some_and(|e| e == "age");
         match fault {
             Some(Fault::Unreachable) => return Err(io::ErrorKind::ConnectionReset.into()),
             Some(Fault::Status(method, status)) if request.method() == method => {
@@ -166,22 +196,93 @@ impl Handler {
                     .body(body)
                     .map_err(other);
             }
-            Some(Fault::Corrupt)
-                if request.method() == Method::GET
-                    && file.extension().is_some_and(|e| e == "age") =>
-            {
+            Some(Fault::Corrupt) if request.method() == Method::GET && is_backup => {
                 let mut bytes = std::fs::read(file)?;
                 if let Some(last) = bytes.last_mut() {
                     *last ^= 1;
                 }
                 return Ok(Response::new(bytes.into()));
             }
+            Some(Fault::Refuse(method, text, status, code))
+                if request.method() == method
+                    && request
+                        .uri()
+                        .to_string()
+                        .replace("%3A", ":")
+                        .contains(&text) =>
+            {
+                return refuse(request, status, code).await;
+            }
+            Some(Fault::ObjectLock) if is_put && !request.headers().contains_key("content-md5") => {
+                return refuse(request, 400, "InvalidRequest").await;
+            }
+            Some(Fault::LateGet(delay))
+                if request.method() == Method::GET && age(&file).is_some_and(|age| age < delay) =>
+            {
+                return refuse(request, 404, "NoSuchKey").await;
+            }
+            Some(Fault::ExtraKey(key)) if is_listing => {
+                let response = self.call(request.map(Body::from)).await?;
+                let xml = response
+                    .into_body()
+                    .collect()
+                    .await
+                    .map_err(other)?
+                    .to_bytes();
+                let end = format!(
+                    "<Contents><Key>{key}</Key><LastModified>2025-01-01T00:00:00.000Z</LastModified><Size>1</Size></Contents></ListBucketResult>"
+                );
+                let xml = String::from_utf8_lossy(&xml).replace("</ListBucketResult>", &end);
+                return Ok(Response::new(xml.into()));
+            }
+            Some(Fault::Damage(damage)) if is_put && is_backup => {
+                let mut request = buffer(request, u32::MAX).await?;
+                damage(request.body_mut());
+                let length = request.body().len().into();
+                request.headers_mut().insert("content-length", length);
+                return self.call(request.map(Body::from)).await;
+            }
+            Some(Fault::Slow(rate)) if is_put => {
+                return self
+                    .call(buffer(request, rate).await?.map(Body::from))
+                    .await;
+            }
+            Some(Fault::Stall(method)) if request.method() == method => {
+                self.state().stalled += 1;
+                while matches!(self.state().fault, Some(Fault::Stall(_))) {
+                    tokio::time::sleep(Duration::from_millis(50)).await;
+                }
+            }
             _ => {}
         }
-        Box::pin(self.service.call(request.map(Body::from)))
-            .await
-            .map_err(other)
+        self.call(request.map(Body::from)).await
     }
+
+    async fn call(&self, request: Request<Body>) -> io::Result<Response<Body>> {
+        Box::pin(self.service.call(request)).await.map_err(other)
+    }
+}
+
+/// Reads the whole body at `rate` bytes per second.
+async fn buffer(request: Request<Incoming>, rate: u32) -> io::Result<Request<Vec<u8>>> {
+    let ((parts, mut body), mut bytes) = (request.into_parts(), Vec::new());
+    while let Some(frame) = body.frame().await {
+        let data = frame.map_err(other)?.into_data().unwrap_or_default();
+        tokio::time::sleep(Duration::from_secs(data.len() as u64) / rate).await;
+        bytes.extend(data);
+    }
+    Ok(Request::from_parts(parts, bytes))
+}
+
+async fn refuse(request: Request<Incoming>, status: u16, code: &str) -> io::Result<Response<Body>> {
+    buffer(request, u32::MAX).await?;
+    let body = Body::from(format!("<Error><Code>{code}</Code></Error>"));
+    Response::builder().status(status).body(body).map_err(other)
+}
+
+fn age(file: &Path) -> Option<Duration> {
+    let metadata = file.metadata().ok().filter(std::fs::Metadata::is_file)?;
+    metadata.modified().ok()?.elapsed().ok()
 }
 
 fn other(error: impl std::fmt::Debug) -> io::Error {

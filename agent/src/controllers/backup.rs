@@ -113,7 +113,7 @@ async fn back_up_if_due(ctx: &Context, cluster: &TalosCluster) -> Result<Outcome
     let bucket = Bucket::open(ctx, cluster).await?;
     let listed = Outcome::Listed(bucket.records());
     if !time_until_due(cluster, &listed).is_zero() {
-        return Ok(listed);
+        return bucket.listed();
     }
     // Publish the due time first, so that the alert also fires if no attempt ever ends.
     if let Err(error) = status::record(ctx, cluster, &listed).await {
@@ -122,6 +122,7 @@ async fn back_up_if_due(ctx: &Context, cluster: &TalosCluster) -> Result<Outcome
     let request = Request {
         trigger: BackupTrigger::Scheduled,
         operation: None,
+        requested_by: None,
         machine: None,
     };
     bucket.take(&request).await

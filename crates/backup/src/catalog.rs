@@ -4,19 +4,23 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::time::Duration;
 
-use futures::future::try_join_all;
+use futures::future::join_all;
 use ichor_api::backup::BackupTrigger;
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, timeout_at};
 
 use crate::snapshot::Summary;
-use crate::store::{Error, Store};
+use crate::store::{Cause, Error, Store};
 
 /// The version of the manifest format. Manifests of any other version are ignored.
 pub const VERSION: u32 = 1;
 const MANIFEST: &str = ".json";
-const MAX_MANIFEST: u64 = 64 << 10;
+const MAX_MANIFEST: usize = 64 << 10;
+/// How long reading manifests may delay a backup.
+const READ_LIMIT: Duration = Duration::from_mins(5);
 /// An upgrade takes several backups, and only the first can undo all of it.
 const UPGRADE_RETENTION: SignedDuration = SignedDuration::from_hours(7 * 24);
 const EXTENSIONS: [&str; 4] = [".snap.zst.age", ".snap.age", ".snap.zst", ".snap"];
@@ -41,6 +45,9 @@ pub struct Manifest {
     pub trigger: BackupTrigger,
     /// The UID of the TalosOperation that requested the backup.
     pub operation: Option<String>,
+    /// The user who requested a manual backup, if known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub requested_by: Option<String>,
     /// The TalosMachine that supplied the snapshot.
     pub machine: String,
     /// That machine's Talos version.
@@ -64,6 +71,21 @@ pub struct Stored {
     pub taken_at: Timestamp,
     /// Whether a manifest exists for it.
     pub has_manifest: bool,
+}
+
+impl Stored {
+    /// Whether Ichor uploaded this object, but never wrote the manifest that marks it as verified.
+    /// Other tools, such as talos-backup, write no manifests.
+    pub fn is_unverified(&self) -> bool {
+        let ending = format!("-{:.0}{}", self.taken_at, EXTENSIONS[0]);
+        let identity = self
+            .key
+            .strip_suffix(&ending)
+            .and_then(|stem| stem.rsplit_once('-'));
+        !self.has_manifest
+            && identity
+                .is_some_and(|(_, id)| id.len() == 8 && id.bytes().all(|c| c.is_ascii_hexdigit()))
+    }
 }
 
 /// All snapshots under `prefix`, newest first.
@@ -131,6 +153,8 @@ impl Owner {
 pub struct Catalog {
     /// Newest first.
     pub backups: Vec<Manifest>,
+    /// The keys of the manifests that cannot be read, with the cause. Their backups are never pruned.
+    pub unreadable: Vec<(String, Error)>,
     /// The keys of backups of which only the manifest is left.
     deleted: Vec<String>,
     sizes: BTreeMap<String, u64>,
@@ -139,19 +163,28 @@ pub struct Catalog {
 impl Catalog {
     /// Reads the newest `limit` backups. Copies, and backups of other clusters, are left out.
     pub async fn read(store: &Store, owner: &Owner, limit: usize) -> Result<Self, Error> {
-        let objects = store.list(&owner.prefix).await?;
-        let sizes: BTreeMap<_, _> = objects.into_iter().map(|o| (o.key, o.size)).collect();
         let stem = owner.stem();
+        let objects = store.starting_with(&stem).await?;
+        let sizes: BTreeMap<_, _> = objects.into_iter().map(|o| (o.key, o.size)).collect();
         let keys: Vec<_> = sizes
             .keys()
             .rev()
             .filter(|key| key.starts_with(&stem))
             .filter_map(|key| key.strip_suffix(MANIFEST))
             .collect();
-        let (mut backups, mut deleted) = (Vec::new(), Vec::new());
+        let (mut backups, mut deleted, mut unreadable) = (Vec::new(), Vec::new(), Vec::new());
+        let deadline = Instant::now() + READ_LIMIT;
         for batch in keys.chunks(8) {
-            let manifests = try_join_all(batch.iter().map(|key| manifest(store, key))).await?;
-            for (key, found) in batch.iter().zip(manifests) {
+            let manifests = batch
+                .iter()
+                .map(|key| timeout_at(deadline, manifest(store, key)));
+            for (key, found) in batch.iter().zip(join_all(manifests).await) {
+                let found = found
+                    .unwrap_or(Err(Error::Request("read a manifest", Cause::Stalled)))
+                    .unwrap_or_else(|error| {
+                        unreadable.push((format!("{key}{MANIFEST}"), error));
+                        None
+                    });
                 let is_own = |m: &Manifest| {
                     m.cluster_identity == owner.identity
                         && m.key == *key
@@ -163,12 +196,13 @@ impl Catalog {
                     _ => {}
                 }
             }
-            if backups.len() >= limit {
+            if backups.len() + unreadable.len() >= limit || Instant::now() >= deadline {
                 break;
             }
         }
         Ok(Self {
             backups,
+            unreadable,
             deleted,
             sizes,
         })
@@ -179,26 +213,45 @@ impl Catalog {
         self.sizes.contains_key(key)
     }
 
+    /// Whether the backup at `key` exists, but its manifest cannot be read.
+    pub fn is_unreadable(&self, key: &str) -> bool {
+        let mut manifests = self.unreadable.iter();
+        self.contains(key) && manifests.any(|(own, _)| own.strip_suffix(MANIFEST) == Some(key))
+    }
+
     /// Records a backup that has been read back. It becomes the first, whatever the clock says.
     pub async fn add(&mut self, store: &Store, manifest: Manifest) -> Result<(), Error> {
-        store
-            .put(&format!("{}{MANIFEST}", manifest.key), &manifest)
-            .await?;
+        let key = format!("{}{MANIFEST}", manifest.key);
+        store.put(&key, &manifest).await?;
+        // Wait until the next listing can find the backup. It is valid even if this fails.
+        let _ = store.read_back(&key).await;
         self.deleted.retain(|key| *key != manifest.key);
         self.backups.insert(0, manifest);
         Ok(())
     }
 
-    /// Deletes all but the first `keep` backups of each trigger, unless they may be irreplaceable.
-    /// Zero keeps everything.
+    /// Deletes all but the first `keep` backups of each trigger and user, unless they may be irreplaceable.
+    /// Zero keeps everything. Continues after a refused deletion, and returns the first error.
     pub async fn prune(&mut self, store: &Store, keep: usize) -> Result<(), Error> {
+        let mut result = Ok(());
         for key in self.expired(keep).into_iter().rev() {
-            // The manifest goes last, so that the next run finishes an interrupted deletion.
-            store.delete(&key).await?;
-            self.backups.retain(|backup| backup.key != key);
-            store.delete(&format!("{key}{MANIFEST}")).await?;
+            match self.delete(store, &key).await {
+                Ok(()) => {}
+                // A lock or a policy can protect single objects.
+                Err(error @ Error::Delete(_, Cause::Status(400..500, _))) => {
+                    result = result.and(Err(error));
+                }
+                Err(error) => return result.and(Err(error)),
+            }
         }
-        Ok(())
+        result
+    }
+
+    /// The manifest goes last, so that the next run finishes an interrupted deletion.
+    async fn delete(&mut self, store: &Store, key: &str) -> Result<(), Error> {
+        store.delete(key).await?;
+        self.backups.retain(|backup| backup.key != key);
+        store.delete(&format!("{key}{MANIFEST}")).await
     }
 
     fn expired(&self, keep: usize) -> Vec<String> {
@@ -208,7 +261,7 @@ impl Catalog {
         let mut counts = HashMap::new();
         let expired = self.backups.iter().filter(|backup| {
             *counts
-                .entry(backup.trigger)
+                .entry((backup.trigger, &backup.requested_by))
                 .and_modify(|count| *count += 1)
                 .or_insert(1)
                 > keep
@@ -264,6 +317,40 @@ mod tests {
         assert_eq!(catalog.expired(0), [""; 0]);
         assert_eq!(catalog.expired(1), ["m2", "m1", "s1", "gone"]);
         assert_eq!(catalog.expired(2), ["m1", "gone"]);
+    }
+
+    #[test]
+    fn one_user_cannot_displace_the_backups_of_another() {
+        let mut catalog = Catalog::default();
+        for (key, user) in [
+            ("e3", "editor"),
+            ("e2", "editor"),
+            ("e1", "editor"),
+            ("a1", "admin"),
+        ] {
+            let mut manifest = backup((key, "Manual"));
+            manifest.requested_by = Some(user.into());
+            catalog.backups.push(manifest);
+        }
+        assert_eq!(catalog.expired(2), ["e1"]);
+    }
+
+    #[test]
+    fn only_ichors_own_uploads_need_a_manifest() {
+        for (stem, has_manifest, expected) in [
+            ("p/demo-0123abcd", false, true),
+            ("p/demo-0123abcd", true, false),
+            ("p/demo", false, false),
+            ("p/my-homelabs", false, false),
+        ] {
+            let stored = Stored {
+                key: format!("{stem}-1970-01-01T00:00:00Z.snap.zst.age"),
+                size: 1,
+                taken_at: Timestamp::UNIX_EPOCH,
+                has_manifest,
+            };
+            assert_eq!(stored.is_unverified(), expected, "{stem}");
+        }
     }
 
     #[test]

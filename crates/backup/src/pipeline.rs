@@ -121,7 +121,7 @@ impl Prepared {
 
     async fn round_trip(self, store: &Store, key: &str) -> Result<(), Error> {
         store.upload(key, self.object, self.size).await?;
-        let stored = store.reader(key).await?;
+        let stored = store.read_back(key).await?;
         let (to_hash, mut unhashed) = mpsc::channel(QUEUE);
         let unpack = blocking(move || layers::unpack(stored, &self.key, ChannelWriter(to_hash)));
         let compare = blocking(move || {

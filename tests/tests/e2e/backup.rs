@@ -1,6 +1,7 @@
 //! Backups of real etcd databases to an S3 server.
 
 mod faults;
+mod rules;
 mod store;
 
 use std::fs::{self, File};
@@ -93,6 +94,9 @@ fn a_backup_has_the_latest_write_and_prunes_only_its_own_kind() {
         }
         let mut expected = backups.s3.keys();
         backups.take().await.unwrap();
+        // It replaces the administrator's first backup. The editor's replaces neither.
+        let own = backups.take().await.unwrap();
+        expected.extend([own.key.clone(), format!("{}.json", own.key)]);
 
         let marker = b"written just before the backup";
         let put = json!({"key": BASE64_STANDARD.encode("/backup"), "value": BASE64_STANDARD.encode(marker)});
@@ -113,7 +117,7 @@ fn a_backup_has_the_latest_write_and_prunes_only_its_own_kind() {
         expected.extend([key.to_owned(), format!("{key}.json")]);
         assert_eq!(backups.s3.keys(), expected);
         let listed = plugin(stage, "--context viewer backup list", 0).await;
-        assert_eq!(listed["backups"], json!([created["backup"], scheduled]));
+        assert_eq!(listed["backups"], json!([created["backup"], own, scheduled]));
         assert_eq!(stage.changing_calls(), [""; 0]);
         stage
             .kubectl(&[

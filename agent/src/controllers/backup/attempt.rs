@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use ichor_api::TalosCluster;
 use ichor_api::backup::{BackupRecord, BackupSpec, BackupTrigger, LISTED};
+use ichor_api::common::{MESSAGE, one_line};
 use ichor_api::conditions::BackupReason;
 use ichor_backup::catalog::{self, Catalog, Manifest, Owner};
 use ichor_backup::layers::Recipients;
@@ -14,6 +15,7 @@ use ichor_backup::spool::Spool;
 use ichor_backup::store::{self, Config, Store};
 use ichor_gates::window::next_time;
 use ichor_talos::config::TalosConfig;
+use ichor_text::printable;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
@@ -36,6 +38,8 @@ pub(super) struct Request<'a> {
     pub trigger: BackupTrigger,
     /// The UID of the TalosOperation.
     pub operation: Option<String>,
+    /// The user who requested a manual backup.
+    pub requested_by: Option<&'a str>,
     pub machine: Option<&'a str>,
 }
 
@@ -48,6 +52,8 @@ pub(super) struct Bucket<'a> {
     store: Store,
     owner: Owner,
     catalog: Catalog,
+    /// Why the bucket cannot be listed.
+    unlisted: Option<store::Error>,
 }
 
 impl<'a> Bucket<'a> {
@@ -80,9 +86,12 @@ impl<'a> Bucket<'a> {
             ),
         };
         let limit = if spec.keep == 0 { LISTED } else { usize::MAX };
-        let catalog = timeout(TIMEOUT, Catalog::read(&store, &owner, limit))
-            .await
-            .map_err(|_| Failure::TimedOut)??;
+        let listing = timeout(TIMEOUT, Catalog::read(&store, &owner, limit)).await;
+        let (catalog, unlisted) = match listing.map_err(|_| Failure::TimedOut)? {
+            Ok(catalog) => (catalog, None),
+            Err(error) if error.permits_upload() => (Catalog::default(), Some(error)),
+            Err(error) => return Err(error.into()),
+        };
         Ok(Self {
             ctx,
             cluster,
@@ -91,16 +100,33 @@ impl<'a> Bucket<'a> {
             store,
             owner,
             catalog,
+            unlisted,
         })
     }
 
+    /// The backups in the bucket, and those in the status that the bucket cannot confirm or refute.
     pub(super) fn records(&self) -> Vec<BackupRecord> {
-        self.catalog
-            .backups
-            .iter()
-            .take(LISTED)
-            .map(record)
-            .collect()
+        let listed = self.catalog.backups.iter().take(LISTED);
+        let mut all: Vec<_> = listed.map(record).collect();
+        let location = self.cluster.backup_location();
+        let status = self.cluster.backup_status();
+        let status = status.filter(|status| Some(&status.location) == location.as_ref());
+        for backup in status.into_iter().flat_map(|status| &status.verified) {
+            if self.unlisted.is_some() || self.catalog.is_unreadable(&backup.key) {
+                let newer = all.iter().rposition(|b| b.taken_at > backup.taken_at);
+                all.insert(newer.map_or(0, |index| index + 1), backup.clone());
+            }
+        }
+        all.truncate(LISTED);
+        all
+    }
+
+    /// The outcome if no backup is due. It fails if nothing shows that the bucket is usable.
+    pub(super) fn listed(&self) -> Result<Outcome, Failure> {
+        match (&self.unlisted, self.records()) {
+            (Some(error), all) if all.is_empty() => Err(error.clone().into()),
+            (_, all) => Ok(Outcome::Listed(all)),
+        }
     }
 
     pub(super) async fn take(mut self, request: &Request<'_>) -> Result<Outcome, Failure> {
@@ -123,10 +149,13 @@ impl<'a> Bucket<'a> {
         };
         tracing::info!(
             cluster = self.owner.cluster,
+            endpoint = self.spec.s3.endpoint,
+            bucket = self.spec.s3.bucket,
             key = backup.key,
             bytes = backup.size,
             "backup verified"
         );
+        Box::pin(self.warn_about_skipped()).await;
         let pruned = Box::pin(self.prune()).await;
         Ok(Outcome::Taken {
             backup,
@@ -138,7 +167,8 @@ impl<'a> Bucket<'a> {
     async fn upload(&mut self, request: &Request<'_>) -> Result<BackupRecord, Failure> {
         let taken_at = loop {
             let now = Timestamp::from_second(time::now().as_second()).unwrap_or_default();
-            if !self.catalog.contains(&self.owner.key(now)) {
+            let key = self.owner.key(now);
+            if !self.catalog.contains(&key) && self.records().iter().all(|b| b.key != key) {
                 break now;
             }
             tokio::time::sleep(Duration::from_millis(200)).await;
@@ -153,12 +183,14 @@ impl<'a> Bucket<'a> {
             taken_at,
             trigger: request.trigger,
             operation: request.operation.clone(),
+            requested_by: request.requested_by.map(str::to_owned),
             machine: source.machine,
             talos_version: source.talos_version,
             etcd_version: source.status.version,
             recipients: self.spec.recipients.clone(),
             snapshot: prepared.summary.clone(),
         };
+        self.confirm_destination().await?;
         prepared
             .upload(&self.store, &manifest.key)
             .await
@@ -169,6 +201,30 @@ impl<'a> Bucket<'a> {
             .await
             .map_err(|error| Failure::Upload(error.into()))?;
         Ok(backup)
+    }
+
+    /// The spec may have changed while the listing, other backups or the snapshot delayed the upload.
+    async fn confirm_destination(&self) -> Result<(), Failure> {
+        let current = super::reread(self.ctx, self.cluster).await;
+        let current = current.map_err(|error| Failure::Unconfirmed(Box::new(error)))?;
+        current
+            .and_then(|cluster| cluster.spec.backup)
+            .filter(|spec| spec.s3 == self.spec.s3 && spec.recipients == self.spec.recipients)
+            .map(drop)
+            .ok_or(Failure::DestinationChanged)
+    }
+
+    async fn warn_about_skipped(&self) {
+        let note = match (&self.unlisted, self.catalog.unreadable.as_slice()) {
+            (Some(error), _) => format!("older backups are not checked or pruned: {error}"),
+            (None, [(key, error), others @ ..]) => format!(
+                "backups with unreadable manifests ({}) are not pruned. The newest is {key}: {error}",
+                others.len() + 1
+            ),
+            (None, []) => return,
+        };
+        let note = one_line(&printable(&note), MESSAGE);
+        events::backup_warning(self.ctx, self.cluster, "BackupsSkipped", &note).await;
     }
 
     /// Tries each member until one supplies a valid snapshot.
@@ -205,6 +261,11 @@ impl<'a> Bucket<'a> {
 
     /// After a restore, the older backups may hold the only copy of the lost data.
     async fn prune(&mut self) -> Result<(), store::Error> {
+        if let Some(error) = &self.unlisted
+            && self.spec.keep > 0
+        {
+            return Err(error.clone());
+        }
         let namespace = self.cluster.namespace().unwrap_or_default();
         let current = super::reread(self.ctx, self.cluster).await.ok().flatten();
         if current.is_none_or(|current| current.spec.backup != self.cluster.spec.backup) {

@@ -10,6 +10,7 @@ use ichor_gates::window::WindowError;
 use ichor_k8s::reader::ReadError;
 use ichor_text::printable;
 
+use crate::cluster::error::PassError;
 use crate::runtime::credentials::CredentialsError;
 
 #[derive(Debug, thiserror::Error)]
@@ -41,6 +42,12 @@ pub(super) enum Failure {
     Spool(io::Error),
     #[error(transparent)]
     Upload(pipeline::Error),
+    #[error(
+        "the upload was abandoned, because the bucket or the recipients in spec.backup changed"
+    )]
+    DestinationChanged,
+    #[error("the upload was abandoned, because spec.backup cannot be read again: {0}")]
+    Unconfirmed(Box<PassError>),
     #[error("the attempt took more than two hours")]
     TimedOut,
 }
@@ -63,7 +70,9 @@ impl Failure {
                 BackupReason::SnapshotFailed
             }
             Self::Spool(_) => BackupReason::SpoolUnavailable,
-            Self::Upload(pipeline::Error::Store(_)) => BackupReason::UploadFailed,
+            Self::Upload(pipeline::Error::Store(_))
+            | Self::DestinationChanged
+            | Self::Unconfirmed(_) => BackupReason::UploadFailed,
             Self::Upload(_) => BackupReason::ReadBackFailed,
             Self::TimedOut => BackupReason::BackupTimedOut,
         }

@@ -113,6 +113,9 @@ async fn attempt(ctx: &Context, operation: &TalosOperation) -> Result<Option<Out
             BackupTrigger::Manual
         },
         operation: operation.uid(),
+        requested_by: operation
+            .requested_by()
+            .filter(|_| !operation.is_automatic()),
         machine: machine.map(|machine| machine.name.as_str()),
     };
     let result = async { Bucket::open(ctx, &cluster).await?.take(&request).await }.await;

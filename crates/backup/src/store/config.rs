@@ -4,11 +4,13 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use ichor_api::backup::S3Bucket;
+use object_store::path::Path;
 use reqwest::redirect::Policy;
-use reqwest::{Certificate, ClientBuilder, Url};
+use reqwest::{ClientBuilder, Url};
+use rustls::ClientConfig;
 
 /// Why settings are invalid. Each message about the location starts with the name of the field.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
     /// The endpoint is not a plain URL.
     #[error(
@@ -23,7 +25,7 @@ pub enum ConfigError {
     /// The bucket cannot be prepended to the host.
     #[error("virtualHostedStyle requires an endpoint with a DNS name")]
     VirtualHost,
-    /// The prefix or key is not a clean path.
+    /// The prefix is not a clean path.
     #[error("prefix must not contain control characters, or a segment that is empty, '.' or '..'")]
     Prefix,
     /// The CA bundle cannot be parsed.
@@ -68,9 +70,9 @@ impl Config {
             ca: spec.ca.clone(),
             ..Self::default()
         };
-        super::path(spec.prefix.as_deref().unwrap_or_default())?;
+        Path::parse(spec.prefix.as_deref().unwrap_or_default()).map_err(|_| ConfigError::Prefix)?;
         config.bucket_url()?;
-        config.certificates()?;
+        config.tls()?;
         Ok(config)
     }
 
@@ -115,14 +117,9 @@ impl Config {
         is_valid.then_some(()).ok_or(ConfigError::Credentials)
     }
 
-    fn certificates(&self) -> Result<Vec<Certificate>, ConfigError> {
-        let Some(pem) = &self.ca else {
-            return Ok(Vec::new());
-        };
-        let certificates = Certificate::from_pem_bundle(pem.as_bytes()).ok();
-        certificates
-            .filter(|all| !all.is_empty())
-            .ok_or(ConfigError::Ca)
+    fn tls(&self) -> Result<Option<ClientConfig>, ConfigError> {
+        let parse = |pem| super::tls::trusting(pem).ok_or(ConfigError::Ca);
+        self.ca.as_deref().map(parse).transpose()
     }
 
     pub(super) fn client(&self) -> Result<ClientBuilder, ConfigError> {
@@ -132,8 +129,14 @@ impl Config {
             .user_agent(concat!("ichor/", env!("CARGO_PKG_VERSION")))
             .redirect(Policy::none())
             .connect_timeout(Duration::from_secs(10));
-        if self.ca.is_some() || url.scheme() == "http" {
-            client = client.tls_certs_only(self.certificates()?);
+        #[cfg(target_os = "linux")]
+        {
+            client = client.tcp_user_timeout(super::transport::IDLE);
+        }
+        if let Some(tls) = self.tls()? {
+            client = client.tls_backend_preconfigured(tls);
+        } else if url.scheme() == "http" {
+            client = client.tls_certs_only([]);
         }
         let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
         let is_local = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());

@@ -1,133 +1,187 @@
-//! Sends requests, and reduces failures to causes that are safe to publish in status.
+//! Signs and sends requests. They time out on lack of progress, not after a total duration.
 //!
-//! The endpoint can be any server that the agent reaches, so no part of a response is quoted.
+//! `object_store` only signs. Its client rejects valid keys such as `a//b`, and cannot send `Content-MD5`.
 
-use std::error::Error;
-use std::io;
+use std::fs::File;
+use std::io::{self, Read as _, Seek as _};
+use std::time::Duration;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
-use futures::{Stream, StreamExt as _};
-use http_body_util::{BodyExt as _, Limited};
-use object_store::ClientOptions;
-use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse,
-    HttpResponseBody, HttpService,
-};
-use reqwest::StatusCode;
+use futures::TryStreamExt as _;
+use md5::{Digest as _, Md5};
+use object_store::aws::{AwsAuthorizer, AwsCredential};
+use object_store::client::HttpRequestBody;
+use reqwest::header::{CONTENT_LENGTH, HeaderMap};
+use reqwest::{Body, Client, Method, RequestBuilder, Response, Url};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use tokio_util::io::ReaderStream;
 
-/// The limit for one page of a listing, which the library buffers.
-const MAX_PAGE: usize = 8 << 20;
+use super::{Cause, Config, Error, failed};
 
-/// The S3 error codes that are reported, each with advice.
-const CODES: [&str; 10] = [
-    "AccessDenied: check the credentials and their permissions",
-    "AuthorizationHeaderMalformed: check the region",
-    "EntityTooLarge: the store limits the size of objects",
-    "InvalidAccessKeyId: check the access key ID",
-    "NoSuchBucket: check the name of the bucket, or create it",
-    "NoSuchKey: the object does not exist",
-    "QuotaExceeded: the bucket is full",
-    "RequestTimeTooSkewed: check the clocks",
-    "SignatureDoesNotMatch: check the secret access key",
-    "SlowDown: the store is limiting requests",
-];
+/// How long a connection may make no progress.
+pub(super) const IDLE: Duration = Duration::from_secs(60);
+/// How much of an upload may be in socket buffers and proxies, where its progress is not visible.
+const BUFFERED: u64 = 8 << 20;
+/// The slowest supported link, in bytes per second.
+const MIN_RATE: u64 = 8 << 10;
+const RETRY_DELAYS: [Duration; 2] = [Duration::from_millis(100), Duration::from_millis(400)];
+const MAX_ERROR: usize = 64 << 10;
+const CHUNK: usize = 256 << 10;
 
-/// Why a request failed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Cause {
-    /// The store refused the request, with this status and explanation.
-    #[error("the store returned HTTP {0} ({1})")]
-    Status(u16, &'static str),
-    /// The store is unreachable.
-    #[error("the connection to the store failed: {0}")]
-    Connection(String),
-    /// The response cannot be parsed.
-    #[error("the response is not valid for the S3 API. Check the endpoint")]
-    InvalidResponse,
+pub(super) struct Transport {
+    client: Client,
+    /// Has no read timeout, which would include the time to send the body.
+    uploads: Client,
+    credential: AwsCredential,
+    region: String,
 }
 
-impl Cause {
-    pub(super) fn of(error: &(dyn Error + 'static)) -> Self {
-        let chain = || std::iter::successors(Some(error), |&error| error.source());
-        if let Some(cause) = chain().find_map(|error| error.downcast_ref::<Self>()) {
-            return cause.clone();
-        }
-        // The outer errors contain the URL.
-        match chain().last().filter(|root| !root.is::<reqwest::Error>()) {
-            Some(root)
-                if root.is::<io::Error>() || chain().any(<dyn Error>::is::<reqwest::Error>) =>
-            {
-                Self::Connection(root.to_string())
-            }
-            _ => Self::InvalidResponse,
-        }
-    }
-
-    pub(super) async fn of_response<E>(
-        status: StatusCode,
-        body: impl Stream<Item = Result<Bytes, E>>,
-    ) -> Self {
-        let (mut body, mut start) = (std::pin::pin!(body), Vec::new());
-        while start.len() < 4096
-            && let Some(Ok(chunk)) = body.next().await
-        {
-            start.extend_from_slice(&chunk);
-        }
-        let text = String::from_utf8_lossy(&start);
-        let code = text
-            .split_once("<Code>")
-            .and_then(|(_, rest)| rest.split('<').next());
-        let explanation = if status.is_redirection() {
-            Some("redirects are not followed: check the endpoint and the region")
-        } else {
-            CODES
-                .into_iter()
-                .find(|known| known.split(':').next() == code)
-        };
-        Self::Status(
-            status.as_u16(),
-            explanation
-                .or(status.canonical_reason())
-                .unwrap_or("unknown status"),
-        )
-    }
-}
-
-#[derive(Clone, Debug)]
-pub(super) struct Transport(pub(super) reqwest::Client);
-
-impl HttpConnector for Transport {
-    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
-        Ok(HttpClient::new(self.clone()))
-    }
-}
-
-#[async_trait::async_trait]
-impl HttpService for Transport {
-    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let is_listing = request.uri().query().is_some();
-        let response = HttpService::call(&self.0, request).await?;
-        let status = response.status();
-        if !status.is_success() {
-            let cause = Cause::of_response(status, response.into_body().bytes_stream()).await;
-            // The library retries the kind `Request`.
-            let is_transient = status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
-            let kind = if is_transient {
-                HttpErrorKind::Request
-            } else {
-                HttpErrorKind::Unknown
-            };
-            return Err(HttpError::new(kind, cause));
-        }
-        Ok(if is_listing {
-            response.map(limited)
-        } else {
-            response
+impl Transport {
+    pub(super) fn new(config: &Config) -> Result<Self, Error> {
+        let failed = |error: reqwest::Error| failed("create the S3 client")(error.into());
+        let client = config.client()?.read_timeout(IDLE);
+        Ok(Self {
+            client: client.build().map_err(failed)?,
+            uploads: config.client()?.build().map_err(failed)?,
+            credential: AwsCredential {
+                key_id: config.access_key_id.trim().to_owned(),
+                secret_key: config.secret_access_key.trim().to_owned(),
+                token: config.session_token.as_ref().map(|t| t.trim().to_owned()),
+            },
+            region: config.region().to_owned(),
         })
     }
+
+    /// Sends a request, and repeats it after a transient failure.
+    pub(super) async fn send(
+        &self,
+        method: Method,
+        url: &Url,
+        body: Option<Bytes>,
+    ) -> Result<Response, Cause> {
+        let md5 = body.as_ref().map(Md5::digest);
+        let mut delays = RETRY_DELAYS.into_iter();
+        loop {
+            let headers = self.sign(&method, url, md5.as_ref().map(|md5| &md5[..]))?;
+            let mut request = self.client.request(method.clone(), url.clone());
+            if let Some(body) = &body {
+                request = request.body(body.clone());
+            }
+            match (execute(request.headers(headers)).await, delays.next()) {
+                (Err(cause), Some(delay)) if cause.is_transient() => sleep(delay).await,
+                (result, _) => return result,
+            }
+        }
+    }
+
+    /// Sends a file once.
+    pub(super) async fn upload(&self, url: &Url, file: File, size: u64) -> Result<(), Cause> {
+        let hashed = tokio::task::spawn_blocking(move || hash(file)).await;
+        let (file, md5) = hashed.map_err(Cause::local)?.map_err(Cause::local)?;
+        let (progress, sent) = watch::channel(0);
+        let chunks = ReaderStream::with_capacity(tokio::fs::File::from_std(file), CHUNK)
+            .inspect_ok(move |chunk| progress.send_modify(|sent| *sent += chunk.len() as u64));
+        let request = self
+            .uploads
+            .put(url.clone())
+            .headers(self.sign(&Method::PUT, url, Some(&md5))?)
+            .header(CONTENT_LENGTH, size)
+            .body(Body::wrap_stream(chunks));
+        tokio::select! {
+            result = execute(request) => result.map(drop),
+            () = stalled(sent) => Err(Cause::Stalled),
+        }
+    }
+
+    /// A body is covered by its signed `Content-MD5`. Buckets with object lock require that header,
+    /// and it is the only checksum that all stores accept.
+    fn sign(&self, method: &Method, url: &Url, md5: Option<&[u8]>) -> Result<HeaderMap, Cause> {
+        let mut request = http::Request::builder().method(method).uri(url.as_str());
+        if let Some(md5) = md5 {
+            request = request.header("content-md5", BASE64_STANDARD.encode(md5));
+        }
+        let mut request = request
+            .body(HttpRequestBody::empty())
+            .map_err(Cause::local)?;
+        AwsAuthorizer::new(&self.credential, "s3", &self.region)
+            .with_sign_payload(md5.is_none())
+            .try_authorize(&mut request, None)
+            .map_err(Cause::local)?;
+        Ok(request.into_parts().0.headers)
+    }
 }
 
-fn limited(body: HttpResponseBody) -> HttpResponseBody {
-    let body = Limited::new(body, MAX_PAGE);
-    HttpResponseBody::new(body.map_err(|error| HttpError::new_boxed(HttpErrorKind::Decode, error)))
+async fn execute(request: RequestBuilder) -> Result<Response, Cause> {
+    let response = request.send().await?;
+    let status = response.status();
+    if status.is_success() {
+        return Ok(response);
+    }
+    let body = read_body(response, MAX_ERROR).await.ok().flatten();
+    Err(Cause::of_response(status, &body.unwrap_or_default()))
+}
+
+/// Returns `None` if the body is larger than `limit`.
+pub(super) async fn read_body(
+    mut response: Response,
+    limit: usize,
+) -> Result<Option<Vec<u8>>, Cause> {
+    let mut body = Vec::new();
+    while let Some(chunk) = response.chunk().await? {
+        if body.len() + chunk.len() > limit {
+            return Ok(None);
+        }
+        body.extend_from_slice(&chunk);
+    }
+    Ok(Some(body))
+}
+
+/// Returns the rewound file and its MD5.
+fn hash(mut file: File) -> io::Result<(File, Vec<u8>)> {
+    let (mut md5, mut buffer) = (Md5::new(), vec![0; CHUNK]);
+    file.rewind()?;
+    while let length @ 1.. = file.read(&mut buffer)? {
+        md5.update(&buffer[..length]);
+    }
+    file.rewind()?;
+    Ok((file, md5.finalize().to_vec()))
+}
+
+/// Completes when the count of sent bytes has not changed for longer than buffers can explain.
+/// The kernel detects a store that stops reading sooner, so this is for one that never responds.
+async fn stalled(mut sent: watch::Receiver<u64>) {
+    loop {
+        let buffered = BUFFERED.min(*sent.borrow_and_update());
+        let limit = IDLE + Duration::from_secs(buffered / MIN_RATE);
+        match timeout(limit, sent.changed()).await {
+            Ok(Ok(())) => {}
+            // The whole body has been sent.
+            Ok(Err(_)) => return sleep(limit).await,
+            Err(_) => return,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::Instant;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_upload_times_out_only_after_its_progress_has_stopped() {
+        for is_complete in [false, true] {
+            let (progress, sent) = watch::channel(0);
+            let watchdog = tokio::spawn(stalled(sent));
+            for _ in 0..200 {
+                sleep(Duration::from_secs(30)).await;
+                progress.send_modify(|sent| *sent += 256 << 10);
+            }
+            let (_open, stopped) = ((!is_complete).then_some(progress), Instant::now());
+            watchdog.await.unwrap();
+            assert_eq!(stopped.elapsed().as_secs() / 60, 18);
+        }
+    }
 }

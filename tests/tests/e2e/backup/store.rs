@@ -3,12 +3,16 @@
 use std::io::Write as _;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use http::Method;
 use ichor_backup::catalog::{self, Catalog, Owner};
 use ichor_backup::store::{Cause, Config, Error, Store};
 use ichor_tests::s3::{Fault, S3Server};
 use ichor_tests::secrets::told;
+use rcgen::{
+    BasicConstraints, Certificate, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair,
+};
 use serde_json::json;
 use tempfile::TempDir;
 use tokio::net::{TcpListener, TcpStream};
@@ -56,6 +60,7 @@ async fn requests_have_only_headers_that_every_store_accepts() {
         "accept",
         "authorization",
         "content-length",
+        "content-md5",
         "host",
         "user-agent",
         "x-amz-content-sha256",
@@ -66,7 +71,12 @@ async fn requests_have_only_headers_that_every_store_accepts() {
 
 #[tokio::test]
 async fn snapshots_of_talos_backup_are_listed_by_their_time() {
-    let (_directory, _server, store) = start().await;
+    let (_directory, server, store) = start().await;
+    // Fill the first page of the listing.
+    std::fs::create_dir(server.path("p")).unwrap();
+    for index in 0..1000 {
+        std::fs::write(server.path(&format!("p/a+{index}")), "").unwrap();
+    }
     let newest_first = [
         "p/my-lab-2026-01-01T01:00:00-08:00.snap",
         "p/my-lab-2026-01-01T08:00:00Z.snap.zst",
@@ -91,6 +101,14 @@ async fn snapshots_of_talos_backup_are_listed_by_their_time() {
         catalog::manifest(&store, newest_first[2]).await.unwrap(),
         None
     );
+
+    // talos-backup writes such keys if its prefix ends with a slash.
+    let key = "p//my-lab-2026-02-01T00:00:00Z.snap";
+    upload(&store, key).await.unwrap();
+    assert!(store.reader(key).await.is_ok());
+    server.set_fault(Some(Fault::ExtraKey(key)));
+    let found = catalog::snapshots(&store, "p").await.unwrap();
+    assert!(found.iter().any(|stored| stored.key == key));
 }
 
 #[tokio::test]
@@ -104,7 +122,15 @@ async fn errors_name_the_cause_but_never_quote_a_response_or_a_signed_url() {
         bucket: "other".into(),
         ..server.config()
     };
+    let bucket_in_endpoint = Config {
+        endpoint: Some(format!("{}/backups", server.endpoint)),
+        ..server.config()
+    };
     for (config, code) in [
+        (
+            bucket_in_endpoint,
+            "Remove the bucket's name from the endpoint",
+        ),
         (wrong_key, "SignatureDoesNotMatch"),
         (wrong_bucket, "NoSuchBucket"),
     ] {
@@ -134,18 +160,15 @@ async fn errors_name_the_cause_but_never_quote_a_response_or_a_signed_url() {
     }
 }
 
-#[tokio::test]
-async fn https_trusts_only_the_configured_certificate() {
-    let (_directory, server, _) = start().await;
-    let [own, other] =
-        [(); 2].map(|()| rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap());
-    let key = own.signing_key.serialize_der().try_into().unwrap();
+/// Serves `server` over TLS, and returns the endpoint.
+async fn with_tls(server: &S3Server, certificate: &Certificate, key: &KeyPair) -> String {
+    let key = key.serialize_der().try_into().unwrap();
     let tls = rustls::ServerConfig::builder()
         .with_no_client_auth()
-        .with_single_cert(vec![own.cert.der().clone()], key);
+        .with_single_cert(vec![certificate.der().clone()], key);
     let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(tls.unwrap()));
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
-    let endpoint = Some(format!("https://{}", listener.local_addr().unwrap()));
+    let endpoint = format!("https://{}", listener.local_addr().unwrap());
     let backend = server.endpoint.replace("http://", "");
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
@@ -157,19 +180,75 @@ async fn https_trusts_only_the_configured_certificate() {
             }
         }
     });
-    let trusting = |ca| {
-        Store::new(&Config {
-            endpoint: endpoint.clone(),
-            ca: Some(ca),
-            ..server.config()
-        })
-        .unwrap()
+    endpoint
+}
+
+#[tokio::test]
+async fn https_trusts_only_the_configured_certificates() {
+    let (_directory, server, _) = start().await;
+    // As from `openssl req -x509`: CA:TRUE, and no alternative name.
+    let [own, other] = ["own", "other"].map(|name| {
+        let mut params = CertificateParams::default();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.distinguished_name.push(DnType::CommonName, name);
+        CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
+    });
+    let key = KeyPair::generate().unwrap();
+    let issue = |name: &str, year| {
+        let mut params = CertificateParams::new([name.to_owned()]).unwrap();
+        params.not_after = rcgen::date_time_ymd(year, 1, 1);
+        params.signed_by(&key, &own).unwrap()
     };
-    let error = upload(&trusting(other.cert.pem()), "p/a")
-        .await
-        .unwrap_err();
-    assert!(error.to_string().contains("certificate"), "{error}");
-    let store = trusting(own.cert.pem());
-    upload(&store, "p/b").await.unwrap();
-    assert_eq!(store.list("p").await.unwrap().len(), 1);
+    let (valid, expired, misnamed) = (
+        issue("127.0.0.1", 3000),
+        issue("127.0.0.1", 2000),
+        issue("s3.example", 3000),
+    );
+    for (certificate, key, ca, refusal) in [
+        (own.as_ref(), own.key(), &own, None),
+        (own.as_ref(), own.key(), &other, Some("is not trusted")),
+        (&valid, &key, &own, None),
+        (&valid, &key, &other, Some("is not trusted")),
+        (&expired, &key, &own, Some("has expired")),
+        (&misnamed, &key, &own, Some("is for another host name")),
+    ] {
+        let config = Config {
+            endpoint: Some(with_tls(&server, certificate, key).await),
+            ca: Some(ca.pem()),
+            ..server.config()
+        };
+        let store = Store::new(&config).unwrap();
+        let results = [upload(&store, "p/a").await, store.list("p").await.map(drop)];
+        for result in results {
+            match refusal {
+                None => result.unwrap(),
+                Some(text) => {
+                    let error = result.unwrap_err().to_string();
+                    assert!(error.contains(text), "{error}");
+                }
+            }
+        }
+    }
+}
+
+#[tokio::test]
+#[ignore = "make proof: waits for two minutes"]
+async fn a_slow_upload_completes_and_a_stalled_one_fails() {
+    let attempt = async |fault, size| {
+        let (_directory, server, store) = start().await;
+        server.set_fault(Some(fault));
+        let file = tempfile::tempfile().unwrap();
+        file.set_len(size).unwrap();
+        let upload = tokio::time::timeout(Duration::from_mins(3), store.upload("k", file, size));
+        upload.await.unwrap().map_err(|error| error.to_string())
+    };
+    // The small upload fits in the socket buffers, and the large one does not.
+    let (slow, small, large) = tokio::join!(
+        attempt(Fault::Slow(11_000), 1 << 20),
+        attempt(Fault::Stall(Method::PUT), 4),
+        attempt(Fault::Stall(Method::PUT), 64 << 20),
+    );
+    assert_eq!(slow, Ok(()));
+    let stalled = Err(format!("failed to upload the backup: {}", Cause::Stalled));
+    assert_eq!([&small, &large], [&stalled; 2]);
 }
