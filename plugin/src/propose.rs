@@ -4,6 +4,7 @@
 //! edited and everything is rendered again. The edit is proposed only if the intended change is
 //! the only difference. An object is reported as absent only if everything was rendered.
 
+mod branch;
 mod build;
 mod checkout;
 mod edit;
@@ -25,11 +26,12 @@ mod variables;
 use ichor_api::cluster::GitProvider;
 use serde_json::Value;
 
+pub use self::branch::request_of;
 pub use self::checkout::Checkout;
 pub use self::edit::Prepared;
 pub use self::error::{Cause, Error};
 pub use self::locate::Place;
-pub use self::publish::{Description, Outcome, request_of, requests};
+pub use self::publish::{Description, Outcome, Proposal, Published, requests};
 pub use self::remote::Remote;
 pub use self::request::{Host, PullRequest, Secret};
 use crate::io::Env;

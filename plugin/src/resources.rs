@@ -129,13 +129,17 @@ pub async fn clusters(
     namespace: Option<&str>,
     name: Option<&str>,
 ) -> Result<Vec<TalosCluster>, Error> {
-    session
+    let clusters: Vec<TalosCluster> = session
         .list::<Light<TalosClusterSpec, TalosClusterStatus>, _>(
             Request::many("list", CLUSTERS, namespace),
             &path("talosclusters", namespace),
             &selecting("metadata.name", name),
         )
-        .await
+        .await?;
+    for cluster in &clusters {
+        session.check_agent(cluster);
+    }
+    Ok(clusters)
 }
 
 /// If the current namespace has no clusters, lists the namespaces that do and suggests `command`
@@ -246,7 +250,9 @@ pub async fn machine(session: &Session, name: &str) -> Result<TalosMachine, Erro
 
 /// The TalosCluster called `name`.
 pub async fn cluster(session: &Session, name: &str) -> Result<TalosCluster, Error> {
-    object(session, "talosclusters", "TalosCluster", name).await
+    let cluster = object(session, "talosclusters", "TalosCluster", name).await?;
+    session.check_agent(&cluster);
+    Ok(cluster)
 }
 
 /// The TalosCluster `name`, or else the only one in the namespace. `command` is for the hint.

@@ -6,10 +6,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
+use ichor_api::TalosCluster;
 use ichor_api::names::OVERRIDE_RECEIPT;
 use ichor_k8s::DirectReader;
 use ichor_text::printable;
 use ichor_text::shell::Command;
+use ichor_upgrade::Version;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::Client;
@@ -39,6 +41,16 @@ struct Journal {
     ahead: Option<SignedDuration>,
     /// When the API server stopped responding.
     silent_since: Option<Timestamp>,
+}
+
+impl Journal {
+    /// As in kubectl, each warning is printed once.
+    fn warn(&mut self, text: String) {
+        let note = format!("Warning: {}", printable(&text));
+        if self.warned.insert(text) {
+            self.notes.push_back(note);
+        }
+    }
 }
 
 /// A connection to the API server.
@@ -191,6 +203,23 @@ impl Session {
         !notes.is_empty()
     }
 
+    /// Warns once if the agent that wrote the status of `cluster` is newer than the plugin.
+    pub fn check_agent(&self, cluster: &TalosCluster) {
+        let agent = cluster
+            .status
+            .as_ref()
+            .and_then(|status| status.agent_version.as_deref());
+        let versions =
+            [agent.unwrap_or_default(), env!("CARGO_PKG_VERSION")].map(str::parse::<Version>);
+        if let [Ok(agent), Ok(plugin)] = versions
+            && agent > plugin
+        {
+            self.journal().warn(format!(
+                "the Ichor agent ({agent}) is newer than this plugin ({plugin}), so the results may be wrong or incomplete. To upgrade the plugin: kubectl krew upgrade ichor"
+            ));
+        }
+    }
+
     /// How many responses have confirmed that an agent received an override.
     pub fn override_receipts(&self) -> usize {
         self.journal().override_receipts
@@ -288,11 +317,8 @@ fn note_headers(journal: &mut Journal, headers: &http::HeaderMap) {
         if let Some(text) = warning.to_str().ok().and_then(warning_text) {
             if text == OVERRIDE_RECEIPT {
                 journal.override_receipts += 1;
-            } else if journal.warned.insert(text.clone()) {
-                // As in kubectl, each warning is printed once.
-                journal
-                    .notes
-                    .push_back(format!("Warning: {}", printable(&text)));
+            } else {
+                journal.warn(text);
             }
         }
     }

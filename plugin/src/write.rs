@@ -110,6 +110,16 @@ pub fn wanted(
             write: Write::Fields(versions.to_vec()),
             is_live: versions.iter().all(|change| change.is_made(object)),
         }),
+        Action::Pause | Action::Resume => {
+            let change = Change {
+                path: &["spec", "rollout", "paused"],
+                value: (action == Action::Pause).into(),
+            };
+            Ok(Wanted {
+                is_live: change.is_made(object),
+                write: Write::Fields(vec![change]),
+            })
+        }
         Action::DeletePatch | Action::DeleteMachine => Ok(Wanted {
             write: Write::Deletion,
             is_live: is_being_deleted,

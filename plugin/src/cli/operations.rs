@@ -73,7 +73,7 @@ pub struct PauseArgs {
     /// A TalosOperation, or a TalosCluster as tcl/NAME
     #[arg(value_name = "NAME", value_parser = parse_pause_target, add = ArgValueCompleter::new(complete_rollout))]
     pub target: Target,
-    /// Pause a Git-managed TalosCluster without changing Git. Requires the RBAC verb override
+    /// Pause a Git-managed TalosCluster immediately, then open a pull request. Requires the RBAC verb override
     #[arg(long = "override")]
     pub override_: bool,
 }
@@ -90,7 +90,7 @@ pub struct ResumeArgs {
     /// Skip the confirmation prompt when resuming a TalosCluster
     #[arg(short, long)]
     pub yes: bool,
-    /// Unpause a Git-managed TalosCluster without changing Git. Requires the RBAC verb override
+    /// Unpause a Git-managed TalosCluster immediately, then open a pull request. Requires the RBAC verb override
     #[arg(long = "override")]
     pub override_: bool,
 }

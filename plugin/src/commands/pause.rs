@@ -2,18 +2,22 @@
 
 use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosCluster, TalosOperation, names};
-use ichor_gitops::tracking::{ARGOCD_NAMESPACE, Subject, TrackingDecision, track};
+use ichor_gitops::tracking::TrackingDecision;
 use ichor_text::printable;
 use ichor_text::shell::Command;
 use serde_json::json;
 
 use crate::cli::{Output, PauseArgs, Target};
+use crate::commands::outcome::Shown;
 use crate::error::{Error, exit};
 use crate::io::{Env, Io};
-use crate::output;
 use crate::resources::{self, is_active_rollout, name_of};
 use crate::session::Session;
-use crate::write::gather::ARGOCD_VARIABLE;
+use crate::write::flow::Call;
+use crate::write::gather::Gathered;
+use crate::write::plan::Action;
+use crate::write::words::{Words, words};
+use crate::{interrupt, output};
 
 /// Pauses the target. Repeating the command changes nothing.
 pub async fn run(
@@ -47,9 +51,11 @@ pub async fn run(
         }
         Target::Cluster(name) => {
             let cluster = resources::cluster(session, name).await?;
-            let action = set_paused(session, &cluster, true, args.override_, env, io).await?;
-            let line = format!("Automatic rollouts of TalosCluster {name} are paused.");
-            output::changed(session, output, &action, &cluster, &line, io).await?;
+            let route = route(session, &cluster, Action::Pause, args.override_, env).await?;
+            let code = set_paused(session, &cluster, Action::Pause, route, output, env, io).await?;
+            if code != exit::DONE {
+                return Ok(code);
+            }
             warn_of_requested_rollouts(session, name, io).await;
             format!("tcl/{name}")
         }
@@ -98,47 +104,102 @@ pub(super) fn require_rollout(
     })
 }
 
-/// Sets `spec.rollout.paused`, and returns the action for the audit record.
-///
+/// How `spec.rollout.paused` is written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Route {
+    /// To the cluster alone, if the value differs.
+    Direct,
+    /// To the cluster, and then to Git.
+    Override,
+}
+
 /// Admission accepts any write from a user with the verb `override`, so the plugin itself requires
 /// `--override` before it changes an object that Git may manage.
+pub(super) async fn route(
+    session: &Session,
+    cluster: &TalosCluster,
+    action: Action,
+    overridden: bool,
+    env: &Env,
+) -> Result<Route, Error> {
+    let (name, paused) = (name_of(&cluster.metadata), action == Action::Pause);
+    // A repeated override opens a pull request that failed earlier.
+    if cluster.rollout().paused == paused && !overridden {
+        return Ok(Route::Direct);
+    }
+    let tracking = Box::pin(Gathered::read(session, env, action, name, false))
+        .await?
+        .tracking;
+    if matches!(&tracking, TrackingDecision::Known(by) if !by.is_managed()) {
+        return Ok(Route::Direct);
+    }
+    if overridden {
+        return Ok(Route::Override);
+    }
+    let verb = words(action).command;
+    let command = Command::new("kubectl ichor")
+        .words(verb)
+        .arg(format_args!("tcl/{name}"))
+        .words("--override");
+    Err(Error::Refused(format!(
+        "cannot {verb} TalosCluster {name} ({}).\nSet spec.rollout.paused to {paused} in Git. Or change the cluster now and open a pull request, which requires the RBAC verb override:\n  {command}{}",
+        printable(&tracking.to_string()),
+        session.given.at(&session.namespace)
+    )))
+}
+
+/// Sets `spec.rollout.paused`, prints the result and returns the exit code.
 pub(super) async fn set_paused(
     session: &Session,
     cluster: &TalosCluster,
-    paused: bool,
-    overridden: bool,
+    action: Action,
+    route: Route,
+    output: Option<Output>,
     env: &Env,
     io: &mut Io<'_>,
-) -> Result<String, Error> {
-    let verb = if paused { "pause" } else { "resume" };
-    if cluster.rollout().paused == paused {
-        return Ok(verb.to_owned());
+) -> Result<u8, Error> {
+    let (name, paused) = (name_of(&cluster.metadata), action == Action::Pause);
+    if route == Route::Override {
+        let shown = Shown {
+            action,
+            output,
+            fingerprint_only: false,
+            silent: true,
+            dry_run: false,
+        };
+        let mut call = Call {
+            session,
+            env,
+            action,
+            name,
+            content: None,
+            fingerprint: None,
+            versions: &[],
+            override_asked: true,
+            dry_run: false,
+            interactive: io.is_interactive(),
+        };
+        let ended =
+            Box::pin(shown.perform(&mut call, io, std::pin::pin!(interrupt::pressed()))).await?;
+        // These commands succeed once the cluster has the value, whatever happens in Git.
+        return Ok(if ended.completed {
+            exit::DONE
+        } else {
+            ended.code
+        });
     }
-    let name = name_of(&cluster.metadata);
-    let argocd = env.get(ARGOCD_VARIABLE).unwrap_or(ARGOCD_NAMESPACE);
-    let tracking = track(&session.reader(), &Subject::of(cluster), argocd).await;
-    let is_unmanaged = matches!(&tracking, TrackingDecision::Known(by) if !by.is_managed());
-    if !is_unmanaged && !overridden {
-        let command = Command::new("kubectl ichor")
-            .words(verb)
-            .arg(format_args!("tcl/{name}"))
-            .words("--override");
-        return Err(Error::Refused(format!(
-            "cannot {verb} TalosCluster {name} ({}).\nSet spec.rollout.paused to {paused} in Git. Or change only the cluster, which requires the RBAC verb override:\n  {command}{}",
-            printable(&tracking.to_string()),
-            session.given.at(&session.namespace)
-        )));
-    }
+    let Words { command, done, .. } = words(action);
     let patch = json!({"spec": {"rollout": {"paused": paused.then_some(true)}}});
-    if resources::patch(session, cluster, patch)
-        .await?
-        .rollout()
-        .paused
-        != paused
+    if cluster.rollout().paused != paused
+        && resources::patch(session, cluster, patch)
+            .await?
+            .rollout()
+            .paused
+            != paused
     {
         return Err(Error::Failed {
             what: format!(
-                "failed to {verb} TalosCluster {name}: the API server did not store spec.rollout.paused"
+                "failed to {command} TalosCluster {name}: the API server did not store spec.rollout.paused"
             ),
             next: format!(
                 "Check that the CRDs are current:\n  kubectl ichor doctor{}",
@@ -146,11 +207,9 @@ pub(super) async fn set_paused(
             ),
         });
     }
-    if is_unmanaged {
-        return Ok(verb.to_owned());
-    }
-    io.note(&format!("Warning: Git was not changed, so a sync can revert this. Set spec.rollout.paused to {paused} in Git too."));
-    Ok(format!("{verb}-override"))
+    let line = format!("Automatic rollouts of TalosCluster {name} are {done}.");
+    output::changed(session, output, command, cluster, &line, io).await?;
+    Ok(exit::DONE)
 }
 
 async fn warn_of_requested_rollouts(session: &Session, cluster: &str, io: &mut Io<'_>) {

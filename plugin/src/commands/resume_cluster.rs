@@ -9,7 +9,7 @@ use ichor_text::printable;
 use ichor_text::shell::Command;
 use serde_json::json;
 
-use super::pause::set_paused;
+use super::pause::{Route, route, set_paused};
 use crate::cli::{Output, ResumeArgs};
 use crate::error::{Error, exit};
 use crate::io::{Env, Io};
@@ -17,6 +17,7 @@ use crate::output;
 use crate::resources::{self, name_of};
 use crate::session::Session;
 use crate::view::rollout;
+use crate::write::plan::Action;
 
 /// Acknowledging a restore does not also resume rollouts that a user has stopped.
 pub async fn run(
@@ -38,7 +39,10 @@ pub async fn run(
         }
         return Ok(code);
     }
-    if !is_stopped {
+    // Releasing a hold alone changes nothing that Git defines.
+    let overridden = args.override_ && (cluster.rollout().paused || !is_stopped);
+    let route = route(session, &cluster, Action::Resume, overridden, env).await?;
+    if !is_stopped && route == Route::Direct {
         return Err(Error::Failed {
             what: format!("TalosCluster {name} is not paused and has no held work to resume"),
             next: format!(
@@ -69,14 +73,11 @@ pub async fn run(
     {
         return Err(Error::declined());
     }
-    let action = set_paused(session, &cluster, false, args.override_, env, io).await?;
     for (key, token) in tokens.into_iter().flatten() {
         let patch = json!({"metadata": {"annotations": {key: token}}});
         resources::patch(session, &cluster, patch).await?;
     }
-    let line = format!("Automatic rollouts of TalosCluster {name} are resumed.");
-    output::changed(session, format, &action, &cluster, &line, io).await?;
-    Ok(exit::DONE)
+    set_paused(session, &cluster, Action::Resume, route, format, env, io).await
 }
 
 /// Lists the held work, asks for confirmation, and acknowledges this hold's token.

@@ -128,6 +128,13 @@ impl Git {
     }
 }
 
+/// A commit, and the files that were staged on top of it.
+#[derive(Debug)]
+pub(super) struct State {
+    pub commit: String,
+    tree: String,
+}
+
 /// A branch that is checked out.
 #[derive(Debug)]
 pub struct Checkout {
@@ -326,16 +333,6 @@ impl Checkout {
         Error::Failed { what, next }
     }
 
-    /// Whether the checked-out branch already contains `patch`.
-    pub(super) async fn contains(&self, patch: &str) -> bool {
-        let git = self
-            .git
-            .command(&["apply", "--cached", "--check", "--reverse"]);
-        ended(git, patch)
-            .await
-            .is_ok_and(|output| output.status.success())
-    }
-
     pub(super) async fn stage(&self, file: &str) -> Result<(), Error> {
         self.run(&["--literal-pathspecs", "add", "--all", "--force", "--", file])
             .await
@@ -344,10 +341,23 @@ impl Checkout {
 
     /// The staged change, in the format of `git apply`.
     pub(super) async fn staged(&self) -> Result<String, Error> {
+        self.staged_since("HEAD").await
+    }
+
+    /// The difference between `commit` and the staged files.
+    pub(super) async fn staged_since(&self, commit: &str) -> Result<String, Error> {
         let plain = ["--no-ext-diff", "--no-textconv", "--no-color"];
         let prefixes = ["--src-prefix=a/", "--dst-prefix=b/"];
-        self.run(&[&["diff", "--cached"], &plain[..], &prefixes].concat())
-            .await
+        self.run(
+            &[
+                &["diff", "--cached"],
+                &plain[..],
+                &prefixes,
+                &[commit, "--"],
+            ]
+            .concat(),
+        )
+        .await
     }
 
     /// Discards the staged changes.
@@ -367,14 +377,36 @@ impl Checkout {
         Ok(names.map(str::to_owned).collect())
     }
 
-    /// Resets the checkout to a remote branch.
-    pub(super) async fn switch(&self, branch: &str) -> Result<(), Error> {
-        let reference = format!("refs/heads/{branch}");
-        self.run(&["fetch", "--quiet", "--depth=1", "origin", &reference])
+    /// Records the checked-out commit and the staged changes.
+    pub(super) async fn save_state(&self) -> Result<State, Error> {
+        let commit = self.run(&["rev-parse", "HEAD"]).await?.trim().to_owned();
+        let tree = self.run(&["write-tree"]).await?.trim().to_owned();
+        Ok(State { commit, tree })
+    }
+
+    pub(super) async fn return_to(&self, state: &State) -> Result<(), Error> {
+        self.run(&["reset", "--quiet", "--hard", &state.commit])
             .await?;
-        self.run(&["reset", "--quiet", "--hard", "FETCH_HEAD"])
+        self.run(&["read-tree", "--reset", "-u", &state.tree])
             .await
             .map(drop)
+    }
+
+    /// Resets the checkout to a remote branch, and returns the commit at which that forked from
+    /// `base`. Changes nothing and returns `None` if the fork is too far in the past.
+    pub(super) async fn switch(&self, branch: &str, base: &str) -> Result<Option<String>, Error> {
+        let [branch, deployed] = [branch, &self.branch].map(|name| format!("refs/heads/{name}"));
+        for depth in ["--depth=4", "--depth=64", "--depth=1024"] {
+            // FETCH_HEAD stands for the first reference.
+            self.run(&["fetch", "--quiet", depth, "origin", &branch, &deployed])
+                .await?;
+            if let Ok(fork) = self.run(&["merge-base", base, "FETCH_HEAD"]).await {
+                self.run(&["reset", "--quiet", "--hard", "FETCH_HEAD"])
+                    .await?;
+                return Ok(Some(fork.trim().to_owned()));
+            }
+        }
+        Ok(None)
     }
 
     /// Whether a remote branch already has the staged changes, on top of the current base commit.

@@ -1,14 +1,16 @@
 //! Pushes a prepared change to a branch, and opens or updates its pull request.
+//!
+//! A pull request holds the change of one command, so that command's description covers its whole
+//! diff. An open one is reused only if that stays true.
 
+use super::branch::{self, OVERRIDE, is_about, is_override, lists, mark};
 use super::source::Source;
 use super::{Access, Checkout, Error, Host, Object, Prepared, PullRequest, Remote, Work, checkout};
 
-/// The number of branch names to try before manual cleanup is needed. Hosts keep merged branches.
-const BRANCHES: usize = 99;
 /// GitLab and Gitea limit titles to 255 characters.
 const TITLE: usize = 250;
-/// The title prefix of an override's pull request.
-const OVERRIDE: &str = "[override]";
+/// Starts the description of an override's pull request once the cluster has another value.
+const OUTDATED: &str = "**Outdated.** A later override set a field of this pull request again. Merging it can undo that override.";
 
 /// The content of a pull request.
 #[derive(Clone, Debug)]
@@ -28,8 +30,10 @@ pub struct Description {
 pub enum Outcome {
     /// A pull request was opened.
     Opened(PullRequest),
-    /// A pull request was already open, and it now contains the change.
-    Extended(PullRequest),
+    /// An open pull request already contained exactly this change.
+    AlreadyOpen(PullRequest),
+    /// The change was pushed to an open pull request, and replaced its earlier change.
+    Updated(PullRequest),
     /// The branch was pushed, and the user must open the pull request.
     Pushed {
         /// The branch.
@@ -45,7 +49,9 @@ impl Outcome {
     /// The open pull request, if there is one.
     pub fn request(&self) -> Option<&PullRequest> {
         match self {
-            Self::Opened(request) | Self::Extended(request) => Some(request),
+            Self::Opened(request) | Self::AlreadyOpen(request) | Self::Updated(request) => {
+                Some(request)
+            }
             Self::Pushed { .. } | Self::AlreadyInGit => None,
         }
     }
@@ -55,7 +61,12 @@ impl std::fmt::Display for Outcome {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Opened(request) => write!(f, "opened pull request {}", request.url),
-            Self::Extended(request) => {
+            Self::Updated(request) => write!(
+                f,
+                "pushed to the open pull request {}, replacing its earlier change and description",
+                request.url
+            ),
+            Self::AlreadyOpen(request) => {
                 write!(
                     f,
                     "pull request {} is already open and contains this change",
@@ -77,71 +88,211 @@ impl std::fmt::Display for Outcome {
     }
 }
 
+/// A prepared change, and what it was prepared from.
+#[derive(Clone, Copy, Debug)]
+pub struct Proposal<'p> {
+    /// What [`Checkout::prepare`] staged.
+    pub prepared: &'p Prepared,
+    /// The directories that may define the object.
+    pub sources: &'p [Source],
+    /// The object to change.
+    pub object: &'p Object,
+    /// The change.
+    pub work: &'p Work,
+    /// The text of the pull request.
+    pub description: &'p Description,
+}
+
+impl Proposal<'_> {
+    fn title(&self) -> String {
+        let prefix = if self.description.overridden {
+            OVERRIDE
+        } else {
+            ""
+        };
+        let title = format!("{prefix} {}", self.description.title);
+        title.trim().chars().take(TITLE).collect()
+    }
+
+    fn body(&self) -> String {
+        format!(
+            "{}\n\n{}\n",
+            self.description.body.trim_end(),
+            mark(self.object)
+        )
+    }
+}
+
+/// The result of [`Checkout::propose`].
+#[derive(Debug)]
+pub struct Published {
+    /// Where the change is.
+    pub outcome: Outcome,
+    /// Problems with open pull requests that the user must resolve.
+    pub warnings: Vec<String>,
+}
+
+/// How an open pull request's branch relates to a proposal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fit {
+    /// Its whole diff is the proposed change.
+    Same,
+    /// Its whole diff is the proposed change once the staged edit is pushed.
+    Replaced,
+    /// It changes something else too.
+    Other,
+}
+
 impl Checkout {
     /// Commits and pushes what [`prepare`](Self::prepare) staged, then opens a pull request or
-    /// extends the open one.
+    /// updates an open one.
     ///
     /// # Errors
     /// If git or the host's API fails. When only the API fails, the branch is still pushed, and
     /// the next attempt reuses it.
-    pub async fn propose(
-        &self,
-        prepared: &Prepared,
-        sources: &[Source],
-        object: &Object,
-        work: &Work,
-        description: &Description,
-    ) -> Result<Outcome, Error> {
-        if prepared.patch.is_empty() {
-            return Ok(Outcome::AlreadyInGit);
+    pub async fn propose(&self, proposal: Proposal<'_>) -> Result<Published, Error> {
+        let Proposal {
+            prepared,
+            object,
+            description,
+            ..
+        } = proposal;
+        let mut warnings = Vec::new();
+        let is_in_git = prepared.patch.is_empty();
+        if is_in_git && !description.overridden {
+            let outcome = Outcome::AlreadyInGit;
+            return Ok(Published { outcome, warnings });
         }
-        let mut host = Box::pin(Host::connect(&self.git, &self.remote)).await;
-        let mark_of_override = if description.overridden { OVERRIDE } else { "" };
-        let title = format!("{mark_of_override} {}", description.title);
-        let title: String = title.trim().chars().take(TITLE).collect();
-        let body = format!("{}\n\n{}\n", description.body.trim_end(), mark(object));
-        let first = branch(description.verb, &object.name);
-        let taken = self.branches(&first).await?;
-        for number in 1..=BRANCHES {
-            let name = numbered(&first, number);
-            let mut requests = Vec::new();
-            if let Ok(Some(api)) = &host {
-                match api.find(&name).await {
-                    Ok(found) => requests = found,
-                    Err(error) => host = Err(error),
+        let first = branch::first(description.verb, &object.name);
+        let taken = match self.branches(&first).await {
+            Err(_) if is_in_git => Vec::new(),
+            taken => taken?,
+        };
+        let mut host = if is_in_git && taken.is_empty() {
+            Ok(None)
+        } else {
+            Box::pin(Host::connect(&self.git, &self.remote)).await
+        };
+        let mut known = Vec::new();
+        for name in branch::names(&first).filter(|name| taken.contains(name)) {
+            let Ok(Some(api)) = &host else { break };
+            match api.find(&name).await {
+                Ok(found) => known.extend(found),
+                Err(error) => host = Err(error),
+            }
+        }
+        let is_open =
+            |request: &&PullRequest| request.is_open_for(&self.branch) && is_about(request, object);
+        let open: Vec<&PullRequest> = known.iter().filter(is_open).collect();
+
+        let mut outcome = is_in_git.then_some(Outcome::AlreadyInGit);
+        if let Ok(Some(api)) = &host {
+            for request in &open {
+                if outcome.is_none() {
+                    outcome = Box::pin(self.reuse(api, request, proposal, &mut warnings)).await?;
                 }
             }
-            if let Ok(Some(api)) = &host
-                && let Some(request) = requests
-                    .iter()
-                    .find(|request| request.is_open_for(&self.branch))
-            {
-                if !is_about(request, object) {
-                    continue;
-                }
-                self.switch(&name).await?;
-                match self.prepare(sources, object, work).await {
-                    Ok(more) if more.patch.is_empty() => {}
-                    Ok(_) => drop(self.push(&name, &title).await?),
-                    // A partial build cannot show that the branch has already deleted the object.
-                    Err(Error::CannotTell(_))
-                        if *work == Work::Remove && self.contains(&prepared.patch).await => {}
-                    Err(error) => return Err(error),
-                }
-                // Reviewers should see that the change is now live, but the proposal stands even
-                // if the title cannot be changed.
-                let mut request = request.clone();
-                if description.overridden
-                    && !request.title.starts_with(OVERRIDE)
-                    && api.change(&request, &title, &body).await.is_ok()
-                {
-                    (request.title, request.body) = (title, body);
-                }
-                return Ok(Outcome::Extended(request));
+            let reused = outcome
+                .as_ref()
+                .and_then(Outcome::request)
+                .map(|request| request.number);
+            for other in open.iter().filter(|other| Some(other.number) != reused) {
+                warnings.extend(report_conflict(api, other, proposal).await);
             }
+        }
+        let outcome = match outcome {
+            Some(outcome) => outcome,
+            None => Box::pin(self.open_new(host, &first, &taken, &known, proposal)).await?,
+        };
+        Ok(Published { outcome, warnings })
+    }
+
+    /// Brings the change to an open pull request, or returns `None` if it must not go there.
+    async fn reuse(
+        &self,
+        api: &Host,
+        request: &PullRequest,
+        proposal: Proposal<'_>,
+        warnings: &mut Vec<String>,
+    ) -> Result<Option<Outcome>, Error> {
+        // The text of a person, and the claim that a change is applied, yield only to an override.
+        let may_rewrite = proposal.description.overridden
+            || (request.body.contains(&mark(proposal.object)) && !is_override(request));
+        let saved = self.save_state().await?;
+        let fit = self.fit(&saved.commit, &request.branch, proposal).await?;
+        if fit == Fit::Other || (fit == Fit::Replaced && !may_rewrite) {
+            self.return_to(&saved).await?;
+            return Ok(None);
+        }
+        let (mut request, title, body) = (request.clone(), proposal.title(), proposal.body());
+        if fit == Fit::Replaced {
+            self.push(&request.branch, &title).await?;
+        }
+        if may_rewrite && (request.title != title || request.body.trim() != body.trim()) {
+            match api.change(&request, &title, &body).await {
+                Ok(()) => (request.title, request.body) = (title, body),
+                Err(error) if fit == Fit::Same => warnings.push(format!(
+                    "Warning: the description of pull request {} could not be updated, and may not match its diff: {error}",
+                    request.url
+                )),
+                Err(error) => {
+                    return Err(Error::Failed {
+                        what: format!(
+                            "the change was pushed to the open pull request {}, but its description still shows the earlier change: {error}",
+                            request.url
+                        ),
+                        next: "Do not merge it yet. Run the command again to update the description.".to_owned(),
+                    });
+                }
+            }
+        }
+        Ok(Some(if fit == Fit::Same {
+            Outcome::AlreadyOpen(request)
+        } else {
+            Outcome::Updated(request)
+        }))
+    }
+
+    /// Checks out `branch`, stages the change on it, and compares the whole diff with the proposal.
+    async fn fit(&self, base: &str, branch: &str, proposal: Proposal<'_>) -> Result<Fit, Error> {
+        let Proposal {
+            prepared,
+            sources,
+            object,
+            work,
+            ..
+        } = proposal;
+        let Some(fork) = self.switch(branch, base).await? else {
+            return Ok(Fit::Other);
+        };
+        let fit = match self.prepare(sources, object, work).await {
+            Ok(more) if more.patch.is_empty() => Fit::Same,
+            Ok(_) => Fit::Replaced,
+            // A partial build cannot show that the branch has already deleted the object.
+            Err(Error::CannotTell(_)) if *work == Work::Remove => Fit::Same,
+            Err(_) => return Ok(Fit::Other),
+        };
+        let whole = self.staged_since(&fork).await?;
+        let is_whole = edits(&whole).eq(edits(&prepared.patch));
+        Ok(if is_whole { fit } else { Fit::Other })
+    }
+
+    /// Pushes to the first free branch, and opens its pull request.
+    async fn open_new(
+        &self,
+        host: Result<Option<Host>, Error>,
+        first: &str,
+        taken: &[String],
+        known: &[PullRequest],
+        proposal: Proposal<'_>,
+    ) -> Result<Outcome, Error> {
+        let (title, body) = (proposal.title(), proposal.body());
+        for name in branch::names(first) {
             let link = if !taken.contains(&name) {
                 self.push(&name, &title).await?
-            } else if requests.is_empty() && self.is_pushed(&name).await {
+            } else if known.iter().all(|request| request.branch != name)
+                && self.is_pushed(&name).await
+            {
                 None
             } else {
                 continue;
@@ -161,55 +312,45 @@ impl Checkout {
             });
         }
         Err(Error::Failed {
-            what: format!("all branch names from {first} to {first}-{BRANCHES} are taken"),
+            what: format!(
+                "all branch names from {first} to {first}-{} are taken",
+                branch::LIMIT
+            ),
             next: "Delete the merged or abandoned branches, then run the command again.".to_owned(),
         })
     }
 }
 
-/// The branch name for a verb and an object. File systems limit names to 255 characters.
-fn branch(verb: &str, name: &str) -> String {
-    let name: String = name.chars().take(200).collect();
-    format!("ichor/{verb}-{name}")
+/// The lines of a diff that do not depend on the unchanged text around its edits.
+fn edits(diff: &str) -> impl Iterator<Item = &str> {
+    let is_edit = |line: &&str| !line.starts_with([' ', '@']) && !line.starts_with("index ");
+    diff.lines().filter(is_edit)
 }
 
-/// Numbers the branch name, for when an earlier branch was merged but not deleted.
-fn numbered(first: &str, number: usize) -> String {
-    match number {
-        1 => first.to_owned(),
-        number => format!("{first}-{number}"),
+/// Warns if another open pull request sets a field of the proposal. If that one claims to be
+/// applied, and the proposal is an override, also corrects its description.
+async fn report_conflict(
+    api: &Host,
+    other: &PullRequest,
+    proposal: Proposal<'_>,
+) -> Option<String> {
+    let Work::Set(changes, _) = proposal.work else {
+        return None;
+    };
+    let field = changes
+        .iter()
+        .find(|change| lists(other, &format!("{change}`")))?;
+    let mut warning = format!(
+        "Warning: the open pull request {} also sets {field}. Close it if you no longer want its change.",
+        other.url
+    );
+    if proposal.description.overridden && is_override(other) && !other.body.starts_with(OUTDATED) {
+        let body = format!("{OUTDATED}\n\n{}", other.body);
+        if let Err(error) = api.change(other, &other.title, &body).await {
+            warning = format!("{warning} It could not be marked as outdated: {error}");
+        }
     }
-}
-
-/// A marker that identifies a pull request's object. It is hidden in rendered Markdown.
-fn mark(object: &Object) -> String {
-    format!("<!-- ichor: {object} -->")
-}
-
-/// Excludes pull requests marked for another object. Manually opened ones have no marker and match.
-fn is_about(request: &PullRequest, object: &Object) -> bool {
-    request.body.contains(&mark(object)) || !request.body.contains("<!-- ichor: ")
-}
-
-/// Finds the newest pull request that proposed `verb` for an object.
-///
-/// # Errors
-/// If a request to the host fails.
-pub async fn request_of(
-    host: &Host,
-    verb: &str,
-    object: &Object,
-) -> Result<Option<PullRequest>, Error> {
-    let first = branch(verb, &object.name);
-    let mut newest = None;
-    for number in 1..=BRANCHES {
-        let all = host.find(&numbered(&first, number)).await?;
-        let Some(found) = all.into_iter().find(|request| is_about(request, object)) else {
-            break;
-        };
-        newest = Some(found);
-    }
-    Ok(newest)
+    Some(warning)
 }
 
 /// Connects to a repository's pull request API. Returns `None` if no API is available.

@@ -432,17 +432,21 @@ async fn pull_requests_are_opened_found_and_renamed_on_each_provider() {
                 body: "Why.".to_owned(),
                 overridden,
             };
-            checkout
-                .propose(&prepared, &sources, &object, &approved(), &description)
-                .await
-                .unwrap()
+            let proposal = Proposal {
+                prepared: &prepared,
+                sources: &sources,
+                object: &object,
+                work: &approved(),
+                description: &description,
+            };
+            checkout.propose(proposal).await.unwrap().outcome
         };
         assert!(
             matches!(propose(&access, false).await, Outcome::Opened(r) if r.branch == "ichor/approve-m1" && r.base == "main")
         );
         let again = propose(&access, true).await;
         assert!(
-            matches!(&again, Outcome::Extended(r) if r.number == 1),
+            matches!(&again, Outcome::AlreadyOpen(r) if r.number == 1),
             "{again:?}"
         );
         bed.server.repository(|r| {

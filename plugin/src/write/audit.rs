@@ -63,7 +63,7 @@ pub enum GitResult {
 impl From<&Outcome> for GitResult {
     fn from(outcome: &Outcome) -> Self {
         match outcome {
-            Outcome::Opened(_) | Outcome::Extended(_) => Self::Proposed,
+            Outcome::Opened(_) | Outcome::AlreadyOpen(_) | Outcome::Updated(_) => Self::Proposed,
             Outcome::Pushed { .. } => Self::Pushed,
             Outcome::AlreadyInGit => Self::UpToDate,
         }

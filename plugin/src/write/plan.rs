@@ -28,17 +28,23 @@ pub enum Action {
     DeleteMachine,
     /// The target versions of a TalosCluster are set.
     Upgrade,
+    /// `spec.rollout.paused` of a TalosCluster becomes true.
+    Pause,
+    /// `spec.rollout.paused` of a TalosCluster becomes false.
+    Resume,
 }
 
 impl Action {
     /// Every action.
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 8] = [
         Self::Approve,
         Self::Reject,
         Self::UpdatePatch,
         Self::DeletePatch,
         Self::DeleteMachine,
         Self::Upgrade,
+        Self::Pause,
+        Self::Resume,
     ];
 
     /// The verb in Events, records and branch names.
@@ -46,7 +52,7 @@ impl Action {
         match self {
             Self::Approve => "approve",
             Self::Reject => "reject",
-            Self::UpdatePatch | Self::Upgrade => "update",
+            Self::UpdatePatch | Self::Upgrade | Self::Pause | Self::Resume => "update",
             Self::DeletePatch | Self::DeleteMachine => "delete",
         }
     }
@@ -56,7 +62,7 @@ impl Action {
         match self {
             Self::Approve | Self::Reject | Self::DeleteMachine => "talosmachines",
             Self::UpdatePatch | Self::DeletePatch => "talosconfigpatches",
-            Self::Upgrade => "talosclusters",
+            Self::Upgrade | Self::Pause | Self::Resume => "talosclusters",
         }
     }
 
@@ -65,14 +71,19 @@ impl Action {
         match self {
             Self::Approve | Self::Reject | Self::DeleteMachine => "TalosMachine",
             Self::UpdatePatch | Self::DeletePatch => "TalosConfigPatch",
-            Self::Upgrade => "TalosCluster",
+            Self::Upgrade | Self::Pause | Self::Resume => "TalosCluster",
         }
     }
 
-    /// The AuditRecord's `action`: the verb, with the suffix `-override` for an override.
+    /// The AuditRecord's `action`, with the suffix `-override` for an override.
     pub fn audit(self, overridden: bool) -> String {
         let suffix = if overridden { "-override" } else { "" };
-        format!("{}{suffix}", self.verb())
+        let verb = match self {
+            Self::Pause => "pause",
+            Self::Resume => "resume",
+            _ => self.verb(),
+        };
+        format!("{verb}{suffix}")
     }
 
     /// Whether the action requires the annotation `ichor.maesh.dev/allow-delete`.
@@ -411,7 +422,12 @@ fn from_declared(gitops: &GitOpsSpec, edit: Edit, why: String) -> PullRequest {
 /// live first, and syncing a manifest without it would remove it again.
 fn edit(snapshot: &Snapshot<'_>) -> Edit {
     match snapshot.action {
-        Action::Approve | Action::Reject | Action::UpdatePatch | Action::Upgrade => Edit::SetFields,
+        Action::Approve
+        | Action::Reject
+        | Action::UpdatePatch
+        | Action::Upgrade
+        | Action::Pause
+        | Action::Resume => Edit::SetFields,
         Action::DeletePatch => Edit::RemoveDocument,
         Action::DeleteMachine => match snapshot.allow_delete {
             AllowDelete {

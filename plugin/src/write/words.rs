@@ -26,6 +26,8 @@ pub fn words(action: Action) -> Words {
         Action::Reject => ("reject", "rejected", "is already rejected"),
         Action::UpdatePatch => ("update-patch", "updated", "unchanged"),
         Action::Upgrade => ("upgrade", "updated", "unchanged"),
+        Action::Pause => ("pause", "paused", "is already paused"),
+        Action::Resume => ("resume", "resumed", "is not paused"),
         Action::DeletePatch => ("delete-patch", "deleted", "is already being deleted"),
         Action::DeleteMachine => ("remove", "is being removed", "is already being removed"),
     };

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::diagnosis::{list, put};
 use crate::support::cluster::{Cluster, OPERATION, condition};
-use crate::support::{ichor_asked, status};
+use crate::support::{ichor, ichor_asked};
 
 const DEMO: &str = "talosclusters/demo";
 const ROLLING: &str = "talosoperations/rolling";
@@ -257,28 +257,30 @@ fn acknowledging_a_restore_does_not_resume_stopped_rollouts() {
 }
 
 #[test]
-fn a_cluster_that_git_may_manage_is_paused_only_with_override() {
-    let cluster = cluster();
-    let labels = json!({"kustomize.toolkit.fluxcd.io/name": "infra", "kustomize.toolkit.fluxcd.io/namespace": "flux-system"});
-    cluster.patch(DEMO, json!({"metadata": {"labels": labels}}));
-    cluster.server.with(|state| {
-        let mut agent = state.fault.take().unwrap();
-        state.fault = Some(Box::new(move |asked| {
-            let forbidden = (403, status(403, "Forbidden", "forbidden"));
-            asked
-                .uri
-                .contains("fluxcd.io")
-                .then_some(forbidden)
-                .or_else(|| agent(asked))
-        }));
-    });
-    for verb in ["pause", "resume"] {
-        let before = cluster.writes();
-        cluster.exits(3, &format!("{verb} tcl/demo"));
-        assert_eq!(cluster.writes(), before);
-        assert_eq!(
-            cluster.json(0, &format!("{verb} tcl/demo --override"))["action"],
-            format!("{verb}-override")
-        );
+fn an_older_plugin_warns_once_about_a_newer_agent() {
+    for (agent, warnings) in [
+        (json!("v99.0.0"), 1),
+        (json!(concat!("v", env!("CARGO_PKG_VERSION"))), 0),
+        (json!("v0.0.9"), 0),
+        (Value::Null, 0),
+    ] {
+        for words in [
+            "status",
+            "why",
+            "config diff",
+            "reboot w-1",
+            "reboot --all",
+            "reject w-new",
+            "pause tcl/demo",
+        ] {
+            let cluster = cluster();
+            cluster.patch(DEMO, json!({"status": {"agentVersion": agent}}));
+            let ran = ichor(&cluster.server, words);
+            assert_eq!(
+                ran.err.matches("is newer than this plugin").count(),
+                warnings,
+                "{agent} {words}: {ran:?}"
+            );
+        }
     }
 }

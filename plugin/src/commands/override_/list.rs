@@ -158,14 +158,16 @@ async fn of(
         }
         _ => None,
     };
-    let mut asked: BTreeMap<(String, String, String), Option<PullRequest>> = BTreeMap::new();
+    let mut asked: BTreeMap<_, Option<PullRequest>> = BTreeMap::new();
     let mut listed = Vec::new();
     for record in records {
-        let key = (
-            record.verb.clone(),
-            record.kind.clone(),
-            record.name.clone(),
-        );
+        // An entry is a path, or `PATH: VALUE`.
+        let fields: Vec<&str> = record
+            .changed
+            .iter()
+            .filter_map(|entry| entry.split(':').next())
+            .collect();
+        let key = (&record.verb, &record.kind, &record.name, fields.clone());
         if let Some(host_now) = &host
             && can_have_pull_request(record)
             && !asked.contains_key(&key)
@@ -176,7 +178,7 @@ async fn of(
                 namespace: namespace_of(&cluster.metadata).to_owned(),
                 name: record.name.clone(),
             };
-            match propose::request_of(host_now, &record.verb, &object).await {
+            match propose::request_of(host_now, &record.verb, &object, &fields).await {
                 Ok(found) => {
                     asked.insert(key.clone(), found);
                 }

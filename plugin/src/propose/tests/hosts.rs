@@ -43,9 +43,14 @@ async fn propose(access: &Access, url: &str, work: Work) -> Result<Outcome, Erro
         body: String::new(),
         overridden: false,
     };
-    checkout
-        .propose(&prepared, &sources, &object, &work, &description)
-        .await
+    let proposal = Proposal {
+        prepared: &prepared,
+        sources: &sources,
+        object: &object,
+        work: &work,
+        description: &description,
+    };
+    Ok(checkout.propose(proposal).await?.outcome)
 }
 
 async fn opens_once(access: &Access, url: &str, work: Work) {
@@ -56,7 +61,7 @@ async fn opens_once(access: &Access, url: &str, work: Work) {
     );
     let second = propose(access, url, work).await;
     assert!(
-        matches!(&second, Ok(Outcome::Extended(r)) if r.number == 1),
+        matches!(&second, Ok(Outcome::AlreadyOpen(r)) if r.number == 1),
         "{second:?}"
     );
 }
@@ -88,7 +93,7 @@ async fn a_renamed_repository_gets_its_pull_request() {
         // Without a clone, as over SSH, only the API reveals the new name.
         let api = requests(access, &old).await.unwrap().unwrap();
         assert!(
-            request_of(&api, "approve", &object("m1"))
+            request_of(&api, "approve", &object("m1"), &[])
                 .await
                 .unwrap()
                 .is_some()

@@ -317,7 +317,7 @@ async fn an_object_is_not_called_absent_while_anything_is_unrendered() {
     case.bed
         .server
         .repository(|r| r.link("main", MANIFEST, "../base/m.yaml"));
-    case.checkout.switch("main").await.unwrap();
+    case.checkout.switch("main", "HEAD").await.unwrap();
     case.cannot_tell("m1", MANIFEST).await;
 }
 

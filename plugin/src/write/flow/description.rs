@@ -3,27 +3,46 @@
 //! Repositories are often public, so the text contains nothing about the user's connection: no
 //! flags, no API errors and no live patch content. All variable text passes through [`escape`].
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
+use ichor_api::TalosCluster;
 use ichor_gitops::forecast::{Forecast, Outcome};
+use ichor_text::count;
 use ichor_text::shell::Command;
+use ichor_upgrade::Plan;
 use serde_json::Value;
 
 use super::Run;
 use crate::propose::{Change, Description, Work};
+use crate::resources;
+use crate::write::gather::Gathered;
 use crate::write::git;
 use crate::write::markdown::escape;
 use crate::write::plan::{Action, Edit};
 
+/// What a pull request describes.
+#[derive(Clone, Copy)]
+pub(super) struct Facts<'f> {
+    pub edit: Edit,
+    pub work: &'f Work,
+    /// The object in Git before the change, if it is there.
+    pub in_git: Option<&'f Value>,
+    pub overridden: bool,
+    pub notes: &'f [String],
+    pub forecast: Option<&'f Forecast>,
+}
+
 impl Run<'_> {
-    pub(super) fn description(
-        &self,
-        edit: Edit,
-        work: &Work,
-        overridden: bool,
-        notes: &[String],
-        forecast: Option<&Forecast>,
-    ) -> Description {
+    pub(super) async fn description(&self, facts: Facts<'_>) -> Description {
+        let Facts {
+            edit,
+            work,
+            in_git,
+            overridden,
+            notes,
+            forecast,
+        } = facts;
         let (verb, object) = (self.call.action.verb(), git::object(&self.gathered));
         let live = &self.gathered.object;
         let cluster = escape(
@@ -43,16 +62,26 @@ impl Run<'_> {
         };
         let changes = match work {
             Work::Remove => vec![format!("- Delete the manifest of {subject}.")],
+            // The diff is against Git, which can differ from the cluster.
             Work::Set(changes, _) => {
-                let pending = changes.iter().filter(|change| !change.is_made(live));
-                pending.map(|change| field(change, live)).collect()
+                let added = in_git
+                    .is_none()
+                    .then(|| format!("- Add the manifest of {subject}."));
+                let before = in_git.unwrap_or(live);
+                let pending = changes.iter().filter(|change| !change.is_made(before));
+                added.into_iter().chain(pending.map(field)).collect()
             }
         };
         let notes: Vec<String> = notes.iter().map(|note| escape(note)).collect();
+        let steps = match self.call.action {
+            Action::Upgrade => self.upgrade_steps().await,
+            _ => String::new(),
+        };
         let warning = forecast.filter(|_| overridden).map(revert_warning);
         for (heading, text) in [
             ("Changes", changes.join("\n")),
             ("Impact", self.impact(edit, overridden, &cluster)),
+            ("Upgrade steps", steps),
             ("Notes", notes.join("\n\n")),
             ("Until this is merged", warning.unwrap_or_default()),
         ] {
@@ -61,6 +90,8 @@ impl Run<'_> {
             }
         }
         let step = match (self.call.action, edit) {
+            (Action::Pause, _) => " (pause automatic rollouts)",
+            (Action::Resume, _) => " (resume automatic rollouts)",
             _ if overridden => "",
             (Action::DeleteMachine, Edit::AddAllowDelete) => " (1 of 2: allow deletion)",
             (Action::DeleteMachine, _) => " (2 of 2: delete the manifest)",
@@ -72,6 +103,30 @@ impl Run<'_> {
             title: format!("{verb} {object}{step}"),
             body,
             overridden,
+        }
+    }
+
+    /// The plan for the cluster as it is with the new versions.
+    async fn upgrade_steps(&self) -> String {
+        let (
+            session,
+            Gathered {
+                namespace,
+                name,
+                object,
+                ..
+            },
+        ) = (self.call.session, &self.gathered);
+        let mut cluster = object.clone();
+        for change in self.call.versions {
+            change.make(&mut cluster);
+        }
+        let machines = resources::machines(session, Some(namespace), Some(name)).await;
+        match (serde_json::from_value::<TalosCluster>(cluster), machines) {
+            (Ok(cluster), Ok(machines)) => steps(&ichor_upgrade::plan(&cluster, &machines)),
+            _ => {
+                format!("The cluster could not be read, so the steps are unknown. {UNKNOWN_STEPS}")
+            }
         }
     }
 
@@ -105,6 +160,12 @@ impl Run<'_> {
             Action::Upgrade => format!(
                 "Ichor upgrades cluster {cluster}. A new Talos version drains and **reboots** every machine. Reverting this change does not downgrade anything."
             ),
+            Action::Pause => format!(
+                "Automatic upgrades and reboots of cluster {cluster} start no further machine."
+            ),
+            Action::Resume => {
+                format!("Pending automatic upgrades and **reboots** of cluster {cluster} continue.")
+            }
             Action::DeletePatch => format!(
                 "Ichor reverts the settings from patch {name} on {targets} in cluster {cluster}."
             ),
@@ -124,6 +185,38 @@ impl Run<'_> {
     }
 }
 
+const UNKNOWN_STEPS: &str = "The upgrade may have a **point of no return** that is not listed here. Before you merge, run `kubectl ichor plan upgrade` with the new versions.";
+
+fn steps(plan: &Plan) -> String {
+    if plan.is_up_to_date() {
+        return "Every machine already runs these versions.".to_owned();
+    }
+    let mut paragraphs = Vec::new();
+    for (index, hop) in plan.hops.iter().enumerate() {
+        let point = match &hop.point_of_no_return {
+            Some(point) => format!(" **Point of no return:** {}.", escape(point)),
+            None => String::new(),
+        };
+        paragraphs.push(format!(
+            "{}. {} {} to {}, on {}.{point}",
+            index + 1,
+            hop.component,
+            escape(&hop.from.to_string()),
+            escape(&hop.to.to_string()),
+            count(hop.machines.len(), "machine"),
+        ));
+    }
+    // A blocker's message can quote a machine, so only its reason is published.
+    let reasons: BTreeSet<_> = plan.blockers.iter().map(|b| b.reason.as_str()).collect();
+    if !reasons.is_empty() {
+        let reasons = Vec::from_iter(reasons).join(", ");
+        paragraphs.push(format!(
+            "The upgrade is blocked ({reasons}), and starts once it is possible. {UNKNOWN_STEPS}"
+        ));
+    }
+    paragraphs.join("\n\n")
+}
+
 fn revert_warning(forecast: &Forecast) -> String {
     // The cause may be an API error that names the server or the user.
     if matches!(forecast.outcome, Outcome::CannotTell { .. }) {
@@ -136,9 +229,9 @@ fn revert_warning(forecast: &Forecast) -> String {
 }
 
 /// Text values are left to the diff, because the live one may hold a secret that Git does not.
-fn field(change: &Change, live: &Value) -> String {
+fn field(change: &Change) -> String {
     match &change.value {
-        Value::Bool(new) => format!("- `{change}`: `{}` → `{new}`", *change.read(live) == true),
+        Value::Bool(new) => format!("- `{change}`: `{}` → `{new}`", !new),
         Value::String(new) if change.path.last() == Some(&"version") => {
             format!("- `{change}`: {}", escape(new))
         }

@@ -5,8 +5,9 @@ use ichor_gitops::tracking::Answer;
 use ichor_text::printable;
 use serde_json::{Value, json};
 
+use super::description::Facts;
 use super::{Finished, Run};
-use crate::propose::{Change, Error, Outcome, Prepared, Work};
+use crate::propose::{Change, Error, Outcome, Prepared, Proposal, Work};
 use crate::write::audit::{GitResult, PullRequestReference};
 use crate::write::gather::Gathered;
 use crate::write::plan::{self, Edit};
@@ -90,17 +91,28 @@ impl Run<'_> {
             (!prepared.patch.is_empty()).then(|| self.forecast(in_git(&prepared, &work)));
         let mut notes = prepared.notes.clone();
         notes.extend(self.drifted(&prepared, &work));
-        let outcome = if prepared.patch.is_empty() {
-            Some(Outcome::AlreadyInGit)
-        } else if call.dry_run {
-            None
+        let outcome = if call.dry_run {
+            prepared.patch.is_empty().then_some(Outcome::AlreadyInGit)
         } else {
-            let description =
-                self.description(request.edit, &work, overridden, &notes, forecast.as_ref());
-            let proposed = checkout
-                .propose(&prepared, &sources, &object, &work, &description)
-                .await;
-            Some(proposed.map_err(|error| (error, Some(prepared.patch.clone())))?)
+            let facts = Facts {
+                edit: request.edit,
+                work: &work,
+                in_git: prepared.before.as_ref(),
+                overridden,
+                notes: &notes,
+                forecast: forecast.as_ref(),
+            };
+            let proposal = Proposal {
+                prepared: &prepared,
+                sources: &sources,
+                object: &object,
+                work: &work,
+                description: &Box::pin(self.description(facts)).await,
+            };
+            let published = Box::pin(checkout.propose(proposal)).await;
+            let published = published.map_err(|error| (error, Some(prepared.patch.clone())))?;
+            notes.extend(published.warnings);
+            Some(published.outcome)
         };
         Ok(Proposed {
             outcome,

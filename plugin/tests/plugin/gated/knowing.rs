@@ -247,7 +247,7 @@ fn list_shows_operations_and_keeps_a_strict_approval_open_until_it_is_merged() {
 }
 
 /// Makes the API server return the cluster in list requests.
-fn listed_by(bed: &Bed) {
+pub(super) fn listed_by(bed: &Bed) {
     let mut cluster = Value::Null;
     bed.cluster(|found| cluster = found.clone());
     bed.stand(move |asked| {
