@@ -5,6 +5,7 @@
 
 mod args;
 mod checks;
+mod copies;
 mod database;
 mod decide;
 mod error;
@@ -21,12 +22,16 @@ mod survey;
 mod tests;
 
 use std::fs;
+use std::io::{self, Write as _};
 use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use ichor_talos::TalosConfig;
 use ichor_text::{count, printable};
 use jiff::Timestamp;
+use tokio::signal::unix::{SignalKind, signal};
 
 pub use self::args::RestoreArgs;
 use self::error::{Error, Refusal, Result};
@@ -45,25 +50,49 @@ pub async fn restore(args: RestoreArgs) -> ExitCode {
         Ok(opened) => opened,
         Err(error) => return fail(error),
     };
+    let handlers = [SignalKind::interrupt(), SignalKind::terminate()]
+        .map(|kind| tokio::spawn(exit_on(kind, args.state.clone(), log.is_started.clone())));
     let result = Box::pin(run(&args, &config, &mut log)).await;
+    handlers.iter().for_each(tokio::task::JoinHandle::abort);
     let _ = fs::remove_file(args.state.join(database::PARTIAL));
-    let Err(error) = result else {
-        line(format_args!(
-            "{} contains unencrypted cluster data. Delete it when you no longer need it.",
+    let is_started = log.progress.is_started;
+    match result {
+        Ok(()) if is_started => line(unfinished(&args.state, true)),
+        Ok(()) => line(format_args!(
+            "{} contains unencrypted cluster data. Keep it until the cluster is healthy, has the data that you need and is backed up.",
             args.state.display()
-        ));
-        return ExitCode::SUCCESS;
-    };
-    let code = fail(error);
-    if log.progress.is_started {
-        eprintln!(
-            "The restore is incomplete. Keep {}: it holds the rescued data, and the same command resumes from it.",
-            args.state.display()
-        );
-    } else {
-        eprintln!("No machine was changed.");
+        )),
+        Err(error) => {
+            let code = fail(error);
+            eprintln!("{}", unfinished(&args.state, is_started));
+            return code;
+        }
     }
-    code
+    ExitCode::SUCCESS
+}
+
+/// The last line of a run that has not completed a restore.
+fn unfinished(state: &Path, is_started: bool) -> String {
+    if !is_started {
+        return "No machine was changed.".to_owned();
+    }
+    format!(
+        "The restore is incomplete. Keep {}: it can hold the only copy of the newest data, and the restore resumes from it.",
+        state.display()
+    )
+}
+
+/// Ends the process on a signal. The restore itself may be blocked on a file or on the terminal.
+async fn exit_on(kind: SignalKind, state: PathBuf, is_started: Arc<Mutex<bool>>) {
+    let Ok(mut signals) = signal(kind) else {
+        return;
+    };
+    signals.recv().await;
+    // While this is locked, the restore cannot start.
+    let is_started = is_started.lock().unwrap_or_else(PoisonError::into_inner);
+    // Ctrl-C can also have closed a pipe, and a panic here would let the restore continue.
+    let _ = writeln!(io::stderr(), "\n{}", unfinished(&state, *is_started));
+    std::process::exit(128 + kind.as_raw_value());
 }
 
 fn open(args: &RestoreArgs) -> Result<(TalosConfig, Log)> {
@@ -126,8 +155,9 @@ async fn run(args: &RestoreArgs, config: &TalosConfig, log: &mut Log) -> Result<
         log.record(Entry::Planned(plan))?;
         failpoint::hit("restore-after-plan");
     }
-    Execution::new(args, config, log)?.run().await?;
-    summarize(&log.progress.plan);
+    let revision = Execution::new(args, config, log)?.run().await?;
+    let discarded = copies::mark_discarded(&args.state, revision);
+    summarize(&log.progress.plan, discarded);
     log.record(Entry::Finished)
 }
 
@@ -171,12 +201,18 @@ fn check_resume(args: &RestoreArgs, progress: &Progress) -> Result<Vec<String>, 
         .collect())
 }
 
-fn summarize(plan: &Plan) {
+fn summarize(plan: &Plan, discarded: Option<PathBuf>) {
     line(format_args!(
         "etcd is restored on {}. Kubernetes can take a few minutes to start.",
         count(plan.machines.len(), "control plane")
     ));
-    for peer in &plan.offline {
+    if let Some(path) = discarded {
+        line(format_args!(
+            "The changes that this restore discarded are in {}.",
+            path.display()
+        ));
+    }
+    for peer in plan.offline.iter().filter(|peer| !peer.in_maintenance) {
         line(format_args!(
             "Wipe {} before you reconnect it: its old data could undo the restore.",
             peer.name

@@ -28,7 +28,7 @@ pub struct RestoreArgs {
     /// A talosconfig with the role os:admin. Defaults to ~/.talos/config.
     #[arg(long, env = "TALOSCONFIG", value_name = "FILE")]
     pub(super) talosconfig: Option<PathBuf>,
-    /// A snapshot file, s3://BUCKET/KEY, or s3://BUCKET/PREFIX/ for the newest backup there.
+    /// A snapshot or database file, s3://BUCKET/KEY, or s3://BUCKET/PREFIX/ for the newest backup there.
     /// Defaults to the newest data on the control planes.
     #[arg(long, value_name = "SOURCE")]
     pub(super) from: Option<String>,
@@ -91,7 +91,7 @@ pub struct RestoreArgs {
         help_heading = "Bucket"
     )]
     pub(super) s3_endpoint: Option<String>,
-    /// Region of the bucket.
+    /// Region of the bucket. Defaults to the variable AWS_DEFAULT_REGION, then to us-east-1.
     #[arg(
         long,
         env = "AWS_REGION",

@@ -9,13 +9,13 @@ use std::time::Duration;
 use futures::{Stream, TryStreamExt as _};
 use ichor_backup::contents::Contents;
 use ichor_backup::layers::{self, Identities};
-use ichor_backup::snapshot::{self, Summary};
+use ichor_backup::snapshot::{self, Format, Summary};
 use ichor_backup::{bbolt, bump};
 use ichor_talos::CallError;
 use tokio::time::timeout;
 
 use super::error::{Error, Refusal, Result};
-use super::output::Metered;
+use super::output::{Metered, detail};
 
 /// The unmodified snapshot that is restored.
 pub(super) const SOURCE: &str = "source.snap";
@@ -33,12 +33,8 @@ pub(super) struct Database {
 impl Database {
     pub(super) fn open(path: &Path) -> Result<Self> {
         let file = File::open(path).map_err(Error::file(path))?;
-        let failed = |error| match error {
-            snapshot::Error::Database(bbolt::Error::Io(error)) => Error::file(path)(error),
-            error => Refusal::Damaged(error).into(),
-        };
-        let summary = snapshot::verify(&file).map_err(failed)?;
-        let contents = Contents::read(&file).map_err(failed)?;
+        let summary = snapshot::verify(&file).map_err(failed(path))?;
+        let contents = Contents::read(&file).map_err(failed(path))?;
         Ok(Self {
             path: path.to_owned(),
             summary,
@@ -55,12 +51,20 @@ impl Database {
         Ok(database)
     }
 
-    /// Decrypts and decompresses `input` into `path`.
+    /// Decrypts and decompresses `input` into `path`. It is a snapshot, or a copy of etcd's database.
     pub(super) fn unpack(input: impl Read, identities: &Identities, path: &Path) -> Result<Self> {
         let file = create(path)?;
-        tokio::task::block_in_place(|| layers::unpack(input, identities, Metered::new(file)))
+        tokio::task::block_in_place(|| layers::unpack(input, identities, Metered::new(&file)))
             .map_err(Refusal::Unpack)?;
-        Self::open(path)
+        if snapshot::format(&file).map_err(failed(path))? == Format::Snapshot {
+            return Self::open(path);
+        }
+        bump::append_hash(&file).map_err(Error::file(path))?;
+        let database = Self::open(path)?;
+        detail(
+            "Warning: this is a database file without a checksum. Its structure is valid, but damage within a value cannot be detected, and it can lack the member's last writes.",
+        );
+        Ok(database)
     }
 
     pub(super) fn keep_as(mut self, name: &str) -> Result<Self> {
@@ -79,6 +83,13 @@ impl Database {
             bump::apply(&file, revision).map_err(|error| Refusal::Damaged(error.into()))?;
         }
         Self::open(&path)?.keep_as(UPLOAD)
+    }
+}
+
+fn failed(path: &Path) -> impl Fn(snapshot::Error) -> Error {
+    move |error| match error {
+        snapshot::Error::Database(bbolt::Error::Io(error)) => Error::file(path)(error),
+        error => Refusal::Damaged(error).into(),
     }
 }
 

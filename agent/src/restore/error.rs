@@ -29,6 +29,12 @@ pub(super) enum Error {
     Talos(#[from] CallError),
     #[error("no control plane is reachable ({0}). Check --nodes and --talosconfig")]
     NoMachines(String),
+    #[error(
+        "no configured control plane is reachable. Apply the original configuration to the machines in maintenance mode, and do not bootstrap them"
+    )]
+    Unconfigured,
+    #[error("{0} is a prefix, not an object. To restore the newest backup there, use --from {0}/")]
+    MissingSlash(String),
     #[error("{0} is not set. Export the bucket's credentials")]
     Credentials(&'static str),
     #[error(transparent)]

@@ -107,7 +107,8 @@ impl<'a> Execution<'a> {
         })
     }
 
-    pub(super) async fn run(mut self) -> Result<()> {
+    /// Returns the revision of the snapshot that was restored.
+    pub(super) async fn run(mut self) -> Result<i64> {
         if self.log.progress.bootstrap.is_none() {
             self.enter(5, "Wiping etcd");
         }
@@ -132,7 +133,7 @@ impl<'a> Execution<'a> {
                 .collect();
             let step = decide(progress, &observed, Timestamp::now().as_second())?;
             match self.execute(&step, &probes).await {
-                Ok(()) if step == Step::Finish => return Ok(()),
+                Ok(()) if step == Step::Finish => return Ok(self.source.summary.revision),
                 Err(error @ (Error::Talos(_) | Error::Stalled)) => {
                     self.report(format!("Retrying: {error}"));
                 }

@@ -1,6 +1,7 @@
 //! The journal's entries, and the progress that they add up to.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use ichor_lock::{Journal, Permit};
 use serde::{Deserialize, Serialize};
@@ -38,10 +39,14 @@ pub(super) struct Target {
 }
 
 /// A control plane that is known from a member list, discovery or the command line.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub(super) struct Peer {
     pub name: String,
     pub addresses: Vec<String>,
+    /// Whether it was found in maintenance mode, in which it cannot start etcd.
+    #[serde(default)]
+    pub in_maintenance: bool,
 }
 
 /// A Talos call that is about to be sent to one boot of a machine.
@@ -135,6 +140,7 @@ impl Target {
         Peer {
             name: self.name.clone(),
             addresses: vec![self.address.clone()],
+            ..Peer::default()
         }
     }
 }
@@ -143,6 +149,8 @@ impl Target {
 pub(super) struct Log {
     journal: Journal,
     pub progress: Progress,
+    /// [`Progress::is_started`], for the signal handlers.
+    pub is_started: Arc<Mutex<bool>>,
 }
 
 impl Log {
@@ -152,7 +160,11 @@ impl Log {
         for line in lines {
             progress.apply(serde_json::from_str(&line)?);
         }
-        Ok(Self { journal, progress })
+        Ok(Self {
+            journal,
+            is_started: Arc::new(Mutex::new(progress.is_started)),
+            progress,
+        })
     }
 
     pub(super) fn record(&mut self, entry: Entry) -> Result<()> {
@@ -162,6 +174,10 @@ impl Log {
     }
 
     pub(super) fn permit(&mut self, intent: Intent) -> Result<Permit<'_>> {
+        *self
+            .is_started
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = true;
         let (step, entry) = (format!("{:?}", intent.call), Entry::Intent(intent));
         let permit = self
             .journal

@@ -5,12 +5,12 @@ use futures::future::join_all;
 use ichor_backup::contents::Member;
 use ichor_talos::address::NodeAddress;
 use ichor_talos::recovery::ETCD_DIRECTORY;
-use ichor_talos::{MachineType, TalosClient, TalosConfig};
+use ichor_talos::{MachineType, TalosClient, TalosConfig, maintenance};
 use ichor_text::shell::Command;
 
 use super::error::Refusal;
 use super::journal::{Peer, Plan};
-use super::survey::Survey;
+use super::survey::{Survey, Unavailable};
 
 /// The host in an address or in a peer URL.
 pub(super) fn host(text: &str) -> String {
@@ -25,6 +25,7 @@ impl Peer {
         Self {
             name: unnamed.map_or(name, String::as_str).to_owned(),
             addresses,
+            ..Self::default()
         }
     }
 
@@ -37,12 +38,8 @@ impl Peer {
     }
 }
 
-/// Returns the control planes that are not restored, if all of them are declared offline.
-pub(super) fn account<'a>(
-    survey: &Survey,
-    stored: impl Iterator<Item = &'a Member>,
-    offline: &[String],
-) -> Result<Vec<Peer>, Refusal> {
+/// The known control planes that are not restored.
+pub(super) fn absent<'a>(survey: &Survey, stored: impl Iterator<Item = &'a Member>) -> Vec<Peer> {
     let machines = &survey.machines;
     let live = machines.iter().flat_map(|machine| &machine.members);
     let members = (stored.map(|member| Peer::of_member(&member.name, &member.peer_urls)))
@@ -57,12 +54,14 @@ pub(super) fn account<'a>(
         .map(|found| Peer {
             name: found.hostname.clone(),
             addresses: found.addresses.clone(),
+            ..Peer::default()
         })
         // Discovery remembers a reinstalled machine's former ID for 30 minutes.
         .filter(|peer| !machines.iter().any(|m| peer.matches(&m.address)));
-    let unreachable = survey.unreachable.iter().map(|(address, _)| Peer {
+    let unreachable = survey.unreachable.iter().map(|(address, error)| Peer {
         name: address.host.clone(),
         addresses: vec![address.host.clone()],
+        in_maintenance: matches!(error, Unavailable::Maintenance),
     });
 
     let mut absent: Vec<Peer> = Vec::new();
@@ -71,6 +70,7 @@ pub(super) fn account<'a>(
             known.matches(&peer.name) || peer.addresses.iter().any(|a| known.matches(a))
         }) {
             Some(known) => {
+                known.in_maintenance |= peer.in_maintenance;
                 known.addresses.extend(peer.addresses);
                 known.addresses.sort();
                 known.addresses.dedup();
@@ -79,6 +79,22 @@ pub(super) fn account<'a>(
         }
     }
     absent.sort_by(|a, b| a.name.cmp(&b.name));
+    absent
+}
+
+/// Finds the machines in maintenance mode among those that `--nodes` does not list.
+pub(super) async fn find_in_maintenance(absent: &mut [Peer]) {
+    let probes = absent.iter_mut().map(async |peer| {
+        let probes = peer.addresses.iter().map(|a| maintenance::probe(a));
+        let found = join_all(probes).await.iter().any(Result::is_ok);
+        peer.in_maintenance |= found;
+    });
+    join_all(probes).await;
+}
+
+/// Fails unless each `absent` control plane is in maintenance mode or is declared offline.
+pub(super) fn account(survey: &Survey, absent: &[Peer], offline: &[String]) -> Result<(), Refusal> {
+    let machines = &survey.machines;
     if let Some(name) = offline
         .iter()
         .find(|name| !absent.iter().any(|peer| peer.matches(name)))
@@ -94,7 +110,7 @@ pub(super) fn account<'a>(
     }
     let (names, details): (Vec<_>, Vec<_>) = absent
         .iter()
-        .filter(|peer| !offline.iter().any(|name| peer.matches(name)))
+        .filter(|peer| !peer.in_maintenance && !offline.iter().any(|name| peer.matches(name)))
         .map(|peer| {
             (
                 peer.name.as_str(),
@@ -103,7 +119,7 @@ pub(super) fn account<'a>(
         })
         .unzip();
     if names.is_empty() {
-        return Ok(absent);
+        return Ok(());
     }
     Err(Refusal::Unaccounted {
         details: details.join(", "),

@@ -11,6 +11,7 @@ use ichor_text::shell::Command;
 use jiff::{SignedDuration, Timestamp};
 
 use super::args::{Check, RestoreArgs};
+use super::copies::{self, Redundant, Saved};
 use super::database::{Database, SOURCE};
 use super::error::{Error, Refusal, Result};
 use super::journal::{Plan, Target};
@@ -42,7 +43,8 @@ pub(super) async fn prepare(args: &RestoreArgs, config: &TalosConfig) -> Result<
     }
 
     heading(2, "Rescuing their data");
-    let rescued = rescue_all(args, config, &survey).await?;
+    let (earlier, mut redundant) = (copies::list(&args.state), Redundant::default());
+    let rescued = rescue_all(args, config, &survey, &earlier, &mut redundant).await?;
     let usable = rescued
         .iter()
         .filter(|copy| !copy.contents.has_corruption_alarm);
@@ -55,7 +57,7 @@ pub(super) async fn prepare(args: &RestoreArgs, config: &TalosConfig) -> Result<
         .clone()
         .or_else(|| Some(newest?.path.display().to_string()));
     let Some(from) = from else {
-        warn_of_earlier_rescues(args, &rescued, 0);
+        offer_earlier_copies(earlier, &rescued, None);
         return Err(Refusal::NoSource.into());
     };
     let (source, location) = source::fetch(args, &from).await?;
@@ -85,7 +87,9 @@ pub(super) async fn prepare(args: &RestoreArgs, config: &TalosConfig) -> Result<
         .iter()
         .chain([&source])
         .flat_map(|copy| &copy.contents.members);
-    let offline = members::account(&survey, stored, &args.offline)?;
+    let mut offline = members::absent(&survey, stored);
+    members::find_in_maintenance(&mut offline).await;
+    members::account(&survey, &offline, &args.offline)?;
     let bumped_revision = bump::target(&source.summary, Timestamp::now()).filter(|_| !args.no_bump);
     let mut plan = Plan {
         confirmed_at: 0,
@@ -110,7 +114,9 @@ pub(super) async fn prepare(args: &RestoreArgs, config: &TalosConfig) -> Result<
             newer.path.display()
         ));
     }
-    warn_of_earlier_rescues(args, &rescued, source.summary.revision);
+    let highest = newest.iter().copied().chain([&source]);
+    let highest = highest.map(|copy| copy.summary.revision).max();
+    offer_earlier_copies(earlier, &rescued, highest);
     let databases: Vec<_> = survivors.iter().chain([&objects]).collect();
     let mut unaccepted = describe_wipes(config, &survey, &plan, &databases).await?;
     unaccepted.retain(|name| {
@@ -140,40 +146,37 @@ pub(super) async fn prepare(args: &RestoreArgs, config: &TalosConfig) -> Result<
     if !args.yes {
         output::ask()?;
     }
+    redundant.0.clear();
     plan.confirmed_at = Timestamp::now().as_second();
     Ok(Some(plan))
 }
 
-/// A survivor may have failed since an earlier run saved its data.
-fn warn_of_earlier_rescues(args: &RestoreArgs, rescued: &[Database], revision: i64) {
-    let Ok(entries) = args.state.read_dir() else {
-        return;
-    };
-    for entry in entries.flatten() {
-        let (name, path) = (entry.file_name(), entry.path());
-        let saved = name
-            .to_str()
-            .and_then(|name| name.strip_prefix("rescue-")?.rsplit('-').nth(1))
-            .and_then(|number| number.parse::<i64>().ok());
-        if saved > Some(revision) && rescued.iter().all(|copy| copy.path != path) {
-            detail(format_args!(
-                "Warning: {} from an earlier run has a later revision. To restore it instead, name it in --from.",
-                path.display()
-            ));
-        }
-    }
+fn offer_earlier_copies(mut earlier: Vec<Saved>, rescued: &[Database], revision: Option<i64>) {
+    earlier.retain(|saved| rescued.iter().all(|copy| copy.path != saved.path));
+    copies::offers(&earlier, revision).for_each(detail);
 }
 
 async fn rescue_all(
     args: &RestoreArgs,
     config: &TalosConfig,
     survey: &Survey,
+    earlier: &[Saved],
+    redundant: &mut Redundant,
 ) -> Result<Vec<Database>> {
     let (mut rescued, mut failures) = (Vec::new(), Vec::new());
     for machine in &survey.machines {
         let place = (machine.name.as_str(), machine.address.as_str());
         match source::rescue(config, place, &machine.observed, &args.state).await {
-            Ok(copy) => rescued.extend(copy),
+            Ok(None) => {}
+            Ok(Some(copy)) => {
+                let is_new = earlier.iter().all(|saved| saved.path != copy.path);
+                // A copy with a CORRUPT alarm is used only if a later run names it.
+                let is_sound = !copy.contents.has_corruption_alarm;
+                if is_new && is_sound && machine.observed.role.is_some() {
+                    redundant.0.push(copy.path.clone());
+                }
+                rescued.push(copy);
+            }
             Err(error) => failures.push(Refusal::Rescue(machine.name.clone(), Box::new(error))),
         }
     }
@@ -280,10 +283,12 @@ async fn describe_wipes(
         }
     }
     for peer in &plan.offline {
-        detail(format_args!(
-            "{}: offline. You must wipe it before it is reconnected.",
-            peer.name
-        ));
+        let state = if peer.in_maintenance {
+            "in maintenance mode, and not restored. Join it afterwards"
+        } else {
+            "offline. You must wipe it before it is reconnected"
+        };
+        detail(format_args!("{}: {state}.", peer.name));
     }
     Ok(erased)
 }

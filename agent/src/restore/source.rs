@@ -3,15 +3,18 @@
 use std::fs::{self, File};
 use std::path::Path;
 
+use ichor_backup::catalog::Stored;
 use ichor_backup::layers::Identities;
 use ichor_backup::store::{self, Store};
 use ichor_backup::{bump, catalog};
 use ichor_talos::recovery::ETCD_DATABASE;
 use ichor_talos::{TalosClient, TalosConfig};
+use ichor_text::count;
 use jiff::Timestamp;
 
 use super::RestoreArgs;
 use super::args::Check;
+use super::copies::RESCUE;
 use super::database::{Database, PARTIAL, download, keep};
 use super::error::{Error, Refusal, Result};
 use super::journal::{Progress, Target};
@@ -121,7 +124,7 @@ pub(super) async fn rescue_again(
 fn save(name: &str, database: Database) -> Result<Database> {
     let revision = database.summary.revision;
     let file = format!(
-        "rescue-{name}-{revision}-{:x}.snap",
+        "{RESCUE}{name}-{revision}-{:x}.snap",
         database.contents.bytes()
     );
     let database = database.keep_as(&file)?;
@@ -148,26 +151,57 @@ pub(super) async fn fetch(args: &RestoreArgs, from: &str) -> Result<(Database, S
     };
     let (bucket, key) = location.split_once('/').unwrap_or((location, ""));
     let store = open_store(args, bucket)?;
-    let mut key = key.to_owned();
-    if key.is_empty() || key.ends_with('/') {
+    let key = if key.is_empty() || key.ends_with('/') {
         let all = catalog::snapshots(&store, key.trim_end_matches('/')).await?;
-        for stored in all.iter().take(5) {
-            detail(format_args!("Found s3://{bucket}/{}", stored.key));
-        }
-        key = all
-            .into_iter()
-            .next()
-            .ok_or_else(|| Error::EmptyPrefix(from.to_owned()))?
-            .key;
-    }
+        select(&all, bucket).ok_or_else(|| Error::EmptyPrefix(from.to_owned()))?
+    } else {
+        key.to_owned()
+    };
     let location = format!("s3://{bucket}/{key}");
     detail(format_args!("Downloading {location}"));
-    let database = Database::unpack(store.reader(&key).await?, &identities, &partial)?;
-    let manifest = catalog::manifest(&store, &key).await?;
-    if manifest.is_some_and(|manifest| manifest.snapshot.sha256 != database.summary.sha256) {
-        return Err(Refusal::Modified(location).into());
+    let reader = match store.reader(&key).await {
+        // Stores that keep objects as files do not all return 404 for a directory.
+        Err(error) => {
+            let below = catalog::snapshots(&store, &key).await.unwrap_or_default();
+            return Err(if below.is_empty() {
+                error.into()
+            } else {
+                Error::MissingSlash(location)
+            });
+        }
+        Ok(reader) => reader,
+    };
+    let database = Database::unpack(reader, &identities, &partial)?;
+    match catalog::manifest(&store, &key).await {
+        Ok(Some(manifest)) if manifest.snapshot.sha256 != database.summary.sha256 => {
+            return Err(Refusal::Modified(location).into());
+        }
+        Ok(_) => {}
+        Err(error) => detail(format_args!(
+            "Warning: the backup was not compared with its manifest: {error}"
+        )),
     }
     Ok((database, location))
+}
+
+/// The key of the newest backup that did not fail verification, or else of the newest upload.
+fn select(all: &[Stored], bucket: &str) -> Option<String> {
+    let Some(first) = all.iter().position(|stored| !stored.is_unverified()) else {
+        let newest = all.first()?;
+        detail("Warning: no backup here has a manifest, so the newest upload may be damaged.");
+        return Some(newest.key.clone());
+    };
+    if first > 0 {
+        detail(format_args!(
+            "Warning: skipped {} that Ichor did not verify. The newest is s3://{bucket}/{}",
+            count(first, "newer upload"),
+            all[0].key
+        ));
+    }
+    for stored in all.iter().filter(|stored| !stored.is_unverified()).take(5) {
+        detail(format_args!("Found s3://{bucket}/{}", stored.key));
+    }
+    Some(all[first].key.clone())
 }
 
 fn open_store(args: &RestoreArgs, bucket: &str) -> Result<Store> {
@@ -179,7 +213,10 @@ fn open_store(args: &RestoreArgs, bucket: &str) -> Result<Store> {
     };
     Ok(Store::new(&store::Config {
         endpoint: args.s3_endpoint.clone(),
-        region: args.s3_region.clone(),
+        region: args
+            .s3_region
+            .clone()
+            .or_else(|| variable("AWS_DEFAULT_REGION").ok()),
         bucket: bucket.to_owned(),
         virtual_hosted: args.s3_virtual_hosted,
         ca: args.s3_ca.as_deref().map(read).transpose()?,

@@ -5,7 +5,7 @@ use ichor_machine_config::patch_text::documents;
 use ichor_talos::address::NodeAddress;
 use ichor_talos::model::{EtcdMember, Volume};
 use ichor_talos::recovery::Discovered;
-use ichor_talos::{CallError, MachineType, TalosConfig};
+use ichor_talos::{CallError, MachineType, TalosConfig, maintenance};
 use serde_json::Value;
 use tokio::time::timeout;
 
@@ -33,7 +33,16 @@ pub(super) struct Machine {
 pub(super) struct Survey {
     /// Sorted by name, so that two administrators would bootstrap the same machine.
     pub machines: Vec<Machine>,
-    pub unreachable: Vec<(NodeAddress, CallError)>,
+    pub unreachable: Vec<(NodeAddress, Unavailable)>,
+}
+
+/// Why a machine cannot be inspected.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Unavailable {
+    #[error("in maintenance mode")]
+    Maintenance,
+    #[error(transparent)]
+    Failed(CallError),
 }
 
 impl Survey {
@@ -58,6 +67,14 @@ impl Survey {
                     survey.machines.push(machine);
                 }
                 Err(Error::Talos(error)) => {
+                    // Maintenance mode has its own certificate, which the talosconfig does not trust.
+                    let in_maintenance = matches!(error, CallError::Credentials(_))
+                        && maintenance::probe(&address.to_string()).await.is_ok();
+                    let error = if in_maintenance {
+                        Unavailable::Maintenance
+                    } else {
+                        Unavailable::Failed(error)
+                    };
                     detail(format_args!("{}: {error}", address.host));
                     survey.unreachable.push((address.clone(), error));
                 }
@@ -65,7 +82,10 @@ impl Survey {
             }
         }
         if let ([], [(_, error), ..]) = (&survey.machines[..], &survey.unreachable[..]) {
-            return Err(Error::NoMachines(error.to_string()));
+            return Err(match error {
+                Unavailable::Maintenance => Error::Unconfigured,
+                Unavailable::Failed(error) => Error::NoMachines(error.to_string()),
+            });
         }
         survey.machines.sort_by(|a, b| a.name.cmp(&b.name));
         if let Some(pair) = survey

@@ -308,7 +308,8 @@ fn members_from_the_snapshot_and_from_discovery_must_be_declared() {
     });
     let account = |offline: &str| {
         let offline: Vec<_> = offline.split_whitespace().map(str::to_owned).collect();
-        members::account(&survey, stored.iter(), &offline)
+        let absent = members::absent(&survey, stored.iter());
+        members::account(&survey, &absent, &offline).map(|()| absent)
     };
     assert!(
         matches!(account(""), Err(Refusal::Unaccounted { flag, .. }) if flag.to_string().contains("192.0.2.3,cp-2,cp-4"))

@@ -22,6 +22,11 @@ pub enum Error {
     /// The snapshot, of this length, has no trailing hash.
     #[error("the snapshot is incomplete: it ends after {0} bytes, without its checksum")]
     Incomplete(u64),
+    /// The file has another format, or its first two pages are destroyed.
+    #[error(
+        "the file is not an etcd snapshot or database. If it is an archive, or is compressed with anything but zstd, unpack it first"
+    )]
+    OtherFormat,
     /// The trailing hash is wrong.
     #[error("the snapshot does not match its checksum")]
     Checksum,
@@ -64,6 +69,26 @@ pub struct KeyValue {
     /// The stored object.
     #[prost(bytes = "vec", tag = "5")]
     pub value: Vec<u8>,
+}
+
+/// The forms in which people have etcd's data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Format {
+    /// A database with a trailing hash.
+    Snapshot,
+    /// A copy of `member/snap/db`, which has no hash.
+    Database,
+}
+
+/// Recognizes a file that a user has supplied. Checks only that none of its pages is missing.
+pub fn format(source: &dyn ReadAt) -> Result<Format, Error> {
+    let size = source.size().map_err(bbolt::Error::Io)?;
+    match Database::open(source) {
+        Ok(database) if size % database.page_size == 0 => Ok(Format::Database),
+        Ok(_) => Ok(Format::Snapshot),
+        Err(bbolt::Error::NotADatabase) => Err(Error::OtherFormat),
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// Checks the hash, the structure and the records of a snapshot.

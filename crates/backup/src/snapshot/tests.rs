@@ -57,6 +57,23 @@ fn every_truncation_is_detected() {
 }
 
 #[test]
+fn a_database_file_is_told_from_a_truncated_snapshot_and_from_other_formats() {
+    let (database, snapshot) = (sample(10), with_trailer(sample(10)));
+    let preallocated = [database.clone(), vec![0; PAGE]].concat();
+    let gzip = [&[0x1F, 0x8B, 8][..], &[7; 509 + TRAILER]].concat();
+    for (file, expected) in [
+        (&snapshot[..], "Ok(Snapshot)"),
+        (&database[..], "Ok(Database)"),
+        (&preallocated[..], "Ok(Database)"),
+        (&database[..4 * PAGE], "Err(Database(Truncated))"),
+        (&gzip[..], "Err(OtherFormat)"),
+        (&br#"{"version": 1}"#[..], "Err(OtherFormat)"),
+    ] {
+        assert_eq!(format!("{:?}", format(&file.to_vec())), expected);
+    }
+}
+
+#[test]
 fn a_zeroed_page_is_detected_despite_a_valid_hash() {
     for page in 2..sample(10).len() / PAGE {
         let mut file = sample(10);

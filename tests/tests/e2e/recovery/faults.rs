@@ -254,14 +254,11 @@ fn writes_made_during_an_interruption_are_rescued_and_offered_later() {
         workstation.succeeds(flags).await;
         fixture.assert_data("old").await;
 
-        let files = workstation.path("ichor-restore").read_dir().unwrap();
-        let rescued = files.flatten().find(|file| {
-            let bytes = std::fs::read(file.path()).unwrap();
-            bytes.windows(late.len()).any(|window| window == late)
-        });
-        let name = rescued.expect("no copy has the late write").file_name();
         let plan = workstation.succeeds("--dry-run").await;
-        assert!(plan.contains(name.to_str().unwrap()), "{plan}");
+        let mut words = plan.split_whitespace();
+        let offered = words.find(|word| word.contains("/discarded-"));
+        let bytes = std::fs::read(workstation.path(offered.expect(&plan))).unwrap();
+        assert!(bytes.windows(late.len()).any(|window| window == late));
     });
 }
 

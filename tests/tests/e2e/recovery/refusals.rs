@@ -64,14 +64,14 @@ fn nothing_is_wiped_until_every_check_passes() {
         .unwrap();
         encrypt(workstation, "wrong-key", b"");
         snapshot.truncate(snapshot.len() - 32);
-        fs::write(workstation.path("truncated.snap"), &snapshot).unwrap();
+        fs::write(workstation.path("truncated.snap"), &snapshot[..8192]).unwrap();
         snapshot[8192..].fill(0);
         snapshot.extend(<sha2::Sha256 as sha2::Digest>::digest(&snapshot));
         fs::write(workstation.path("damaged.snap"), snapshot).unwrap();
         for (flags, rule, named) in [
             ("--from backup.age", "snapshot", "--identity"),
             ("--from backup.age -i wrong-key", "snapshot", "--identity"),
-            ("--from truncated.snap", "snapshot", "--from"),
+            ("--from truncated.snap", "snapshot", "truncated"),
             ("--from damaged.snap", "snapshot", "page"),
             ("--from other.snap", "identity", "--skip-check identity"),
             ("", "encryption", "key2"),

@@ -37,6 +37,11 @@ impl Workstation {
 
     /// Runs the command until it ends or reaches `failpoint`. A killed process has the code -1.
     pub async fn run(&self, flags: &str, failpoint: &str) -> Ran {
+        self.execute(flags, failpoint, None).await
+    }
+
+    /// Like `run`, but presses Ctrl-C when the command prints `interrupt_at`.
+    pub async fn execute(&self, flags: &str, failpoint: &str, interrupt_at: Option<&str>) -> Ran {
         println!("$ ichor-agent restore {flags} # {failpoint}");
         let mut child = tokio::process::Command::new(&self.program)
             .args([
@@ -64,6 +69,13 @@ impl Workstation {
         while let Some(line) = lines.next_line().await.unwrap() {
             println!("{line}");
             stdout.extend([&line, "\n"]);
+            if interrupt_at.is_some_and(|text| line.contains(text)) {
+                let kill = format!("kill -INT {}", child.id().unwrap());
+                let sent = tokio::process::Command::new("sh")
+                    .args(["-c", &kill])
+                    .status();
+                assert!(sent.await.unwrap().success());
+            }
         }
         let output = child.wait_with_output().await.unwrap();
         let stderr = String::from_utf8(output.stderr).unwrap();
