@@ -1,23 +1,27 @@
 //! Queries etcd through the control planes' Talos APIs, and tracks how long members have been unhealthy.
 
+mod lists;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use ichor_api::TalosMachine;
 use ichor_api::cluster::AlarmKind;
-use ichor_api::{TalosCluster, TalosMachine};
 use ichor_rules::count::counts_as_approved;
-use ichor_rules::etcd::{Alarm, Health, ListedMember, LiveEtcd, Members, NodeReport};
+use ichor_rules::etcd::{Alarm, Health, LiveEtcd, Members, NodeReport};
 use ichor_rules::owners::{
     Contested, add_joining, host, listens_at, member_id_of, owners_on_record,
 };
+use ichor_rules::split::Split;
 use ichor_talos::client::TalosClient;
 use ichor_talos::config::TalosConfig;
 use ichor_talos::error::CallError;
 use ichor_talos::maintenance;
 use ichor_talos::model::{EtcdAlarm, EtcdMember};
 
+pub use self::lists::{History, members_for};
 use crate::runtime::commands::talosctl;
 use crate::runtime::context::{Context, talos_options};
 use crate::runtime::settings::Settings;
@@ -34,6 +38,8 @@ pub struct Observation {
     pub leader: Leader,
     /// The error, if some node rejected the credentials and none accepted them.
     pub credentials_refused: Option<String>,
+    /// Set if some control planes run another etcd cluster. `live` never describes that one.
+    pub split: Option<Split>,
 }
 
 /// Whether etcd has a leader.
@@ -110,14 +116,6 @@ pub async fn has_failed(ctx: &Context, cluster_uid: &str, member: u64) -> bool {
     cluster.etcd.lock().await.unhealthy.lasted(&member) >= Some(ctx.settings.unhealthy_after)
 }
 
-/// Whether members of this cluster's etcd were ever recorded.
-pub fn ever_listed(cluster: Option<&TalosCluster>) -> bool {
-    cluster
-        .and_then(|c| c.status.as_ref())
-        .and_then(|s| s.etcd.as_ref())
-        .is_some_and(|etcd| !etcd.members.is_empty())
-}
-
 /// The machines whose etcd is queried: approved control planes, and those with a member ID, even if
 /// it was only assigned by annotation.
 pub fn asked(machines: &[TalosMachine]) -> Vec<&TalosMachine> {
@@ -147,6 +145,8 @@ enum NoReport {
     /// The node is unreachable or has no configuration.
     #[error("{0}")]
     Nobody(String),
+    #[error("the machine runs a separate etcd cluster")]
+    OtherCluster,
 }
 
 impl NodeAnswer {
@@ -155,22 +155,31 @@ impl NodeAnswer {
         matches!(self.report, Ok(_) | Err(NoReport::EtcdDown(_)))
             || matches!(self.list, Some(Ok(_) | Err(CallError::Refused { .. })))
     }
+
+    /// The report of a voter that has a leader. It includes the alarms, which only a quorum can list.
+    fn voter(&self) -> Option<&NodeReport> {
+        let report = self.report.as_ref().ok();
+        report.filter(|report| report.leader != 0 && !report.learner)
+    }
+
+    fn is_trusted(&self, split: Option<&Split>) -> bool {
+        self.voter().is_none() || split.is_none_or(|split| split.trusted().contains(&self.machine))
+    }
 }
 
 /// Requests the etcd status from every control plane, and the member list (with a leader required)
 /// from all except `not_from`.
-///
-/// `ever_listed`: whether etcd members of this cluster were ever recorded.
 pub async fn observe(
     ctx: &Context,
     config: &Arc<TalosConfig>,
     machines: &[TalosMachine],
-    ever_listed: bool,
+    history: History,
     not_from: Option<&str>,
 ) -> Observation {
     let deadline = ctx.settings.etcd_deadline;
     let nodes = asked(machines);
-    let bootstrapped = ever_listed || machines.iter().any(|m| member_id_of(m).is_some());
+    let bootstrapped =
+        !history.members.is_empty() || machines.iter().any(|m| member_id_of(m).is_some());
     let mut asks = Vec::with_capacity(nodes.len());
     for machine in nodes {
         let name = machine.metadata.name.clone().unwrap_or_default();
@@ -192,17 +201,17 @@ pub async fn observe(
         Err(NoReport::Credentials(why)) if !answered => Some(why.clone()),
         _ => None,
     });
-    let reports = answers
-        .iter()
-        .map(|a| (a.machine.clone(), a.report.clone()));
+    let (lists, split) = Box::pin(lists::trusted(ctx, config, &answers, &history)).await;
+    let reports = answers.iter().map(|a| {
+        let report = if a.is_trusted(split.as_ref()) {
+            a.report.clone()
+        } else {
+            Err(NoReport::OtherCluster)
+        };
+        (a.machine.clone(), report)
+    });
     let mut reports: BTreeMap<_, _> = reports.collect();
 
-    let mut lists: Vec<(&NodeAnswer, Vec<ListedMember>)> = Vec::new();
-    for answer in &answers {
-        if let Some(Ok(list)) = &answer.list {
-            lists.push((answer, listed(list)));
-        }
-    }
     let (mut owners, contested) = owners_on_record(machines);
     // If `spec.address` fails and differs from the member's peer address, query the peer address.
     let list = lists.first().map_or(&[][..], |(_, list)| list);
@@ -236,34 +245,10 @@ pub async fn observe(
             LiveEtcd::Listed(Members::assess(list, &owners, &reports))
         }
         Some((_, list)) if list.is_empty() && !bootstrapped => LiveEtcd::Listed(Members::default()),
-        Some(_) => LiveEtcd::NoList {
-            endpoints: lists
-                .iter()
-                .map(|(answer, list)| {
-                    (
-                        answer.address.clone(),
-                        format!(
-                            "lists {}",
-                            list.iter()
-                                .map(ToString::to_string)
-                                .collect::<Vec<_>>()
-                                .join(", ")
-                        ),
-                    )
-                })
-                .collect(),
-            no_leader_for_long: false,
-        },
         // No machine ever had a member, so etcd was never bootstrapped and has no data to lose.
         None if !bootstrapped && nobody_has_etcd(&answers) => LiveEtcd::Listed(Members::default()),
-        None => LiveEtcd::NoList {
-            endpoints: answers
-                .iter()
-                .filter_map(|a| match &a.list {
-                    Some(Err(error)) => Some((a.address.clone(), error.to_string())),
-                    _ => None,
-                })
-                .collect(),
+        _ => LiveEtcd::NoList {
+            endpoints: without_list(&answers, &lists, split.as_ref()),
             no_leader_for_long: false,
         },
     };
@@ -272,16 +257,44 @@ pub async fn observe(
         contested,
         leader: leader(&answers),
         credentials_refused,
+        split,
+    }
+}
+
+/// Why no member list can be used, for each endpoint.
+fn without_list(
+    answers: &[NodeAnswer],
+    lists: &lists::Lists<'_>,
+    split: Option<&Split>,
+) -> Vec<(String, String)> {
+    if let Some(split) = split.filter(|split| split.trusted().is_empty()) {
+        return vec![("etcd".to_owned(), split.to_string())];
+    }
+    let differing = lists.iter().map(|(answer, list)| {
+        let members: Vec<_> = list.iter().map(ToString::to_string).collect();
+        (
+            answer.address.clone(),
+            format!("lists {}", members.join(", ")),
+        )
+    });
+    let failed = answers.iter().filter_map(|answer| {
+        let cause = match answer.list.as_ref()? {
+            Ok(_) => "its list may belong to another etcd cluster".to_owned(),
+            Err(error) => error.to_string(),
+        };
+        Some((answer.address.clone(), cause))
+    });
+    if lists.is_empty() {
+        failed.collect()
+    } else {
+        differing.collect()
     }
 }
 
 /// A member list can fail although etcd has quorum, because Talos may send the request to any
-/// control plane. A voter's report includes the alarms, which only a working quorum can list.
+/// control plane.
 fn leader(answers: &[NodeAnswer]) -> Leader {
-    let shows_quorum = |answer: &NodeAnswer| {
-        matches!(answer.list, Some(Ok(_)))
-            || matches!(&answer.report, Ok(report) if report.leader != 0 && !report.learner)
-    };
+    let shows_quorum = |a: &NodeAnswer| matches!(a.list, Some(Ok(_))) || a.voter().is_some();
     if answers.iter().any(shows_quorum) {
         Leader::Present
     } else if answers.iter().any(NodeAnswer::accepted) {
@@ -295,20 +308,6 @@ fn nobody_has_etcd(answers: &[NodeAnswer]) -> bool {
     answers
         .iter()
         .all(|a| matches!(a.report, Err(NoReport::EtcdDown(_) | NoReport::Nobody(_))))
-}
-
-fn listed(list: &[EtcdMember]) -> Vec<ListedMember> {
-    let mut members: Vec<ListedMember> = list
-        .iter()
-        .map(|m| ListedMember {
-            id: m.id.0,
-            name: m.name.clone(),
-            peer_urls: m.peer_urls.clone(),
-            learner: m.learner,
-        })
-        .collect();
-    members.sort_by_key(|m| m.id);
-    members
 }
 
 async fn ask(
@@ -463,6 +462,7 @@ mod tests {
                     contested: Vec::new(),
                     leader,
                     credentials_refused: None,
+                    split: None,
                 };
                 timers.note(&mut seen, now);
                 lost = matches!(

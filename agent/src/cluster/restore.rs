@@ -17,7 +17,7 @@ use ichor_api::common::find_condition;
 use ichor_api::conditions::{BlockedReason, RESTORED};
 use ichor_k8s::reader::ReadError;
 
-pub(crate) use self::decide::{Assessment, update};
+pub(crate) use self::decide::{Assessment, note_discarded, update};
 pub(crate) use self::evidence::assess;
 use crate::runtime::context::Context;
 
@@ -27,6 +27,9 @@ pub(crate) enum Hold {
     /// The message of the `Restored` condition.
     #[error("{0}")]
     Recorded(String),
+    /// The message of the `Ready` condition.
+    #[error("{0}")]
+    MultipleClusters(String),
     #[error("checking whether etcd was restored: {0}")]
     Suspected(decide::Suspicion),
     #[error("cannot check whether etcd was restored: {0}")]
@@ -41,6 +44,7 @@ impl Hold {
     pub(crate) fn reason(&self) -> BlockedReason {
         match self {
             Self::Recorded(_) | Self::Suspected(_) => BlockedReason::Restored,
+            Self::MultipleClusters(_) => BlockedReason::MultipleEtcdClusters,
             Self::OutdatedCrds => BlockedReason::OutcomeUnknown,
             // As for any other read that fails while the lock is taken.
             Self::Unreadable(_) => BlockedReason::ClusterLockHeld,
@@ -60,6 +64,9 @@ pub(crate) async fn check(ctx: &Context, namespace: &str, name: &str) -> Result<
     if let (Some(_), Some(status)) = (cluster.restore_hold(), &cluster.status) {
         let message = find_condition(&status.conditions, RESTORED).map(|c| c.message.clone());
         return Err(Hold::Recorded(message.unwrap_or_default()));
+    }
+    if let Some(message) = cluster.untrusted_etcd() {
+        return Err(Hold::MultipleClusters(message.to_owned()));
     }
     match evidence::suspicion(ctx, &cluster).await? {
         None => Ok(()),

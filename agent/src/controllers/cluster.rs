@@ -17,6 +17,7 @@ use ichor_rules::belonging::duplicate_of;
 use ichor_rules::count::counts_as_approved;
 use ichor_rules::etcd::{Health, LiveEtcd, Member, Members, answers, end_alarms, why_unhealthy};
 use ichor_rules::owners::listens_at;
+use ichor_rules::split::Split;
 use ichor_rules::taken_back::with_taken_back;
 use ichor_rules::transition::transitioning;
 use ichor_text as text;
@@ -25,9 +26,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use self::hold::RestoreCheck;
 use crate::cluster::error::PassError;
-use crate::cluster::etcd::{self, Observation, ever_listed};
+use crate::cluster::etcd::{self, History, Observation};
 use crate::cluster::status::{Conditions, is_true, write};
-use crate::cluster::{activity, finalizers, overrides};
+use crate::cluster::{activity, finalizers, overrides, restore};
 use crate::engine::abandoned::{self, Abandoned};
 use crate::engine::orphans::clear_vanished;
 use crate::engine::recreate::recreate_all;
@@ -98,6 +99,8 @@ pub async fn reconcile(ctx: &Context, seen: &TalosCluster) -> Result<Option<Dura
         }
         overrides::note(status, &settled);
         restored.apply(status, &cluster);
+        let split = observation.as_ref().and_then(|o| o.split.as_ref());
+        restore::note_discarded(status, &machines, members, split);
         upgrade.apply(status, &cluster);
         fill(
             status,
@@ -146,7 +149,7 @@ async fn look(
         Err(error) => return (None, Some(error.to_string())),
     };
     let mut observation =
-        etcd::observe(ctx, &config, machines, ever_listed(Some(cluster)), None).await;
+        etcd::observe(ctx, &config, machines, History::of(Some(cluster)), None).await;
     let uid = cluster.metadata.uid.clone().unwrap_or_default();
     etcd::note(ctx, &uid, &mut observation).await;
     let refused = observation.credentials_refused.clone();
@@ -166,6 +169,12 @@ struct Facts<'f> {
     duplicate: Option<String>,
 }
 
+impl Facts<'_> {
+    fn split(&self) -> Option<&Split> {
+        self.observation?.split.as_ref()
+    }
+}
+
 fn count(n: usize) -> i32 {
     i32::try_from(n).unwrap_or(i32::MAX)
 }
@@ -183,6 +192,7 @@ fn fill(status: &mut TalosClusterStatus, facts: &Facts<'_>) {
         .iter()
         .filter(|m| !m.is_control_plane() && m.spec.approved)
         .collect();
+    status.agent_version = Some(concat!("v", env!("CARGO_PKG_VERSION")).to_owned());
     status.control_planes = Some(RoleCounts {
         declared: Some(facts.cluster.spec.control_plane.count),
         approved: count(control_planes.len()),
@@ -231,6 +241,12 @@ fn fill(status: &mut TalosClusterStatus, facts: &Facts<'_>) {
             ConditionStatus::False,
             ClusterReason::NoMachines,
             "no control plane is approved yet".to_owned(),
+        )
+    } else if let Some(split) = facts.split().filter(|split| split.trusted().is_empty()) {
+        (
+            ConditionStatus::False,
+            ClusterReason::MultipleEtcdClusters,
+            split.to_string(),
         )
     } else if members.is_none() {
         (
@@ -381,6 +397,9 @@ fn health(
     members: Option<&Members>,
 ) -> (ConditionStatus, ClusterReason, String) {
     let bad = |reason, message: String| (ConditionStatus::False, reason, message);
+    if let Some(split) = facts.split() {
+        return bad(ClusterReason::MultipleEtcdClusters, split.to_string());
+    }
     if let Some(why) = &facts.duplicate {
         return bad(ClusterReason::DuplicateCluster, why.clone());
     }

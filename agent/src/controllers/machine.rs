@@ -11,9 +11,12 @@ use ichor_api::conditions::{
 use ichor_api::machine::{MachineIdentity, MaintenanceStatus, TalosMachineStatus};
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_rules::belonging::{Belonging, belonging};
+use ichor_rules::etcd::ListedMember;
+use ichor_rules::owners::listens_at;
 use ichor_rules::unique::Same;
 use ichor_talos::maintenance::{Maintenance, meet};
 use ichor_talos::model::Disk;
+use ichor_talos::recovery::ETCD_DIRECTORY;
 use ichor_talos::{CallError, TalosClient};
 
 use crate::cluster::error::PassError;
@@ -25,7 +28,7 @@ use crate::cluster::owner::{self, Owner};
 use crate::cluster::probe::{NoAnswer, may_reconfigure, node_name, who};
 use crate::cluster::removal_status::set_progressing;
 use crate::cluster::status::{Conditions, is_true, write};
-use crate::cluster::{activity, control_plane, finalizers};
+use crate::cluster::{activity, control_plane, etcd, finalizers};
 use crate::drain;
 use crate::engine::Outcome;
 use crate::engine::join_config::rejoin;
@@ -427,21 +430,39 @@ async fn look(ctx: &Context, key: &Key, machine: &TalosMachine) -> Result<Found,
         return Ok(Found::duplicate(machine, other));
     }
 
-    let (joined, etcd_ok) = if control_plane {
-        membership(&client, &answered, &mut identity, machine).await
+    let (joined, member) = if control_plane {
+        let id = answered.member_id.or(recorded_member(&identity));
+        let list = Box::pin(etcd::members_for(
+            ctx,
+            &config,
+            &cluster,
+            (machine, &client),
+            id,
+        ));
+        match list.await {
+            Some(list) => membership(&client, &list, &answered, &mut identity, machine).await,
+            // Membership is unknown, so keep the recorded condition.
+            None => (None, Member::Unhealthy),
+        }
     } else if unread.is_some() {
         // The Node could not be read, so keep the recorded condition.
-        (None, true)
+        (None, Member::Healthy)
     } else if node.is_some() {
         let registered = "the Node is registered".to_owned();
-        (Some((ConditionStatus::True, "Node", registered)), true)
+        (
+            Some((ConditionStatus::True, "Node", registered)),
+            Member::Healthy,
+        )
     } else {
         let reason = NotJoinedReason::NotSeen.as_str();
         let missing = "the Node is not registered".to_owned();
-        (Some((ConditionStatus::False, reason, missing)), true)
+        (
+            Some((ConditionStatus::False, reason, missing)),
+            Member::Healthy,
+        )
     };
     let (mut reason, mut message) = readiness(
-        etcd_ok,
+        member,
         node.as_ref(),
         identity.node_name.as_deref(),
         unread.as_deref(),
@@ -532,16 +553,23 @@ async fn take_pods_again(
 
 /// The readiness of a reachable machine. `unread` is the error from reading its Node, if any.
 fn readiness(
-    etcd_ok: bool,
+    member: Member,
     node: Option<&NodeSeen>,
     name: Option<&str>,
     unread: Option<&str>,
     answered: &Answer,
 ) -> (MachineReadyReason, String) {
     use MachineReadyReason as Reason;
-    if !etcd_ok {
-        let ill = "the machine's etcd member is unhealthy".to_owned();
-        return (Reason::EtcdUnhealthy, ill);
+    match member {
+        Member::Healthy => {}
+        Member::Unhealthy => {
+            let message = "the machine's etcd member is unhealthy";
+            return (Reason::EtcdUnhealthy, message.to_owned());
+        }
+        Member::Stale => {
+            let message = "the machine has the data of a former etcd member, and cannot rejoin etcd until it is wiped";
+            return (Reason::StaleEtcdData, message.to_owned());
+        }
     }
     let not_ready = |why: String| (Reason::NodeNotReady, why);
     let Some(name) = name else {
@@ -574,25 +602,35 @@ fn node_name_of(machine: &TalosMachine, answered: Option<&str>) -> Option<String
         .or_else(|| node_name(machine, None))
 }
 
-/// The machine's membership, as etcd lists it, and whether its member is healthy.
+/// The state of a machine's etcd member. A worker counts as healthy.
+#[derive(Clone, Copy)]
+enum Member {
+    Healthy,
+    Unhealthy,
+    /// etcd no longer lists the member, but its data is still on the machine.
+    Stale,
+}
+
+fn recorded_member(identity: &MachineIdentity) -> Option<u64> {
+    names::parse_etcd_id(identity.etcd_member_id.as_deref()?)
+}
+
+/// The machine's membership according to `list`, and the state of its member.
 async fn membership(
     client: &TalosClient,
+    list: &[ListedMember],
     answered: &Answer,
     identity: &mut MachineIdentity,
     machine: &TalosMachine,
-) -> (Option<(ConditionStatus, &'static str, String)>, bool) {
-    let Ok(list) = client.etcd_members(false).await else {
-        // Membership is unknown, so keep the recorded condition.
-        return (None, false);
-    };
+) -> (Option<(ConditionStatus, &'static str, String)>, Member) {
     let own = answered.member_id;
-    let listed = own.and_then(|id| list.iter().find(|m| m.id.0 == id));
+    let listed = own.and_then(|id| list.iter().find(|m| m.id == id));
     let not_joined = |reason: NotJoinedReason, message: &str| {
         let joined = (ConditionStatus::False, reason.as_str(), message.to_owned());
-        (Some(joined), false)
+        (Some(joined), Member::Unhealthy)
     };
     if let Some(member) = listed {
-        let id = names::format_etcd_id(member.id.0);
+        let id = names::format_etcd_id(member.id);
         identity.etcd_member_id = Some(id.clone());
         identity.etcd_member_name = Some(member.name.clone());
         identity.etcd_peer_urls.clone_from(&member.peer_urls);
@@ -601,16 +639,23 @@ async fn membership(
             return not_joined(NotJoinedReason::NeverVoter, message);
         }
         let message = format!("the machine is voting etcd member {id}");
-        return (Some((ConditionStatus::True, "Member", message)), true);
+        return (
+            Some((ConditionStatus::True, "Member", message)),
+            Member::Healthy,
+        );
     }
-    let recorded = identity.etcd_member_id.as_deref();
-    let recorded = recorded.and_then(names::parse_etcd_id);
-    if recorded.is_some_and(|id| list.iter().any(|m| m.id.0 == id)) {
+    let recorded = recorded_member(identity);
+    if recorded.is_some_and(|id| list.iter().any(|m| m.id == id)) {
         // The machine's own etcd is down, so keep the condition.
-        (None, false)
+        (None, Member::Unhealthy)
     } else if recorded.is_some() || is_true(machine, JOINED) {
         let message = "the machine is no longer an etcd member";
-        not_joined(NotJoinedReason::MemberGone, message)
+        let (joined, member) = not_joined(NotJoinedReason::MemberGone, message);
+        // A member that has left has no data. One that is rejoining has new data.
+        let is_rejoining = list.iter().any(|m| listens_at(m, machine));
+        let files = client.directory(ETCD_DIRECTORY).await.unwrap_or_default();
+        let is_stale = !is_rejoining && !files.is_empty();
+        (joined, if is_stale { Member::Stale } else { member })
     } else {
         let message = "the machine has not joined etcd";
         not_joined(NotJoinedReason::NeverVoter, message)
@@ -718,7 +763,12 @@ mod tests {
             schedulable: SchedulableReason::AcceptsPods,
         };
         let of = |etcd_ok, node: Option<&NodeSeen>, unread| {
-            readiness(etcd_ok, node, Some("etcd-1"), unread, &answered).0
+            let member = if etcd_ok {
+                Member::Healthy
+            } else {
+                Member::Unhealthy
+            };
+            readiness(member, node, Some("etcd-1"), unread, &answered).0
         };
         assert_eq!(of(true, Some(&node(true)), None), Reason::Healthy);
         assert_eq!(of(true, Some(&node(false)), None), Reason::NodeNotReady);

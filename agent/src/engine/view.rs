@@ -14,7 +14,7 @@ use ichor_rules::transition::transitioning;
 use ichor_talos::config::TalosConfig;
 use tokio::sync::{Mutex, OnceCell};
 
-use crate::cluster::etcd::{self, ever_listed};
+use crate::cluster::etcd::{self, History};
 use crate::cluster::key::Key;
 use crate::cluster::removal_status::record_left;
 use crate::runtime::context::Context;
@@ -26,7 +26,7 @@ pub struct ClusterView<'c> {
     /// The machines from the previous query, if that query changed nothing.
     read: Mutex<Option<FreshMachines>>,
     /// Cached, because the credentials do not change while the lock is being acquired.
-    config: OnceCell<(Arc<TalosConfig>, bool)>,
+    config: OnceCell<(Arc<TalosConfig>, History)>,
 }
 
 impl<'c> ClusterView<'c> {
@@ -40,15 +40,15 @@ impl<'c> ClusterView<'c> {
         }
     }
 
-    /// The cluster's credentials, and whether any of its etcd members were ever recorded.
-    async fn credentials(&self) -> Result<(Arc<TalosConfig>, bool), ViewError> {
+    /// The cluster's credentials, and what it records about its etcd.
+    async fn credentials(&self) -> Result<(Arc<TalosConfig>, History), ViewError> {
         let cluster = self.ctx.reader.get(&self.namespace, &self.cluster).await;
         let cluster: Option<TalosCluster> = cluster.map_err(|e| ViewError(e.to_string()))?;
         let cluster = cluster
             .ok_or_else(|| ViewError(format!("TalosCluster {} does not exist", self.cluster)))?;
         let config = self.ctx.credentials.talos(&cluster).await;
         let config = config.map_err(|e| ViewError(e.to_string()))?;
-        Ok((config, ever_listed(Some(&cluster))))
+        Ok((config, History::of(Some(&cluster))))
     }
 
     /// Lists only control planes, because only they can block another operation.
@@ -86,8 +86,8 @@ impl View for ClusterView<'_> {
             Some(machines) => machines,
             None => self.control_planes().await?,
         };
-        let (config, ever_listed) = self.config.get_or_try_init(|| self.credentials()).await?;
-        let observation = etcd::observe(self.ctx, config, &machines, *ever_listed, None).await;
+        let (config, history) = self.config.get_or_try_init(|| self.credentials()).await?;
+        let observation = etcd::observe(self.ctx, config, &machines, history.clone(), None).await;
         let approved = stable_count(machines.iter());
         Ok(transitioning(approved, observation.members())
             .map(|(reason, message)| format!("{reason}: {message}")))
@@ -160,8 +160,9 @@ async fn settle_leave(ctx: &Context, machine: &TalosMachine, intent: &Intent) ->
     let Ok(machines) = machines.await else {
         return false;
     };
-    let observation = etcd::observe(ctx, &config, &machines, true, Some(&key.name)).await;
-    let Some(members) = observation.members() else {
+    let history = History::of(Some(&cluster));
+    let observation = etcd::observe(ctx, &config, &machines, history, Some(&key.name)).await;
+    let Some(members) = observation.members().filter(|m| !m.all.is_empty()) else {
         return false;
     };
     let identity = machine.identity();

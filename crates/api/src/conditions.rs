@@ -258,6 +258,8 @@ reasons! {
         EtcdUnreachable,
         /// etcd has had no leader for five minutes. A removal cannot fix this.
         QuorumLost,
+        /// The control planes form several etcd clusters, and none of them can be trusted.
+        MultipleEtcdClusters,
         /// An etcd member is a learner or has not started.
         LearnerPresent,
         /// Another control plane is cordoned or not running, and may be about to reboot.
@@ -416,6 +418,8 @@ reasons! {
         NodeUnreachable,
         /// The Talos API responds, but the Node or Talos is not ready.
         NodeNotReady,
+        /// The machine has the data of a former etcd member, and cannot rejoin until it is wiped.
+        StaleEtcdData,
         /// The machine is in maintenance mode and has no configuration.
         Maintenance,
         /// A different machine responds at `spec.address`.
@@ -522,6 +526,8 @@ reasons! {
         EtcdUnreachable,
         /// etcd has had no leader for five minutes. A removal cannot fix this.
         QuorumLost,
+        /// Some control planes run a separate etcd cluster, such as the one that a restore discarded.
+        MultipleEtcdClusters,
         /// The talosconfig or kubeconfig is unusable.
         CredentialsInvalid,
         /// Teardown with `Reset` would reset the agent's own cluster.

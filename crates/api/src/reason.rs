@@ -140,11 +140,11 @@ table! {
         NodeUnreachable NodeNotReady KubeletNotReady IdentityMismatch DuplicateMachine
         DuplicateAddress RoleMismatch NodeUnknown NoHardwareUUID Maintenance NotApproved
         AwaitingPowerOn StaticPodNotReady StaticPodsUnknown ComponentNotReady NeverVoter MemberGone
-        NameTaken NotSeen FingerprintChanged NoConfiguration TakesLong MachineUnknown;
+        NameTaken NotSeen FingerprintChanged NoConfiguration TakesLong MachineUnknown StaleEtcdData;
     Needs(RepairCluster) =>
         ClusterTransitioning EvenControlPlaneCount EvenVoterCount ControlPlaneMissing
         LastControlPlane QuorumWouldBreak BelowDeclaredCount EtcdUnhealthy EtcdUnreachable
-        QuorumLost UnknownMember CredentialsInvalid ReadsTooSlow;
+        QuorumLost UnknownMember CredentialsInvalid ReadsTooSlow MultipleEtcdClusters;
     Needs(CheckAgent) =>
         AgentNotReporting Deleting DuplicateCluster OwnCluster KubernetesUnreachable NoMachines
         ClusterMissing ClusterReplaced;

@@ -3,6 +3,9 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::common::find_condition;
+use crate::conditions::{ClusterReason, HEALTHY, READY, RESTORED, RestoredReason};
+
 /// The last recorded state of the control planes. An etcd snapshot contains this record, so after
 /// a restore the record no longer matches the machines.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -21,6 +24,13 @@ pub struct RestoreDetection {
     /// The work that starts or continues when the hold is released.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub held: Vec<HeldWork>,
+    /// The IDs of the etcd members that the last restore left behind. Once the hold for that restore
+    /// is released, Ichor ignores an etcd cluster that these members form.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub discarded_members: Vec<String>,
+    /// The TalosMachines on which the discarded etcd cluster is running. Power them off.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub discarded_cluster_machines: Vec<String>,
 }
 
 /// One boot of a control plane.
@@ -83,5 +93,39 @@ impl crate::TalosCluster {
     /// The token that releases work held after a restore, while there is such a hold.
     pub fn restore_hold(&self) -> Option<&str> {
         self.restore_detection()?.hold.as_deref()
+    }
+
+    /// The IDs of the etcd members that a restore left behind. Empty until an administrator has
+    /// acknowledged the restore, because a machine that was bootstrapped by mistake looks the same.
+    pub fn discarded_members(&self) -> &[String] {
+        let status = self.status.as_ref();
+        let record = status.filter(|status| !status.holds_for_restore());
+        let record = record.and_then(|status| status.restore_detection.as_ref());
+        record.map_or(&[], |record| &record.discarded_members)
+    }
+
+    /// Whether the agent reports that some control planes run a separate etcd cluster.
+    pub fn has_multiple_etcd_clusters(&self) -> bool {
+        self.multiple_etcd_clusters(HEALTHY).is_some()
+    }
+
+    /// The agent's message, if there are several etcd clusters and it trusts none of them.
+    pub fn untrusted_etcd(&self) -> Option<&str> {
+        self.multiple_etcd_clusters(READY)
+    }
+
+    /// The agent does not query etcd during a teardown, so its last report is ignored then.
+    fn multiple_etcd_clusters(&self, type_: &str) -> Option<&str> {
+        let condition = find_condition(&self.status.as_ref()?.conditions, type_)?;
+        let is_reported = condition.reason == ClusterReason::MultipleEtcdClusters.as_str();
+        (is_reported && !self.is_being_deleted()).then_some(&condition.message)
+    }
+}
+
+impl crate::TalosClusterStatus {
+    /// Whether work is held for a restore that is certain, and not acknowledged yet.
+    pub fn holds_for_restore(&self) -> bool {
+        find_condition(&self.conditions, RESTORED)
+            .is_some_and(|c| c.reason == RestoredReason::RaftIndexDecreased.as_str())
     }
 }

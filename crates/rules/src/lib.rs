@@ -12,6 +12,7 @@ pub mod drain;
 pub mod etcd;
 pub mod membership;
 pub mod owners;
+pub mod split;
 pub mod taken_back;
 #[cfg(test)]
 pub(crate) mod testing;

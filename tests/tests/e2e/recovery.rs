@@ -2,9 +2,11 @@
 
 mod bump;
 mod faults;
-mod fixture;
+pub mod fixture;
+mod old_members;
 mod refusals;
-mod workstation;
+mod sources;
+pub mod workstation;
 
 use std::time::Duration;
 

@@ -114,10 +114,12 @@ fn act_of(why: Why) -> Option<Act> {
             | C::TearingDown
             | C::NoMachines,
         ) => Act::Cluster,
-        // Covered by reboot.rs, restore.rs and joining.rs.
-        Why::Removal(R::OtherMayLeave | R::Restored | R::CannotRejoin)
-        | Why::Machine(M::Healthy)
-        | Why::Cluster(C::AllHealthy) => {
+        // Covered by reboot.rs, restore.rs, recovery/old_members.rs and joining.rs.
+        Why::Removal(
+            R::OtherMayLeave | R::Restored | R::CannotRejoin | R::MultipleEtcdClusters,
+        )
+        | Why::Machine(M::Healthy | M::StaleEtcdData)
+        | Why::Cluster(C::AllHealthy | C::MultipleEtcdClusters) => {
             return None;
         }
     };

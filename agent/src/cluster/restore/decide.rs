@@ -5,7 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{RESTORED, RestoredReason};
 use ichor_api::restore::{HeldWork, RecordedBoot, RestoreDetection};
-use ichor_api::{ConditionStatus, TalosCluster, TalosClusterStatus, names};
+use ichor_api::{ConditionStatus, TalosCluster, TalosClusterStatus, TalosMachine, names};
+use ichor_rules::etcd::Members;
+use ichor_rules::owners::member_id_of;
+use ichor_rules::split::Split;
 use ichor_text::shell::Command;
 use kube::ResourceExt as _;
 
@@ -17,7 +20,7 @@ use crate::runtime::time::hold_token;
 pub(super) struct Evidence {
     /// The boot ID of each control plane, by machine name. `None`: the machine is unreachable.
     pub boots: BTreeMap<String, Option<String>>,
-    /// The leader's raft index, if the leader is reachable.
+    /// The raft index of this cluster's leader, if it is reachable.
     pub raft_index: Option<i64>,
     /// The boots that Ichor ended with a reboot or shutdown.
     pub excused: BTreeSet<String>,
@@ -150,6 +153,28 @@ pub(crate) fn update(
     Conditions(conditions, generation).set(RESTORED, value, reason.as_str(), &message);
 }
 
+/// Records the members that a restore has left behind, and the machines that run their cluster.
+///
+/// `machines` must be read before `members`, or a member that has just joined would look discarded.
+pub(crate) fn note_discarded(
+    status: &mut TalosClusterStatus,
+    machines: &[TalosMachine],
+    members: Option<&Members>,
+    split: Option<&Split>,
+) {
+    let is_held = status.holds_for_restore();
+    let record = status.restore_detection.get_or_insert_default();
+    record.discarded_cluster_machines = split.map_or(&[][..], Split::discarded).to_vec();
+    let Some(members) = members else { return };
+    if is_held {
+        let recorded: BTreeSet<u64> = machines.iter().filter_map(member_id_of).collect();
+        record.discarded_members = recorded.into_iter().map(names::format_etcd_id).collect();
+    }
+    let is_gone =
+        |id: &String| names::parse_etcd_id(id).is_some_and(|id| members.by_id(id).is_none());
+    record.discarded_members.retain(is_gone);
+}
+
 /// The record after `evidence`. Values that could not be read are kept.
 fn advanced(record: &RestoreDetection, evidence: &Evidence) -> RestoreDetection {
     let boots = evidence.boots.iter().filter_map(|(machine, boot_id)| {
@@ -163,6 +188,7 @@ fn advanced(record: &RestoreDetection, evidence: &Evidence) -> RestoreDetection 
     RestoreDetection {
         raft_index: record.raft_index.max(evidence.raft_index),
         boots: boots.collect(),
+        discarded_members: record.discarded_members.clone(),
         ..RestoreDetection::default()
     }
 }

@@ -1,6 +1,6 @@
 //! Reads the boot IDs and the raft index from the control planes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::StreamExt as _;
@@ -12,7 +12,7 @@ use ichor_talos::TalosClient;
 use kube::ResourceExt as _;
 
 use super::decide::{Assessment, Evidence, Suspicion, compare};
-use crate::cluster::etcd;
+use crate::cluster::etcd::{self, History};
 use crate::runtime::context::Context;
 
 /// A leader that was just elected needs a moment to reach its predecessor's index.
@@ -112,18 +112,38 @@ async fn read(
             responses.push(read_one(machine.name_any(), client));
         }
     }
-    while let Some((machine, boot_id, raft_index)) = responses.next().await {
+    let history = History::of(Some(cluster));
+    let mut leaders = BTreeMap::new();
+    while let Some((machine, boot_id, leader)) = responses.next().await {
         evidence.boots.insert(machine, boot_id);
-        evidence.raft_index = evidence.raft_index.max(raft_index);
+        leaders.extend(leader);
+        evidence.raft_index = leaders
+            .first_key_value()
+            .filter(|(id, _)| leaders.len() == 1 && !history.has_discarded(**id))
+            .map(|(_, index)| *index);
         if is_enough(&evidence) {
             break;
         }
     }
+    // A leader may belong to another etcd cluster, whose index is unrelated.
+    if let Some(config) = &config
+        && !leaders.is_empty()
+        && evidence.raft_index.is_none()
+    {
+        let observation = Box::pin(etcd::observe(ctx, config, machines, history, None)).await;
+        let members = observation.members().into_iter().flat_map(|m| &m.all);
+        evidence.raft_index = members
+            .filter_map(|m| leaders.get(&m.listed.id).copied())
+            .max();
+    }
     evidence
 }
 
-/// Returns the machine's name, its boot ID, and its raft index if it is the leader.
-async fn read_one(machine: String, client: TalosClient) -> (String, Option<String>, Option<i64>) {
+/// Returns the machine's name, its boot ID, and its member ID and raft index if it is the leader.
+async fn read_one(
+    machine: String,
+    client: TalosClient,
+) -> (String, Option<String>, Option<(u64, i64)>) {
     let raft_index = async {
         // Talos does not respond to a status request while etcd is down.
         let service = client.service("etcd").await.ok()??;
@@ -131,8 +151,8 @@ async fn read_one(machine: String, client: TalosClient) -> (String, Option<Strin
             return None;
         }
         let status = client.etcd_status().await.ok()?;
-        let index = i64::try_from(status.raft_index).ok();
-        index.filter(|_| status.leader == Some(status.member_id))
+        let index = i64::try_from(status.raft_index).ok()?;
+        (status.leader == Some(status.member_id)).then_some((status.member_id.0, index))
     };
     let (boot_id, raft_index) = tokio::join!(client.boot_id(), raft_index);
     (machine, boot_id.ok(), raft_index)

@@ -1,13 +1,16 @@
 //! Tests of the restore decisions.
 
+use std::collections::BTreeMap;
+
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{RESTORED, RestoredReason};
 use ichor_api::restore::{HeldWork, HeldWorkKind};
-use ichor_api::{TalosCluster, names};
+use ichor_api::{TalosCluster, TalosMachine, names};
+use ichor_rules::etcd::{ListedMember, Members};
 use kube::ResourceExt as _;
 use serde_json::json;
 
-use super::decide::{Assessment, Evidence, compare, update};
+use super::decide::{Assessment, Evidence, compare, note_discarded, update};
 use RestoredReason::{
     Acknowledged, AllControlPlanesRebooted, ControlPlanesUnreachable, RaftIndexDecreased,
 };
@@ -158,6 +161,43 @@ fn a_suspicion_ends_when_its_cause_or_the_work_is_gone() {
     reconcile(cluster, seen("xyz", Some(120)), PENDING);
     assert_eq!(reconcile(cluster, seen("xyz", Some(130)), IDLE), None);
     assert_eq!(reconcile(cluster, seen("xyz", Some(140)), PENDING), None);
+}
+
+#[test]
+fn members_count_as_discarded_only_after_an_acknowledged_restore() {
+    let machine = |id: u64| {
+        let machine = json!({
+            "metadata": {"name": format!("cp-{id}")},
+            "spec": {"clusterRef": {"name": "demo"}, "role": "controlplane", "address": "192.0.2.1"},
+            "status": {"identity": {"etcdMemberID": names::format_etcd_id(id)}},
+        });
+        serde_json::from_value::<TalosMachine>(machine).unwrap()
+    };
+    let discarded_with = |cluster: &mut TalosCluster, id| {
+        let list = [ListedMember {
+            id,
+            name: String::new(),
+            peer_urls: Vec::new(),
+            learner: false,
+        }];
+        let reports = BTreeMap::<_, Result<_, String>>::new();
+        let members = Members::assess(&list, &BTreeMap::new(), &reports);
+        let status = cluster.status.as_mut().unwrap();
+        note_discarded(status, &[1, 2, 3].map(machine), Some(&members), None);
+        let ids = cluster.discarded_members().iter();
+        ids.filter_map(|id| names::parse_etcd_id(id))
+            .collect::<Vec<_>>()
+    };
+    let cluster = &mut recorded("abc");
+    assert_eq!(discarded_with(cluster, 1), [0; 0], "removed, not discarded");
+    reconcile(cluster, seen("x--", Some(3)), IDLE);
+    assert_eq!(discarded_with(cluster, 1), [0; 0], "not acknowledged");
+    acknowledge(cluster);
+    reconcile(cluster, seen("x--", Some(4)), IDLE);
+    assert_eq!(discarded_with(cluster, 1), [2, 3]);
+    reconcile(cluster, seen("uvw", Some(5)), PENDING);
+    assert_eq!(discarded_with(cluster, 1), [2, 3], "after a power failure");
+    assert_eq!(discarded_with(cluster, 2), [3], "listed again");
 }
 
 #[test]

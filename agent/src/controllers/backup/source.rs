@@ -1,6 +1,7 @@
 //! Selects the etcd members to take a snapshot from. Talos snapshots the local member, however stale.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -16,7 +17,7 @@ use kube::ResourceExt as _;
 use tokio_stream::StreamExt as _;
 
 use super::failure::Failure;
-use crate::cluster::etcd;
+use crate::cluster::etcd::{self, History, Observation};
 use crate::runtime::context::Context;
 
 /// How long a snapshot may stall.
@@ -35,6 +36,10 @@ enum Unfit {
     Unreachable(#[from] CallError),
     #[error("its member ID is not the recorded one")]
     OtherMember,
+    #[error("its member is not in this etcd cluster")]
+    OtherCluster,
+    #[error("etcd's members cannot be listed")]
+    NoList,
     #[error("it is a learner")]
     Learner,
     #[error("it has no leader")]
@@ -50,7 +55,7 @@ enum Unfit {
 pub(super) async fn candidates(
     ctx: &Context,
     cluster: &TalosCluster,
-    config: &TalosConfig,
+    config: &Arc<TalosConfig>,
     only: Option<&str>,
 ) -> Result<Vec<Source>, Failure> {
     let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
@@ -58,8 +63,22 @@ pub(super) async fn candidates(
         .reader
         .control_planes_and(&namespace, &name, &[])
         .await?;
+    let history = History::of(Some(cluster));
+    let observed = Box::pin(etcd::observe(ctx, config, &machines, history, None));
     let machines = etcd::asked(&machines);
-    let probes = join_all(machines.iter().map(|machine| probe(ctx, config, machine))).await;
+    let probes = join_all(machines.iter().map(|machine| probe(ctx, config, machine)));
+    let (observation, probes) = tokio::join!(observed, probes);
+    if let Some(split) = observation
+        .split
+        .as_ref()
+        .filter(|s| s.trusted().is_empty())
+    {
+        return Err(Failure::NoSource(vec![split.to_string()]));
+    }
+    let probes: Vec<_> = probes
+        .into_iter()
+        .map(|probed| probed?.within(&observation))
+        .collect();
     let committed = probes
         .iter()
         .flatten()
@@ -133,6 +152,12 @@ fn check(status: &EtcdStatus, recorded: Option<u64>) -> Result<(), Unfit> {
 }
 
 impl Source {
+    fn within(self, etcd: &Observation) -> Result<Self, Unfit> {
+        let members = etcd.members().ok_or(Unfit::NoList)?;
+        let member = members.by_id(self.status.member_id.0);
+        member.map(|_| self).ok_or(Unfit::OtherCluster)
+    }
+
     async fn catch_up(mut self, committed: u64, limit: Duration) -> Result<Self, Unfit> {
         let wait = async move {
             while self.status.applied_index < committed {

@@ -21,7 +21,7 @@ use super::expiry::has_expired;
 use super::state::{State, Timer};
 use super::{daemon_sets, install};
 use crate::cluster::error::PassError;
-use crate::cluster::etcd::{self, Observation, ever_listed};
+use crate::cluster::etcd::{self, History, Observation};
 use crate::cluster::facts::{DrainFact, NodeFact};
 use crate::cluster::owner::{self, Owner};
 use crate::cluster::peers::{Needed, leaving, maintenance};
@@ -268,7 +268,7 @@ async fn probe(
             let known = with_taken_back(of, machines);
             // The other control planes provide the member list, if there are any.
             let others = (etcd::asked(&known).len() > 1).then_some(snapshot.machine.as_str());
-            Some(etcd::observe(ctx, config, &known, ever_listed(Some(of)), others).await)
+            Some(etcd::observe(ctx, config, &known, History::of(Some(of)), others).await)
         },
         async {
             match (&kubernetes, &config) {

@@ -19,7 +19,7 @@ use super::identity::acted_on;
 use super::state::State;
 use super::waiting::{drain_moved, priority};
 use crate::cluster::error::PassError;
-use crate::cluster::etcd::{self, ever_listed};
+use crate::cluster::etcd::{self, History};
 use crate::cluster::facts::IntentFacts;
 use crate::cluster::key::Key;
 use crate::cluster::machines::related;
@@ -107,8 +107,8 @@ pub(super) async fn observe(
     let members = async {
         let config = config.as_ref().ok().filter(|_| scope.etcd)?;
         let known = with_taken_back(cluster.as_ref()?, &machines);
-        let listed = ever_listed(cluster.as_ref());
-        Some(etcd::observe(ctx, config, &known, listed, Some(&key.name)).await)
+        let history = History::of(cluster.as_ref());
+        Some(etcd::observe(ctx, config, &known, history, Some(&key.name)).await)
     };
     let client = kubernetes.as_ref().ok();
     let local_data = data::seen(client, &machine, &facts, &governing, run.lock.is_held());

@@ -51,6 +51,7 @@ impl Advisor<'_> {
         }
         match reason {
             Reason::Restored => self.restored(),
+            Reason::MultipleEtcdClusters => self.multiple_clusters(),
             Reason::ClusterLockHeld => {
                 Advice::note("The agent continues when the other operation releases the cluster lock.")
             }

@@ -78,6 +78,7 @@ impl Advisor<'_> {
             ClusterReason::EtcdUnreachable | ClusterReason::QuorumLost => {
                 self.etcd(Reason::QuorumLost, None)
             }
+            ClusterReason::MultipleEtcdClusters => self.multiple_clusters(),
             ClusterReason::UnknownMember => self.unknown_member(),
             ClusterReason::CredentialsInvalid if is_deleted => self.run(
                 "Renew the cluster's kubeconfig. Or finish the deletion without wiping the machines:",

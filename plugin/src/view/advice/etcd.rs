@@ -61,16 +61,23 @@ pub(super) fn has_left_etcd(machine: &TalosMachine) -> bool {
     joined.is_some_and(|c| NotJoinedReason::parse(&c.reason) == Some(NotJoinedReason::MemberGone))
 }
 
-pub(super) fn rejoin(machine: &TalosMachine) -> Advice {
-    let name = name_of(&machine.metadata);
-    Advice::run(
-        format!("{name} is no longer an etcd member. Reboot it to rejoin etcd:"),
-        talosctl(&machine.spec.address, "reboot"),
-        "",
-    )
-}
-
 impl Advisor<'_> {
+    /// How a machine that etcd no longer lists becomes a member again.
+    pub(super) fn rejoin(&self, machine: &TalosMachine) -> Advice {
+        let name = name_of(&machine.metadata);
+        if self.has_multiple_clusters() {
+            self.multiple_clusters()
+        } else if ready_reason(machine) == Some(Ready::StaleEtcdData) {
+            self.stale_data(machine)
+        } else {
+            Advice::run(
+                format!("{name} is no longer an etcd member. Reboot it to rejoin etcd:"),
+                talosctl(&machine.spec.address, "reboot"),
+                "",
+            )
+        }
+    }
+
     fn etcd_status(&self) -> Option<&EtcdStatus> {
         self.group.cluster?.status.as_ref()?.etcd.as_ref()
     }
@@ -104,7 +111,7 @@ impl Advisor<'_> {
             || silent(self.group).contains(&name_of(&machine.metadata))
     }
 
-    fn control_plane_addresses(&self) -> Vec<&str> {
+    pub(super) fn control_plane_addresses(&self) -> Vec<&str> {
         let machines = self
             .group
             .machines
@@ -136,6 +143,9 @@ impl Advisor<'_> {
     /// `target` is the machine to remove or reboot, which needs no repair.
     pub(super) fn etcd(&self, reason: Reason, target: Option<&str>) -> Advice {
         let (group, status) = (self.group, self.etcd_status());
+        if self.has_multiple_clusters() {
+            return self.multiple_clusters();
+        }
         if status.is_some_and(|etcd| !etcd.alarms.is_empty()) {
             return Advice::note("Resolve the etcd alarm. The agent then continues automatically.");
         }

@@ -7,7 +7,7 @@ use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, names};
 use ichor_machine_config::boot::reboot_command;
 use ichor_text::shell::Command;
 
-use super::etcd::{has_left_etcd, rejoin};
+use super::etcd::has_left_etcd;
 use super::{AUTOMATIC, Advice, Advisor, EDIT_THE_PATCH, annotate, ichor, is_ready, talosctl};
 use crate::resources::{name_of, node_of};
 use crate::view::reachability::{self, is_cut_off};
@@ -53,7 +53,7 @@ impl Advisor<'_> {
                 self.etcd(BlockedReason::QuorumLost, None)
             }
             Some(Ready::NodeUnreachable) if self.is_former_member(machine) => self.run(
-                format!("{name} is not an etcd member. If etcd was restored while it was off, wipe it before you power it on, because its old data could undo the restore. To remove it:"),
+                format!("{name} is not an etcd member. If etcd was restored while it was off, wipe it before you power it on, because its old data could undo the restore, and then approve it again. If it has failed permanently, remove it:"),
                 ichor("remove", name).words("--queue"),
             ),
             Some(Ready::NodeUnreachable) => self.run(
@@ -65,7 +65,9 @@ impl Advisor<'_> {
                 talosctl(address, "service kubelet restart"),
                 "",
             ),
-            Some(Ready::EtcdUnhealthy) if has_left_etcd(machine) => rejoin(machine),
+            Some(Ready::EtcdUnhealthy) if self.has_multiple_clusters() => self.multiple_clusters(),
+            Some(Ready::EtcdUnhealthy) if has_left_etcd(machine) => self.rejoin(machine),
+            Some(Ready::StaleEtcdData) => self.rejoin(machine),
             Some(Ready::EtcdUnhealthy) => {
                 Advice::run("Read the etcd log:", talosctl(address, "logs etcd"), "")
             }

@@ -6,7 +6,7 @@ use ichor_rules::count::counts_as_approved;
 use ichor_text::shell::Command;
 use serde_json::json;
 
-use super::etcd::{has_left_etcd, rejoin};
+use super::etcd::has_left_etcd;
 use super::machine::ready_reason;
 use super::{Advice, Advisor, ichor, silent, wipe};
 use crate::resources::name_of;
@@ -77,7 +77,7 @@ impl Advisor<'_> {
         let staying = || others().filter(|m| !m.is_being_deleted());
         // Checked first, because a machine that is down may only be booting.
         if let Some(other) = staying().find(|m| has_left_etcd(m)) {
-            return rejoin(other);
+            return self.rejoin(other);
         }
         if let Some(other) = staying().find(|m| m.is_control_plane() && self.is_down(m)) {
             let other = name_of(&other.metadata);

@@ -1,15 +1,66 @@
-//! Advice for work that is held after an etcd restore.
+//! Advice after an etcd restore: held work, and machines that return with their old data.
 
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{RESTORED, RestoredReason};
 use ichor_api::restore::{HeldWork, HeldWorkKind};
+use ichor_api::{TalosCluster, TalosMachine};
 use ichor_text::shell::Command;
 use serde_json::json;
 
-use super::{Advice, Advisor, ichor};
+use super::{Advice, Advisor, ichor, talosctl, wipe};
 use crate::resources::name_of;
 
 impl Advisor<'_> {
+    pub(super) fn has_multiple_clusters(&self) -> bool {
+        let cluster = self.group.cluster;
+        cluster.is_some_and(TalosCluster::has_multiple_etcd_clusters)
+    }
+
+    pub(super) fn multiple_clusters(&self) -> Advice {
+        let record = self.group.cluster.and_then(TalosCluster::restore_detection);
+        let discarded = record.map_or(&[][..], |record| &record.discarded_cluster_machines);
+        let machines = self.group.machines.iter();
+        let (names, addresses): (Vec<&str>, Vec<&str>) = machines
+            .map(|m| (name_of(&m.metadata), m.spec.address.as_str()))
+            .filter(|(name, _)| discarded.iter().any(|other| other == name))
+            .unzip();
+        if names.is_empty() {
+            return Advice::run(
+                "Choose the etcd cluster to keep, and power off the machines of the others. After a restore, keep the one on the machines that you restored. To compare the clusters:",
+                talosctl(&self.control_plane_addresses().join(","), "etcd status"),
+                "",
+            );
+        }
+        Advice::run(
+            format!(
+                "Power off {} now. Each must be wiped before it starts again:",
+                names.join(" and ")
+            ),
+            // Without --force, Talos would drain the Nodes through the discarded cluster.
+            talosctl(&addresses.join(","), "shutdown --force"),
+            "",
+        )
+    }
+
+    pub(super) fn stale_data(&self, machine: &TalosMachine) -> Advice {
+        let name = name_of(&machine.metadata);
+        let text = format!(
+            "Wipe {name} before another old control plane starts, or they can form a second etcd cluster. A reboot keeps the old data."
+        );
+        // `replace` needs a join configuration, and refuses a machine that is managed from Git.
+        let can_replace = |cluster: &TalosCluster| {
+            cluster.spec.talos.config_secret_ref.is_some() && cluster.spec.gitops.is_none()
+        };
+        if self.group.cluster.is_some_and(can_replace) {
+            self.run(format!("{text} To reinstall it:"), ichor("replace", name))
+        } else {
+            wipe(
+                format!("{text} This also erases its local volumes:"),
+                &machine.spec.address,
+            )
+        }
+    }
+
     pub(super) fn restored(&self) -> Advice {
         let mut steps: Vec<_> = self
             .group
@@ -41,7 +92,7 @@ impl Advisor<'_> {
         let mut machines = self.group.machines.iter();
         let is_past_return = machines.any(|m| name_of(&m.metadata) == name && m.is_past_return());
         match work.kind {
-            HeldWorkKind::Removal if is_past_return || self.group.cluster.is_some_and(ichor_api::TalosCluster::is_torn_down) => self.run(
+            HeldWorkKind::Removal if is_past_return || self.group.cluster.is_some_and(TalosCluster::is_torn_down) => self.run(
                 format!("The removal of {name} is held, and is too far along to cancel. To see its progress:"),
                 ichor("status", name),
             ),
