@@ -111,7 +111,7 @@ fn a_refused_backup_names_the_cause() {
             (too_large, "upload the backup", "limits the size"),
             (framed, "upload the backup", "BadDigest"),
             (
-                Fault::Damage(|body| body[999] ^= 1),
+                Fault::Damage(|body| body[100] ^= 1),
                 "upload the backup",
                 "BadDigest",
             ),
