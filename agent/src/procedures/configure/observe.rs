@@ -20,7 +20,7 @@ use super::record::{Record, outstanding};
 use super::state::State;
 use crate::cluster::activity::operations;
 use crate::cluster::error::PassError;
-use crate::cluster::etcd::{self, ever_listed};
+use crate::cluster::etcd::{self, History};
 use crate::cluster::facts::TargetFact;
 use crate::cluster::key::Key;
 use crate::cluster::peers;
@@ -98,7 +98,7 @@ pub(super) async fn observe(
                 .ok()
                 .filter(|_| machine.is_control_plane())?;
             let known = with_taken_back(&cluster, &machines);
-            Some(etcd::observe(ctx, config, &known, ever_listed(Some(&cluster)), None).await)
+            Some(etcd::observe(ctx, config, &known, History::of(Some(&cluster)), None).await)
         });
     let node = read_node(
         &ctx.credentials.kubernetes(&cluster).await,

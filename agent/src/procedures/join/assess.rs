@@ -43,6 +43,11 @@ pub fn etcd_refusal(machine: &TalosMachine, observation: Option<&Observation>) -
     if !machine.is_control_plane() {
         return None;
     }
+    // Talos joins any etcd cluster that it discovers.
+    if let Some(split) = observation.and_then(|o| o.split.as_ref()) {
+        let message = format!("cannot join etcd: {split}");
+        return Some((JoiningReason::EtcdUnhealthy, message));
+    }
     let members = observation.and_then(Observation::members);
     let Some(members) = members.filter(|members| !members.all.is_empty()) else {
         return Some((

@@ -71,6 +71,7 @@ impl Procedure for Join<'_> {
                 Err(refused) => {
                     let reason = match refused.reason {
                         BlockedReason::Restored => JoiningReason::Restored,
+                        BlockedReason::MultipleEtcdClusters => JoiningReason::EtcdUnhealthy,
                         _ => JoiningReason::ClusterLockHeld,
                     };
                     report(ctx, machine, reason, false, &refused.message).await?;

@@ -13,7 +13,7 @@ use super::assess::{Refused, awaits_health, etcd_refusal, votes, was_configured}
 use super::decide::{Found, Snapshot};
 use super::state::State;
 use crate::cluster::error::PassError;
-use crate::cluster::etcd::{self, Observation, ever_listed};
+use crate::cluster::etcd::{self, History, Observation};
 use crate::cluster::facts::{NodeFact, TargetFact};
 use crate::cluster::key::Key;
 use crate::cluster::machines::related;
@@ -66,8 +66,8 @@ pub(super) async fn observe(
         };
         if machine.is_control_plane() {
             let known = with_taken_back(&cluster, &machines);
-            let listed = ever_listed(Some(&cluster));
-            observation = Some(etcd::observe(ctx, config, &known, listed, None).await);
+            let history = History::of(Some(&cluster));
+            observation = Some(etcd::observe(ctx, config, &known, history, None).await);
         }
         found = match answer {
             Ok(answer) => Found::Joined {
