@@ -32,7 +32,7 @@ rules:
       - talosmachines/status
       - talosoperations/status
     verbs: [update, patch]
-  # patch: cordon and uncordon. delete: the last step of a removal.
+  # patch: cordon, uncordon, and the labels and taints of workers. delete: the last step of a removal.
   - apiGroups: [""]
     resources: [nodes]
     verbs: [get, list, watch, patch, delete]

@@ -88,8 +88,8 @@ spec:
                   keep:
                     default: 30
                     description: >-
-                      How many backups to keep. Scheduled, manual and upgrade backups are counted
-                      separately. With `0`, none is deleted.
+                      How many backups to keep. Scheduled backups, upgrade backups and each user's
+                      manual backups are counted separately. With `0`, none is deleted.
                     format: int32
                     maximum: 1000.0
                     minimum: 0.0
@@ -97,7 +97,7 @@ spec:
                   recipients:
                     description: >-
                       The age public keys to encrypt to. Each matching private key can decrypt a
-                      backup.
+                      backup. Changing them outside Git requires the RBAC verb `override`.
                     items:
                       maxLength: 2048
                       type: string
@@ -105,7 +105,9 @@ spec:
                     minItems: 1
                     type: array
                   s3:
-                    description: The bucket that stores the backups.
+                    description: >-
+                      The bucket that stores the backups. Changing it outside Git requires the RBAC
+                      verb `override`.
                     properties:
                       bucket:
                         description: The name of the bucket, which must exist.
@@ -156,8 +158,8 @@ spec:
                     type: object
                   schedule:
                     description: >-
-                      When to take backups, as a cron expression with five fields. Without it,
-                      backups are taken only on request and before upgrades.
+                      When to take backups, in the syntax of a CronJob, such as `0 */6 * * *` or
+                      `@daily`. Without it, backups are taken only on request and before upgrades.
                     maxLength: 128
                     minLength: 1
                     type: string
@@ -416,8 +418,8 @@ spec:
                           type: string
                         schedule:
                           description: >-
-                            When the window opens, as a cron expression with five fields, such as `0 2 * *
-                            SUN`.
+                            When the window opens, in the syntax of a CronJob, such as `0 2 * * SUN` or
+                            `@weekly`.
                           maxLength: 128
                           minLength: 1
                           type: string
@@ -692,6 +694,58 @@ spec:
                   - machine
                   type: object
                 type: array
+              agentVersion:
+                description: >-
+                  The version of the agent that wrote this status. An older plugin warns about
+                  the difference.
+                nullable: true
+                type: string
+              audit:
+                description: >-
+                  The last 50 sensitive changes outside Git to backups, versions, and automatic
+                  or privileged operations, oldest first.
+                items:
+                  description: A sensitive write that did not come from a GitOps controller.
+                  properties:
+                    action:
+                      description: What the user did.
+                      enum:
+                      - Paused
+                      - Resumed
+                      - Skipped
+                      - StorageWaitSkipped
+                      - OwnerAdded
+                      - Canceled
+                      - BackupDestinationSet
+                      - BackupSettingsChanged
+                      - BackupsDisabled
+                      - UpgradeBackupSkipped
+                      - VersionSet
+                      type: string
+                    detail:
+                      description: The skipped machines, the backup location, the changed fields or the version.
+                      type: string
+                    name:
+                      description: The name of the TalosCluster or TalosOperation.
+                      type: string
+                    time:
+                      description: When the user last made this change.
+                      format: date-time
+                      type: string
+                    uid:
+                      description: The UID of that object.
+                      type: string
+                    user:
+                      description: The authenticated user who made the change.
+                      type: string
+                  required:
+                  - action
+                  - name
+                  - time
+                  - uid
+                  - user
+                  type: object
+                type: array
               backup:
                 description: The backups that the agent last found in the bucket.
                 nullable: true
@@ -778,6 +832,12 @@ spec:
                       items:
                         type: string
                       type: array
+                    requestedBy:
+                      description: >-
+                        The authenticated user who created the operation, if known, or
+                        `system:ichor:automatic` for the agent.
+                      nullable: true
+                      type: string
                     uid:
                       description: The UID of the deleted TalosOperation.
                       type: string
@@ -1119,6 +1179,20 @@ spec:
                       - machine
                       type: object
                     type: array
+                  discardedClusterMachines:
+                    description: >-
+                      The TalosMachines on which the discarded etcd cluster is running. Power them
+                      off.
+                    items:
+                      type: string
+                    type: array
+                  discardedMembers:
+                    description: |-
+                      The IDs of the etcd members that the last restore left behind. Once the hold for that restore
+                      is released, Ichor ignores an etcd cluster that these members form.
+                    items:
+                      type: string
+                    type: array
                   held:
                     description: The work that starts or continues when the hold is released.
                     items:
@@ -1417,6 +1491,12 @@ spec:
                         requestedAt:
                           description: When the operation was created.
                           format: date-time
+                          type: string
+                        requestedBy:
+                          description: >-
+                            The authenticated user who created the operation, if known, or
+                            `system:ichor:automatic` for the agent.
+                          nullable: true
                           type: string
                         to:
                           description: The requested version or image. Absent for a rollback.

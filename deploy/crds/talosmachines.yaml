@@ -504,6 +504,13 @@ spec:
                     A configuration change that is not applied to this machine. Other changes
                     continue.
                   properties:
+                    generation:
+                      description: >-
+                        Set if an earlier release held the change. It stays held while the patch has
+                        this generation.
+                      format: int64
+                      nullable: true
+                      type: integer
                     key:
                       description: The map key or document name, if any.
                       type: string

@@ -564,15 +564,17 @@ spec:
             properties:
               admission:
                 description: >-
-                  What the webhook recorded when it admitted a reset. A reset never starts
-                  without this record.
+                  What the webhook recorded when it admitted the operation. An operation that
+                  requires the RBAC verb `override` does not start without this record.
                 nullable: true
                 properties:
                   machineUID:
-                    description: The UID of the TalosMachine to reset.
+                    description: The UID of the TalosMachine to reset. Empty for other operations.
                     type: string
                   requestedBy:
-                    description: The authenticated user who created the operation.
+                    description: >-
+                      The authenticated user who created the operation, or `system:ichor:automatic`
+                      for the agent.
                     type: string
                 required:
                 - machineUID

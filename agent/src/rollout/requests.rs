@@ -6,6 +6,7 @@ use ichor_api::installation::InstallReason;
 use ichor_api::operation::OperationPhase::{Complete, Failed, Paused, Pending, Running};
 use ichor_api::operation::{OperationMachine, TalosOperationStatus};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
+use ichor_machine_config::boot;
 
 use super::progress;
 use crate::cluster::status::is_true;
@@ -130,8 +131,8 @@ pub fn is_superseded(operation: &TalosOperation, cluster: &TalosCluster) -> bool
 
 /// Whether the operation reboots machines only to apply their configuration.
 pub fn applies_configuration(operation: &TalosOperation) -> bool {
-    operation.spec.reboot.is_some()
-        && (operation.is_automatic() || operation.annotation(names::ONLY_PENDING) == Some("true"))
+    (operation.spec.reboot.is_some() && operation.is_automatic())
+        || boot::is_only_pending(operation)
 }
 
 /// The operation's place in the queue for the cluster lock.

@@ -23,6 +23,9 @@ pub struct HeldChange {
     pub reason: HeldReason,
     /// A human-readable explanation, with the fix.
     pub message: String,
+    /// Set if an earlier release held the change. It stays held while the patch has this generation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub generation: Option<i64>,
 }
 
 /// Why a configuration change is held.

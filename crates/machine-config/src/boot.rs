@@ -17,7 +17,9 @@ use ichor_api::TalosMachine;
 use ichor_api::machine::{BootChange, BootFailure, ConfigurationEntry, EntryState};
 use ichor_rules::unique::is_of_one_cluster;
 
-pub use self::canary::{Gated, Hold, Reboots, gate, hold, is_ready, reboot_command};
+pub use self::canary::{
+    Gated, Hold, Reboots, gate, hold, is_only_pending, is_ready, reboot_command,
+};
 use crate::config::Config;
 use crate::record::codec::KeyError;
 use crate::record::migrate::migrate;

@@ -7,9 +7,6 @@ use crate::decode::untyped;
 use crate::entry::Entry;
 use crate::etcd_arguments;
 
-pub(crate) const WORKER_LABEL: &str =
-    "a worker's kubelet is not permitted to set this label on its own Node. Use kubectl label node";
-
 /// Common kubelet fields by type. If Talos cannot decode one, it silently keeps the kubelet's
 /// previous configuration.
 const KUBELET_FIELDS: [(Takes, &str); 4] = [

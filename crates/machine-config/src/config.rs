@@ -6,6 +6,7 @@ use serde_json::{Map, Value, json};
 use crate::compare::{is_zero, same};
 use crate::decode::{Decoder, Document, Mode};
 use crate::entry::{Entry, MOVED, is_within, moved_into};
+use crate::forms::{Component, Form};
 use crate::schema::{self, LEGACY};
 use crate::yaml;
 
@@ -20,6 +21,28 @@ impl Config {
             .iter()
             .map(|node| decoder.document(schema::newest(), node));
         documents.collect::<Option<_>>().map(Self)
+    }
+
+    /// A configuration without settings.
+    pub fn blank() -> Self {
+        Self(vec![Document {
+            kind: LEGACY.to_owned(),
+            name: String::new(),
+            content: json!({}),
+        }])
+    }
+
+    /// The kind and name of each document.
+    pub fn documents(&self) -> Vec<Entry> {
+        self.0
+            .iter()
+            .map(|own| Entry::new(&own.kind, &own.name))
+            .collect()
+    }
+
+    /// A document as it is written, with the moved settings in it.
+    pub fn content(&self, kind: &str, name: &str) -> Option<&Value> {
+        Some(&self.0[self.find(kind, name)?].content)
     }
 
     /// The content of each document.
@@ -65,12 +88,18 @@ impl Config {
             }
             Some(content)
         } else if entry.is_container() {
-            let all: Map<_, _> = self
+            let mut all: Map<_, _> = self
                 .values(entry)
                 .rev()
                 .filter_map(Value::as_object)
                 .flat_map(Map::clone)
                 .collect();
+            if let Some(component) = section_of(entry) {
+                all.remove("image");
+                for (key, setting) in moved_from(component) {
+                    all.extend(self.get(&setting).map(|value| (key, value)));
+                }
+            }
             without_empty(entry, all.into())
         } else {
             self.values(entry).next().cloned()
@@ -82,6 +111,30 @@ impl Config {
         if entry.is_document() {
             return self.set_document(entry, value);
         }
+        match section_of(entry) {
+            Some(component) => self.set_section(component, value),
+            None => self.set_field(entry, value),
+        }
+    }
+
+    /// Replaces the settings of a component's section wherever the machine keeps them, except its image.
+    fn set_section(&mut self, component: Component, mut value: Option<Value>) {
+        let image = component
+            .image_entry()
+            .map(|image| (self.get(&image), image));
+        let moved = moved_from(component).map(|(key, setting)| {
+            let fields = value.as_mut().and_then(Value::as_object_mut);
+            (fields.and_then(|fields| fields.remove(&key)), setting)
+        });
+        let parts: Vec<_> = moved.chain(image).collect();
+        let rest = value.filter(|rest| *rest != json!({}));
+        self.set_field(&component.entry(Form::Field), rest);
+        for (value, setting) in parts {
+            self.set_field(&setting, value);
+        }
+    }
+
+    fn set_field(&mut self, entry: &Entry, value: Option<Value>) {
         let mut places: Vec<_> = self.places(entry).collect();
         places.sort_by_key(|(index, steps)| at(&self.0[*index].content, steps).is_none());
         if value.is_none() || entry.is_container() {
@@ -172,6 +225,20 @@ impl Config {
                 (written == *self || written.is_equivalent(self)).then_some(text)
             })
     }
+}
+
+/// The component whose whole section is the container `entry`.
+fn section_of(entry: &Entry) -> Option<Component> {
+    let (component, form) = Component::of_whole(entry)?;
+    (form == Form::Field && component.is_divided()).then_some(component)
+}
+
+/// The moved settings of a component, each with its key in the section.
+fn moved_from(component: Component) -> impl Iterator<Item = (String, Entry)> {
+    moved_into(component.kind).map(|(_, setting)| {
+        let key = setting.map.rsplit('.').next().unwrap_or_default();
+        (key.to_owned(), setting)
+    })
 }
 
 /// Removes empty sections and maps, which mean the same as absent ones.

@@ -53,13 +53,17 @@ enum Step<'n> {
     Item(usize),
 }
 
-/// Checks a whole machine configuration against the types of a Talos version.
+/// Checks a whole machine configuration against the types of a Talos version, and for forms that
+/// Talos rejects together.
 pub fn validate(text: &str, talos_version: &str) -> Result<(), PatchError> {
     let nodes = yaml::parse(text)?;
     let mut decoder = Decoder::new(Mode::Strict);
     for node in &nodes {
         decoder.document(schema::of(Some(talos_version)), node);
     }
+    let conflicts = crate::forms::conflicts(text).into_iter();
+    let conflicts = conflicts.map(|found| PatchError::at(&found.other.title(), &found.to_string()));
+    decoder.errors.extend(conflicts);
     PatchError::all(decoder.errors)
 }
 

@@ -46,6 +46,9 @@ const REJECTION_ENDINGS: [&str; 3] = [
     REJECTED_EARLIER,
 ];
 
+/// Part of the message with which 2a6af6d refused to delete a component's section or document.
+const REFUSED_DELETION: &str = "because it can contain settings that no patch may change";
+
 /// Why an earlier release did not apply `patch`, if its spec is unchanged since. Upgrading the agent
 /// must not activate such a patch.
 pub fn dormancy(patch: &TalosConfigPatch) -> Option<PatchError> {
@@ -55,7 +58,8 @@ pub fn dormancy(patch: &TalosConfigPatch) -> Option<PatchError> {
         PatchReason::Unusable
             if REJECTION_ENDINGS
                 .iter()
-                .any(|end| ready.message.ends_with(end)) =>
+                .any(|end| ready.message.ends_with(end))
+                || ready.message.contains(REFUSED_DELETION) =>
         {
             Some(PatchError::RejectedEarlier)
         }

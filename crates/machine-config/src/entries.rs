@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use crate::decode::{Decoder, Document, Mode};
 use crate::entry::{Entry, is_within, moved_into};
+use crate::forms::Form;
 use crate::merge::{deletion, is_deletion, without_deletions};
 use crate::patch_text::limits::{ENTRIES, Limit, RENDERED};
 use crate::patch_text::{self, PatchError};
@@ -24,7 +25,7 @@ pub struct Entries {
     pub(crate) parts: Vec<Part>,
     pub(crate) long: LongStrings,
     /// Documents in which the patch sets only moved settings. They are created only if an earlier
-    /// patch deleted them.
+    /// patch deleted them, or if a patch deletes the section that they replace.
     pub(crate) implied: BTreeSet<Entry>,
     /// Documents that keep the different meaning that an earlier release gave them.
     pub(crate) legacy: BTreeSet<Entry>,
@@ -38,6 +39,16 @@ pub(crate) struct Part {
     sensitivity: Sensitivity,
     sets_image: bool,
     origin: Origin,
+}
+
+impl Part {
+    pub fn form(&self) -> Form {
+        if self.origin.kind == LEGACY {
+            Form::Field
+        } else {
+            Form::Document
+        }
+    }
 }
 
 /// Parts are equal if they set the same value, in whichever form.
@@ -108,6 +119,12 @@ impl Entries {
             .any(|part| part.entry == *entry || entry.contains(&part.entry))
     }
 
+    /// Whether the patch deletes all of `entry`.
+    pub(crate) fn deletes(&self, entry: &Entry) -> bool {
+        let mut parts = self.parts.iter();
+        parts.any(|part| part.entry == *entry && part.value == codec::ABSENT)
+    }
+
     /// Keeps the entries that `keep` accepts.
     pub fn retain(&mut self, mut keep: impl FnMut(&Entry) -> bool) {
         self.parts.retain(|part| keep(&part.entry));
@@ -164,24 +181,6 @@ impl Entries {
             parts: parts.collect(),
             ..self.clone()
         }
-    }
-
-    /// The entries that cannot be applied to machines of `role`.
-    pub fn refusals_for(&self, role: MachineRole) -> Vec<(Entry, PatchError)> {
-        let refused = self.parts.iter().filter(|Part { entry, value, .. }| {
-            role == MachineRole::Worker
-                && entry.map == "machine.nodeLabels"
-                && value != codec::ABSENT
-                && !checks::kubelet_may_set(&entry.key)
-        });
-        refused
-            .map(|part| {
-                (
-                    part.entry.clone(),
-                    PatchError::at(&part.entry.title(), checks::WORKER_LABEL),
-                )
-            })
-            .collect()
     }
 
     /// How each entry would be applied to a machine that has none of the values.
@@ -255,9 +254,6 @@ pub fn admit(spec: &TalosConfigPatchSpec, manages_kubernetes: bool) -> Result<()
         Default::default()
     };
     refused.extend(found.exposed_secrets());
-    if let Some(role) = spec.target.role {
-        refused.extend(found.refusals_for(role).into_iter().map(|(_, error)| error));
-    }
     if manages_kubernetes {
         let problem = "spec.kubernetes.version of the TalosCluster manages this image. Remove it from the patch";
         refused.extend(
@@ -353,11 +349,6 @@ impl Reader {
         let mut has_moved = false;
         for (field, setting) in moved_into(&kind) {
             if is_deletion(&content) {
-                if let Some(problem) =
-                    moved_into(&kind).find_map(|(_, setting)| risk::refusal(&setting.map, true))
-                {
-                    return self.refused.push(PatchError::at(&kind, problem));
-                }
                 self.add(setting, deletion());
             } else if let Some(value) = content
                 .as_object_mut()

@@ -156,9 +156,23 @@ impl Entry {
         }
     }
 
-    /// Whether `other` lies strictly below this entry.
+    /// Whether the entry is one of the [`MOVED`] settings, or lies below one.
+    pub(crate) fn is_moved(&self) -> bool {
+        MOVED.iter().any(|(path, ..)| is_within(&self.map, path))
+    }
+
+    /// Whether the entry is `part` of a [`Conflict`](crate::forms::Conflict), or lies above or below
+    /// it. A moved setting never is, because it is written in the machine's form.
+    pub fn overlaps(&self, part: &Self) -> bool {
+        !self.is_moved() && (is_within(&self.map, &part.map) || is_within(&part.map, &self.map))
+    }
+
+    /// Whether `other` lies strictly below this entry. A component's image outlives its section.
     pub(crate) fn contains(&self, other: &Self) -> bool {
-        self.key.is_empty() && self != other && is_within(&other.map, &self.map)
+        self.key.is_empty()
+            && self != other
+            && is_within(&other.map, &self.map)
+            && other.map.strip_prefix(&self.map) != Some(".image")
     }
 
     pub(crate) fn kind(&self) -> &str {

@@ -16,6 +16,7 @@ mod earlier_releases;
 mod entries;
 mod entry;
 mod etcd_arguments;
+pub mod forms;
 mod merge;
 pub mod patch_text;
 mod plan;
@@ -35,7 +36,8 @@ pub use self::earlier_releases::{
 pub use self::entries::{Entries, Preview, admit, entries, patch, read, secrets, wait_for_boot};
 pub use self::entry::{Entry, MOVED, title};
 pub use self::plan::{
-    Context, Plan, PlanError, Trial, is_in_between, merge_all, plan, without_staged,
+    Context, NodeChanges, Plan, PlanError, Taint, Trial, is_in_between, merge_all, plan,
+    without_staged,
 };
 pub use self::record::codec::{Seal, is_sealed, shown};
 pub use self::record::{is_newer, is_of, is_secret, on_record, undecryptable};

@@ -24,7 +24,9 @@ pub(crate) fn is_deletion(value: &Value) -> bool {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Rules {
     Talos,
-    /// The rules of the first record format, in which zero values replace others.
+    /// The rules of 2a6af6d, which merged interfaces with equal selectors even if they had `physical`.
+    EqualSelectors,
+    /// The rules of the first record format, in which zero values also replace others.
     Legacy,
 }
 
@@ -111,7 +113,11 @@ fn merge(ty: &Type, base: Value, patch: Value, rules: Rules) -> Value {
         (Value::Array(mut items), Value::Array(patch)) => {
             let present = identities(ty, &items);
             for item in patch {
-                match position(ty, &items, &item) {
+                let key = match rules {
+                    Rules::Talos => ty.key_of(&item),
+                    Rules::EqualSelectors | Rules::Legacy => ty.declared_key_of(&item),
+                };
+                match key.and_then(|key| position(key, &items, &item)) {
                     Some(index) if ty.is("replaceItems") => items[index] = item,
                     Some(index) => {
                         items[index] = merge(ty.element(), items[index].take(), item, rules);
@@ -124,7 +130,7 @@ fn merge(ty: &Type, base: Value, patch: Value, rules: Rules) -> Value {
         }
         // Talos cannot tell a zero value from an absent one.
         (base, patch @ (Value::String(_) | Value::Number(_)))
-            if rules == Rules::Talos
+            if rules != Rules::Legacy
                 && !base.is_null()
                 && !ty.is("pointer")
                 && is_zero(ty, &patch) =>
@@ -135,16 +141,15 @@ fn merge(ty: &Type, base: Value, patch: Value, rules: Rules) -> Value {
     }
 }
 
-/// The index of the item with the same key as `item`, if the list merges by key.
-fn position(list: &Type, items: &[Value], item: &Value) -> Option<usize> {
-    let key = list.key_of(item)?;
+/// The index of the item with the same `key` as `item`.
+fn position(key: &str, items: &[Value], item: &Value) -> Option<usize> {
     items
         .iter()
         .position(|other| other.get(key) == item.get(key))
 }
 
 fn find<'v>(list: &Type, items: &'v [Value], item: &Value) -> Option<&'v Value> {
-    items.get(position(list, items, item)?)
+    items.get(position(list.key_of(item)?, items, item)?)
 }
 
 fn identities(list: &Type, items: &[Value]) -> HashSet<String> {

@@ -2,6 +2,7 @@
 
 mod files;
 mod holds;
+mod node;
 mod ownership;
 mod step;
 mod trial;
@@ -15,9 +16,11 @@ use ichor_api::machine::{ConfigurationEntry, EntryState};
 use serde_json::Value;
 
 use self::holds::Held;
+pub use self::node::{NodeChanges, Taint};
 use self::step::{Planner, Step};
 pub use self::trial::{is_in_between, without_staged};
 use crate::config::Config;
+use crate::forms::{Component, carry_images};
 use crate::record::codec::{self, ABSENT};
 use crate::record::migrate::migrate;
 use crate::record::regroup::regroup;
@@ -110,6 +113,8 @@ pub struct Plan {
     pub held: Vec<HeldChange>,
     /// The adopted entries that stay in place although their patch no longer reaches the machine.
     pub released: Vec<Entry>,
+    /// What the recorded entries require of a worker's Node.
+    pub node: NodeChanges,
 }
 
 impl fmt::Debug for Plan {
@@ -133,6 +138,7 @@ impl Plan {
             arrived: false,
             held: Vec::new(),
             released: Vec::new(),
+            node: NodeChanges::default(),
         }
     }
 
@@ -188,7 +194,8 @@ pub fn plan(
     }
     let regrouped = regroup(&store, recorded, wanted, &config).map_err(|_| PlanError::Encrypted)?;
     let record = read_record(&regrouped);
-    let (mut steps, held) = decide(&store, &config, &record, wanted, Some(boot));
+    let (mut steps, mut held) = decide(&store, &config, &record, wanted, Some(boot));
+    node::keep_earlier_holds(&store, &mut held);
     join_replacements(&mut steps);
     let first = steps
         .iter()
@@ -204,6 +211,7 @@ pub fn plan(
     let mut changes = Vec::new();
     for (entry, mut step) in steps {
         plan.arrived &= !step.is_missing;
+        plan.node.add(step.node);
         match (step.change, &mut step.record) {
             (Some((batch, value)), Some(new)) if Some(batch) == first => {
                 if effect == Effect::Tried {
@@ -268,7 +276,10 @@ pub fn merge_all(
     for (entry, step) in steps {
         changes.extend(step.change.map(|(_, value)| (entry.clone(), value)));
         if let Some(mut new) = step.record.filter(|new| !new.patch.is_empty()) {
-            if matches!(new.state, EntryState::Sending | EntryState::Staged) {
+            // Before Talos 1.14, a worker registers without its taints. The agent adds those of open entries.
+            let stays_open =
+                entry.map == "machine.nodeTaints" && !context.machine.is_control_plane();
+            if matches!(new.state, EntryState::Sending | EntryState::Staged) && !stays_open {
                 (new.state, new.replaces, new.previous) = (EntryState::Applied, Vec::new(), None);
             }
             plan.entries.push(new);
@@ -334,18 +345,7 @@ fn decide<'e>(
                     if old.is_none_or(|old| {
                         old.is_on_its_way() || !is_still_wanted(wanted, entry, old)
                     }) {
-                        held.push(HeldChange {
-                            map: entry.map.clone(),
-                            key: entry.key.clone(),
-                            value: new.map(|(value, _)| value.clone()),
-                            patch: new
-                                .map(|(_, patch)| patch)
-                                .or(old.map(|old| &old.patch))
-                                .cloned()
-                                .unwrap_or_default(),
-                            reason: why.reason(),
-                            message: format!("{} is not changed: {why}", entry.title()),
-                        });
+                        held.push(held_change(entry, old, new, &why));
                     }
                     Step {
                         record: old.cloned(),
@@ -356,9 +356,21 @@ fn decide<'e>(
         }
         (steps, held)
     };
-    let (steps, held) = run(wanted);
+    let (steps, mut held) = run(wanted);
     if held.is_empty() {
         return (steps, held);
+    }
+    // Half of a move would leave a component without its settings.
+    for (entry, step) in &steps {
+        let component = Component::of(entry).filter(|own| own.is_moved_by(wanted));
+        let cause = held.iter().find(|change| {
+            component.is_some() && Component::of(&Entry::new(&change.map, &change.key)) == component
+        });
+        if let Some(cause) = cause.filter(|_| step.change.is_some()) {
+            let why = Held::SameMove(crate::title(&cause.map, &cause.key), cause.reason);
+            let old = recorded.get(*entry).copied();
+            held.push(held_change(entry, old, wanted.get(*entry), &why));
+        }
     }
     let planner = Planner::new(store, config, recorded, wanted, boot);
     let mut rest = wanted.clone();
@@ -374,6 +386,27 @@ fn decide<'e>(
         }
     }
     (run(&rest).0, held)
+}
+
+fn held_change(
+    entry: &Entry,
+    old: Option<&ConfigurationEntry>,
+    new: Option<&(String, String)>,
+    why: &Held,
+) -> HeldChange {
+    let patch = new.map(|(_, patch)| patch).or(old.map(|old| &old.patch));
+    HeldChange {
+        map: entry.map.clone(),
+        key: entry.key.clone(),
+        value: new.map(|(value, _)| value.clone()),
+        patch: patch.cloned().unwrap_or_default(),
+        reason: why.reason(),
+        message: format!("{} is not changed: {why}", entry.title()),
+        generation: match why {
+            Held::SinceUpgrade(generation) => Some(*generation),
+            _ => None,
+        },
+    }
 }
 
 fn size(own: &ConfigurationEntry) -> usize {
@@ -452,6 +485,7 @@ fn write(
             return Err(PlanError::Unwritable(entry.title()));
         }
     }
+    carry_images(config, &mut new);
     new.write(config, text)
         .ok_or_else(|| PlanError::Unwritable(first.title()))
 }

@@ -174,12 +174,9 @@ pub(crate) fn refusal(path: &str, deletes: bool) -> Option<&'static str> {
             .map(|row| row.0)
     };
     let ancestors = || {
-        let protected = table::REFUSED
-            .iter()
-            .map(|row| row.1)
-            .chain(table::REFUSED_ARGUMENTS.iter().map(|row| row.1));
-        (deletes && protected.flat_map(|paths| paths.split(' ')).any(|below| is_within(below, path)))
-            .then_some("cannot be deleted as a whole, because it can contain settings that no patch may change. Delete single fields instead")
+        let mut protected = table::REFUSED.iter().flat_map(|row| row.1.split(' '));
+        (deletes && protected.any(|below| is_within(below, path)))
+            .then_some("cannot be deleted as a whole, because it contains keys that no patch may change. Delete single fields instead")
     };
     paths.or_else(arguments).or_else(ancestors)
 }

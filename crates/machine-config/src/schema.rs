@@ -101,8 +101,15 @@ impl Type {
             .unwrap_or_else(|| &ANY)
     }
 
-    /// The field that identifies `item`, if this list merges by key.
+    /// The field that identifies `item`, if this list merges by key. Talos compares `physical` by
+    /// its address in memory, so two selectors with that field are never equal.
     pub(crate) fn key_of(&self, item: &Value) -> Option<&'static str> {
+        self.declared_key_of(item)
+            .filter(|key| item[key].get("physical").is_none())
+    }
+
+    /// The first key field of this list that `item` has.
+    pub(crate) fn declared_key_of(&self, item: &Value) -> Option<&'static str> {
         self.flag("keys")?
             .split(',')
             .find(|key| item.get(key).is_some_and(|value| value != ""))

@@ -1,9 +1,11 @@
 mod adoption;
 mod examples;
 mod files;
+mod forms;
 mod joining;
 mod machine;
 mod migration;
+mod node;
 mod parsing;
 mod paths;
 mod secrecy;

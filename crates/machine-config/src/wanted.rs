@@ -6,6 +6,7 @@ use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::{TalosConfigPatch, TalosMachine};
 use ichor_rules::unique::is_of_one_cluster;
 
+use crate::forms::{Component, Form, Placed, order_deletions};
 use crate::patch_text::PatchError;
 use crate::record::codec::{self, Layer};
 use crate::record::{Record, owned_value, read_record};
@@ -133,24 +134,35 @@ pub(crate) fn reaching<'p>(patches: &'p [Said], machine: &TalosMachine) -> Vec<&
 /// Combines the patches of `machine`. An unusable patch keeps its recorded values.
 pub fn wanted(patches: &[Said], machine: &TalosMachine) -> Wanted {
     let patches = reaching(patches, machine);
-    let mut layers: Vec<(Entry, Layer)> = Vec::new();
+    let mut layers: Vec<Placed> = Vec::new();
+    let replaces_section = |document: &Entry| {
+        let section = Component::of(document).map(|own| own.entry(Form::Field));
+        let mut all = patches.iter().flat_map(|said| &said.entries);
+        document.applies_to(machine.spec.role)
+            && section.is_some_and(|section| all.any(|entries| entries.deletes(&section)))
+    };
     for said in &patches {
         if let Ok(entries) = &said.entries {
             for document in &entries.implied {
-                if layers
-                    .iter()
-                    .any(|(entry, layer)| entry == document && layer.value == codec::ABSENT)
+                if replaces_section(document)
+                    || layers
+                        .iter()
+                        .any(|(entry, layer, _)| entry == document && layer.value == codec::ABSENT)
                 {
-                    layers.push((document.clone(), Layer::new(said.name(), "{}")));
+                    layers.push((document.clone(), Layer::new(said.name(), "{}"), None));
                 }
             }
             let parts = entries
                 .parts
                 .iter()
                 .filter(|part| part.entry.applies_to(machine.spec.role));
-            layers.extend(
-                parts.map(|part| (part.entry.clone(), Layer::new(said.name(), &part.value))),
-            );
+            layers.extend(parts.map(|part| {
+                (
+                    part.entry.clone(),
+                    Layer::new(said.name(), &part.value),
+                    Some(part.form()),
+                )
+            }));
             continue;
         }
         for old in on_record(machine)
@@ -177,20 +189,22 @@ pub fn wanted(patches: &[Said], machine: &TalosMachine) -> Wanted {
                     layers.push((
                         layer.entry(&Entry::of(old)),
                         Layer::new(said.name(), &layer.value),
+                        None,
                     ));
                 }
             }
         }
     }
+    order_deletions(&mut layers);
     // A deleted section absorbs the entries below it.
     let deleted: Vec<_> = layers
         .iter()
-        .map(|(entry, _)| entry)
+        .map(|(entry, ..)| entry)
         .filter(|entry| entry.is_container())
         .cloned()
         .collect();
     let mut all: BTreeMap<Entry, Vec<Layer>> = BTreeMap::new();
-    for (mut entry, mut layer) in layers {
+    for (mut entry, mut layer, _) in layers {
         if let Some(section) = deleted
             .iter()
             .filter(|section| section.contains(&entry))

@@ -105,6 +105,47 @@ fn the_plan_classifies_each_path_and_writes_nothing() {
 }
 
 #[test]
+fn the_plan_names_the_invalid_field_of_a_manifest() {
+    let cluster = Cluster::start();
+    let valid = json!({"target": {"role": "worker"}, "patch": "machine: {sysctls: {a: b}}"});
+    for (field, value, words) in [
+        (
+            "priority",
+            json!("hidden"),
+            "spec.priority: expected an integer",
+        ),
+        (
+            "target",
+            json!({"role": "hidden"}),
+            "spec.target.role: expected",
+        ),
+        ("target", json!({}), "spec.target: set exactly one"),
+        (
+            "patch",
+            json!({"hidden": 1}),
+            "spec.patch: expected a string",
+        ),
+        (
+            "clusterRef",
+            json!({}),
+            "spec.clusterRef.name: the field is required",
+        ),
+    ] {
+        let mut patch = manifest("a", valid.clone());
+        patch["spec"][field] = value;
+        let error = plan(&cluster, 1, patch, "").err;
+        assert!(
+            error.contains(words) && !error.contains("hidden"),
+            "{error}"
+        );
+    }
+    // The API server accepts an annotation without a value.
+    let mut patch = manifest("a", valid);
+    patch["metadata"]["annotations"] = json!({"note": null});
+    plan(&cluster, 0, patch, "");
+}
+
+#[test]
 fn the_plan_of_an_edit_shows_what_happens_to_dropped_values() {
     for (adopt, change, action) in [
         (false, json!({}), "Unchanged"),
@@ -286,4 +327,21 @@ fn replace_keeps_the_old_machine_until_the_new_one_has_its_patches() {
         assert!(!was_removed);
     });
     assert!(is_removed());
+}
+
+#[test]
+fn plan_refuses_both_forms_of_a_setting_and_warns_about_one() {
+    let cluster = Cluster::start();
+    let dns = "{apiVersion: v1alpha1, kind: KubeletConfig, clusterDNS: [10.96.0.10]}\n---\n";
+    let mounts = format!("{dns}machine: {{kubelet: {{extraMounts: [{{source: /var/a}}]}}}}");
+    let moved = format!("{dns}machine: {{kubelet: {{$patch: delete}}}}");
+    let alone = dns.trim_end_matches("---\n").to_owned();
+    for (patch, code, counts) in [(mounts, 3, [1, 0]), (alone, 0, [0, 1]), (moved, 0, [0, 0])] {
+        let input = manifest("p", json!({"target": {"role": "worker"}, "patch": patch}));
+        let report: Value =
+            serde_json::from_str(&plan(&cluster, code, input, "-o json").out).unwrap();
+        let found = ["refusals", "warnings"]
+            .map(|list| report["patches"][0][list].as_array().unwrap().len());
+        assert_eq!(found, counts, "{report}");
+    }
 }

@@ -3,6 +3,7 @@
 mod boot_time;
 mod dropping;
 pub(super) mod fixture;
+mod forms;
 mod ownership;
 mod risks;
 

@@ -111,6 +111,9 @@ impl World {
                         .then(|| json!({"key": CONTROL_PLANE, "effect": "NoSchedule"})),
                 );
             }
+            if !is_control_plane {
+                taints.extend(configured_taints(&machine.config()));
+            }
             let object =
                 json!({"metadata": {"name": name, "labels": labels}, "spec": {"taints": taints}});
             node = Some(self.api.create(NODE, "", object));
@@ -374,4 +377,20 @@ pub fn workload(name: &str, replicas: Option<usize>) -> Value {
             "template": {"metadata": {"labels": labels}, "spec": {"containers": [{"name": name}]}},
         },
     })
+}
+
+/// The taints with which a kubelet registers its Node.
+fn configured_taints(config: &str) -> Vec<Value> {
+    let documents = ichor_machine_config::patch_text::documents(config).unwrap();
+    let maps = documents
+        .iter()
+        .flat_map(|(_, document)| [&document["taints"], &document["machine"]["nodeTaints"]]);
+    let taints = maps
+        .filter_map(Value::as_object)
+        .flatten()
+        .map(|(key, taint)| match text(taint).split_once(':') {
+            Some((value, effect)) => json!({"key": key, "value": value, "effect": effect}),
+            None => json!({"key": key, "effect": taint}),
+        });
+    taints.collect()
 }

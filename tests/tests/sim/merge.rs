@@ -1,6 +1,6 @@
 //! Compares the generated types, and the result of applying and deleting patches, with Talos' library.
 
-mod generator;
+pub mod generator;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Stdio;
@@ -20,7 +20,7 @@ use tokio::io::AsyncWriteExt as _;
 use self::generator::{Generator, Path, leaves, text};
 use crate::conformance::{conformance, program};
 
-struct Unencrypted;
+pub struct Unencrypted;
 
 impl Seal for Unencrypted {
     fn seal(&self, text: &str) -> String {
@@ -135,6 +135,16 @@ fn images(config: &str, original: &str) -> Vec<(String, String)> {
     patches
 }
 
+/// Whether `patch` deletes a whole form of a component whose image Ichor keeps, unlike Talos.
+fn deletes_component(patch: &Value) -> bool {
+    let sections =
+        "/machine/kubelet /cluster/apiServer /cluster/controllerManager /cluster/scheduler";
+    let kinds = "KubeletConfig KubeAPIServerConfig KubeControllerManagerConfig KubeSchedulerConfig";
+    let is_document = kinds.split(' ').any(|kind| patch["kind"] == kind);
+    let mut places = sections.split(' ').chain(is_document.then_some(""));
+    places.any(|at| patch.pointer(&format!("{at}/$patch")).is_some())
+}
+
 /// Two cases for Talos: a stack of patches around `focus`, and their deletion, which keeps each
 /// component's last image.
 fn stack(seed: u64, focus: &Path, refused: &[Path], configs: &[(String, Vec<Path>)]) -> [Value; 2] {
@@ -164,7 +174,7 @@ fn stack(seed: u64, focus: &Path, refused: &[Path], configs: &[(String, Vec<Path
                 );
                 // Deleting an ancestor of a refused path is refused.
                 patch = Some(said(index, &text(&document)))
-                    .filter(|said| said.entries.is_ok())
+                    .filter(|said| said.entries.is_ok() && !deletes_component(&document))
                     .unwrap_or(patch);
             }
         }

@@ -82,6 +82,14 @@ pub(super) async fn update(
     let total = text::count(meant, "machine");
     let (reason, message) = match &said.entries {
         Err(why) => inactive(patch, why),
+        Ok(entries)
+            if meant == 0
+                && entries.is_empty()
+                && entries.legacy_documents().is_empty()
+                && ignored_images.is_empty() =>
+        {
+            (PatchReason::Applied, "the patch sets nothing".to_owned())
+        }
         Ok(_) if meant == 0 => {
             let message = format!(
                 "the patch affects no machine: spec.target matches no approved machine of TalosCluster {} that uses these settings (cluster.* applies only to control planes), or other patches override all its entries",

@@ -58,6 +58,10 @@ pub enum Misfit {
     Installer { installer: Minor, running: Minor },
     #[error("the host name {0} belongs to another machine, and spec.nodeName does not replace it")]
     HostName(String),
+    #[error("the static address {0} belongs to {1}")]
+    Address(std::net::IpAddr, String),
+    #[error("Talos rejects {} together with {}", .0.document.title(), .0.other.title())]
+    Forms(Box<ichor_machine_config::forms::Conflict>),
 }
 
 /// Adapts the configuration `text` to one machine.

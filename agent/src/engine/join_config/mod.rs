@@ -1,5 +1,6 @@
 //! Prepares and validates the configuration with which a machine joins.
 
+mod addresses;
 pub mod api_access;
 mod fit;
 mod patches;

@@ -1,14 +1,15 @@
 //! Adds a machine's established patches to its first configuration.
 //!
 //! A first configuration has no trial, so it includes a value that could break the machine only if
-//! another machine already runs it. The configuration procedure applies the rest after the join.
+//! another machine already runs it, or if it is the machine's own network, without which it may be
+//! unable to join. The configuration procedure applies the rest after the join.
 
 use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_machine_config::{
-    Class, Entry, Said, Wanted, boot, due, guarded_paths, inherit, is_held, is_of, merge_all,
-    on_record, risk, wanted,
+    Class, Entry, Said, Wanted, boot, due, forms, guarded_paths, inherit, is_held, is_of,
+    merge_all, on_record, risk, wanted,
 };
 use ichor_talos::config::TalosConfig;
 
@@ -93,7 +94,7 @@ pub(super) async fn add(
         }
         let is_canary = |peer: &&TalosMachine| match state(peer) {
             Some(state) => state != EntryState::Applied,
-            // A worker's taints, for example, can be set only when it joins.
+            // A worker's NoExecute taints, for example, can be set only when it joins.
             None if is_held(peer, &(entry.clone(), Some(value.clone()))) => false,
             None => {
                 boot::is_ready(peer)
@@ -103,7 +104,19 @@ pub(super) async fn add(
             }
         };
         unproven.push(entry.clone());
-        risk.class == Class::Live && !risk.restarts && !peers.iter().any(is_canary)
+        let is_own = |said: &Said| {
+            // A role's first machine is alone with patches that are meant for many.
+            said.patch.spec.target.role.is_none()
+                && said.contributes(entry, value)
+                && !peers.iter().any(|peer| said.reaches(peer))
+        };
+        let is_own_network = risk.class == Class::Network
+            && !risk.restarts
+            && !FIREWALL.contains(&entry.map.as_str())
+            && own.iter().any(is_own);
+        // A kubelet that has not started yet does not restart for its taints.
+        let is_quiet = !risk.restarts || entry.map == "machine.nodeTaints";
+        is_own_network || (risk.class == Class::Live && is_quiet && !peers.iter().any(is_canary))
     });
     let mut models = peers.clone();
     models.retain(|peer| boot::is_ready(peer) && peer.spec.role == machine.spec.role);
@@ -205,6 +218,14 @@ fn drop_partial_groups(values: &mut Wanted, patches: &[Said], machine: &TalosMac
         let is_member = |entry: &Entry| group.contains(&entry.map.as_str());
         let is_missing = |(entry, value)| is_member(entry) && values.get(entry) != Some(value);
         if is_unknown || wanted.iter().any(is_missing) {
+            values.retain(|entry, _| !is_member(entry));
+        }
+    }
+    // Talos rejects half of a move to a component's other form.
+    for component in forms::Component::ALL {
+        let is_member = |entry: &Entry| forms::Component::of(entry) == Some(component);
+        let is_missing = |entry| is_member(entry) && !values.contains_key(entry);
+        if component.is_moved_by(&wanted) && wanted.keys().any(is_missing) {
             values.retain(|entry, _| !is_member(entry));
         }
     }

@@ -1,10 +1,13 @@
 //! Reads a machine's join configuration from the Secret, and the facts that it must fit.
 
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
 use ichor_api::conditions::READY;
 use ichor_api::machine::ConfigurationEntry;
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosMachine};
-use ichor_machine_config::PlanError;
+use ichor_machine_config::{PlanError, forms};
 use ichor_talos::config::TalosConfig;
 use ichor_talos::maintenance::ProbeError;
 use ichor_talos::{CallError, TalosClient};
@@ -14,6 +17,7 @@ use kube::ResourceExt as _;
 
 use crate::cluster::probe::node_name;
 use crate::cluster::status::is_true;
+use crate::engine::join_config::addresses::static_addresses;
 use crate::engine::join_config::fit::{Fit, Misfit, adapt, check};
 use crate::engine::join_config::{api_access, patches, versions};
 use crate::runtime::context::Context;
@@ -132,7 +136,43 @@ pub(crate) async fn configuration(
         }
     }
     check(&prepared.text, &fit).map_err(misfit)?;
+    if let Some(conflict) = forms::conflicts(&prepared.text).pop() {
+        return Err(misfit(Misfit::Forms(conflict.into())));
+    }
+    let unique = check_addresses(ctx, machine, machines, credentials, &prepared.text);
+    unique.await.map_err(misfit)?;
     Ok(prepared)
+}
+
+/// Checks that no other machine has one of the static addresses in `text`. Of an unreachable
+/// machine, only `spec.address` is known.
+async fn check_addresses(
+    ctx: &Context,
+    machine: &TalosMachine,
+    machines: &[TalosMachine],
+    credentials: &TalosConfig,
+    text: &str,
+) -> Result<(), Misfit> {
+    let mut own = static_addresses(text);
+    own.retain(|address| machine.spec.address.parse().as_ref() != Ok(address));
+    if own.is_empty() {
+        return Ok(());
+    }
+    let others = machines
+        .iter()
+        .filter(|m| m.metadata.uid != machine.metadata.uid);
+    for other in others.filter(|other| !other.is_being_deleted()) {
+        let mut theirs = BTreeSet::from_iter(other.spec.address.parse::<IpAddr>().ok());
+        if is_true(other, READY)
+            && let Ok(text) = running_configuration(ctx, credentials, other).await
+        {
+            theirs.extend(static_addresses(&text));
+        }
+        if let Some(address) = own.intersection(&theirs).next() {
+            return Err(Misfit::Address(*address, other.name_any()));
+        }
+    }
+    Ok(())
 }
 
 fn talos_version(machine: &TalosMachine) -> Option<Version> {

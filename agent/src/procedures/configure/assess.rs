@@ -49,6 +49,8 @@ pub(super) struct Observed {
     /// The machine's current boot, if it responded.
     pub boot_id: Option<String>,
     pub checked: Option<Checked>,
+    /// The client for the machine's cluster and the name of its Node, if both are known.
+    pub node: Option<(kube::Client, String)>,
 }
 
 impl Observed {
@@ -271,6 +273,7 @@ pub(super) fn assess(
         talos: read.talos.zip(persistent),
         reverts,
         checked: None,
+        node: None,
         boot_id: boot_id.map(str::to_owned),
         settles_in: Some(read.settles_in).filter(|left| !left.is_zero()),
     };

@@ -265,7 +265,11 @@ pub(super) fn next(s: &Snapshot) -> Step {
             Step::AcquireLock
         };
     }
-    if plan.entries != s.recorded {
+    if plan.node.begins && !s.settled {
+        Step::Blocked(Reason::Waiting, SETTLING.to_owned())
+    } else if let Some(why) = s.blocked.as_ref().filter(|_| plan.node.begins) {
+        Step::Blocked(Reason::Waiting, why.clone())
+    } else if plan.entries != s.recorded {
         Step::Record(plan.entries.clone())
     } else if s.is_held && !s.settled {
         Step::Blocked(Reason::Waiting, SETTLING.to_owned())
@@ -315,6 +319,7 @@ mod tests {
                 arrived: true,
                 held: Vec::new(),
                 released: Vec::new(),
+                node: ichor_machine_config::NodeChanges::default(),
             }),
             settled: true,
             intent: None,
@@ -341,6 +346,7 @@ mod tests {
                 arrived: true,
                 held: Vec::new(),
                 released: Vec::new(),
+                node: ichor_machine_config::NodeChanges::default(),
             }),
             ..lacks()
         }

@@ -3,12 +3,13 @@
 use ichor_api::TalosMachine;
 use ichor_api::conditions::{BlockedReason, ConfigurationReason as Reason, IntentStep};
 use ichor_api::machine::{EntryState, Intent};
-use ichor_machine_config::{Effect, Entry, on_record};
+use ichor_machine_config::{Effect, Entry, forms, on_record};
 use ichor_rules::deletion::list;
 
 use super::assess::Observed;
 use super::contract::Order;
 use super::decide::{Step, next};
+use super::node;
 use super::observe::observe;
 use super::record::{Record, is_in_progress};
 use super::report::{OUTDATED_CRD, report, set_applied, verdict};
@@ -24,6 +25,7 @@ use crate::engine::procedure::{Pass, Procedure};
 use crate::engine::send::{TALOS_REFUSED, Unsent, send};
 use crate::engine::steps::{Run, WhileWaiting};
 use crate::runtime::context::Context;
+use crate::runtime::errors::{chain, is_conflict};
 use crate::runtime::failpoint;
 use crate::runtime::waiters::Priority;
 
@@ -60,6 +62,20 @@ impl Procedure for Configure<'_> {
         step: Step,
     ) -> Result<Pass<Observed>, PassError> {
         let (key, machine) = (self.0, &observed.machine);
+        // Before the step, because it may record the change as applied.
+        if let (Ok(plan), Some((client, name))) = (&observed.snapshot.plan, &observed.node)
+            && !plan.node.is_empty()
+            && observed.snapshot.health.is_ok()
+            && let Err(error) = node::update(client.clone(), name, &plan.node).await
+        {
+            if is_conflict(&error) {
+                return Ok(Outcome::Again.into());
+            }
+            let cause = chain(&error);
+            let message = format!("failed to set the labels and taints of Node {name}: {cause}");
+            let status = report(ctx, machine, Reason::Waiting, &message);
+            return Ok(run.block(ctx, status).await?.into());
+        }
         let outcome = match step {
             Step::Done => {
                 run.release(ctx).await;
@@ -218,7 +234,10 @@ async fn apply(
     observed: &Observed,
 ) -> Result<Outcome, PassError> {
     let machine = &observed.machine;
-    match send(ctx, run, &Reconfigure, observed).await? {
+    let sent = send(ctx, run, &Reconfigure, observed).await?;
+    let is_withdrawn = matches!(sent, Err(Unsent::Changed(_)));
+    let was_withdrawn = std::mem::replace(&mut run.state.was_withdrawn, is_withdrawn);
+    match sent {
         Ok((now, Some(overwritten))) => {
             let overwritten =
                 overwritten.map(|(ours, theirs)| Overwritten::new(machine, &ours, theirs));
@@ -259,12 +278,17 @@ async fn apply(
             announce_released(ctx, observed, &now.machine).await;
             Ok(Outcome::Again)
         }
+        // The checks can disagree for a while, and each attempt writes the status twice.
+        Err(Unsent::Changed(_)) if was_withdrawn => Ok(Outcome::After(ctx.settings.wipe_poll)),
         Err(Unsent::Changed(_)) => Ok(Outcome::Again),
         Err(Unsent::Refused(reason, why)) => {
             let plan = observed.snapshot.plan.as_ref().ok();
             if let Some(text) = plan.and_then(|plan| plan.text.clone())
                 && matches!(reason, TALOS_REFUSED | BlockedReason::OutcomeUnknown)
             {
+                let why = forms::conflicts(&text)
+                    .first()
+                    .map_or(why, ToString::to_string);
                 run.state.refused = Some((text, ctx.clock.now(), why));
                 return Ok(Outcome::Again);
             }

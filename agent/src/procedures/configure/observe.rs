@@ -21,7 +21,7 @@ use super::state::State;
 use crate::cluster::activity::operations;
 use crate::cluster::error::PassError;
 use crate::cluster::etcd::{self, History};
-use crate::cluster::facts::TargetFact;
+use crate::cluster::facts::{NodeFact, TargetFact};
 use crate::cluster::key::Key;
 use crate::cluster::peers;
 use crate::cluster::probe::{look, read_node};
@@ -100,12 +100,8 @@ pub(super) async fn observe(
             let known = with_taken_back(&cluster, &machines);
             Some(etcd::observe(ctx, config, &known, History::of(Some(&cluster)), None).await)
         });
-    let node = read_node(
-        &ctx.credentials.kubernetes(&cluster).await,
-        &machine,
-        &target,
-    )
-    .await;
+    let kubernetes = ctx.credentials.kubernetes(&cluster).await;
+    let node = read_node(&kubernetes, &machine, &target).await;
     let seal = seal::if_available(ctx).await;
     let manages_kubernetes = cluster.target_version(Component::Kubernetes).is_some();
     let planner = Planner {
@@ -180,6 +176,9 @@ pub(super) async fn observe(
     };
     let now = ctx.clock.now();
     let (mut observed, is_starting) = assess(readings, state, &ctx.settings, now);
+    if let (Ok(client), NodeFact::Present { name, .. }) = (kubernetes, node) {
+        observed.node = Some((client, name));
+    }
     let (machine, snapshot) = (&observed.machine, &mut observed.snapshot);
     if is_starting && !are_current(ctx, machine, &patches, manages_kubernetes).await? {
         snapshot.blocked = Some(STALE_PATCHES.to_owned());

@@ -39,6 +39,8 @@ pub struct State {
     pub(super) is_excused: bool,
     /// The machine's name servers responded before the trial.
     pub(super) finds_names: bool,
+    /// The last request was withdrawn, because the final check had another result than the first.
+    pub(super) was_withdrawn: bool,
     /// The lock was acquired for a harmless change, without a check that the membership is stable.
     pub(super) has_limited_lock: bool,
 }
@@ -54,6 +56,7 @@ impl State {
             was_late: false,
             is_excused: false,
             finds_names: true,
+            was_withdrawn: false,
             has_limited_lock: false,
         }
     }

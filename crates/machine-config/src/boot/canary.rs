@@ -53,11 +53,11 @@ impl Reboots {
                 reboots.overridden.extend(due.map(|m| m.name.clone()));
             }
             if let Some(node) = &operation.spec.node {
-                if node.action == NodeAction::Reboot
-                    && node.is_override()
-                    && machines.all(|m| m.boot_id.is_none())
-                {
+                let is_sent = machines.any(|m| m.boot_id.is_some());
+                if node.action == NodeAction::Reboot && node.is_override() && !is_sent {
                     reboots.overridden.push(node.machine_ref.name.clone());
+                } else if is_only_pending(operation) && !is_sent && reboots.queue.is_empty() {
+                    reboots.queue.push(node.machine_ref.name.clone());
                 }
             } else if operation.spec.reboot.is_some() && reboots.queue.is_empty() {
                 let remaining = machines.filter(|m| !m.phase.is_over() && m.boot_id.is_none());
@@ -66,6 +66,13 @@ impl Reboots {
         }
         reboots
     }
+}
+
+/// Whether `kubectl ichor reboot --pending` requested the reboot, of one machine or of several.
+pub fn is_only_pending(operation: &TalosOperation) -> bool {
+    let node = operation.spec.node.as_ref();
+    (operation.spec.reboot.is_some() || node.is_some_and(|node| node.action == NodeAction::Reboot))
+        && operation.annotation(ichor_api::names::ONLY_PENDING) == Some("true")
 }
 
 /// The command that reboots the machines among `all` for which `is_pending` holds. The only control

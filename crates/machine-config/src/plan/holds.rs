@@ -2,9 +2,11 @@
 
 use ichor_api::config_record::HeldReason;
 
+use super::node;
 use super::ownership::Ownership;
 use super::step::Planner;
 use crate::entry::{Entry, MOVED, is_within};
+use crate::forms::{Component, Form};
 use crate::record::codec::{self, ABSENT, KeyError};
 use crate::{checks, risk};
 
@@ -27,16 +29,28 @@ pub(super) enum Held {
         "the recorded value cannot be recovered. Restore the Secret ichor-records from a backup, or correct the patch"
     )]
     Lost,
-    #[error("{}", checks::WORKER_LABEL)]
+    #[error(
+        "a patch deletes all labels, and a worker's kubelet is not permitted to set this one again. Delete single labels instead"
+    )]
     WorkerLabel,
     #[error(
-        "a worker's kubelet is not permitted to change the taints of a registered Node. Use kubectl taint node"
+        "a NoExecute taint evicts pods without regard to PodDisruptionBudgets, so a worker receives it only when it joins with Talos 1.14 or later. Use NoSchedule, or replace the machine"
     )]
-    WorkerTaint,
+    NoExecute,
     #[error(
-        "a patch deletes {0}, but this machine keeps the setting outside that document. Exclude the machine from spec.target"
+        "an earlier release of Ichor held this change. To apply it, change the patch's spec, for example by adding a comment to spec.patch"
+    )]
+    SinceUpgrade(i64),
+    #[error(
+        "a patch deletes {0}, but this machine keeps the setting in its other form. Add the machine's values to the patch, or exclude the machine from spec.target"
     )]
     NotMoved(&'static str),
+    #[error(
+        "deleting it would remove {0}, which no patch may change. Delete single fields instead"
+    )]
+    Protected(String),
+    #[error("it must change together with {0}, which is held")]
+    SameMove(String, HeldReason),
     #[error(
         "the value and the one that it replaces are too large for the TalosMachine status. Change it with talosctl edit machineconfig"
     )]
@@ -50,6 +64,7 @@ impl Held {
             Self::NeedsUpgrade(_) => HeldReason::NeedsUpgrade,
             Self::NeedsFile => HeldReason::NeedsFile,
             Self::NoKey | Self::Lost => HeldReason::KeyUnavailable,
+            Self::SameMove(_, reason) => *reason,
             _ => HeldReason::Unsupported,
         }
     }
@@ -80,8 +95,13 @@ pub(super) fn check(
     {
         return Err(Held::NeedsUpgrade(version));
     }
-    if let Some(kind) = deleted_with_missing_document(planner, entry) {
-        return Err(Held::NotMoved(kind));
+    if let Some(form) = deleted_in_other_form(planner, own) {
+        return Err(Held::NotMoved(form));
+    }
+    let is_protected =
+        |path: &&String| entry.is_container() && risk::refusal(path, false).is_some();
+    if let Some(path) = paths.iter().find(is_protected) {
+        return Err(Held::Protected(crate::title(path, "")));
     }
     // Restoring a value needs no consent. Removing an adopted value is no restoration.
     let patched = own.slot.differing(&own.original, &own.target);
@@ -104,13 +124,9 @@ pub(super) fn check(
         {
             return Err(Held::WorkerLabel);
         }
-        if planner.boot.is_some()
-            && requested()
-                .any(|path| risk::covers("machine.nodeTaints KubeNodeConfig.taints", path))
-        {
-            return Err(Held::WorkerTaint);
-        }
     }
+    node::check_taints(planner, own)?;
+    node::check_earlier_hold(planner, entry)?;
     let layers = planner
         .wanted
         .get(entry)
@@ -161,6 +177,41 @@ pub(super) fn check(
         return Err(Held::NeedsFile);
     }
     Ok(())
+}
+
+/// The deleted section or document, if the deletion would remove the values that the machine has in
+/// the other form. Talos would refuse such a patch.
+fn deleted_in_other_form(planner: &Planner<'_>, own: &Ownership<'_>) -> Option<&'static str> {
+    let entry = own.slot.entry;
+    let Some(component) = Component::of(entry).filter(|component| component.is_divided()) else {
+        return deleted_with_missing_document(planner, entry)
+            .filter(|_| removes_values(planner, own));
+    };
+    let document = component.entry(Form::Document);
+    let had_document = planner
+        .recorded
+        .get(&document)
+        .map_or(planner.config.find(component.kind, "").is_some(), |old| {
+            old.before.is_some()
+        });
+    let (form, name) = if had_document {
+        (Form::Field, component.section)
+    } else {
+        (Form::Document, component.kind)
+    };
+    let is_deleted = !entry.is_document() && component.is_deleted_by(form, planner.wanted);
+    (is_deleted && removes_values(planner, own)).then_some(name)
+}
+
+/// Whether the entry would end up with other values if no patch deleted it.
+fn removes_values(planner: &Planner<'_>, own: &Ownership<'_>) -> bool {
+    let Some((value, _)) = planner.wanted.get(own.slot.entry) else {
+        return false;
+    };
+    let mut layers = codec::layers(value, "");
+    layers.retain(|layer| layer.at.is_some() || layer.value != ABSENT);
+    let kept = own.slot.apply(&own.original, &layers);
+    !kept.is_ok_and(|kept| kept.has_items_of(&own.target))
 }
 
 /// Deleting a document deletes its moved settings, which is wrong if the machine never had it.

@@ -1,15 +1,16 @@
 //! Separates the part of an entry that patches own from the part that belongs to the machine.
 
 use ichor_api::machine::{ConfigurationEntry, EntryState};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::config::{self, Config};
 use crate::entry::moved_into;
+use crate::forms::{Component, Form, image_in};
 use crate::merge::{self, Rules};
 use crate::record::codec::{self, KeyError, Layer};
 use crate::record::owned_value;
 use crate::record::slot::{Content, Slot};
-use crate::risk;
+use crate::{on_record, risk};
 
 /// The values of one entry.
 pub(super) struct Ownership<'s> {
@@ -31,6 +32,12 @@ pub(super) struct Ownership<'s> {
     pub adopted_by: Vec<String>,
     /// Whether a patch that no longer reaches the machine leaves its adopted value behind.
     pub is_released: bool,
+    /// The component image that the entry has, or takes over from the component's other form.
+    image: Option<Value>,
+    /// Whether the entry exists only while patches set it, so that it keeps no image afterwards.
+    is_created: bool,
+    /// The recorded value, if it has been applied.
+    applied: Option<String>,
 }
 
 impl<'s> Ownership<'s> {
@@ -41,7 +48,15 @@ impl<'s> Ownership<'s> {
         config: &Config,
     ) -> Result<Self, KeyError> {
         let actual = slot.read(config);
+        let is_created = is_alternative(slot)
+            && old.map_or(actual.value.is_none(), |old| {
+                old.before.is_none() && old.adopted_by.is_empty()
+            });
+        let applied = old.filter(|old| old.state == EntryState::Applied);
         let mut this = Self {
+            image: image(slot, &actual, is_created, config),
+            is_created,
+            applied: applied.map(|old| old.value.clone()),
             slot,
             now: actual.clone(),
             original: actual.clone(),
@@ -74,10 +89,7 @@ impl<'s> Ownership<'s> {
         // Without its image, a component would fall back to Talos' default version. Only an image
         // that is not verified yet is reverted with its patch.
         let is_verified = old.is_none_or(|old| old.state == EntryState::Applied);
-        // A document that patches created may have replaced the older form, which has its own image.
-        let was_created =
-            slot.entry.is_document() && unadopted.value.is_none() && adopters.is_empty();
-        this.original = if is_verified && !was_created {
+        this.original = if is_verified {
             this.with_image(&this.original)
         } else {
             this.with_current_image(&this.original)
@@ -105,11 +117,51 @@ impl<'s> Ownership<'s> {
         {
             return Ok(self.actual.clone());
         }
-        Ok(if merged.value.is_some() {
-            self.with_current_image(&merged)
+        if merged != self.actual && self.has_merged_selectors(value) {
+            return Ok(self.actual.clone());
+        }
+        Ok(self.completed(merged, value))
+    }
+
+    /// Whether 2a6af6d has applied `value` by its own rules. The machine keeps that result until
+    /// the patches change.
+    fn has_merged_selectors(&self, value: Option<&str>) -> bool {
+        let earlier = Slot {
+            rules: Rules::EqualSelectors,
+            ..self.slot
+        };
+        self.slot.entry.map.starts_with("machine.network")
+            && value.is_some()
+            && value == self.applied.as_deref()
+            && earlier
+                .merged(&self.original, value)
+                .is_ok_and(|merged| merged == self.actual)
+    }
+
+    /// `merged`, the result of the patches' `value`, with the image that it must have.
+    fn completed(&self, merged: Content, value: Option<&str>) -> Content {
+        let Some(content) = merged.get() else {
+            return merged;
+        };
+        let needs_image = || {
+            let layers = value
+                .map(|value| codec::layers(value, ""))
+                .unwrap_or_default();
+            let deletes_image = |layer: &Layer| {
+                merge::is_deletion(&codec::decode(self.slot.entry, &layer.value)["image"])
+            };
+            let is_replaced = layers.iter().any(|layer| layer.value == codec::ABSENT);
+            (self.is_created || is_replaced) && !layers.iter().any(deletes_image)
+        };
+        if self.image.is_some()
+            && content.is_object()
+            && image_in(content).is_none()
+            && needs_image()
+        {
+            self.with_image(&merged)
         } else {
-            merged
-        })
+            self.with_current_image(&merged)
+        }
     }
 
     /// Whether the entry still depends on the merge rules of the first record format.
@@ -133,15 +185,14 @@ impl<'s> Ownership<'s> {
 
     /// `content` with the component image that the machine has.
     fn with_image(&self, content: &Content) -> Content {
-        let steps = risk::image_steps(self.slot.entry);
-        let (Some(steps), Some(actual)) = (steps, self.actual.get()) else {
+        let (Some(steps), Some(image)) = (risk::image_steps(self.slot.entry), &self.image) else {
             return content.clone();
         };
-        let mut value = content.value.clone();
-        // Talos reads an empty image as none.
-        if let Some(image) = config::at(actual, steps).filter(|image| *image != "") {
-            config::insert(value.get_or_insert_default(), steps, image.clone());
+        if content.value.is_none() && (self.is_created || self.actual.value.is_none()) {
+            return content.clone();
         }
+        let mut value = content.value.clone();
+        config::insert(value.get_or_insert_default(), steps, image.clone());
         self.slot.content(value)
     }
 
@@ -202,7 +253,8 @@ impl<'s> Ownership<'s> {
             return true;
         }
         let original = self.rebased(&expected);
-        match self.slot.merged(&original, Some(value)) {
+        let merged = self.slot.merged(&original, Some(value));
+        match merged.map(|merged| self.completed(merged, Some(value))) {
             Ok(merged) if merged.has_items_of(&self.actual) => {
                 (self.original, self.now) = (original, merged);
                 true
@@ -309,4 +361,34 @@ impl<'s> Ownership<'s> {
             self.original = rest;
         }
     }
+}
+
+/// Whether the entry is a document, or a section that stands in for a document that a patch deleted.
+fn is_alternative(slot: Slot<'_>) -> bool {
+    slot.entry.is_document()
+        || Component::of_whole(slot.entry).is_some_and(|(own, _)| {
+            let mut recorded = on_record(slot.store.context.machine).iter();
+            recorded.any(|old| old.map == own.kind && old.before.is_some())
+                || is_deleted(slot, own, Form::Document)
+        })
+}
+
+fn is_deleted(slot: Slot<'_>, component: Component, form: Form) -> bool {
+    let mut patches = slot.store.patches.iter().flat_map(|said| &said.entries);
+    patches.any(|entries| entries.deletes(&component.entry(form)))
+}
+
+fn image(slot: Slot<'_>, actual: &Content, is_created: bool, config: &Config) -> Option<Value> {
+    let steps = risk::image_steps(slot.entry).filter(|_| !slot.entry.is_container())?;
+    let image = match (actual.get(), Component::of_whole(slot.entry)) {
+        // Talos reads an empty image as none.
+        (Some(actual), _) => config::at(actual, steps).filter(|image| *image != ""),
+        (None, Some((own, Form::Document)))
+            if is_created && !is_deleted(slot, own, Form::Field) =>
+        {
+            None
+        }
+        (None, whole) => whole?.0.image(config),
+    };
+    image.cloned()
 }

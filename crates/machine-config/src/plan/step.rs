@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use super::files;
 use super::holds::{self, Held};
+use super::node::{self, NodeChanges};
 use super::ownership::Ownership;
 use crate::config::Config;
 use crate::record::codec::{self, ABSENT, KeyError};
@@ -40,6 +41,13 @@ pub(super) struct Batch {
     restarts: bool,
 }
 
+impl Batch {
+    pub const LIVE: Self = Self {
+        effect: Effect::Live,
+        restarts: false,
+    };
+}
+
 #[derive(Default)]
 pub(super) struct Step {
     pub record: Option<ConfigurationEntry>,
@@ -48,6 +56,7 @@ pub(super) struct Step {
     /// Whether the machine lacks a value that is recorded as sent.
     pub is_missing: bool,
     pub is_released: bool,
+    pub node: NodeChanges,
 }
 
 impl<'p> Planner<'p> {
@@ -76,6 +85,9 @@ impl<'p> Planner<'p> {
         old: Option<&ConfigurationEntry>,
         wanted: Option<&(String, String)>,
     ) -> Result<Step, Held> {
+        if node::is_agent_label(self, entry, old, wanted) {
+            return node::label_step(self, entry, old, wanted);
+        }
         if let Some(record) = old
             .zip(wanted)
             .and_then(|(old, wanted)| self.unchanged(entry, old, wanted))
@@ -106,6 +118,7 @@ impl<'p> Planner<'p> {
             is_missing: old.is_some_and(|old| old.is_open() || old.state == TakenBack)
                 && !own.has_arrived,
             is_released: own.is_released,
+            node: node::changes(self, &own, old),
             ..Step::default()
         };
         let mut previous = old.and_then(|old| old.previous.clone());

@@ -5,6 +5,7 @@ use serde_json::Value;
 
 use super::{Context, Plan, PlanError, Trial, parse, write};
 use crate::config::Config;
+use crate::forms::Component;
 use crate::record::slot::Store;
 use crate::risk::{self, Effect};
 use crate::wanted::is_still_wanted;
@@ -107,7 +108,13 @@ pub fn is_in_between(active: &str, persistent: &str, recorded: &[ConfigurationEn
             .iter()
             .filter(|own| own.boot_id.is_some() || own.is_open())
         {
-            config.set(&Entry::of(own), None);
+            let entry = Entry::of(own);
+            config.set(&entry, None);
+            // The image moves together with the document.
+            let component = Component::of(&entry).filter(|_| entry.is_document());
+            if let Some(image) = component.and_then(Component::image_entry) {
+                config.set(&image, None);
+            }
         }
         Some(config)
     };

@@ -9,6 +9,7 @@ use serde_json::Value;
 use super::codec::{self, ABSENT, KeyError, Layer, LongStrings};
 use super::{is_secret, owned_value};
 use crate::config::{self, Config};
+use crate::forms::{Component, image_in};
 use crate::merge::{self, Rules};
 use crate::risk::{self, Sensitivity};
 use crate::schema::Type;
@@ -263,7 +264,14 @@ impl Slot<'_> {
         let expected = self
             .original(own, actual)
             .and_then(|original| self.merged(&original, owned_value(own)));
-        expected.is_ok_and(|expected| {
+        expected.is_ok_and(|mut expected| {
+            // The image may have been carried over from the component's other form.
+            if Component::of_whole(self.entry).is_some()
+                && let Some(value) = expected.value.as_mut().filter(|v| image_in(v).is_none())
+                && let Some(image) = actual.get().and_then(image_in)
+            {
+                config::insert(value, &["image"], image.clone());
+            }
             let is_replaced = || {
                 own.replaces
                     .iter()

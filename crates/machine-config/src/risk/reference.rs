@@ -63,7 +63,7 @@ fn page() -> Result<String, std::fmt::Error> {
         "\nChanging or removing a kernel module needs a reboot. Before Talos 1.14, so do {}.",
         code(table::REBOOT_BEFORE_1_14)
     )?;
-    out += "\n## Refused\n\nDeleting a section or document that can contain one of these is also refused.\n\n| Paths | Reason |\n|---|---|\n";
+    out += "\n## Refused\n\nDeleting a section or document that contains one of these is also refused. For the arguments, that\ndepends on the machine, which then holds the change.\n\n| Paths | Reason |\n|---|---|\n";
     for (reason, paths) in table::REFUSED {
         writeln!(out, "| {} | {reason} |", code(paths))?;
     }
@@ -109,6 +109,17 @@ fn page() -> Result<String, std::fmt::Error> {
     out += "\n## Settings with two forms\n\n| Field | Since Talos 1.14 |\n|---|---|\n";
     for (path, kind, field) in MOVED {
         writeln!(out, "| `{path}` | `{kind}.{field}` |")?;
+    }
+    out += "\n## Forms that Talos rejects together\n\n| Document | Fields |\n|---|---|\n";
+    for rule in crate::forms::table::RULES {
+        let with = rule.with.map(|field| format!(" with `{field}`"));
+        let fields = code(format!("{} {}", rule.present, rule.nonzero).trim());
+        writeln!(
+            out,
+            "| `{}`{} | {fields} |",
+            rule.document,
+            with.unwrap_or_default()
+        )?;
     }
     Ok(out)
 }

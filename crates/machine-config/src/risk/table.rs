@@ -27,7 +27,7 @@ pub const AT_BOOT: Risk = quiet(Reboot, "");
 pub const RISKS: [(Risk, &str); 15] = [
     (
         quiet(Live, ""),
-        "machine.sysctls machine.sysfs machine.nodeLabels machine.nodeAnnotations machine.nodeTaints \
+        "machine.sysctls machine.sysfs machine.nodeLabels machine.nodeAnnotations \
         machine.certSANs machine.kernel machine.logging machine.registries machine.seccompProfiles \
         machine.udev cluster.adminKubeconfig cluster.allowSchedulingOnControlPlanes \
         cluster.allowSchedulingOnMasters EventSinkConfig ExistingVolumeConfig ExternalVolumeConfig \
@@ -36,7 +36,11 @@ pub const RISKS: [(Risk, &str); 15] = [
         SwapVolumeConfig SysctlConfig SysfsConfig TrustedRootsConfig UdevRulesConfig UserVolumeConfig \
         WatchdogTimerConfig ZswapConfig",
     ),
-    (restarts(Live, ""), "ContainerConfig ExtensionServiceConfig"),
+    // Talos 1.14 copies the taints into the kubelet's configuration.
+    (
+        restarts(Live, ""),
+        "machine.nodeTaints ContainerConfig ExtensionServiceConfig",
+    ),
     (
         quiet(
             Install,

@@ -10,7 +10,7 @@ use super::machine::{Machine, adopting, allowing, inline};
 use crate::Effect::{AtBoot, Live, Tried};
 use crate::{Class, admit, entries, risk, validate};
 
-fn read(path: &str) -> String {
+pub(super) fn read(path: &str) -> String {
     std::fs::read_to_string(format!(
         "{}/../../tests/{path}.yaml",
         env!("CARGO_MANIFEST_DIR")
@@ -149,21 +149,16 @@ fn installation_settings_have_a_note() {
 }
 
 #[test]
-fn a_role_label_is_refused_only_for_workers() {
+fn a_role_label_is_sent_only_to_control_planes() {
     let (text, mut machine) = example("16-control-plane-label");
     let mut spec = super::patch("p", 0, &text).patch.spec;
-    admit(&spec, false).unwrap();
     spec.target.role = Some(MachineRole::Worker);
-    admit(&spec, false).unwrap_err();
-    machine.object.spec.role = MachineRole::Worker;
-    assert_eq!(
-        machine.apply(&[
-            inline("p", &text),
-            inline("q", "machine: {nodeTaints: {a: NoSchedule}}")
-        ]),
-        []
-    );
-    assert_eq!(machine.held(), [HeldReason::Unsupported; 2]);
+    admit(&spec, false).unwrap();
+    assert_eq!(machine.apply(&[inline("p", &text)]), [Live]);
+    let (_, mut worker) = example("16-control-plane-label");
+    worker.object.spec.role = MachineRole::Worker;
+    assert_eq!(worker.apply(&[inline("p", &text)]), []);
+    assert_eq!(worker.states(), [EntryState::Applied]);
 }
 
 #[test]

@@ -85,6 +85,8 @@ pub struct Machine {
     pub record: Vec<ConfigurationEntry>,
     pub held: Vec<HeldChange>,
     pub released: Vec<Entry>,
+    /// What the plans have asked of the Node.
+    pub node: Vec<crate::NodeChanges>,
     boots: usize,
 }
 
@@ -100,6 +102,7 @@ impl Machine {
             record: Vec::new(),
             held: Vec::new(),
             released: Vec::new(),
+            node: Vec::new(),
             boots: 0,
         }
     }
@@ -137,6 +140,8 @@ impl Machine {
             );
             let plan = self.plan(patches).unwrap();
             self.held = plan.held;
+            self.node
+                .extend((!plan.node.is_empty()).then_some(plan.node));
             self.released.extend(plan.released);
             if plan.text.is_none() && plan.entries == self.record {
                 return sent;

@@ -19,7 +19,7 @@ fn refusals_name_every_path_and_no_value() {
         document("NoSuchConfig", "")
             + &document("HostNameConfig", "")
             + &document("LinkConfig", ""),
-        document("KubeletConfig", "$patch: delete") + &document("SideroLinkConfig", ""),
+        document("KubeServiceAccountConfig", "$patch: delete") + &document("SideroLinkConfig", ""),
         document("KubeServiceAccountConfig", "issuer: {privateKey: hunter2}"),
         document("KubeAPIServerConfig", "extraArgs: {etcd-servers: hunter2}"),
     ];

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use ichor_api::machine::EntryState;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_machine_config::{
-    Class, Context, Entry, Said, admit, governing, is_of, on_record, risk_of_replacing, wanted,
+    Class, Context, Entry, Said, admit, forms, governing, is_of, on_record, risk_of_replacing,
+    wanted,
 };
 
 use super::proposed::Input;
@@ -105,14 +106,10 @@ fn check(
         .filter(|machine| proposed.reaches(machine))
         .collect();
     match &proposed.entries {
-        _ if !patch.refusals.is_empty() => {}
+        Ok(_) => {}
+        Err(_) if !patch.refusals.is_empty() => {}
         Err(_) if !has_text => patch.warnings.push("the patch is stored in a Secret. To preview its paths, add the Secret's manifest with -f".to_owned()),
         Err(error) => patch.refusals.push(error.to_string()),
-        Ok(entries) => {
-            if let Some(worker) = reached.iter().find(|machine| !machine.is_control_plane()) {
-                patch.refusals.extend(entries.refusals_for(worker.spec.role).into_iter().map(|(_, error)| error.to_string()));
-            }
-        }
     }
     for name in spec.target.machines.iter().flatten() {
         if !reached
@@ -136,6 +133,7 @@ fn add_changes(report: &mut Report, all: &[Said], replaced: &[Said], machine: &T
             .iter()
             .any(|own| is_of(own, entry) && own.value == value && own.state == EntryState::Applied)
     };
+    let prediction = forms::predict(&wanted, version);
     let files = Entry::new("machine.files", "");
     let changes_files = wanted
         .get(&files)
@@ -153,6 +151,7 @@ fn add_changes(report: &mut Report, all: &[Said], replaced: &[Said], machine: &T
             .filter(|_| reaches)
             .flat_map(|entries| entries.preview(machine.spec.role, version));
         let (mut changes, mut named) = (Vec::new(), BTreeSet::new());
+        let mut new = Vec::new();
         for preview in previews {
             let decisive = governing(&wanted, &preview.entry);
             let replacing = decisive.and_then(|(entry, (value, _))| {
@@ -173,6 +172,7 @@ fn add_changes(report: &mut Report, all: &[Said], replaced: &[Said], machine: &T
                     change.notes.clear();
                 }
                 _ => {
+                    new.push(preview.entry.clone());
                     let guards = preview
                         .guards
                         .iter()
@@ -195,6 +195,7 @@ fn add_changes(report: &mut Report, all: &[Said], replaced: &[Said], machine: &T
             named.extend(decisive.map(|(entry, _)| entry.clone()));
             named.insert(preview.entry);
         }
+        add_conflicts(patch, &prediction, &new, machine);
         let old = replaced
             .iter()
             .find(|old| name_of(&old.patch.metadata) == patch.name && old.reaches(machine));
@@ -222,6 +223,43 @@ fn add_changes(report: &mut Report, all: &[Said], replaced: &[Said], machine: &T
         }
         if reaches || !changes.is_empty() {
             patch.add(name_of(&machine.metadata), changes);
+        }
+    }
+}
+
+/// Reports the forms that Talos rejects together, if one of the `new` entries is involved.
+fn add_conflicts(
+    patch: &mut Patch,
+    prediction: &forms::Prediction,
+    new: &[Entry],
+    machine: &TalosMachine,
+) {
+    let is_new = |part: &Entry| new.iter().any(|entry| entry.overlaps(part));
+    let add = |list: &mut Vec<String>, text| list.extend((!list.contains(&text)).then_some(text));
+    for conflict in &prediction.certain {
+        if is_new(&conflict.document) || is_new(&conflict.other) {
+            add(&mut patch.refusals, conflict.to_string());
+        }
+    }
+    let earlier = prediction
+        .if_generated_earlier
+        .iter()
+        .map(|c| (&c.document, &c.other));
+    let now = prediction
+        .if_generated_now
+        .iter()
+        .map(|c| (&c.other, &c.document));
+    for (set, generated) in earlier.chain(now) {
+        // Talos has accepted this form on the machine before.
+        let is_accepted = on_record(machine)
+            .iter()
+            .any(|own| own.state == EntryState::Applied && Entry::of(own).overlaps(set));
+        if is_new(set) && !is_accepted && patch.refusals.is_empty() {
+            let (set, generated) = (set.title(), generated.title());
+            let text = format!(
+                "Talos rejects {set} on a machine whose configuration has {generated}. For such a machine, also remove {generated} with $patch: delete"
+            );
+            add(&mut patch.warnings, text);
         }
     }
 }

@@ -11,7 +11,8 @@ use super::{
     until, until_not_applied, until_unpatched,
 };
 use crate::api::items;
-use crate::world::Topology::{AllPurpose, Single};
+use crate::scenarios::scenario;
+use crate::world::Topology::{AllPurpose, Dedicated, Single};
 use crate::world::World;
 
 const ETCD: &str = "cluster: {etcd: {extraArgs: {log-outputs: /var/log/BOOT_etcd.log}}}";
@@ -195,5 +196,17 @@ fn workers_that_reboot_together_are_all_staged_first() {
         until_unlocked(world).await;
         until(world, "proxy", "Applied").await;
         assert_eq!(rebooted(world), workers);
+    });
+}
+
+#[test]
+fn a_pending_reboot_of_one_machine_applies_its_change_while_an_upgrade_is_due() {
+    scenario(Dedicated, async |world| {
+        let rollout = crate::scenarios::closed_window();
+        world.edit_cluster(json!({"rollout": rollout, "talos": {"version": "v1.14.2"}}));
+        create(world, "env", "worker-1", "machine: {env: {BOOT_A: b}}");
+        until(world, "env", "RebootPending").await;
+        world.types("kubectl ichor reboot --pending -w").await;
+        assert!(world.booted_config("worker-1").contains("BOOT_A"));
     });
 }

@@ -77,6 +77,10 @@ fn patch_is_not_applied_until_the_machines_have_lost_a_dropped_value() {
             ["cp-1", "cp-2", "cp-3"].map(|name| has(name, "user.kept")),
             [true, false, false]
         );
+
+        world.edit(PATCH, "two", json!({"spec": {"patch": "machine: {}"}}));
+        applied(world, "two").await;
+        assert!(!has("cp-1", "user.kept"));
     });
 }
 

@@ -243,7 +243,7 @@ fn guarded_and_too_recent_changes_wait_without_blocking_others() {
 
 #[test]
 fn a_pause_holds_only_trials_which_then_keep_the_worker_limit_and_zones() {
-    on_cluster(Single, 4, V1_14, async |world| {
+    on_cluster(Single, 4, V1_13, async |world| {
         let workers = ["worker-1", "worker-2", "worker-3", "worker-4"];
         let history = History::record(world, MACHINE).await;
         world.edit_cluster(json!({"workers": {"maxUnavailable": 2}, "rollout": {"paused": true}}));

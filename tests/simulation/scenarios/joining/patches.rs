@@ -5,7 +5,7 @@ use ichor_tests::secrets::MARK;
 use serde_json::{Value, json};
 
 use crate::api::items;
-use crate::api::resources::{MACHINE, PATCH};
+use crate::api::resources::{MACHINE, NODE, PATCH};
 use crate::cases::procedures::remove;
 use crate::scenarios::steps::{
     condition, delete, healthy, manifest, put_secret, unlocked, with_workers,
@@ -146,5 +146,81 @@ fn an_installation_setting_can_be_removed_from_a_machine_with_the_clusters_insta
         assert_eq!(has(), [true, true]);
         unpatch(world, "install").await;
         assert_eq!(has(), [false, true]);
+    });
+}
+
+#[test]
+fn labels_and_taints_of_workers_survive_a_replacement() {
+    with_workers(async |world| {
+        const ROLE: &str = "node-role.kubernetes.io/worker";
+        let has_both = |name: &str| {
+            let node = world.object(NODE, name).unwrap();
+            let taint = json!([{"key": "batch", "value": "yes", "effect": "PreferNoSchedule"}]);
+            node["metadata"]["labels"][ROLE] == "" && node["spec"]["taints"] == taint
+        };
+        world.edit(
+            NODE,
+            "worker-1",
+            json!({"metadata": {"labels": {ROLE: ""}}}),
+        );
+        let patch = json!({
+            "apiVersion": "v1alpha1", "kind": "KubeNodeConfig",
+            "labels": {ROLE: ""}, "taints": {"batch": "yes:PreferNoSchedule"},
+        });
+        apply(world, "role", json!({"patch": patch.to_string()})).await;
+        assert!(has_both("worker-1") && has_both(WORKER));
+
+        wipe(world).await;
+        rejoin(world);
+        healthy(world, WORKER).await;
+        world
+            .until(10, "the Node is labeled", || has_both(WORKER))
+            .await;
+        assert!(!world.machine(WORKER).config().contains(ROLE));
+
+        unpatch(world, "role").await;
+        for (name, keeps_label) in [("worker-1", true), (WORKER, false)] {
+            let node = world.object(NODE, name).unwrap();
+            assert_eq!(node["metadata"]["labels"][ROLE] == "", keeps_label);
+            assert!(items(&node["spec"]["taints"]).is_empty());
+        }
+    });
+}
+
+#[test]
+fn a_new_machine_joins_with_its_own_address_and_never_with_that_of_another() {
+    with_workers(async |world| {
+        let link = |address: &str| {
+            format!(
+                "---\n{{apiVersion: v1alpha1, kind: LinkConfig, name: eth0, addresses: [{{address: {address}/24}}]}}\n"
+            )
+        };
+        let create = |name: &str, address| {
+            world.create(
+                PATCH,
+                name,
+                json!({"target": {"machines": [name]}, "patch": link(address)}),
+            );
+        };
+        create("worker-1", "192.0.2.11");
+        reports(world, "worker-1", "Applied").await;
+        let shared = world.machine(WORKER).config();
+        wipe(world).await;
+        create(WORKER, "192.0.2.14");
+        let store =
+            |text: &str| put_secret(world, "configuration", "configuration", "worker.yaml", text);
+        store(&(shared.clone() + &link("192.0.2.11")));
+        let sent = world.calls("ApplyConfiguration").len();
+        rejoin(world);
+        let is_refused = || {
+            let machine = world.object(MACHINE, WORKER).unwrap();
+            machine.json().contains("192.0.2.11 belongs to worker-1")
+        };
+        world.until(10, "the join is refused", is_refused).await;
+
+        store(&shared);
+        reports(world, WORKER, "Applied").await;
+        assert!(world.machine(WORKER).config().contains("192.0.2.14/24"));
+        assert_eq!(world.calls("ApplyConfiguration")[sent..], [WORKER]);
     });
 }

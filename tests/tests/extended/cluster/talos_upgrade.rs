@@ -162,6 +162,7 @@ fn a_single_node_upgrades_with_allow_downtime() {
         cluster.system_pods_ready().await.unwrap();
         agents(cluster).await;
         run(cluster, "kubectl ichor why; kubectl ichor doctor").await;
+        super::forms::moves_the_kubelet_to_its_document(cluster).await;
     });
 }
 

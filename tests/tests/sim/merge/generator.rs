@@ -147,6 +147,11 @@ impl Generator {
                             key @ "vlanId" => item[key] = number.into(),
                             key @ "deviceSelector" => {
                                 item[key] = json!({"driver": format!("d{number}")});
+                                if number == 1 {
+                                    // Talos never merges such items, so each must be unique.
+                                    item[key]["physical"] = true.into();
+                                    item["mtu"] = self.next().into();
+                                }
                             }
                             key => item[key] = format!("k{number}").into(),
                         }
