@@ -29,11 +29,7 @@ pub async fn judge(judge: &Judge, request: &Request) -> Result<Admitted, Refusal
     let changes = |differs: fn(&TalosConfigPatch, &TalosConfigPatch) -> bool| {
         old.as_ref().is_none_or(|old| differs(old, &new))
     };
-    if changes(|old, new| {
-        old.spec.patch != new.spec.patch
-            || old.spec.allow != new.spec.allow
-            || old.spec.target.role != new.spec.target.role
-    }) {
+    if changes(|old, new| old.spec.patch != new.spec.patch || old.spec.allow != new.spec.allow) {
         content(judge, request, &new).await?;
     }
     let retargeted = old

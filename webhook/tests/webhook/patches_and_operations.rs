@@ -149,19 +149,13 @@ async fn component_images_are_refused_only_while_the_cluster_sets_the_version() 
 }
 
 #[tokio::test]
-async fn retargeting_checks_the_patch_for_its_new_role() {
+async fn a_label_that_a_workers_kubelet_cannot_set_is_admitted() {
     let api = FakeApi::demo();
     let mut old = saying("machine: {nodeLabels: {node-role.kubernetes.io/storage: ''}}");
     old["spec"]["target"] = json!({"role": "controlplane"});
     assert_allowed("control planes", &create(&api, PATCH, EVE, &old).await);
-    let mut new = old.clone();
-    new["spec"]["target"] = json!({"role": "worker"});
-    assert_refused(
-        "workers",
-        &update(&api, PATCH, &old, &new).await,
-        403,
-        &["[rule: patch]"],
-    );
+    old["spec"]["target"] = json!({"role": "worker"});
+    assert_allowed("workers", &create(&api, PATCH, EVE, &old).await);
 }
 
 #[tokio::test]

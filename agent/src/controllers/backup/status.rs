@@ -129,8 +129,10 @@ pub(super) async fn record(
         let Some(cluster) =
             current.filter(|c| c.spec.backup.is_some() && c.spec.backup == used.spec.backup)
         else {
-            let status = after(used, outcome, time::now()).unwrap_or_default();
-            report_destination(ctx, used, &status).await;
+            if matches!(outcome, Outcome::Taken { .. }) {
+                let status = after(used, outcome, time::now()).unwrap_or_default();
+                report_destination(ctx, used, &status).await;
+            }
             return Ok(());
         };
         match update(ctx, &cluster, outcome).await {
