@@ -56,8 +56,9 @@ impl Snapshot {
             Box::pin(reader.list(&session.namespace, Some(&of_cluster))),
             Box::pin(lock(session, name)),
         );
+        let cluster = cluster?.inspect(|cluster| session.check_agent(cluster));
         Ok(Self {
-            cluster: cluster?,
+            cluster,
             machines: machines?,
             operations: match operations {
                 Err(error) if error.is_forbidden() || error.is_undefined() => Vec::new(),
@@ -199,15 +200,21 @@ pub async fn plan_in(
             "the current health of the machines: the agent has not reported{lasting}"
         ));
     }
-    if let Some(hold) = groups.first().and_then(trouble::restore_hold)
+    let restored = groups.first().and_then(trouble::restore_hold);
+    let restored = restored.map(|hold| (BlockedReason::Restored, hold.on.message));
+    let untrusted = cluster
+        .as_ref()
+        .and_then(|cluster| cluster.untrusted_etcd());
+    let untrusted = untrusted.map(|why| (BlockedReason::MultipleEtcdClusters, why.to_owned()));
+    if let Some((reason, message)) = restored.or(untrusted)
         && governed
         && touched
     {
-        let check = PlanCheck::own(RESTORED, ichor_rules::Verdict::Wait, hold.on.message);
+        let check = PlanCheck::own(RESTORED, ichor_rules::Verdict::Wait, message);
         checks.insert(
             0,
             PlanCheck {
-                reason: Some(BlockedReason::Restored),
+                reason: Some(reason),
                 ..check
             },
         );
