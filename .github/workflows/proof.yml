@@ -20,6 +20,8 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
+          # The tests build the previous release from its commit.
+          fetch-depth: 0
       - run: rustup toolchain install
       - uses: Swatinem/rust-cache@c19371144df3bb44fab255c43d04cbc2ab54d1c4 # v2.9.1
         with:
@@ -28,7 +30,7 @@ jobs:
       - uses: actions/cache@27d5ce7f107fe9357f9df03efb73ab90386fccae # v5.0.5
         with:
           path: ~/.cache/ichor
-          key: proof-programs-${{ matrix.tiers }}-${{ hashFiles('tests/go/**') }}
+          key: proof-programs-${{ matrix.tiers }}-${{ hashFiles('tests/go/**', 'tests/releases/*/schemas.json') }}
       - run: sudo apt-get update && sudo apt-get install --yes age redis-server zstd
       - name: Install micromamba, which fetches Garage, and Kubernetes for the real cluster
         if: contains(matrix.tiers, 'cluster-test') || contains(matrix.tiers, 'extended')

@@ -4,6 +4,10 @@
 //! `tests/releases`, and starts a new agent on them.
 
 mod fixture;
+mod previous;
+mod stored_files;
+mod stored_work;
+mod version_skew;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -16,6 +20,7 @@ use ichor_tests::bed::objects::{CLUSTER, NAMESPACE};
 use ichor_tests::proxy::faults::{Fault, Matcher};
 use ichor_tests::secrets::MARK;
 use ichor_tests::shared::SharedBed;
+use ichor_tests::sim::Node;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -140,7 +145,7 @@ fn every_fixture_is_valid_under_the_schema_of_its_release() {
             let mut objects = Vec::new();
             for file in directory(release)
                 .iter()
-                .filter(|file| !file.ends_with("schemas.json"))
+                .filter(|file| file.is_file() && !file.ends_with("schemas.json"))
             {
                 for mut old in fixture::read(file, &[]) {
                     let kind = old["kind"].as_str().unwrap().to_owned();
@@ -405,6 +410,54 @@ fn a_change_that_b68d1e0_staged_takes_effect_and_can_be_reverted() {
         reboot("revert").await;
         until_unpatched(stage, name).await;
         assert!(!is_active());
+    });
+}
+
+/// The exception that the upgrade guide documents: only the canary keeps the change.
+#[test]
+#[ignore = "make proof: reboots every control plane"]
+fn a_change_that_b68d1e0_staged_everywhere_is_withdrawn_until_the_canary_has_booted() {
+    static BED: SharedBed = SharedBed::new(previous::current);
+    BED.run(async |bed| {
+        let stage = &Stage::unrestored(bed).await;
+        let text = "cluster: {etcd: {extraArgs: {snapshot-count: \"20000\"}}}";
+        let spec = json!({"target": {"role": "controlplane"}, "patch": text});
+        create(stage, &[object("TalosConfigPatch", "etcd", spec)], &[]).await;
+        let having = |config: fn(&Node) -> String| {
+            let names = stage.voters.iter().map(String::as_str);
+            let has_it = |name: &&str| config(stage.machine_of(name)).contains("snapshot-count");
+            names.filter(has_it).collect::<Vec<_>>()
+        };
+        let until_one_has_it = async || {
+            let one = async || match having(Node::config)[..] {
+                [one] => Ok(one),
+                ref all => Err(format!("{all:?}")),
+            };
+            stage.wait("one machine to have the change", one).await
+        };
+        until_one_has_it().await;
+        stage.until_unlocked().await;
+        bed.agents().unwrap().kill(None).await.unwrap();
+        for name in &stage.voters {
+            let node = stage.machine_of(name);
+            let staged = "\n    etcd:\n        extraArgs: {snapshot-count: \"20000\"}\n";
+            node.reconfigure(node.active_config().replace("\n    etcd:\n", staged), ApplyMode::Staged);
+            let boot = [("${cpA.bootID}".to_owned(), node.now().boot_id)];
+            let old = fixture::read(&fixture::releases().join("b68d1e0/staged.json"), &boot);
+            let status = json!({"status": {"configuration": old[1]["status"]["configuration"], "pendingBootChanges": null}});
+            kubectl(stage, &["patch", "tm", name, "--subresource=status", "--type=merge", "-p", &status.to_string()]).await;
+        }
+        assert_eq!(having(Node::config), stage.voters);
+
+        upgrade(stage).await;
+        until_one_has_it().await;
+        stage.until_unlocked().await;
+        assert_eq!((having(Node::active_config), stage.calls_of("Reboot").len()), (vec![], 0));
+        patches::until(stage, "etcd", "RebootPending").await;
+        let diff = stage.kubectl(&["ichor", "config", "diff"]).await;
+        assert!(stage.voters.iter().all(|name| diff.stdout.contains(name)), "{diff:?}");
+        kubectl(stage, &["ichor", "reboot", "--pending", "-w"]).await;
+        assert_eq!(having(Node::active_config), stage.voters);
     });
 }
 

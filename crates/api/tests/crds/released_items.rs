@@ -1,19 +1,26 @@
-//! The public items of `ichor-api` in 2bda4db and b68d1e0. If one disappears, this module fails to
-//! compile. Add the items of each new release, and never delete a line.
+//! The public items of `ichor-api` in 2bda4db, b68d1e0 and 2a6af6d. If one disappears, this module
+//! fails to compile. Add the items of each new release, and never delete a line.
 //!
 //! b68d1e0 dropped `conditions::PAUSED` and `MachineReadyReason::Removing`, which no agent set.
 
-use ichor_api::{cluster, common, conditions, config_patch, machine, names, operation, target};
+use ichor_api::{
+    backup, cluster, common, conditions, config_patch, config_record, installation, kubernetes,
+    machine, names, operation, restore, rollout, target, upgrade,
+};
 
 #[allow(unused_imports, deprecated, reason = "the import is the check")]
 mod items {
+    use ichor_api::backup::{LISTED as _, SPOOL_VOLUME as _};
     use ichor_api::common::{MESSAGE, NOTE, find_condition, one_line, set_condition};
     use ichor_api::conditions::StandstillReason;
     use ichor_api::config_patch::PATCH_LIMIT;
+    use ichor_api::config_record::RECORD_VERSION as _;
     use ichor_api::crd::all;
     use ichor_api::names::{
         CONSENT_ANNOTATIONS, OVERRIDE_ANNOTATIONS, format_etcd_id, lease_name, parse_etcd_id,
     };
+    use ichor_api::rollout::natural_order as _;
+    use ichor_api::upgrade::VERSION_PATTERN as _;
     use ichor_api::{
         Condition, ConditionStatus, MachineRole, SecretReference, TalosCluster, TalosClusterSpec,
         TalosClusterStatus, TalosConfigPatch, TalosConfigPatchSpec, TalosConfigPatchStatus,
@@ -99,6 +106,58 @@ const _: () = {
         target::SelectorRequirement: key operator values;
         target::MachineSelector: match_labels match_expressions;
         target::MachineTarget: role machines selector;
+        backup::BackupSpec: schedule time_zone s3 recipients keep;
+        backup::S3Bucket: endpoint region bucket prefix virtual_hosted_style ca
+            credentials_secret_ref;
+        backup::BackupRecord: key taken_at trigger size database_size revision machine;
+        backup::BackupStatus: location recipients_hash due_at verified;
+        cluster::KubernetesSpec: version;
+        cluster::TalosSpec: version;
+        cluster::TalosClusterSpec: backup rollout upgrades;
+        cluster::RemovalRecord: operation;
+        cluster::CanceledRollout: operation uid canceled_at done remaining;
+        cluster::RolloutHold: operation cause token;
+        cluster::TalosClusterStatus: restore_detection backup canceled_rollouts rollout_hold
+            upgrade;
+        config_patch::TalosConfigPatchSpec: adopt allow;
+        config_record::HeldChange: map key value patch reason message;
+        installation::Installation: image resolved_image previous_image state message rollback
+            operation_uid boot_id log_cursor unmet_conditions reported;
+        kubernetes::KubernetesProgress: step from unapplied_manifests;
+        kubernetes::UnappliedManifest: object reason;
+        machine::MachineIdentity: reset_by;
+        machine::RemovalStatus: blocked_since;
+        machine::TalosMachineStatus: pending_boot_changes held_changes boot_failure
+            overwritten_configuration platform powers_off_after_reset api_server_version
+            previous_talos_version installer rejoin_check reset installation;
+        machine::RejoinCheck: token passed message;
+        machine::ConfigurationEntry: previous version adopted_by saved legacy_merge preexisting;
+        machine::PreviousValue: value patch superseded;
+        machine::BootChange: map key value;
+        machine::BootFailure: changes boot_id cause operation reverted;
+        machine::ResetRequest: operation requested_by;
+        operation::NodeOperation: mode;
+        operation::RebootOperation: mode;
+        operation::UpgradeOperation: talos kubernetes;
+        operation::OperationMachine: reason skipped blocked_since workloads retried;
+        operation::OperationAdmission: machine_uid requested_by;
+        operation::TalosOperationStatus: blocked_since backup notice admission kubernetes;
+        restore::RestoreDetection: raft_index boots hold held;
+        restore::RecordedBoot: machine boot_id;
+        restore::HeldWork: kind name;
+        rollout::RolloutSpec: paused delay allow_downtime windows health_checks;
+        rollout::MaintenanceWindow: schedule duration time_zone;
+        rollout::HealthCheck: api_version kind namespace name selector expression;
+        rollout::EvictedWorkload: namespace kind name ready;
+        upgrade::UpgradesSpec: via backup installers;
+        upgrade::Via: talos kubernetes;
+        upgrade::InstallerChoice: target repository;
+        upgrade::InstallerFacts: boot_id schematic factory secure_boot extensions configured_image
+            installed_image endangered_kernel_args staged_configuration etcd_storage_version;
+        upgrade::UpgradeStatus: talos_version kubernetes_version due operation hold reverted
+            history;
+        upgrade::UpgradeHold: reason message targets machines token;
+        upgrade::UpgradeRecord: operation uid component to requested_at finished_at outcome;
     }
     variants_and_methods! {
         cluster::Schedulable: True False Auto;
@@ -131,43 +190,99 @@ const _: () = {
         target::SelectorOperator: In NotIn Exists DoesNotExist;
         target::MachineSelector: matches;
         target::MachineTarget: includes;
+        backup::BackupTrigger: Scheduled Manual Upgrade;
+        backup::BackupStatus: is_overdue;
+        cluster::TalosCluster: backup_status last_backup backup_prefix restore_detection
+            restore_hold rollout max_unavailable is_local target_version via installers
+            installer_for requires_upgrade_backup manages_versions target_id upgrade_status
+            upgrade_hold up_to_date upgrade_is_due;
+        conditions::IntentStep: leaves_etcd is_removal;
+        config_record::HeldReason: Guarded NeedsUpgrade NeedsFile KeyUnavailable Unsupported;
+        installation::InstallationState: Installing Installed Unconfirmed Failed Booted FellBack;
+        installation::Installation: is_pending rollback_image;
+        machine::TalosMachine: installation pending_installation reset pending_boot_changes
+            boot_failure rejoin_check intent unready_control_plane installer_facts;
+        operation::TalosOperation: is_rollout installs_talos kubernetes_target kubernetes_step
+            is_automatic skips upgrade_request planned_for is_superseded;
+        kubernetes::KubernetesStep: Preflight ApiServer Controllers Kubelet Manifests;
+        kubernetes::UnappliedReason: ArgoCd Flux Helm OtherInventory UserManifest Deleted Obsolete;
+        kubernetes::KubernetesReason: blocks;
+        machine::Intent: call;
+        machine::TalosMachineStatus: set_talos_version;
+        operation::RebootMode: Default PowerCycle;
+        operation::SnapshotLocation: is_empty;
+        restore::HeldWorkKind: Removal Operation Join Configuration Upgrade;
+        rollout::RolloutSpec: delay;
+        rollout::HealthCheck: group_version;
+        upgrade::BackupPolicy: Required Skip;
+        upgrade::Component: Talos Kubernetes key ALL;
+        upgrade::UpgradeOutcome: Complete Failed Canceled Superseded;
+        conditions::UpgradeReason: needs_action;
     }
 };
 
 #[test]
 fn released_reasons_keep_their_names() {
     macro_rules! reasons {
-        ($($type:ident: $($reason:ident)+;)+) => { $(
-            for (reason, name) in [$((conditions::$type::$reason, stringify!($reason))),+] {
+        ($($type:ty: $($reason:ident)+;)+) => { $(
+            for (reason, name) in [$((<$type>::$reason, stringify!($reason))),+] {
                 assert_eq!(reason.as_str(), name);
-                assert_eq!(conditions::$type::parse(name), Some(reason));
-                assert!(conditions::$type::ALL.contains(&reason));
+                assert_eq!(<$type>::parse(name), Some(reason));
+                assert!(<$type>::ALL.contains(&reason));
             }
         )+ };
     }
     reasons! {
-        RemovalStep: Lock Check Drain LeaveEtcd Reset Confirm Finish;
-        BlockedReason: ClusterLockHeld ClusterTransitioning LastControlPlane QuorumWouldBreak
+        conditions::RemovalStep: Lock Check Drain LeaveEtcd Reset Confirm Finish;
+        conditions::BlockedReason: ClusterLockHeld ClusterTransitioning LastControlPlane QuorumWouldBreak
             BelowDeclaredCount EtcdUnhealthy EtcdUnreachable QuorumLost LearnerPresent OtherMayLeave
             UnknownMember LastWorker LocalData DrainFailed Yielded LeaveFailed ResetFailed
             OutcomeUnknown IdentityMismatch Reinstalled DuplicateMachine NoHardwareUUID RoleMismatch
             NodeUnknown CredentialsInvalid NodeUnreachable ReadsTooSlow NoPartitions Rejoining
             Rejoined AwaitingWipe SkipResetNeeded Held ClusterMissing ClusterReplaced;
-        NotJoinedReason: NeverVoter MemberGone NameTaken NotSeen;
-        JoiningReason: Sending Starting CatchingUp ClusterLockHeld FingerprintChanged
+        conditions::NotJoinedReason: NeverVoter MemberGone NameTaken NotSeen;
+        conditions::JoiningReason: Sending Starting CatchingUp ClusterLockHeld FingerprintChanged
             IdentityMismatch NoConfiguration NameTaken EtcdUnhealthy Refused TakesLong
             OutcomeUnknown;
-        ConfigurationReason: Applied RebootPending Conflict Waiting Sending Refused NotWell;
-        MachineReadyReason: Healthy NotApproved Rejected NodeUnreachable NodeNotReady Maintenance
+        conditions::ConfigurationReason: Applied RebootPending Conflict Waiting Sending Refused NotWell;
+        conditions::MachineReadyReason: Healthy NotApproved Rejected NodeUnreachable NodeNotReady Maintenance
             IdentityMismatch DuplicateMachine NoHardwareUUID RoleMismatch DuplicateAddress
             CredentialsInvalid EtcdUnhealthy ClusterMissing ClusterReplaced;
-        TransitioningReason: EvenControlPlaneCount EvenVoterCount LearnerPresent
+        conditions::TransitioningReason: EvenControlPlaneCount EvenVoterCount LearnerPresent
             StableControlPlaneCount;
-        PatchReason: Applied Pending RebootPending Conflict Refused Unusable;
-        ClusterReason: AllHealthy UnknownMember AbandonedRemoval DuplicateCluster EtcdUnhealthy
+        conditions::PatchReason: Applied Pending RebootPending Conflict Refused Unusable;
+        conditions::ClusterReason: AllHealthy UnknownMember AbandonedRemoval DuplicateCluster EtcdUnhealthy
             EtcdUnreachable QuorumLost CredentialsInvalid OwnCluster KubernetesUnreachable Held
             TearingDown NoMachines NotWipedSeenAgain;
-        RecordedReason: NotActedOn;
+        conditions::RecordedReason: NotActedOn;
+        conditions::RolloutReason: RolloutPaused WindowClosed HealthCheckFailed HealthCheckForbidden
+            StorageRecovering StorageUnknown WorkloadsNotReady Delay MaxUnavailable BackingUp
+            BackupUnavailable;
+        conditions::UpgradeReason: VersionsMatch Upgrading UpgradeWaiting UpgradeStalled
+            UpgradeCanceled MachineSkipped RolledBack ExplicitUpgrade Restored MachineUnknown
+            UnknownVersion UnsupportedPair MinorSkipped Downgrade EtcdDowngrade NotUpgradable
+            InstallerUnknown InstallerMismatch KernelArgsEndangered ConfigurationStaged
+            BackupRequired;
+        conditions::BackupReason: Verified PruneFailed NoBackup BackingUp BackupNotConfigured
+            BackupCredentialsInvalid BucketUnavailable UploadFailed SnapshotFailed DatabaseDamaged
+            SpoolUnavailable ReadBackFailed BackupTimedOut;
+        conditions::RestoredReason: RaftIndexDecreased AllControlPlanesRebooted
+            ControlPlanesUnreachable Acknowledged;
+        conditions::SchedulableReason: AcceptsPods Cordoned Tainted;
+        conditions::BlockedReason: Restored CannotRejoin;
+        conditions::JoiningReason: Restored;
+        conditions::ConfigurationReason: NeedsUpgrade NeedsFile Reverted;
+        conditions::NodeReadyReason: KubeletReady KubeletNotReady;
+        conditions::ControlPlaneReason: StaticPodsReady StaticPodNotReady StaticPodsUnknown;
+        conditions::PatchReason: NotActedOn;
+        conditions::LegacyRulesReason: TalosRules UnchangedSinceUpgrade;
+        conditions::IntentStep: LeaveEtcd RemoveMember Reset Join Configure RevertTrial Reboot
+            Shutdown PinImages Install UpgradeKubernetes Unknown;
+        installation::InstallReason: PullingInstaller InstallerUnavailable Installing InstallFailed
+            InstallUnconfirmed UpgradePending FallbackBoot NoPreviousImage;
+        kubernetes::KubernetesReason: PreflightFailed RemovedFeatureInUse PullingImages
+            ImageUnavailable ConfigurationInProgress UpgradingComponent ComponentNotReady
+            DowntimeNotAllowed ApplyingManifests ManifestFailed;
     }
 }
 
@@ -221,6 +336,31 @@ fn released_condition_types_annotations_and_labels_keep_their_names() {
         (names::RESUME, "ichor.maesh.dev/resume"),
         (names::SKIP_RESET, "ichor.maesh.dev/skip-reset"),
         (names::VERSION, "v1alpha1"),
+        (conditions::NODE_READY, "NodeReady"),
+        (conditions::CONTROL_PLANE_READY, "ControlPlaneReady"),
+        (conditions::RESTORED, "Restored"),
+        (conditions::UP_TO_DATE, "UpToDate"),
+        (conditions::LEGACY_RULES, "LegacyRules"),
+        (conditions::SCHEDULABLE, "Schedulable"),
+        (conditions::BACKED_UP, "BackedUp"),
+        (names::RESUME_ROLLOUT, "ichor.maesh.dev/resume-rollout"),
+        (names::RESUME_UPGRADE, "ichor.maesh.dev/resume-upgrade"),
+        (names::PAUSE, "ichor.maesh.dev/pause"),
+        (names::SKIP, "ichor.maesh.dev/skip"),
+        (
+            names::SKIP_STORAGE_WAIT,
+            "ichor.maesh.dev/skip-storage-wait",
+        ),
+        (names::AUTOMATIC, "ichor.maesh.dev/automatic"),
+        (names::CHECK_REJOIN, "ichor.maesh.dev/check-rejoin"),
+        (
+            names::AGGREGATE_TO_HEALTH_CHECKS,
+            "ichor.maesh.dev/aggregate-to-health-checks",
+        ),
+        (
+            names::OVERRIDE_RECEIPT,
+            "the Ichor agent received this override",
+        ),
     ] {
         assert_eq!(current, released);
     }

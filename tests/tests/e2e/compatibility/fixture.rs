@@ -3,31 +3,66 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use ichor_api::names;
+use ichor_api::{TalosOperation, names};
 use ichor_tests::bed::objects::{CLUSTER, NAMESPACE};
 use jiff::Timestamp;
-use kube::api::{ApiResource, DynamicObject, GroupVersionKind, PostParams};
+use kube::api::{ApiResource, DynamicObject, GroupVersionKind, ListParams, PostParams};
 use kube::{Api, ResourceExt as _};
 use regex::Regex;
 use serde_json::{Value, json};
 
+use super::previous::RELEASE;
 use crate::common::{SOON, Stage};
 
 pub fn releases() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("releases")
 }
 
+/// Whether the tests write the previous release's fixtures before they load them.
+pub fn is_capturing() -> bool {
+    std::env::var_os("ICHOR_CAPTURE").is_some()
+}
+
+fn with_values(text: String, values: &[(String, String)]) -> String {
+    values.iter().fold(text, |text, (placeholder, value)| {
+        text.replace(placeholder, value)
+    })
+}
+
+fn with_placeholders(text: String, values: &[(String, String)]) -> String {
+    // One value can be a prefix of another.
+    let mut values = values.to_vec();
+    values.sort_by_key(|(_, value)| std::cmp::Reverse(value.len()));
+    values.iter().fold(text, |text, (placeholder, value)| {
+        text.replace(value, placeholder)
+    })
+}
+
+/// Reads a file of the previous release. `own` is the same file of this run, for the capture.
+pub fn load_file(name: &str, own: &Path, values: &[(String, String)]) -> Vec<u8> {
+    let path = releases().join(RELEASE).join(name);
+    let convert =
+        |from: &Path, text: fn(String, &[(String, String)]) -> String| match String::from_utf8(
+            fs::read(from).unwrap(),
+        ) {
+            Ok(content) if !content.contains('\0') => text(content, values).into_bytes(),
+            _ => fs::read(from).unwrap(),
+        };
+    if is_capturing() {
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(&path, convert(own, with_placeholders)).unwrap();
+    }
+    convert(&path, with_values)
+}
+
 /// Reads a fixture. Its timestamps become the current time, so that no request has expired.
 pub fn read(path: &Path, values: &[(String, String)]) -> Vec<Value> {
     let now = Timestamp::now();
-    let mut text = fs::read_to_string(path).unwrap();
-    text = text
+    let text = fs::read_to_string(path)
+        .unwrap()
         .replace("${NOW}", &format!("{now:.0}"))
         .replace("${NOW_MICROS}", &format!("{now:.6}"));
-    for (placeholder, value) in values {
-        text = text.replace(placeholder, value);
-    }
-    serde_json::from_str(&text).unwrap()
+    serde_json::from_str(&with_values(text, values)).unwrap()
 }
 
 fn api(stage: &Stage, kind: &str) -> Api<DynamicObject> {
@@ -50,6 +85,18 @@ async fn values(stage: &Stage) -> Vec<(String, String)> {
         ("cluster.uid".to_owned(), stage.cluster().await.uid()),
         ("lease.uid".to_owned(), lease.and_then(|lease| lease.uid())),
     ];
+    let operations: Api<TalosOperation> = Api::namespaced(stage.admin.clone(), NAMESPACE);
+    if let [only] = &operations.list(&ListParams::default()).await.unwrap().items[..] {
+        let generated = only
+            .metadata
+            .generate_name
+            .as_ref()
+            .map(|_| only.name_any());
+        all.extend([
+            ("operation.uid".to_owned(), only.uid()),
+            ("operation.name".to_owned(), generated),
+        ]);
+    }
     let [a, b, c] = stage.voters.each_ref().map(String::as_str);
     let machines = [
         ("cpA", a),
@@ -65,14 +112,18 @@ async fn values(stage: &Stage) -> Vec<(String, String)> {
             .status
             .as_ref()
             .and_then(|status| status.intent.clone());
-        let boot = intent.map_or(Some(stage.machine_of(name).now().boot_id), |intent| {
-            intent.boot_id
-        });
+        let boot = intent.and_then(|intent| intent.boot_id);
+        let boot = boot.unwrap_or_else(|| stage.machine_of(name).now().boot_id);
+        let cursor = machine
+            .installation()
+            .map(|record| record.log_cursor.clone());
+        let cursor = cursor.filter(|cursor| !cursor.is_empty());
         let fields = [
             ("name", Some(name.to_owned())),
             ("uid", machine.uid()),
             ("address", Some(machine.spec.address)),
-            ("bootID", boot),
+            ("bootID", Some(boot)),
+            ("logCursor", cursor),
             ("hardwareUUID", identity.hardware_uuid),
             ("nodeID", identity.node_id),
             ("nodeUID", identity.node_uid),
@@ -89,11 +140,9 @@ async fn values(stage: &Stage) -> Vec<(String, String)> {
 pub async fn load(stage: &Stage, release: &str, scenario: &str, objects: &[(&str, &str)]) {
     stage.bed.agents().unwrap().kill(None).await.unwrap();
     let values = values(stage).await;
-    let file = format!("{scenario}.json");
-    let mut path = releases().join(release).join(&file);
-    if let Some(directory) = std::env::var_os("ICHOR_CAPTURE") {
-        path = Path::new(&directory).join(file);
-        fs::write(&path, capture(stage, objects, values.clone()).await).unwrap();
+    let path = releases().join(release).join(format!("{scenario}.json"));
+    if is_capturing() && release == RELEASE {
+        fs::write(&path, capture(stage, objects, &values).await).unwrap();
     }
     let fixture = read(&path, &values);
     assert_eq!(fixture.len(), objects.len());
@@ -133,11 +182,7 @@ async fn store(api: &Api<DynamicObject>, old: &Value) -> kube::Result<DynamicObj
     api.replace_status(&name, &params, &object).await
 }
 
-async fn capture(
-    stage: &Stage,
-    objects: &[(&str, &str)],
-    mut values: Vec<(String, String)>,
-) -> String {
+async fn capture(stage: &Stage, objects: &[(&str, &str)], values: &[(String, String)]) -> String {
     let mut all = Vec::new();
     for (kind, name) in objects {
         let mut object = json!(api(stage, kind).get(name).await.unwrap());
@@ -146,14 +191,13 @@ async fn capture(
             .as_object_mut()
             .unwrap()
             .retain(|key, _| kept.contains(&key.as_str()));
+        // A higher index than the new bed's would be evidence of a restore.
+        if let Some(index) = object.pointer_mut("/status/restoreDetection/raftIndex") {
+            *index = json!(1);
+        }
         all.push(object);
     }
-    let mut text = serde_json::to_string_pretty(&all).unwrap() + "\n";
-    // One address can be a prefix of another.
-    values.sort_by_key(|(_, value)| std::cmp::Reverse(value.len()));
-    for (placeholder, value) in values {
-        text = text.replace(&value, &placeholder);
-    }
+    let mut text = with_placeholders(serde_json::to_string_pretty(&all).unwrap() + "\n", values);
     for (fraction, placeholder) in [("", "$${NOW}"), (r"\.[0-9]+", "$${NOW_MICROS}")] {
         let time = Regex::new(&format!("[0-9-]{{10}}T[0-9:]{{8}}{fraction}Z")).unwrap();
         text = time.replace_all(&text, placeholder).into_owned();
