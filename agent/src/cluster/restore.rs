@@ -17,7 +17,7 @@ use ichor_api::common::find_condition;
 use ichor_api::conditions::{BlockedReason, RESTORED};
 use ichor_k8s::reader::ReadError;
 
-pub(crate) use self::decide::{Assessment, note_discarded, update};
+pub(crate) use self::decide::{Assessment, is_left_behind, note_discarded, update};
 pub(crate) use self::evidence::assess;
 use crate::runtime::context::Context;
 

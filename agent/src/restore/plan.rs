@@ -89,6 +89,10 @@ pub(super) async fn prepare(args: &RestoreArgs, config: &TalosConfig) -> Result<
         .flat_map(|copy| &copy.contents.members);
     let mut offline = members::absent(&survey, stored);
     members::find_in_maintenance(&mut offline).await;
+    // Replacement hardware may wait at the address of a machine that is declared offline.
+    for peer in &mut offline {
+        peer.in_maintenance &= !args.offline.iter().any(|name| peer.matches(name));
+    }
     members::account(&survey, &offline, &args.offline)?;
     let bumped_revision = bump::target(&source.summary, Timestamp::now()).filter(|_| !args.no_bump);
     let mut plan = Plan {

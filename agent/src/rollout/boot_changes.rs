@@ -4,9 +4,9 @@
 use ichor_api::cluster::Reboots as Policy;
 use ichor_api::conditions::{ConfigurationReason as Reason, READY};
 use ichor_api::machine::ConfigurationEntry;
-use ichor_api::operation::{OperationAdmission, 
-    MachineReference, NodeAction, NodeOperation, OperationPhase, RebootOperation,
-    TalosOperationSpec,
+use ichor_api::operation::{
+    MachineReference, NodeAction, NodeOperation, OperationAdmission, OperationPhase,
+    RebootOperation, TalosOperationSpec,
 };
 use ichor_api::rollout::natural_order;
 use ichor_api::target::MachineTarget;
@@ -270,7 +270,10 @@ pub(crate) async fn request_revert(
     // The annotation `automatic` would make the revert wait for a maintenance window.
     write(&ctx.client, &stored, |status| {
         let admission = || OperationAdmission::by(names::AUTOMATIC_USER);
-        status.admission.get_or_insert_with(admission);
+        // Somebody else can create an operation with this name.
+        if stored.upgrade_request().is_none() && stored.spec.node == operation.spec.node {
+            status.admission.get_or_insert_with(admission);
+        }
     })
     .await?;
     write(&ctx.client, machine, |status| {

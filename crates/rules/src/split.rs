@@ -23,7 +23,10 @@ impl Voter {
     fn is_peer_of(&self, other: &Self) -> bool {
         let lists = |a: &Self, b: &Self| Some(a.members.as_ref()?.contains(&b.leader));
         let evidence = [lists(self, other), lists(other, self)];
+        // Statuses that were read during a handover can name a leader that has left since.
+        let knows = |a: &Self, b: &Self| a.members.as_ref().is_some_and(|ids| ids.contains(&b.id));
         self.leader == other.leader
+            || (knows(self, other) && knows(other, self))
             || (evidence.contains(&Some(true)) && !evidence.contains(&Some(false)))
     }
 
@@ -165,6 +168,7 @@ mod tests {
             "1,1:123 2,2:123 3,2",
             "1,1:1234 2,1:123 3,1:123 4,1:1234",
             "1,1:12 2,1:12 3,1",
+            "- 2,1:23 3,2:23",
         ] {
             assert_eq!(split(machines, &[]), "one", "{machines}");
         }

@@ -8,7 +8,7 @@ use ichor_api::restore::{HeldWork, RecordedBoot, RestoreDetection};
 use ichor_api::{ConditionStatus, TalosCluster, TalosClusterStatus, TalosMachine, names};
 use ichor_rules::etcd::Members;
 use ichor_rules::owners::member_id_of;
-use ichor_rules::split::Split;
+use ichor_rules::split::{Split, is_discarded};
 use ichor_text::shell::Command;
 use kube::ResourceExt as _;
 
@@ -167,12 +167,27 @@ pub(crate) fn note_discarded(
     record.discarded_cluster_machines = split.map_or(&[][..], Split::discarded).to_vec();
     let Some(members) = members else { return };
     if is_held {
+        if is_left_behind(record, members) {
+            return;
+        }
         let recorded: BTreeSet<u64> = machines.iter().filter_map(member_id_of).collect();
         record.discarded_members = recorded.into_iter().map(names::format_etcd_id).collect();
     }
     let is_gone =
         |id: &String| names::parse_etcd_id(id).is_some_and(|id| members.by_id(id).is_none());
     record.discarded_members.retain(is_gone);
+}
+
+/// Whether `members` are those that a possible restore has left behind, acknowledged or not.
+pub(crate) fn is_left_behind(record: &RestoreDetection, members: &Members) -> bool {
+    let discarded = record.discarded_members.iter();
+    let discarded = discarded
+        .filter_map(|id| names::parse_etcd_id(id))
+        .collect();
+    is_discarded(
+        members.all.iter().map(|member| member.listed.id),
+        &discarded,
+    )
 }
 
 /// The record after `evidence`. Values that could not be read are kept.

@@ -192,6 +192,25 @@ fn members_count_as_discarded_only_after_an_acknowledged_restore() {
     assert_eq!(discarded_with(cluster, 1), [0; 0], "removed, not discarded");
     reconcile(cluster, seen("x--", Some(3)), IDLE);
     assert_eq!(discarded_with(cluster, 1), [0; 0], "not acknowledged");
+    // The old cluster returns while the restored one is unreachable.
+    let old = [1, 2, 3].map(|id| ichor_rules::etcd::ListedMember {
+        id,
+        name: id.to_string(),
+        peer_urls: Vec::new(),
+        learner: false,
+    });
+    let reports = BTreeMap::<_, Result<_, String>>::new();
+    let old = Members::assess(&old, &BTreeMap::new(), &reports);
+    note_discarded(
+        cluster.status.as_mut().unwrap(),
+        &[1, 2, 3].map(machine),
+        Some(&old),
+        None,
+    );
+    assert!(super::is_left_behind(
+        cluster.restore_detection().unwrap(),
+        &old
+    ));
     acknowledge(cluster);
     reconcile(cluster, seen("x--", Some(4)), IDLE);
     assert_eq!(discarded_with(cluster, 1), [2, 3]);

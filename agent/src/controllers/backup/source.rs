@@ -18,6 +18,7 @@ use tokio_stream::StreamExt as _;
 
 use super::failure::Failure;
 use crate::cluster::etcd::{self, History, Observation};
+use crate::cluster::restore::is_left_behind;
 use crate::runtime::context::Context;
 
 /// How long a snapshot may stall.
@@ -74,6 +75,15 @@ pub(super) async fn candidates(
         .filter(|s| s.trusted().is_empty())
     {
         return Err(Failure::NoSource(vec![split.to_string()]));
+    }
+    let held = cluster
+        .restore_detection()
+        .filter(|record| record.hold.is_some());
+    if let Some((record, members)) = held.zip(observation.members())
+        && is_left_behind(record, members)
+    {
+        let cause = "only the etcd cluster from before a possible restore responds. Power off its machines, or resume the cluster";
+        return Err(Failure::NoSource(vec![cause.to_owned()]));
     }
     let probes: Vec<_> = probes
         .into_iter()

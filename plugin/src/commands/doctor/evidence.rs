@@ -7,7 +7,6 @@ use k8s_openapi::api::core::v1::{Node, Pod, Secret};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::{Api, ObjectMeta};
 use serde::Deserialize;
-use serde::de::IgnoredAny;
 
 use crate::error::Request;
 use crate::resources::{self, OPERATIONS, PATCHES, namespace_of};
@@ -18,7 +17,7 @@ use crate::view::reachability::is_cut_off;
 #[derive(Deserialize)]
 struct Object {
     metadata: ObjectMeta,
-    status: Option<BTreeMap<String, IgnoredAny>>,
+    status: Option<BTreeMap<String, serde_json::Value>>,
 }
 
 pub(super) async fn gather(
