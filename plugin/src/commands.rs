@@ -4,6 +4,7 @@ pub mod approve;
 pub mod backup;
 pub mod completion;
 pub mod config;
+mod config_files;
 pub mod doctor;
 pub mod drain;
 pub mod history;

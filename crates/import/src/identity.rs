@@ -3,7 +3,7 @@
 use ichor_api::MachineRole;
 
 use crate::project::{Project, ROLES, Scope};
-use crate::tree::{Node, Tree as _, identity, take};
+use crate::tree::{Node, Tree as _, identity, is_header, take};
 
 /// The kind of a document, and a path in it. An empty path stands for the whole document.
 const KEYS: [(&str, &str); 19] = [
@@ -72,7 +72,6 @@ pub fn leave_out(
 
 /// Whether a document has more than its header.
 pub fn has_settings(document: &Node) -> bool {
-    let is_header = |key: &str| ["apiVersion", "kind", "name", "version"].contains(&key);
     document.members().iter().any(|(key, _)| !is_header(key))
 }
 

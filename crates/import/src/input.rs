@@ -26,7 +26,7 @@ pub fn read(
     stdin: &mut Stdin<'_>,
 ) -> Result<(), Error> {
     if let Some(path) = options.rendered {
-        return rendered::read(project, path, stdin).map_err(in_file(path));
+        return rendered::read(project, path, options.bases, stdin).map_err(in_file(path));
     }
     if let Some(directory) = options.against {
         project.configurations =
@@ -110,7 +110,7 @@ fn read_file(
     let result = if omni::is_template(&first) {
         omni::read(project, folder, documents)
     } else if topf::is_config(&first) {
-        topf::read(project, folder, first)
+        topf::read(project, folder, &first)
     } else {
         for path in talhelper::ENV_FILES.map(|name| folder.join(name)) {
             if options.env_files.is_empty() && path.exists() {

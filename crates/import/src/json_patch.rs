@@ -1,7 +1,10 @@
 //! Converts the RFC 6902 operations whose result does not depend on the machine's configuration.
 
+use ichor_api::MachineRole;
+
+use crate::defaults::Defaults;
 use crate::problem::Problem;
-use crate::tree::{Node, Tree as _, map, quoted};
+use crate::tree::{Node, Tree as _, deletion};
 
 /// Adds `operation` to the strategic merge patch `patch`. `earlier` holds the documents of the
 /// patches that the same machines receive first.
@@ -23,7 +26,7 @@ pub fn convert(operation: &Node, patch: &mut Node, earlier: &[&Node]) -> Result<
             "a list index can select a different item on each machine",
         ));
     }
-    let deletion = map([("$patch", &quoted("delete"))]);
+    let deletion = deletion();
     let value = match (operation.at("op").string(), operation.get("value")) {
         ("remove", _) if !appends => &deletion,
         ("add" | "replace", Some(value)) => value,
@@ -58,5 +61,9 @@ pub fn convert(operation: &Node, patch: &mut Node, earlier: &[&Node]) -> Result<
     } else {
         value.clone()
     };
+    if replaces && !value.is_blank() {
+        // Talos accepts these operations only for a configuration with one document.
+        Defaults::of(&[], MachineRole::ControlPlane)?.replace(&keys, target);
+    }
     Ok(())
 }

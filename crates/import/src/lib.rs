@@ -5,12 +5,14 @@
 //! checks. [`render()`] turns manifests back into configurations.
 //! The crate reads files and runs `sops`, but writes nothing and uses no cluster.
 
+mod defaults;
 mod files;
 mod identity;
 mod input;
 mod json_patch;
 mod manifests;
 mod naming;
+mod objects;
 mod omni;
 mod placeholders;
 mod problem;
@@ -31,6 +33,7 @@ use ichor_api::MachineRole;
 use serde_json::Value;
 
 use crate::manifests::Imported;
+pub use crate::objects::{InvalidObject, decode, decode_patch};
 use crate::problem::Problem;
 use crate::project::Project;
 pub use crate::render::{RenderError, Rendered, render};
@@ -51,6 +54,8 @@ pub struct Options<'a> {
     pub files: &'a [PathBuf],
     /// Complete machine configurations, to import instead of files: a directory, a file or `-`.
     pub rendered: Option<&'a Path>,
+    /// Whether to derive [`Manifests::bases`] from the rendered configurations.
+    pub bases: bool,
     /// The name of the TalosCluster. Defaults to the name in the input.
     pub cluster: Option<&'a str>,
     /// The role that plain patch files target.
@@ -125,6 +130,9 @@ pub struct Manifests {
     pub secrets: Vec<Value>,
     /// The TalosConfigPatches.
     pub patches: Vec<Value>,
+    /// For each role, a complete configuration without any machine's own settings. It contains the
+    /// cluster's keys.
+    pub bases: Vec<(MachineRole, String)>,
     /// How many machine configurations the patches were checked against, if that was requested.
     pub checked: Option<usize>,
 }
@@ -196,7 +204,7 @@ impl Conversion<'_> {
         if !project.omitted.is_empty() && !options.partial {
             return Err(Error::Partial);
         }
-        if patches.is_empty() {
+        if patches.is_empty() && project.bases.is_empty() {
             return Err(Error::Empty);
         }
         if patches.iter().any(|patch| patch.priority > MAX_PRIORITY) {
@@ -217,6 +225,7 @@ impl Conversion<'_> {
                 .map(|patch| patch.manifest(&cluster))
                 .collect(),
             checked: reference.map(|_| project.configurations.len()),
+            bases: project.bases,
             cluster,
         })
     }

@@ -200,18 +200,6 @@ fn split(
     entries: &Entries,
     role: MachineRole,
 ) -> Vec<(bool, String)> {
-    let mut entries = entries.clone();
-    for (refused, error) in entries.refusals_for(role) {
-        if project.has_workers {
-            project.omit(&source.origin, error);
-        } else {
-            project.warnings.insert(format!(
-                "{}: left out for future workers: {error}.",
-                source.origin
-            ));
-        }
-        entries.retain(|entry| *entry != refused);
-    }
     let text_of = |keep: &dyn Fn(&Entry) -> bool| {
         let mut part = entries.clone();
         part.retain(keep);

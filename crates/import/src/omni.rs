@@ -105,7 +105,9 @@ pub fn read(
                     inline(patch.at("inline").clone()),
                 );
             } else {
-                let content = project.read(&folder.join(file));
+                // Omni documents these paths as relative to the working directory.
+                let beside = folder.join(file);
+                let content = project.read(if beside.exists() { &beside } else { file });
                 project.add(&name, file.display(), scope.clone(), content);
             }
         }

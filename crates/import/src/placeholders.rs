@@ -5,7 +5,6 @@ use ichor_machine_config::yaml;
 
 use crate::problem::Problem;
 use crate::project::{Project, Source};
-use crate::template::has_vals_reference;
 use crate::tree::{Node, Tree as _};
 
 /// The URL schemes with which secret managers refer to a value.
@@ -44,7 +43,16 @@ enum Placeholder {
     EmbeddedReference,
 }
 
-fn has_reference(text: &str) -> bool {
+/// Whether `text` refers to a secret store, as in `ref+vault://path`.
+pub fn has_vals_reference(text: &str) -> bool {
+    text.split("ref+").skip(1).any(|rest| {
+        rest.trim_start_matches(char::is_alphanumeric)
+            .starts_with("://")
+    })
+}
+
+/// Whether `text` is encrypted or refers to a secret manager.
+pub fn has_reference(text: &str) -> bool {
     let has_scheme = text.match_indices("://").any(|(at, _)| {
         let mut words = text[..at].rsplit(|c: char| !c.is_ascii_alphanumeric());
         words.next().is_some_and(|word| SCHEMES.contains(&word))
@@ -90,14 +98,25 @@ fn find(node: &Node, path: &str, found: &mut Vec<(String, Placeholder)>) {
     }
 }
 
-/// Reports the placeholders in `documents`, which set the entry `title`. Returns whether it can be imported.
-pub fn check(project: &mut Project<'_>, source: &Source, title: &str, documents: &[Node]) -> bool {
+fn find_all(documents: &[Node]) -> Vec<(String, Placeholder)> {
     let mut found = Vec::new();
     for document in documents {
         find(document, document.at("kind").string(), &mut found);
     }
+    found
+}
+
+/// The path of the first value that is encrypted or refers to a secret manager.
+pub fn first_reference(documents: &[Node]) -> Option<String> {
+    find_all(documents)
+        .into_iter()
+        .find_map(|(path, kind)| (kind == Placeholder::Reference).then_some(path))
+}
+
+/// Reports the placeholders in `documents`, which set the entry `title`. Returns whether it can be imported.
+pub fn check(project: &mut Project<'_>, source: &Source, title: &str, documents: &[Node]) -> bool {
     let mut is_usable = true;
-    for (path, placeholder) in found {
+    for (path, placeholder) in find_all(documents) {
         let place = format!("{}: {path}", source.origin);
         let verdict = match (placeholder, source.unreplaced) {
             (Placeholder::Reference, _) => Err(Problem::Reference),

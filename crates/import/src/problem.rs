@@ -40,6 +40,10 @@ pub enum Problem {
     Expected(&'static str),
     #[error("{0}: {1}")]
     InFile(String, Box<Problem>),
+    #[error(
+        "the base would have both {0} and {1}, which Talos rejects, because machines of one role use different forms. To derive the base, import only machines that use the same form"
+    )]
+    MixedForms(String, String),
     #[error("unknown field")]
     UnknownField,
     #[error("{0}. Rewrite the operation as a strategic merge patch")]

@@ -89,14 +89,14 @@ pub struct Project<'a> {
     pub unreplaced: Unreplaced,
     /// The machine configurations of `--against`.
     pub configurations: Vec<Configuration>,
+    /// The base configuration of each role, if they were requested.
+    pub bases: Vec<(MachineRole, String)>,
     pub cluster: Option<String>,
     pub sources: Vec<Source>,
     /// The machines that the input lists.
     pub hosts: BTreeSet<String>,
     /// The names of the files of `--rendered` that do not name their node.
     pub file_hosts: BTreeSet<String>,
-    /// False if the input lists all machines, and none is a worker.
-    pub has_workers: bool,
     /// What could not be imported, with the reason. This makes the import partial.
     pub omitted: BTreeSet<String>,
     /// Whether a firewall rule may be among the omissions.
@@ -113,11 +113,11 @@ impl<'a> Project<'a> {
             variables: Variables::new(env.clone()),
             unreplaced: Unreplaced::Warn,
             configurations: Vec::new(),
+            bases: Vec::new(),
             cluster: None,
             sources: Vec::new(),
             hosts: BTreeSet::new(),
             file_hosts: BTreeSet::new(),
-            has_workers: true,
             omitted: BTreeSet::new(),
             may_lack_rules: false,
             unmanaged: BTreeMap::new(),

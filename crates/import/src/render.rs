@@ -10,11 +10,13 @@ use base64::engine::general_purpose::STANDARD;
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, names::GROUP};
 use ichor_machine_config::patch_text::PatchError;
 use ichor_machine_config::{
-    Context, PlanError, Said, guarded_paths, merge_all, secrets, title, validate, wanted, yaml,
+    Context, PlanError, Said, guarded_paths, is_of, merge_all, secrets, title, validate, wanted,
+    yaml,
 };
 use ichor_upgrade::Version;
 use serde_json::Value;
 
+use crate::objects::{self, InvalidObject, decode, decode_patch};
 use crate::problem::Problem;
 use crate::verify::InMemory;
 use crate::{Env, files, identity};
@@ -32,14 +34,16 @@ pub struct Rendered {
     pub configurations: BTreeMap<String, String>,
     /// The TalosConfigPatches that target none of these machines.
     pub unused: BTreeSet<String>,
+    /// The TalosMachines and labels that are left out, because only the agent can set them.
+    pub node_labels: BTreeSet<(String, String)>,
 }
 
 /// Why nothing was rendered. No message quotes a value, but names may contain unprintable characters.
 #[derive(Debug, thiserror::Error)]
 pub enum RenderError {
     /// A manifest does not have the form of its kind.
-    #[error("{0} is invalid. To see why: kubectl apply --dry-run=server -f FILE")]
-    Invalid(String),
+    #[error(transparent)]
+    Invalid(#[from] InvalidObject),
     /// The manifests repeat an object.
     #[error("{0} is defined twice")]
     Duplicate(String),
@@ -104,7 +108,7 @@ type Result<T> = std::result::Result<T, RenderError>;
 /// The directory `base` has the files of the join Secret: `MACHINE.yaml`, or else `ROLE.yaml`.
 pub fn render(objects: &[Value], base: &Path, env: &Env) -> Result<Rendered> {
     check_kinds(objects)?;
-    let clusters: Vec<TalosCluster> = of_kind(objects, "TalosCluster", serde_json::from_value)?;
+    let clusters: Vec<TalosCluster> = of_kind(objects, "TalosCluster", decode)?;
     let [cluster] = clusters.as_slice() else {
         return Err(RenderError::Cluster);
     };
@@ -128,14 +132,13 @@ pub fn render(objects: &[Value], base: &Path, env: &Env) -> Result<Rendered> {
     )?;
     let objects = in_namespace(objects, namespace);
     let is_own = |name: &String| cluster.metadata.name.as_ref() == Some(name);
-    let patches =
-        of_kind::<TalosConfigPatch>(&objects, "TalosConfigPatch", serde_json::from_value)?
-            .into_iter()
-            .map(|patch| read_patch(patch, &objects))
-            .collect::<Result<Vec<_>>>()?;
+    let patches = of_kind(&objects, "TalosConfigPatch", decode_patch)?
+        .into_iter()
+        .map(|patch| read_patch(patch, &objects))
+        .collect::<Result<Vec<_>>>()?;
     let mut unused: Vec<&Said> = patches.iter().collect();
-    let mut all = BTreeMap::new();
-    for machine in of_kind::<TalosMachine>(&objects, "TalosMachine", serde_json::from_value)? {
+    let (mut all, mut node_labels) = (BTreeMap::new(), BTreeSet::new());
+    for machine in of_kind::<TalosMachine>(&objects, "TalosMachine", decode)? {
         if !is_own(&machine.spec.cluster_ref.name) || machine.spec.rejected {
             continue;
         }
@@ -149,7 +152,8 @@ pub fn render(objects: &[Value], base: &Path, env: &Env) -> Result<Rendered> {
         };
         unused.retain(|said| !said.reaches(&machine));
         let text = read_base(base, &name, &machine, env)?;
-        let text = merge(text, &name, &machine, &patches, &talos)?;
+        let (text, labels) = merge(text, &name, &machine, &patches, &talos)?;
+        node_labels.extend(labels.into_iter().map(|label| (name.clone(), label)));
         let text = versions::set(text, machine.spec.role, &kubernetes, &installer.image)
             .ok_or_else(|| RenderError::Uneditable(name.clone()))?;
         validate(&text, &talos.to_string())
@@ -161,6 +165,7 @@ pub fn render(objects: &[Value], base: &Path, env: &Env) -> Result<Rendered> {
     }
     Ok(Rendered {
         configurations: all,
+        node_labels,
         unused: unused
             .iter()
             .filter_map(|said| said.patch.metadata.name.clone())
@@ -178,8 +183,7 @@ fn check_kinds(objects: &[Value]) -> Result<()> {
         let api_version = object["apiVersion"].as_str().unwrap_or_default();
         let kind = object["kind"].as_str().unwrap_or_default();
         if api_version.split('/').next() == Some(GROUP) && !KINDS.contains(&kind) {
-            let title = format!("{kind} {}", name_of(object));
-            return Err(RenderError::UnknownKind(title.trim().to_owned()));
+            return Err(RenderError::UnknownKind(objects::title(object)));
         }
     }
     Ok(())
@@ -220,42 +224,22 @@ fn in_namespace(objects: &[Value], namespace: Option<&str>) -> Vec<Value> {
 fn of_kind<T>(
     objects: &[Value],
     kind: &str,
-    decode: fn(Value) -> serde_json::Result<T>,
+    decode: fn(&Value) -> std::result::Result<T, InvalidObject>,
 ) -> Result<Vec<T>> {
     let (mut all, mut names) = (Vec::new(), Vec::new());
     for object in objects.iter().filter(|object| object["kind"] == kind) {
         let name = name_of(object);
-        let title = format!("{kind} {name}");
         if names.contains(&name) {
-            return Err(RenderError::Duplicate(title));
+            return Err(RenderError::Duplicate(objects::title(object)));
         }
         names.push(name);
-        // A machine's name becomes a file name.
-        let is_name = name.starts_with(|c: char| c.is_ascii_alphanumeric())
-            && name
-                .chars()
-                .all(|c| c.is_ascii_alphanumeric() || "-.".contains(c));
-        all.push(
-            decode(object.clone())
-                .ok()
-                .filter(|_| is_name)
-                .ok_or(RenderError::Invalid(title))?,
-        );
+        all.push(decode(object)?);
     }
     Ok(all)
 }
 
 fn read_patch(mut patch: TalosConfigPatch, objects: &[Value]) -> Result<Said> {
     let name = patch.metadata.name.clone().unwrap_or_default();
-    let target = &patch.spec.target;
-    let targets = [
-        target.role.is_some(),
-        target.machines.is_some(),
-        target.selector.is_some(),
-    ];
-    if targets.iter().filter(|is_set| **is_set).count() != 1 {
-        return Err(RenderError::Invalid(format!("TalosConfigPatch {name}")));
-    }
     // Guards protect running machines, and a base is not one.
     patch.spec.allow = guarded_paths().map(str::to_owned).collect();
     let said = match &patch.spec.patch_from {
@@ -303,27 +287,35 @@ fn read_base(directory: &Path, name: &str, machine: &TalosMachine, env: &Env) ->
     checked.map_err(|problem| RenderError::Base(path, Box::new(problem)))
 }
 
+/// The merged configuration, and the labels that it lacks because a kubelet may not set them.
 fn merge(
     base: String,
     name: &str,
     machine: &TalosMachine,
     patches: &[Said],
     talos: &Version,
-) -> Result<String> {
+) -> Result<(String, Vec<String>)> {
     let talos = talos.to_string();
     let context = Context {
         talos_version: Some(&talos),
         seal: Some(&InMemory),
         ..Context::new(patches, machine)
     };
-    let plan = merge_all(&context, &[], &wanted(patches, machine), &base)
+    let wanted = wanted(patches, machine);
+    let plan = merge_all(&context, &[], &wanted, &base)
         .map_err(|error| RenderError::Merge(name.to_owned(), error))?;
+    let labels = wanted.keys().filter(|entry| {
+        entry.map == "machine.nodeLabels"
+            && !entry.key.is_empty()
+            && !plan.entries.iter().any(|own| is_of(own, entry))
+    });
+    let labels = labels.map(|entry| entry.key.clone()).collect();
     match plan.held.into_iter().next() {
         Some(held) => Err(RenderError::Held {
             machine: name.to_owned(),
             setting: title(&held.map, &held.key),
             cause: held.message,
         }),
-        None => Ok(plan.text.unwrap_or(base)),
+        None => Ok((plan.text.unwrap_or(base), labels)),
     }
 }

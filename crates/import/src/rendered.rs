@@ -1,6 +1,6 @@
 //! Implements `--rendered`: divides complete machine configurations into shared, role and host patches.
 
-mod defaults;
+mod base;
 mod load;
 
 use std::collections::BTreeMap;
@@ -10,10 +10,11 @@ use ichor_api::MachineRole;
 use ichor_api::config_patch::PATCH_LIMIT;
 use ichor_machine_config::{Class, Entry, Sensitivity, patch, risk, yaml};
 
+use crate::defaults::Defaults;
 use crate::manifests::KUBERNETES_IMAGES;
 use crate::problem::Problem;
 use crate::project::{Project, ROLES, Scope};
-use crate::tree::{Node, Tree as _, identity, map, take};
+use crate::tree::{Node, Tree as _, identity, is_header, map, take};
 use crate::verify::Configuration;
 use crate::{Stdin, identity as keys};
 
@@ -30,6 +31,14 @@ const INSTALLERS: [(&str, &str); 2] = [
     ("UnattendedInstallConfig", "installer.image"),
 ];
 
+/// Arguments of Kubernetes components that identify a machine.
+const INDIVIDUAL_ARGUMENTS: [&str; 4] = [
+    "advertise-address",
+    "hostname-override",
+    "node-ip",
+    "provider-id",
+];
+
 /// One entry of a machine, as a patch that sets nothing else.
 #[derive(PartialEq)]
 struct Setting {
@@ -43,7 +52,12 @@ struct Machine {
     settings: Vec<Setting>,
 }
 
-pub fn read(project: &mut Project<'_>, path: &Path, stdin: &mut Stdin<'_>) -> Result<(), Problem> {
+pub fn read(
+    project: &mut Project<'_>,
+    path: &Path,
+    with_bases: bool,
+    stdin: &mut Stdin<'_>,
+) -> Result<(), Problem> {
     let configurations = load::load(project, path, stdin)?;
     let mut machines = Vec::new();
     for configuration in &configurations {
@@ -67,6 +81,17 @@ pub fn read(project: &mut Project<'_>, path: &Path, stdin: &mut Stdin<'_>) -> Re
             role: configuration.role,
             settings: settings(project, configuration, &documents),
         });
+    }
+    for role in ROLES.into_iter().filter(|_| with_bases) {
+        let mut all = machines.iter().zip(&configurations);
+        if let Some((machine, configuration)) = all.find(|(machine, _)| machine.role == role) {
+            let own = machine
+                .settings
+                .iter()
+                .filter(|setting| matches!(scope(setting, machine, &machines), Scope::Hosts(..)));
+            let text = base::derive(configuration, &own.collect::<Vec<_>>())?;
+            project.bases.push((role, text));
+        }
     }
     project.configurations = configurations;
     let mut groups = vec![("all", Scope::Shared, Vec::new())];
@@ -118,6 +143,19 @@ fn without_generated(
 ) -> Result<Vec<Node>, Problem> {
     let original = &configuration.documents;
     let mut documents = original.clone();
+    let defaults = Defaults::of(original, configuration.role)?;
+    if configuration.is_complete() {
+        for path in defaults.add_deletions(&mut documents) {
+            project.warnings.insert(format!(
+                "{path} does not start with the items that Talos generates, which no patch can delete. To leave them out of new machines, add --base-dir DIR."
+            ));
+        }
+    } else {
+        project.warnings.insert(format!(
+            "{} has no machine.ca, so it may be a patch. Its import deletes none of Talos' defaults.",
+            configuration.stem
+        ));
+    }
     let endpoint = find(
         original,
         "cluster.controlPlane.endpoint",
@@ -147,8 +185,7 @@ fn without_generated(
     for word in texts.flat_map(random_words) {
         project.variables.mark_whole(word, Sensitivity::Possible);
     }
-    defaults::subtract(&mut documents)?;
-    defaults::add_deletions(&mut documents, configuration);
+    defaults.subtract(&mut documents);
     Ok(documents)
 }
 
@@ -192,7 +229,12 @@ fn settings(
             project.leave_with(&image, KUBERNETES_IMAGES);
         }
         let entries = entries.without_images(None);
-        for entry in entries.keys() {
+        // The deletion of a document includes the settings that are entries of their own.
+        let is_deleted = piece.get("$patch").is_some();
+        for entry in entries
+            .keys()
+            .filter(|entry| !is_deleted || entry.is_document())
+        {
             let mut one = entries.clone();
             one.retain(|other| other == entry);
             match patch(&one, configuration.role) {
@@ -255,7 +297,7 @@ fn scope(setting: &Setting, machine: &Machine, machines: &[Machine]) -> Scope {
     let peers = || machines.iter().filter(|other| other.role == machine.role);
     if peers().count() < machines.len() && machines.iter().all(has) {
         Scope::Shared
-    } else if peers().all(has) && (peers().count() > 1 || !may_be_individual(&setting.entry)) {
+    } else if peers().all(has) && (peers().count() > 1 || !may_be_individual(setting)) {
         Scope::Role(machine.role)
     } else {
         Scope::host(machine.role, &machine.host)
@@ -263,8 +305,14 @@ fn scope(setting: &Setting, machine: &Machine, machines: &[Machine]) -> Scope {
 }
 
 /// Whether a value that only one machine shows could be wrong for the next machine of its role.
-fn may_be_individual(entry: &Entry) -> bool {
+fn may_be_individual(Setting { entry, text }: &Setting) -> bool {
     let map = entry.map.as_str();
+    if yaml::parse(text).is_ok_and(|documents| documents.iter().all(only_deletes)) {
+        return false;
+    }
+    if map.ends_with(".extraArgs") {
+        return INDIVIDUAL_ARGUMENTS.contains(&entry.key.as_str());
+    }
     if map.starts_with("cluster.") || (map.starts_with("Kube") && map != "KubeNodeConfig") {
         return false;
     }
@@ -279,6 +327,12 @@ fn may_be_individual(entry: &Entry) -> bool {
             "ExtensionServiceConfig",
         ]
         .contains(&map)
+}
+
+fn only_deletes(node: &Node) -> bool {
+    let mut fields = node.members().iter();
+    keys::has_settings(node)
+        && fields.all(|(key, value)| key == "$patch" || is_header(key) || only_deletes(value))
 }
 
 /// Joins settings into as few patches as the limits allow.

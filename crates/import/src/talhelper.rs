@@ -64,9 +64,6 @@ pub fn read(project: &mut Project<'_>, folder: &Path, mut config: Node) -> Resul
             return Err(Problem::Expected("a different hostname for each node"));
         }
     }
-    project.has_workers = nodes
-        .iter()
-        .any(|node| role_of(node) == MachineRole::Worker);
     let mut reader = Reader {
         project,
         folder,
@@ -165,7 +162,8 @@ impl Reader<'_, '_> {
                 ]
                 .contains(&field.as_str())
             {
-                let result = patch.node_field(field, &self.resolve(field, value, &scope));
+                let value = self.resolve(field, value, &scope);
+                let result = patch.node_field(field, &value, role_of(node));
                 self.report(&format!("{origin}."), field, result);
             }
         }
@@ -180,7 +178,7 @@ impl Reader<'_, '_> {
         for (field, value) in config.at(section).members() {
             if !["patches", "extraManifests"].contains(&field.as_str()) {
                 let (mut patch, scope) = (Patch::new(self.minor), self.inheritors(role, field));
-                let result = patch.node_field(field, &self.resolve(field, value, &scope));
+                let result = patch.node_field(field, &self.resolve(field, value, &scope), role);
                 self.report(&format!("{section}."), field, result);
                 self.project
                     .add(field, format!("{section}.{field}"), scope, Ok(patch.into()));

@@ -9,6 +9,7 @@ use ichor_api::config_patch::PATCH_LIMIT;
 
 use self::functions::{is_truthy, print};
 use self::syntax::{Keyword, Operand, Part, Pipeline};
+use crate::placeholders::has_reference;
 use crate::tree::{Node, Tree as _, plain, quoted};
 use crate::variables::Variables;
 
@@ -20,6 +21,10 @@ pub enum TemplateError {
     Function(String),
     #[error("the template field {0} has no value")]
     Missing(String),
+    #[error(
+        "the template function {0} receives an encrypted value or a secret manager's reference"
+    )]
+    Reference(String),
     #[error("the template prints a list, a map or an unset value")]
     Unprintable,
     #[error("the template stops with fail or required")]
@@ -45,14 +50,6 @@ pub fn render(text: &str, data: &Node, variables: &mut Variables) -> Result<Stri
     };
     renderer.run(&syntax::parse(text)?, data)?;
     Ok(renderer.output)
-}
-
-/// Whether `text` refers to a secret store, as in `ref+vault://path`.
-pub fn has_vals_reference(text: &str) -> bool {
-    text.split("ref+").skip(1).any(|rest| {
-        rest.trim_start_matches(char::is_alphanumeric)
-            .starts_with("://")
-    })
 }
 
 /// A loop that assigns to a variable can double its size or deepen it in each round.
@@ -95,6 +92,11 @@ impl Renderer<'_> {
                     }
                 }
                 Part::Block {
+                    pipeline,
+                    otherwise,
+                    ..
+                } if self.is_disabled_option(pipeline) => self.run(otherwise, dot)?,
+                Part::Block {
                     keyword,
                     pipeline,
                     body,
@@ -114,6 +116,15 @@ impl Renderer<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Whether a condition is only `env NAME`, and the user has set that variable to be empty.
+    fn is_disabled_option(&self, pipeline: &Pipeline) -> bool {
+        let [command] = pipeline.commands.as_slice() else {
+            return false;
+        };
+        matches!(command.as_slice(), [Operand::Function(function), Operand::Literal(name)]
+            if function == "env" && self.variables.is_empty(name.string()))
     }
 
     fn range(&mut self, value: Node, names: &[String], body: &[Part]) -> Result<()> {
@@ -179,6 +190,11 @@ impl Renderer<'_> {
         }
         arguments.extend(piped);
         let result = functions::call(name, &arguments, self.variables)?;
+        // After `b64enc`, for example, no later check would recognize the reference.
+        let is_unresolved = |value: &Node| value.text().is_some_and(has_reference);
+        if arguments.iter().any(is_unresolved) && !result.scalars().into_iter().any(has_reference) {
+            return Err(TemplateError::Reference(name.to_owned()));
+        }
         if is_too_large(&result) {
             return Err(TemplateError::TooLarge);
         }
@@ -216,7 +232,6 @@ impl Renderer<'_> {
                     keys.split_terminator('.')
                         .try_fold(start, |node, key| node.get(key))
                 });
-                let value = value.filter(|value| !value.text().is_some_and(has_vals_reference));
                 value
                     .cloned()
                     .ok_or_else(|| TemplateError::Missing(path.clone()))
@@ -268,6 +283,19 @@ mod tests {
             ),
         ] {
             assert_eq!(rendered(text).as_deref(), Ok(expected), "{text}");
+        }
+    }
+
+    #[test]
+    fn an_empty_variable_is_accepted_only_as_a_condition() {
+        for (text, unresolved) in [
+            ("{{if env `EMPTY`}}{{env `EMPTY`}}{{end}}", 0),
+            ("{{if env `UNSET`}}{{end}}", 1),
+            ("{{env `EMPTY`}}", 1),
+        ] {
+            let mut variables = Variables::new([("EMPTY".to_owned(), String::new())].into());
+            assert_eq!(render(text, &Node::Null, &mut variables).as_deref(), Ok(""));
+            assert_eq!(variables.unresolved.len(), unresolved, "{text}");
         }
     }
 

@@ -1,5 +1,6 @@
 //! Reads a `topf.yaml` and its directories `all`, `control-plane`, `worker` and `node/HOST`.
 
+mod context;
 mod schematic;
 
 use std::path::{Path, PathBuf};
@@ -9,8 +10,8 @@ use ichor_machine_config::yaml;
 
 use crate::problem::Problem;
 use crate::project::{Content, Project, ROLES, Scope};
-use crate::tree::{Node, Tree as _, identity, map, quoted, reencode, take};
-use crate::{files, template};
+use crate::tree::{Node, Tree as _, identity, map, quoted, reencode};
+use crate::{files, placeholders, template};
 
 pub fn is_config(document: &Node) -> bool {
     document.get("clusterName").is_some() && document.get("clusterEndpoint").is_some()
@@ -23,12 +24,10 @@ fn role_name(role: MachineRole) -> &'static str {
     }
 }
 
-pub fn read(project: &mut Project<'_>, folder: &Path, mut config: Node) -> Result<(), Problem> {
-    reencode(&mut config);
-    resolve_schematics(project, folder, &mut config);
+pub fn read(project: &mut Project<'_>, folder: &Path, config: &Node) -> Result<(), Problem> {
     project.cluster = config.at("clusterName").text().map(str::to_owned);
     project.leave_others(
-        &config,
+        config,
         &[
             "clusterName",
             "nodes",
@@ -54,9 +53,16 @@ pub fn read(project: &mut Project<'_>, folder: &Path, mut config: Node) -> Resul
         if host.is_empty() || !project.hosts.insert(host.to_owned()) {
             return Err(Problem::Expected("a different host for each node"));
         }
-        nodes.push((role, Scope::host(role, host), node));
+        let context = context::of(project, folder, config, node);
+        nodes.push((role, Scope::host(role, host), context));
     }
-    project.has_workers = nodes.iter().any(|(role, ..)| *role == MachineRole::Worker);
+    let shared = ROLES.map(|role| {
+        let unnamed = map([("role", &quoted(role_name(role)))]);
+        let peers = nodes.iter().filter(|(own, ..)| *own == role);
+        let peers: Vec<_> = peers.map(|(.., context)| context).collect();
+        let unnamed = context::of(project, folder, config, &unnamed);
+        (role, context::shared(unnamed, &peers))
+    });
     let folder = folder.join(
         config
             .get("patchesDir")
@@ -65,32 +71,32 @@ pub fn read(project: &mut Project<'_>, folder: &Path, mut config: Node) -> Resul
     );
     let mut directories = vec![(folder.join("all"), Scope::All)];
     directories.extend(ROLES.map(|role| (folder.join(role_name(role)), Scope::Role(role))));
-    directories.extend(nodes.iter().map(|(_, scope, node)| {
+    directories.extend(nodes.iter().map(|(_, scope, context)| {
         (
-            folder.join("node").join(node.at("host").string()),
+            folder.join("node").join(context.at("Node.Host").string()),
             scope.clone(),
         )
     }));
     for (directory, scope) in directories {
         for path in patch_files(&directory)? {
-            if path.extension().is_none_or(|extension| extension != "tpl") {
+            if !is_template(&path) {
                 let content = project.read(&path);
                 add(project, &path, &scope, content);
                 continue;
             }
-            for role in ROLES.into_iter().filter(|role| scope.has_role(*role)) {
+            for (role, shared) in shared.iter().filter(|(role, _)| scope.has_role(*role)) {
                 let hosts = nodes
                     .iter()
-                    .filter(|(own, host, _)| *own == role && host.overlaps(&scope));
+                    .filter(|(own, host, _)| own == role && host.overlaps(&scope));
                 // A template that needs nothing of a node but its role also suits future machines.
                 if !matches!(scope, Scope::Hosts(..))
-                    && let Ok(shared) = render(project, &path, &shared_data(&config, role))
+                    && let Ok(shared) = render(project, &path, shared)
                 {
-                    add(project, &path, &Scope::Role(role), Ok(shared));
+                    add(project, &path, &Scope::Role(*role), Ok(shared));
                     continue;
                 }
-                for (_, host, node) in hosts {
-                    let content = render(project, &path, &data(&config, node));
+                for (_, host, context) in hosts {
+                    let content = render(project, &path, context);
                     add(project, &path, host, content);
                 }
             }
@@ -121,77 +127,8 @@ fn patch_files(directory: &Path) -> std::io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// Replaces each `schematicId: "@FILE"` whose ID can be computed.
-fn resolve_schematics(project: &Project<'_>, folder: &Path, owner: &mut Node) {
-    if let Some(file) = owner.at("schematicId").string().strip_prefix('@')
-        && let Ok(content) = project.read(&folder.join(file))
-        && let Some(id) = content.documents.first().and_then(schematic::id)
-    {
-        *owner.slot("schematicId") = quoted(id);
-    }
-    if owner.get("nodes").is_some()
-        && let Node::List(nodes) = owner.slot("nodes")
-    {
-        for node in nodes {
-            resolve_schematics(project, folder, node);
-        }
-    }
-}
-
-/// What the templates of a node can use.
-fn data(config: &Node, node: &Node) -> Node {
-    let own_or_common = |field| {
-        if node.at(field).is_blank() {
-            config.at(field)
-        } else {
-            node.at(field)
-        }
-    };
-    let mut data = map([
-        ("ClusterName", config.at("clusterName")),
-        ("ClusterEndpoint", config.at("clusterEndpoint")),
-        ("KubernetesVersion", config.at("kubernetesVersion")),
-        ("TalosVersion", config.at("talosVersion")),
-        // topf asks the machine, which runs this version if it is up to date with the files.
-        (
-            "Node.RuntimeData.TalosVersion",
-            own_or_common("talosVersion"),
-        ),
-    ]);
-    data.slot("Data").clone_from(config.at("data"));
-    for (name, field) in [
-        ("Host", "host"),
-        ("Role", "role"),
-        ("IP", "ip"),
-        ("Data", "data"),
-        ("TalosVersion", "talosVersion"),
-    ] {
-        data.slot("Node").slot(name).clone_from(node.at(field));
-    }
-    let schematic = own_or_common("schematicId");
-    if !schematic.string().starts_with('@') {
-        data.put("SchematicID", schematic);
-    }
-    data
-}
-
-/// What the templates of all present and future nodes of a role can use.
-fn shared_data(config: &Node, role: MachineRole) -> Node {
-    let mut data = data(config, &map([("role", &quoted(role_name(role)))]));
-    for path in ["Node.Host", "Node.IP", "Node.Data"] {
-        take(&mut data, path);
-    }
-    let nodes = config.at("nodes").elements().iter();
-    for node in nodes.filter(|node| node.at("role").string() == role_name(role)) {
-        if !node.at("talosVersion").is_blank() {
-            take(&mut data, "Node.TalosVersion");
-            take(&mut data, "Node.RuntimeData");
-        }
-        if !node.at("schematicId").is_blank() {
-            take(&mut data, "SchematicID");
-        }
-    }
-    data
+fn is_template(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension == "tpl")
 }
 
 fn render(project: &mut Project<'_>, path: &Path, data: &Node) -> Result<Content, Problem> {
@@ -217,7 +154,7 @@ fn add(project: &mut Project<'_>, path: &Path, scope: &Scope, content: Result<Co
         if document
             .scalars()
             .into_iter()
-            .any(template::has_vals_reference)
+            .any(placeholders::has_vals_reference)
         {
             return project.omit_whole(path.display(), Problem::Vals);
         }

@@ -131,6 +131,16 @@ pub fn plain(value: impl ToString) -> Node {
     }
 }
 
+/// The directive that deletes a value.
+pub fn deletion() -> Node {
+    map([("$patch", &quoted("delete"))])
+}
+
+/// Whether `key` identifies a Talos document, instead of being one of its settings.
+pub fn is_header(key: &str) -> bool {
+    ["apiVersion", "kind", "name", "version"].contains(&key)
+}
+
 /// A map without its blank values.
 pub fn map<'a>(fields: impl IntoIterator<Item = (&'a str, &'a Node)>) -> Node {
     let mut map = Node::Map(Vec::new());

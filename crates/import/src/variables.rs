@@ -103,6 +103,11 @@ impl Variables {
         inner.is_none().then_some(value)
     }
 
+    /// Whether a variable is set, and has no content.
+    pub fn is_empty(&self, name: &str) -> bool {
+        self.values.get(name).is_some_and(String::is_empty)
+    }
+
     /// The value of a variable that is set and not empty.
     pub fn value(&mut self, name: &str) -> Option<String> {
         let value = self

@@ -25,6 +25,13 @@ pub struct Configuration {
 }
 
 impl Configuration {
+    /// A file without the Talos certificate authority may be a patch for a generated configuration.
+    pub fn is_complete(&self) -> bool {
+        self.documents
+            .iter()
+            .any(|document| !document.at("machine.ca").is_blank())
+    }
+
     /// The host that the file is named after: `HOST.yaml`, or talhelper's `CLUSTER-HOST.yaml`.
     pub fn host<'a>(&self, hosts: &'a BTreeSet<String>) -> Option<&'a str> {
         let matching = hosts

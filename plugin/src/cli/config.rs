@@ -17,6 +17,9 @@ pub struct ImportArgs {
     /// Import complete machine configurations: a directory of HOST.yaml files, or the output of talosctl get machineconfig -o yaml. Use - for stdin
     #[arg(long, value_name = "PATH", value_hint = ValueHint::AnyPath, conflicts_with_all = ["files", "role", "machine", "env_file", "against"])]
     pub rendered: Option<PathBuf>,
+    /// With --rendered, also create controlplane.yaml and worker.yaml for new machines in this directory, without any machine's own settings
+    #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath, conflicts_with_all = ["files", "partial"])]
+    pub base_dir: Option<PathBuf>,
     /// The TalosCluster to target. Defaults to the cluster name in the input
     #[arg(long, value_name = "CLUSTER", value_parser = parse_cluster)]
     pub of: Option<String>,
@@ -55,7 +58,7 @@ pub struct RenderArgs {
     /// A file with the TalosCluster, its TalosMachines, its TalosConfigPatches or their Secrets. Use - for stdin. Can be repeated
     #[arg(short, long, value_name = "FILE", required = true, value_hint = ValueHint::FilePath)]
     pub filename: Vec<PathBuf>,
-    /// A directory with controlplane.yaml and worker.yaml from talosctl gen config, or MACHINE.yaml for one machine
+    /// A directory with controlplane.yaml and worker.yaml from talosctl gen config or config import --base-dir, or MACHINE.yaml for one machine
     #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
     pub base: PathBuf,
     /// The directory in which to create MACHINE.yaml for each machine. No file is overwritten

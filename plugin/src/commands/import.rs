@@ -1,12 +1,11 @@
 //! `kubectl ichor config import`: converts the patches of other tools to TalosConfigPatches.
 
-use std::io::Write as _;
-use std::path::Path;
-
+use ichor_api::MachineRole;
 use ichor_import::{Conversion, Error as ImportError, Manifests, Options};
 use ichor_text::{count, is_unprintable, printable};
 use serde_json::{Value, json};
 
+use super::config_files::create_private;
 use crate::cli::{ImportArgs, Output};
 use crate::error::{Error, exit};
 use crate::io::{Env, Io};
@@ -23,6 +22,7 @@ pub fn run(
     let options = Options {
         files: &args.files,
         rendered: args.rendered.as_deref(),
+        bases: args.base_dir.is_some(),
         cluster: args.of.as_deref(),
         role: args.role,
         machines: &args.machine,
@@ -35,7 +35,7 @@ pub fn run(
     };
     let conversion = ichor_import::convert(options, &env.vars, &mut |limit| io.read_all(limit))?;
     report(&conversion, io);
-    let manifests = conversion.manifests().inspect_err(|error| {
+    let mut manifests = conversion.manifests().inspect_err(|error| {
         if let ImportError::Mismatch(changes) | ImportError::Inexact(changes) = error {
             list("Differences from the machine configurations:", changes, io);
         }
@@ -52,7 +52,8 @@ pub fn run(
             count(checked, "machine configuration")
         ));
     }
-    print(manifests, args.secrets_file.as_deref(), format, io)?;
+    write_files(&mut manifests, args, io)?;
+    print(manifests, format, io)?;
     if args.rendered.is_some() {
         io.note("Shared and role patches also reach machines that were not in the input. To check them: kubectl ichor config plan -f FILE");
     }
@@ -119,30 +120,43 @@ fn report(conversion: &Conversion<'_>, io: &mut Io<'_>) {
     }
 }
 
-fn print(
-    manifests: Manifests,
-    secrets_file: Option<&Path>,
-    format: Option<Output>,
-    io: &mut Io<'_>,
-) -> Result<(), Error> {
+/// Moves what contains credentials from `manifests` to the files that `args` name.
+fn write_files(manifests: &mut Manifests, args: &ImportArgs, io: &mut Io<'_>) -> Result<(), Error> {
+    let (mut files, mut notes) = (Vec::new(), Vec::new());
+    if let Some(path) = &args.secrets_file
+        && !manifests.secrets.is_empty()
+    {
+        let secrets = std::mem::take(&mut manifests.secrets);
+        files.push((path.clone(), to_yaml(&secrets)?));
+        notes.push(format!(
+            "Wrote {} to {}. Apply that file before the patches, and do not commit it unencrypted.",
+            count(secrets.len(), "Secret"),
+            path.display()
+        ));
+    }
+    if let Some(directory) = &args.base_dir {
+        notes.push(format!(
+            "Wrote {} for new machines to {}. The files contain the cluster's keys, so do not commit them.",
+            count(manifests.bases.len(), "base configuration"),
+            directory.display()
+        ));
+        let path = |role: MachineRole| directory.join(format!("{}.yaml", role.as_str()));
+        let bases = manifests.bases.drain(..);
+        files.extend(bases.map(|(role, text)| (path(role), text)));
+    }
+    create_private(&files)?;
+    for note in notes {
+        io.note(&printable(&note));
+    }
+    Ok(())
+}
+
+fn print(manifests: Manifests, format: Option<Output>, io: &mut Io<'_>) -> Result<(), Error> {
     let generated = count(manifests.patches.len(), "TalosConfigPatch");
     let mut objects = manifests.secrets;
     if !objects.is_empty() {
         let secrets = count(objects.len(), "Secret");
-        if let Some(path) = secrets_file {
-            let name = path.display().to_string();
-            write_private(path, &to_yaml(&objects)?).map_err(|error| match error.kind() {
-                std::io::ErrorKind::AlreadyExists => failure(
-                    &format!("{name} already exists, and --secrets-file never overwrites a file"),
-                    "Delete the file if an earlier import wrote it, or choose another name.",
-                ),
-                _ => failure(&format!("failed to create {name}: {error}"), ""),
-            })?;
-            objects.clear();
-            io.note(&format!("Wrote {secrets} to {}. Apply that file before the patches, and do not commit it unencrypted.", printable(&name)));
-        } else {
-            io.note(&format!("Warning: the output contains {secrets} in plain text. Before you commit it, separate them with --secrets-file FILE."));
-        }
+        io.note(&format!("Warning: the output contains {secrets} in plain text. Before you commit it, separate them with --secrets-file FILE."));
     }
     objects.extend(manifests.patches);
     if format == Some(Output::Json) {
@@ -178,16 +192,4 @@ fn to_yaml(objects: &[Value]) -> Result<String, Error> {
         ""
     };
     Ok(format!("{start}{}", documents.join("---\n")))
-}
-
-/// Never overwrites a file, which could be the cluster's own `secrets.yaml`.
-pub(super) fn write_private(path: &Path, text: &str) -> std::io::Result<()> {
-    let mut options = std::fs::OpenOptions::new();
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    options
-        .write(true)
-        .create_new(true)
-        .open(path)?
-        .write_all(text.as_bytes())
 }

@@ -12,7 +12,8 @@ use clap::error::ErrorKind;
 use kubectl_ichor::cli::{Cli, parsed};
 
 /// The tests that run whole sections of the docs, identified by page and heading.
-const TYPING: [&str; 2] = [
+const TYPING: [&str; 3] = [
+    "tests/tests/e2e/joining/base.rs",
     "tests/tests/extended/install.rs",
     "tests/tests/e2e/bed_playground.rs",
 ];

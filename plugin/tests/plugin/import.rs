@@ -473,22 +473,13 @@ patches: [{name: drivers, inline: [{machine: {sysctls: {a: c}}}]}]";
 }
 
 #[test]
-fn a_label_that_workers_cannot_have_fails_only_if_there_are_workers() {
-    let config = format!(
-        "{TALCONFIG}patches: ['machine: {{nodeLabels: {{node-role.kubernetes.io/worker: a}}}}']"
-    );
-    let files = Files::new(&[
-        ("with.yaml", &config),
-        (
-            "without.yaml",
-            &config.replace("w-1", "cp-1, controlPlane: true"),
-        ),
-    ]);
-    assert_fails(&files.import("DIR/with.yaml"), &["node-role"]);
-    let ran = files.import("DIR/without.yaml");
-    assert!(
-        values(&ran, "/machine/nodeLabels").len() == 1 && ran.err.contains("node-role"),
-        "{ran:?}"
+fn a_restricted_label_is_imported_for_workers() {
+    let config =
+        format!("{TALCONFIG}worker: {{nodeLabels: {{node-role.kubernetes.io/worker: a}}}}");
+    let ran = Files::new(&[("talconfig.yaml", &config)]).import("DIR/talconfig.yaml");
+    assert_eq!(
+        values(&ran, "/machine/nodeLabels"),
+        [json!({"node-role.kubernetes.io/worker": "a"})]
     );
 }
 
@@ -526,6 +517,41 @@ fn rendered_configurations_print_no_credentials() {
     assert_eq!(values(&ran, "/machine"), [json!({"sysctls": {"a": "b"}})]);
     assert!(!format!("{refused:?}{ran:?}").contains("hidden"), "{ran:?}");
     assert_eq!(files.import(&format!("{words} DIR/all/w-1.yaml")).code, 2);
+}
+
+#[cfg(unix)]
+#[test]
+fn base_configurations_are_private_and_a_refused_import_writes_no_file() {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    let files = Files::new(&[
+        (
+            "all/w-1.yaml",
+            "machine: {type: worker, ca: {crt: hidden-1}, env: {TOKEN: hidden-2}}",
+        ),
+        ("used/worker.yaml", ""),
+    ]);
+    let words = "--rendered DIR/all --of demo --secrets-file DIR/out.yaml --base-dir";
+    assert_fails(
+        &files.import(&format!("{words} DIR/used")),
+        &["worker.yaml already exists"],
+    );
+    let ran = files.import(&format!("{words} DIR/new"));
+    assert!(
+        ran.code == 0 && !format!("{ran:?}").contains("hidden"),
+        "{ran:?}"
+    );
+    let path = files.0.path().join("new/worker.yaml");
+    assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+    assert!(std::fs::read_to_string(path).unwrap().contains("hidden-1"));
+    for words in ["--rendered DIR/all --partial", "DIR/all/w-1.yaml"] {
+        assert_eq!(
+            files
+                .import(&format!("{words} --of demo --base-dir DIR/b"))
+                .code,
+            2
+        );
+    }
 }
 
 #[cfg(unix)]

@@ -13,6 +13,7 @@ use serde_json::json;
 use crate::common;
 use crate::common::{Stage, denied, on_stage};
 
+mod base;
 mod fit;
 mod patches;
 

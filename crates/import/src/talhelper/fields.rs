@@ -5,7 +5,9 @@ use ichor_api::MachineRole;
 use super::links;
 use crate::problem::Problem;
 use crate::project::Content;
-use crate::tree::{Node, Tree as _, document, map, plain, quoted};
+use crate::tree::{Node, Tree as _, deletion, document, map, plain, quoted};
+
+const LOAD_BALANCERS: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 
 pub struct Patch {
     pub has_network_documents: bool,
@@ -127,8 +129,22 @@ impl Patch {
         }
     }
 
-    pub fn node_field(&mut self, field: &str, value: &Node) -> Result<(), Problem> {
+    pub fn node_field(
+        &mut self,
+        field: &str,
+        value: &Node,
+        role: MachineRole,
+    ) -> Result<(), Problem> {
+        let has_default_label = role == MachineRole::ControlPlane && !self.has_kubernetes_documents;
         match field {
+            // talhelper replaces the generated labels.
+            "nodeLabels" if has_default_label && matches!(value, Node::Map(_)) => {
+                let mut labels = value.clone();
+                if labels.get(LOAD_BALANCERS).is_none() {
+                    *labels.slot(LOAD_BALANCERS) = deletion();
+                }
+                self.main.put("machine.nodeLabels", &labels);
+            }
             "nodeLabels" | "nodeAnnotations" | "nodeTaints" | "certSANs" => {
                 self.main.put(&format!("machine.{field}"), value);
             }

@@ -3,6 +3,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ichor_machine_config::yaml;
+use regex::Regex;
 
 use super::{Result, TemplateError, collections, versions};
 use crate::tree::{Node, Tree as _, plain, quoted};
@@ -112,6 +113,20 @@ fn on_strings(name: &str, arguments: &[&str]) -> Option<Node> {
                     .map(|(index, part)| (format!("_{index}"), quoted(part)))
                     .collect(),
             )
+        }
+        ("regexMatch", &[pattern, text]) => plain(Regex::new(pattern).ok()?.is_match(text)),
+        ("regexFind", &[pattern, text]) => {
+            let found = Regex::new(pattern).ok()?.find(text);
+            quoted(found.map_or("", |found| found.as_str()))
+        }
+        ("regexReplaceAll", &[pattern, text, new]) => {
+            quoted(Regex::new(pattern).ok()?.replace_all(text, new))
+        }
+        ("trunc", &[length, text]) => {
+            let length: isize = length.parse().ok()?;
+            let kept = length.unsigned_abs().min(text.len());
+            let start = if length < 0 { text.len() - kept } else { 0 };
+            quoted(text.get(start..start + kept)?)
         }
         ("upper", &[text]) => quoted(text.to_uppercase()),
         ("lower", &[text]) => quoted(text.to_lowercase()),

@@ -199,6 +199,16 @@ impl<'a> Parser<'a> {
             self.0 = &self.0[strings.byte_offset()..];
             return Ok(Some(Operand::Literal(quoted(text))));
         }
+        let is_negative = self
+            .0
+            .strip_prefix('-')
+            .is_some_and(|rest| rest.starts_with(|c: char| c.is_ascii_digit()));
+        if is_negative {
+            self.eat("-");
+            let digits = self.next_word();
+            self.eat(digits);
+            return Ok(Some(Operand::Literal(plain(format!("-{digits}")))));
+        }
         let word = self.next_word();
         self.eat(word);
         Ok(word.chars().next().map(|first| match (first, word) {

@@ -2,6 +2,7 @@
 
 use ichor_api::MachineRole;
 use ichor_import::Options;
+use ichor_machine_config::admit;
 use ichor_machine_config::patch_text::documents;
 use serde_json::json;
 
@@ -144,4 +145,78 @@ fn settings_stay_in_their_documents() {
         let expected: Vec<_> = documents(text).unwrap().into_iter().map(|(_, document)| document).collect();
         assert_eq!(import(text).patches()[0].1, expected);
     }
+}
+
+#[test]
+fn a_document_is_replaced_by_its_older_form() {
+    let mounts = json!([{"destination": "/var/lib/a", "type": "bind", "source": "/var/lib/a", "options": ["bind"]}]);
+    let deletion = json!({"apiVersion": "v1alpha1", "kind": "KubeletConfig", "$patch": "delete"});
+    let fields =
+        json!({"machine": {"kubelet": {"image": "kubelet:v1.36.3", "extraMounts": mounts}}});
+    let outcome = import(&format!("{deletion}\n---\n{fields}"));
+    assert_eq!(
+        outcome.patches()[0].1,
+        [
+            deletion,
+            json!({"machine": {"kubelet": {"extraMounts": mounts}}})
+        ]
+    );
+    for patch in &outcome.manifests().patches {
+        admit(
+            &serde_json::from_value(patch["spec"].clone()).unwrap(),
+            true,
+        )
+        .unwrap();
+    }
+}
+
+#[test]
+fn two_interfaces_with_the_same_selector_change_no_machine() {
+    let items = [
+        "{deviceSelector: {physical: true}, mtu: 1400}",
+        "{deviceSelector: {physical: true}, dhcp: true}",
+    ];
+    let [a, b] = items.map(|item| format!("machine: {{network: {{interfaces: [{item}]}}}}"));
+    let config = format!(
+        "machine: {{type: worker, network: {{interfaces: [{}]}}}}",
+        items.join(", ")
+    );
+    let files = Files::new(&[("a.yaml", &a), ("b.yaml", &b), ("all/w-1.yaml", &config)]);
+    let (patches, machines) = (
+        ["a.yaml", "b.yaml"].map(|name| files.path(name)),
+        files.path("all"),
+    );
+    for options in [
+        Options {
+            files: &patches,
+            against: Some(&machines),
+            ..options()
+        },
+        Options {
+            rendered: Some(&machines),
+            ..options()
+        },
+    ] {
+        assert_eq!(run(options, "").manifests().checked, Some(1));
+    }
+}
+
+#[test]
+fn a_generator_that_replaces_the_default_labels_deletes_them() {
+    let expected = json!({"rack": "a", "node.kubernetes.io/exclude-from-external-load-balancers": {"$patch": "delete"}});
+    for text in [
+        "[{op: add, path: /machine/nodeLabels, value: {rack: a}}]",
+        "{clusterName: demo, nodes: [{hostname: a, controlPlane: true, nodeLabels: {rack: a}}]}",
+        "{clusterName: demo, nodes: [], controlPlane: {nodeLabels: {rack: a}}}",
+    ] {
+        let patches = import(text).patches();
+        assert_eq!(patches[0].1[0]["machine"]["nodeLabels"], expected, "{text}");
+    }
+}
+
+#[test]
+fn an_omni_template_finds_its_patches_from_the_working_directory() {
+    let template =
+        "{kind: Cluster, name: a, patches: [{file: ../../tests/patches/20-list-order.yaml}]}";
+    assert!(import(template).patches()[0].1[0]["machine"]["kernel"].is_object());
 }

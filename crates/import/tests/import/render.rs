@@ -129,6 +129,21 @@ fn a_deleted_component_gets_no_image() {
 }
 
 #[test]
+fn a_label_that_only_the_agent_sets_is_named() {
+    let patch = "machine: {nodeLabels: {node-role.kubernetes.io/worker: '', rack: a, old: {$patch: delete}}}";
+    let spec = json!({"clusterRef": {"name": "main"}, "target": {"machines": ["cp-1", "w-1"]}, "patch": patch});
+    let objects = [cluster(14), vec![object("TalosConfigPatch", "a", spec)]].concat();
+    let rendered = render(&objects, &base(14).path(""), &Env::new()).unwrap();
+    assert_eq!(
+        Vec::from_iter(rendered.node_labels),
+        [(
+            "w-1".to_owned(),
+            "node-role.kubernetes.io/worker".to_owned()
+        )]
+    );
+}
+
+#[test]
 fn incomplete_manifests_are_refused() {
     let base = base(14);
     for (pointer, value, words) in [

@@ -6,9 +6,7 @@ use std::path::Path;
 use ichor_api::{MachineRole, TalosMachine};
 use ichor_import::Options;
 use ichor_machine_config::patch_text::documents;
-use ichor_machine_config::{Context, Said, admit, merge_all, wanted};
-use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
+use ichor_machine_config::{Context, Said, merge_all, wanted};
 use serde_json::{Value, json};
 
 use crate::support::{Files, Outcome, options, run};
@@ -304,90 +302,113 @@ fn the_configurations_that_talhelper_generates_are_imported() {
     }
 }
 
-/// Changes to a generated configuration, each with the only minor version that it suits, if any.
-const CHANGES: [(Option<u8>, &str); 16] = [
-    (None, "machine: {sysctls: {vm.swappiness: '7'}}"),
-    (None, "machine: {sysctls: {vm.swappiness: '8', a: b}}"),
-    (None, "machine: {nodeLabels: {firmware: '1.10'}}"),
-    (
-        None,
-        "machine: {nodeLabels: {node.kubernetes.io/exclude-from-external-load-balancers: {$patch: delete}}}",
-    ),
-    (
-        None,
-        "machine: {certSANs: [a.example.test, b.example.test]}",
-    ),
-    (None, "machine: {kubelet: {extraConfig: {maxPods: 200}}}"),
-    (None, "cluster: {apiServer: {extraArgs: {v: '2'}}}"),
-    (
-        None,
-        "{apiVersion: v1alpha1, kind: LinkConfig, name: eth0, mtu: 9000}",
-    ),
-    (
-        None,
-        "{apiVersion: v1alpha1, kind: HostnameConfig, auto: 'off', hostname: HOST}",
-    ),
-    (
-        Some(13),
-        "machine: {install: {disk: /dev/vda}, features: {hostDNS: {forwardKubeDNSToHost: false}}}",
-    ),
-    (
-        Some(13),
-        "cluster: {proxy: {disabled: true}, network: {cni: {name: none}, podSubnets: [10.42.0.0/16]}}",
-    ),
-    (
-        Some(13),
-        "cluster: {apiServer: {admissionControl: {$patch: delete}}}",
-    ),
-    (
-        Some(14),
-        "{apiVersion: v1alpha1, kind: KubeFlannelCNIConfig, $patch: delete}",
-    ),
-    (
-        Some(14),
-        "{apiVersion: v1alpha1, kind: KubeProxyConfig, enabled: false}",
-    ),
-    (
-        Some(14),
-        "{apiVersion: v1alpha1, kind: KubeAdmissionControlConfig, name: PodSecurity, configuration: {defaults: {enforce: privileged}}}",
-    ),
-    (
-        Some(14),
-        "{apiVersion: v1alpha1, kind: ResolverConfig, nameservers: [{address: 192.0.2.53}]}",
-    ),
-];
-
-proptest! {
-    #![proptest_config(ProptestConfig {
-        cases: 24, max_shrink_iters: 0, rng_seed: RngSeed::Fixed(40), failure_persistence: None, ..ProptestConfig::default()
-    })]
-
-    #[test]
-    fn an_import_changes_no_machine_and_rebuilds_each_from_a_generated_configuration(
-        minor in 13..=14_u8,
-        hosts in prop::sample::subsequence(vec!["cp-1", "cp-2", "w-1", "w-2"], 1..=4),
-        // Each change reaches no machine, all, a role or a random set.
-        masks in prop::collection::vec(prop_oneof![Just(0_u8), Just(15), Just(3), Just(12), 0..16_u8], CHANGES.len()),
-    ) {
-        let each = hosts.iter().enumerate().map(|(index, host)| {
-            let texts: Vec<_> = CHANGES.iter().zip(&masks)
-                .filter(|((only, _), mask)| only.is_none_or(|only| only == minor) && *mask >> index & 1 == 1)
-                .map(|((_, text), _)| text.replace("HOST", host))
-                .collect();
-            let texts: Vec<_> = texts.iter().map(String::as_str).chain(["machine: {sysfs: {a: b}}"]).collect();
-            (*host, configured(minor, host, &texts))
-        });
-        let machines: Vec<_> = each.collect();
-        let outcome = import(&machines);
+#[test]
+fn a_default_that_the_machine_lacks_is_deleted_from_new_machines() {
+    for (minor, from, to) in [
+        // Talos rejects a host name beside `auto: stable`.
+        (14, "auto: stable", "hostname: cp-1"),
+        (
+            14,
+            "kind: FilesystemTrimConfig\ninterval: 168h0m0s",
+            "kind: LinkConfig\nname: eth0",
+        ),
+        (14, "        warn: restricted\n", ""),
+        (13, "disk: /dev/sda", "diskSelector: {type: ssd}"),
+        (13, "- name: PodSecurity", "- name: Other"),
+        (13, "            forwardKubeDNSToHost: true\n", ""),
+    ] {
+        let config = generated(minor, "cp-1").replace(from, to);
+        let outcome = import(&[("cp-1", config.clone())]);
         let patches = &outcome.manifests().patches;
-        let text = json!(patches).to_string();
-        assert!(!text.contains(KEY) && !text.contains("image"), "{text}");
-        for patch in patches {
-            admit(&serde_json::from_value(patch["spec"].clone()).unwrap(), true).unwrap();
-        }
-        for (host, config) in &machines {
-            assert_eq!(apply(config, host, patches), None);
-            assert_eq!(sorted(&apply(&generated(minor, host), host, patches).unwrap()), sorted(config));
-        }
+        assert_eq!(apply(&config, "cp-1", patches), None, "{from}");
+        let rebuilt = apply(&generated(minor, "cp-1"), "cp-1", patches).unwrap();
+        assert_eq!(sorted(&rebuilt), sorted(&config), "{from}");
     }
+}
+
+#[test]
+fn a_configuration_that_was_rewritten_with_documents_deletes_the_defaults_of_both_versions() {
+    let rewrite = "cluster: {network: {$patch: delete}}\n---\n{apiVersion: v1alpha1, kind: KubeNetworkConfig, dnsDomain: cluster.local}";
+    let outcome = import(&[("cp-1", configured(13, "cp-1", &[rewrite]))]);
+    let documents = &outcome.patches()[0].1;
+    assert_eq!(documents[0]["cluster"]["network"]["$patch"], "delete");
+    let find = |kind: &str| documents.iter().find(|own| own["kind"] == kind).unwrap();
+    assert_eq!(find("KubeFlannelCNIConfig")["$patch"], "delete");
+    assert_eq!(find("KubeNetworkConfig")["dnsDomain"], "cluster.local");
+}
+
+#[test]
+fn a_default_that_no_patch_can_delete_is_named() {
+    let config = generated(14, "cp-1").replace("- kube-system", "- storage");
+    let messages = import(&[("cp-1", config)]).messages;
+    assert!(messages.contains("exemptions.namespaces"), "{messages}");
+}
+
+#[test]
+fn a_file_without_keys_deletes_no_default() {
+    let patch = "machine: {type: controlplane, sysctls: {a: b}}";
+    let outcome = import(&[("cp-1", patch.to_owned())]);
+    assert_eq!(outcome.patches()[0].1, sorted("machine: {sysctls: {a: b}}"));
+    assert!(outcome.messages.contains("may be a patch"));
+}
+
+fn with_bases(config: &str) -> Outcome {
+    let files = Files::new(&[("w-1.yaml", config)]);
+    run(
+        Options {
+            rendered: Some(&files.path("")),
+            bases: true,
+            ..options()
+        },
+        "",
+    )
+}
+
+#[test]
+fn a_base_has_the_keys_and_shared_settings_but_not_those_of_the_machine() {
+    let shared = "machine: {sysctls: {a: b}}";
+    let own = [
+        "{apiVersion: v1alpha1, kind: LinkConfig, name: eth0, addresses: [{address: 192.0.2.11/24}]}",
+        "{apiVersion: v1alpha1, kind: HostnameConfig, auto: 'off', hostname: w-1}",
+        "machine: {certSANs: [192.0.2.11], kubelet: {extraArgs: {node-ip: 192.0.2.11}}}",
+        shared,
+    ];
+    let outcome = with_bases(&configured(13, "w-1", &own));
+    let [(MachineRole::Worker, base)] = &outcome.manifests().bases[..] else {
+        panic!("expected one base")
+    };
+    assert_eq!(sorted(base), sorted(&configured(13, "w-1", &[shared])));
+    assert!(
+        with_bases(&generated(14, "w-1"))
+            .manifests()
+            .patches
+            .is_empty()
+    );
+}
+
+#[test]
+fn a_base_keeps_the_generated_form_if_only_one_machine_uses_another() {
+    let to_field = "{apiVersion: v1alpha1, kind: KubeletConfig, $patch: delete}\n---\nmachine: {kubelet: {clusterDNS: [192.0.2.53]}}";
+    let to_document = "machine: {kubelet: {$patch: delete}}\n---\n{apiVersion: v1alpha1, kind: KubeletConfig, clusterDNS: [192.0.2.53]}";
+    for (minor, patch) in [(14, to_field), (13, to_document)] {
+        let first = configured(minor, "w-1", &[patch]).replace("auto: stable", "hostname: w-1");
+        let files = Files::new(&[("w-1.yaml", &first), ("w-2.yaml", &generated(minor, "w-2"))]);
+        let outcome = run(
+            Options {
+                rendered: Some(&files.path("")),
+                bases: true,
+                ..options()
+            },
+            "",
+        );
+        let base = &outcome.manifests().bases[0].1;
+        assert_eq!(sorted(base), sorted(&generated(minor, "w-2")));
+    }
+}
+
+#[test]
+fn a_base_needs_the_real_keys() {
+    with_bases("machine: {type: worker}").assert_fails(&["the cluster's keys"]);
+    let config = generated(13, "w-1").replacen("token: ", "token: op://vault/", 1);
+    with_bases(&config).assert_fails(&["machine.token", "secret manager"]);
 }

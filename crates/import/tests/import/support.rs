@@ -45,6 +45,7 @@ pub fn options<'a>() -> Options<'a> {
     Options {
         files: &[],
         rendered: None,
+        bases: false,
         cluster: Some("main"),
         role: None,
         machines: &[],

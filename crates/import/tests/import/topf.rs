@@ -71,6 +71,48 @@ machine: {sysctls: {a: b}}
 }
 
 #[test]
+fn the_context_has_the_fields_of_topf() {
+    for (template, expected) in [
+        (
+            "{{ .TalosVersion }} {{ .Node.RuntimeData.TalosVersion }}",
+            "v1.14.1 1.14.1",
+        ),
+        (
+            "a{{ .Node.TalosVersion }}{{ .Node.Platform }}{{ .KubernetesVersion }}",
+            "a",
+        ),
+        (
+            "{{ .Node.SecureBoot }} {{ .Node.RuntimeData.Stage }}",
+            "false running",
+        ),
+        (
+            "{{ .Node.Endpoint }} {{ .Node.RuntimeData.SchematicID | trunc 4 }}",
+            "cp-1 3765",
+        ),
+    ] {
+        assert_renders("customization: {}", template, expected);
+    }
+    // Only the machine knows its version, if the files do not name it.
+    let config = TOPF.replace("talosVersion: v1.14.1", "");
+    import(&config, "", "{{ .Node.RuntimeData.TalosVersion }}").assert_fails(&["has no value"]);
+}
+
+#[test]
+fn a_function_cannot_hide_a_reference_to_a_secret() {
+    let config = TOPF.replace("count: 7", "a: 'ref+vault://hidden', b: 'op://hidden'");
+    for expression in [
+        "index .Data `a` | b64enc",
+        ".Data.b | b64enc",
+        ".Data.b | quote",
+    ] {
+        let template = format!("machine:\n  env:\n    A: {{{{ {expression} }}}}");
+        let outcome = import(&config, "", &template);
+        outcome.assert_fails(&["secret manager"]);
+        assert!(!outcome.messages.contains("hidden"));
+    }
+}
+
+#[test]
 fn versions_are_compared_as_in_sprig() {
     for (constraints, version, expected) in [
         (">= 1.14.0-0", "v1.15.0-alpha.1", true),
@@ -118,6 +160,10 @@ fn sprig_functions_and_assignments_are_rendered() {
         (
             "{{ toJson .Data.map }} {{ toYaml .Data.count }}",
             r#"{"a":"2","z":1} 7"#,
+        ),
+        (
+            "{{ regexReplaceAll `^v(.+)\\..*` .TalosVersion `${1}` }} {{ regexFind `[0-9]+$` `w-12` }} {{ regexMatch `^w` `cp` }} {{ trunc -2 `abc` }}",
+            "1.14 12 false bc",
         ),
     ] {
         assert_renders("", template, expected);

@@ -1,8 +1,6 @@
 //! Reads the files of `config plan`. No error quotes a value, because a file may contain Secrets.
 
 use std::collections::BTreeMap;
-use std::fmt::Display;
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use ichor_api::{MachineRole, TalosCluster, TalosConfigPatch};
@@ -11,11 +9,10 @@ use ichor_text::{decode, printable};
 use k8s_openapi::api::core::v1::Secret;
 use serde_json::{Value, json};
 
+use crate::commands::config_files::{self, unreadable};
 use crate::error::Error;
 use crate::io::Io;
 use crate::resources::name_of;
-
-const MAX_BYTES: u64 = 16 << 20;
 
 #[derive(Default)]
 pub struct Input {
@@ -26,52 +23,15 @@ pub struct Input {
     bare: Vec<(PathBuf, String)>,
 }
 
-fn invalid(path: &Path, cause: impl Display) -> Error {
-    let what = format!("failed to read {}: {cause}", path.display());
-    Error::Failed {
-        what: printable(&what).into_owned(),
-        next: String::new(),
-    }
-}
-
 impl Input {
     pub fn read(paths: &[PathBuf], io: &mut Io<'_>) -> Result<Self, Error> {
         let mut input = Self::default();
         for path in paths {
-            let bytes = if path == Path::new("-") {
-                io.read_all(MAX_BYTES)
-            } else {
-                let mut bytes = Vec::new();
-                std::fs::File::open(path)
-                    .and_then(|file| file.take(MAX_BYTES).read_to_end(&mut bytes))
-                    .map(|_| bytes)
-            };
-            let bytes = bytes.map_err(|error| invalid(path, error))?;
-            if bytes.len() as u64 >= MAX_BYTES {
-                return Err(invalid(path, "the file must be smaller than 16 MiB"));
+            let documents = config_files::read(path, io)?;
+            if documents.objects.is_empty() {
+                input.bare.push((path.clone(), documents.text));
             }
-            let text = decode(&bytes)
-                .ok_or_else(|| invalid(path, "the file is not UTF-8 or UTF-16 text"))?;
-            let documents: Vec<Value> = serde_saphyr::from_multiple(&text).map_err(|error| {
-                let line = error.location().map(|at| format!(" at line {}", at.line()));
-                invalid(path, format!("invalid YAML{}", line.unwrap_or_default()))
-            })?;
-            let objects = documents.iter().flat_map(|document| {
-                document["items"]
-                    .as_array()
-                    .map_or(std::slice::from_ref(document), Vec::as_slice)
-            });
-            let objects: Vec<_> = objects
-                .filter(|object| {
-                    object["apiVersion"]
-                        .as_str()
-                        .is_some_and(|version| version != "v1alpha1")
-                })
-                .collect();
-            if objects.is_empty() {
-                input.bare.push((path.clone(), text));
-            }
-            for object in objects {
+            for object in &documents.objects {
                 input.add(path, object)?;
             }
         }
@@ -87,28 +47,14 @@ impl Input {
     fn add(&mut self, path: &Path, object: &Value) -> Result<(), Error> {
         let name = object["metadata"]["name"].as_str().unwrap_or_default();
         if object["kind"] == "TalosConfigPatch" {
-            let patch = serde_json::from_value::<TalosConfigPatch>(object.clone())
-                .ok()
-                .filter(|patch| {
-                    let (spec, target) = (&patch.spec, &patch.spec.target);
-                    let targets = [
-                        target.role.is_some(),
-                        target.machines.is_some(),
-                        target.selector.is_some(),
-                    ];
-                    !name.is_empty()
-                        && targets.iter().filter(|set| **set).count() == 1
-                        && spec.patch.is_empty() == spec.patch_from.is_some()
-                });
-            let patch = patch.ok_or_else(|| invalid(path, format!(
-                "TalosConfigPatch {name:?} is invalid. It needs a name, clusterRef, one kind of target, and either the string patch or patchFrom"
-            )))?;
+            let patch =
+                ichor_import::decode_patch(object).map_err(|error| unreadable(path, error))?;
             if self
                 .manifests
                 .iter()
                 .any(|other| other.metadata.name == patch.metadata.name)
             {
-                return Err(invalid(
+                return Err(unreadable(
                     path,
                     format!("TalosConfigPatch {name} is defined twice"),
                 ));
@@ -116,7 +62,7 @@ impl Input {
             self.manifests.push(patch);
         } else if object["kind"] == "Secret"
             && object["sops"].is_null()
-            && let Ok(secret) = serde_json::from_value::<Secret>(object.clone())
+            && let Ok(secret) = ichor_import::decode::<Secret>(object)
         {
             let data = secret
                 .data
@@ -158,7 +104,7 @@ impl Input {
                 for role in &roles {
                     let spec = json!({"clusterRef": {"name": cluster}, "target": {"role": role}, "priority": i32::MAX, "patch": text});
                     let spec =
-                        serde_json::from_value(spec).map_err(|error| invalid(path, error))?;
+                        serde_json::from_value(spec).map_err(|error| unreadable(path, error))?;
                     patches.push(TalosConfigPatch::new(
                         &format!("{} ({cluster}, {})", path.display(), role.as_str()),
                         spec,

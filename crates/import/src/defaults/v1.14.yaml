@@ -1,51 +1,9 @@
-# What `talosctl gen config` writes up to Talos 1.14, without identity, keys and images.
-version: v1alpha1
+# What `talosctl gen config` writes for a control plane of Talos 1.14, without identity and keys.
 debug: false
 persist: true
 machine:
   certSANs: []
-  kubelet:
-    defaultRuntimeSeccompProfileEnabled: true
-    disableManifestsDirectory: true
-  network: {}
-  registries: {}
-  install: {disk: /dev/sda, wipe: false, grubUseUKICmdline: true}
-  features:
-    rbac: true
-    stableHostname: true
-    apidCheckExtKeyUsage: true
-    diskQuotaSupport: true
-    kubePrism: {enabled: true, port: 7445}
-    hostDNS: {enabled: true, forwardKubeDNSToHost: true}
-  nodeLabels:
-    node.kubernetes.io/exclude-from-external-load-balancers: ""
-cluster:
-  network:
-    dnsDomain: cluster.local
-    podSubnets: [10.244.0.0/16]
-    serviceSubnets: [10.96.0.0/12]
-  apiServer:
-    disablePodSecurityPolicy: true
-    admissionControl:
-      - name: PodSecurity
-        configuration:
-          apiVersion: pod-security.admission.config.k8s.io/v1alpha1
-          kind: PodSecurityConfiguration
-          defaults:
-            audit: restricted
-            audit-version: latest
-            enforce: baseline
-            enforce-version: latest
-            warn: restricted
-            warn-version: latest
-          exemptions: {namespaces: [kube-system], runtimeClasses: [], usernames: []}
-    auditPolicy:
-      apiVersion: audit.k8s.io/v1
-      kind: Policy
-      rules: [{level: Metadata}]
-  discovery:
-    enabled: true
-    registries: {kubernetes: {disabled: true}, service: {}}
+  features: {rbac: true, apidCheckExtKeyUsage: true, diskQuotaSupport: true}
 ---
 {kind: DiscoveryServiceConfig, name: default, endpoint: "https://discovery.talos.dev/"}
 ---
@@ -74,7 +32,7 @@ labels:
 taints:
   node-role.kubernetes.io/control-plane: NoSchedule
 ---
-{kind: KubeletConfig, config: {}, defaultRuntimeSeccompProfileEnabled: true}
+{kind: KubeletConfig, image: "", config: {}, defaultRuntimeSeccompProfileEnabled: true}
 ---
 {kind: KubeNetworkConfig, dnsDomain: cluster.local, podSubnets: [10.244.0.0/16], serviceSubnets: [10.96.0.0/12]}
 ---
@@ -108,9 +66,13 @@ configuration:
 ---
 {kind: KubeAuthorizerConfig, name: rbac, type: RBAC}
 ---
-{kind: KubeSchedulerConfig, config: {}}
+{kind: KubeAPIServerConfig, image: ""}
 ---
-{kind: KubeProxyConfig, config: {}}
+{kind: KubeControllerManagerConfig, image: ""}
+---
+{kind: KubeSchedulerConfig, image: "", config: {}}
+---
+{kind: KubeProxyConfig, image: "", config: {}}
 ---
 {kind: KubeFlannelCNIConfig, backendType: vxlan, backendPort: 4789}
 ---

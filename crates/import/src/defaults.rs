@@ -1,0 +1,275 @@
+//! Compares settings with what `talosctl gen config` writes, from which a new machine starts.
+
+use ichor_api::MachineRole;
+use ichor_machine_config::schema::{self, LEGACY, Type};
+use ichor_machine_config::{Entry, yaml};
+
+use crate::identity::has_settings;
+use crate::problem::Problem;
+use crate::tree::{Node, Tree as _, deletion, document, identity, is_header, map, quoted, take};
+
+const FIELDS: &str = include_str!("defaults/v1.13.yaml");
+const DOCUMENTS: &str = include_str!("defaults/v1.14.yaml");
+
+/// Fields that mean the same when they are absent, and the images, which upgrades manage.
+const NEVER_DELETED: [&str; 7] = [
+    "debug",
+    "persist",
+    "wipe",
+    "rbac",
+    "apidCheckExtKeyUsage",
+    "disablePodSecurityPolicy",
+    "image",
+];
+
+/// Maps whose default keys are deleted individually, because they also hold other settings.
+const SHARED_MAPS: [&str; 6] = [
+    "machine",
+    "cluster",
+    "features",
+    "nodeLabels",
+    "labels",
+    "taints",
+];
+
+/// The kind of a document, and a path in it that is generated only for control planes.
+const CONTROL_PLANE_FIELDS: [(&str, &str); 7] = [
+    ("", "machine.nodeLabels"),
+    ("", "cluster.apiServer"),
+    ("", "cluster.controllerManager"),
+    ("", "cluster.proxy"),
+    ("", "cluster.scheduler"),
+    ("KubeNodeConfig", "labels"),
+    ("KubeNodeConfig", "taints"),
+];
+
+/// The generated settings of one role.
+pub struct Defaults {
+    /// What any base for the machine has.
+    certain: Vec<Node>,
+    /// What some base for the machine has.
+    possible: Vec<Node>,
+}
+
+impl Defaults {
+    /// The defaults of the Talos version that `documents` were generated for. No patch moves the
+    /// certificate authority, so its place shows that version. A configuration that has been
+    /// rewritten with the documents of Talos 1.14 suits both versions.
+    pub fn of(documents: &[Node], role: MachineRole) -> Result<Self, Problem> {
+        let has = |kind| documents.iter().any(|own| identity(own).0 == kind);
+        let (older, newer) = (generated(FIELDS, role)?, generated(DOCUMENTS, role)?);
+        let (certain, possible) = if has("KubeAPIServerCAConfig") {
+            (newer.clone(), newer)
+        } else if has("KubeNetworkConfig") || has("KubeAPIServerConfig") {
+            let mut common = newer.clone();
+            common.retain(|own| older.iter().any(|other| identity(other) == identity(own)));
+            (common, [older, newer].concat())
+        } else {
+            (older.clone(), older)
+        };
+        Ok(Self { certain, possible })
+    }
+
+    fn find(&self, document: &Node) -> Option<&Node> {
+        self.certain
+            .iter()
+            .find(|default| identity(default) == identity(document))
+    }
+
+    /// Adds a deletion for each default that `documents` lack. Returns the paths of the lists that
+    /// lack a default item which no patch can delete.
+    pub fn add_deletions(&self, documents: &mut Vec<Node>) -> Vec<String> {
+        let mut kept = Vec::new();
+        for default in &self.possible {
+            let (kind, name) = identity(default);
+            match documents
+                .iter_mut()
+                .find(|own| identity(own) == (kind, name))
+            {
+                Some(own) if own.get("$patch").is_some() => {}
+                Some(own) => complete(type_of(default), kind, own, default, &mut kept),
+                None => documents.push(document(
+                    kind,
+                    [("name", &quoted(name)), ("$patch", &quoted("delete"))],
+                )),
+            }
+        }
+        kept
+    }
+
+    /// Makes `value` replace the default at `keys` of the main document, instead of merging with it.
+    pub fn replace(&self, keys: &[String], value: &mut Node) {
+        let start = (schema::newest().child(LEGACY), &self.certain[0]);
+        let found = keys.iter().try_fold(start, |(ty, node), key| {
+            Some((ty.child(key), node.get(key)?))
+        });
+        if let Some((ty, default)) = found {
+            complete(ty, "", value, default, &mut Vec::new());
+        }
+    }
+
+    /// Removes the generated values, and the documents that have no others.
+    pub fn subtract(&self, documents: &mut Vec<Node>) {
+        documents.retain_mut(|own| {
+            let Some(default) = self.find(own) else {
+                return true;
+            };
+            subtract(type_of(default), own, &settings(default));
+            has_settings(own)
+        });
+    }
+
+    /// Returns what `setting` sets or deletes in `documents` to its generated state.
+    pub fn restore(&self, documents: &mut Vec<Node>, setting: &Node) {
+        let default = self.find(setting);
+        let index = documents
+            .iter()
+            .position(|own| identity(own) == identity(setting));
+        match (index, default) {
+            (Some(index), _) => {
+                let fields = settings(setting);
+                restore(type_of(setting), &mut documents[index], &fields, default);
+                if default.is_none() && !has_settings(&documents[index]) {
+                    documents.remove(index);
+                }
+            }
+            (None, Some(default)) => {
+                let mut own = written(default);
+                *own.slot("apiVersion") = quoted(LEGACY);
+                documents.push(own);
+            }
+            (None, None) => {}
+        }
+    }
+}
+
+fn generated(text: &str, role: MachineRole) -> Result<Vec<Node>, Problem> {
+    let mut all = yaml::parse(text)?;
+    all.retain_mut(|default| {
+        for (kind, path) in CONTROL_PLANE_FIELDS {
+            if role == MachineRole::Worker && identity(default).0 == kind {
+                take(default, path);
+            }
+        }
+        let (kind, name) = identity(default);
+        kind.is_empty() || Entry::new(kind, name).applies_to(role)
+    });
+    Ok(all)
+}
+
+/// A document without its header.
+fn settings(document: &Node) -> Node {
+    let fields = document.members().iter().filter(|(key, _)| !is_header(key));
+    Node::Map(fields.cloned().collect())
+}
+
+fn type_of(document: &Node) -> &'static Type {
+    schema::newest().child(document.at("kind").text().unwrap_or(LEGACY))
+}
+
+/// The item of a list that has the name of `item`.
+fn namesake(list: &Node, item: &Node) -> Option<usize> {
+    let name = item.at("name").text()?;
+    list.elements()
+        .iter()
+        .position(|other| other.at("name").text() == Some(name))
+}
+
+fn complete(ty: &Type, path: &str, own: &mut Node, default: &Node, kept: &mut Vec<String>) {
+    if ty.is("replace") {
+        return;
+    }
+    for (key, default) in default.members() {
+        let is_empty = !matches!(default, Node::Scalar { .. }) && default.is_blank();
+        if is_empty || NEVER_DELETED.contains(&key.as_str()) {
+            continue;
+        }
+        let value = own.slot(key);
+        // Talos writes some unset fields as empty, and an empty value in a patch replaces nothing.
+        let is_absent = !value.is_set()
+            || *value == Node::List(Vec::new())
+            || (value.text() == Some("") && !default.is_blank());
+        if is_absent && !SHARED_MAPS.contains(&key.as_str()) {
+            *value = deletion();
+        } else {
+            let path = format!("{path}.{key}");
+            complete(ty.child(key), &path, value, default, kept);
+        }
+    }
+    for (position, item) in default.elements().iter().enumerate() {
+        let index = namesake(own, item);
+        let Node::List(items) = own else {
+            return;
+        };
+        match (index, item.get("name")) {
+            (Some(index), _) => complete(ty.element(), path, &mut items[index], item, kept),
+            (None, Some(name)) => items.push(map([("name", name), ("$patch", &quoted("delete"))])),
+            // Talos appends to the generated items.
+            (None, None) if items.get(position).is_some_and(|own| is_same(own, item)) => {}
+            (None, None) => kept.push(path.trim_start_matches('.').to_owned()),
+        }
+    }
+}
+
+fn subtract(ty: &Type, node: &mut Node, default: &Node) {
+    let Node::Map(fields) = node else {
+        return;
+    };
+    fields.retain_mut(|(key, value)| match default.get(key) {
+        _ if !value.is_set() => false,
+        Some(default) if is_same(value, default) => false,
+        Some(default @ Node::Map(_)) if !ty.child(key).is("replace") => {
+            subtract(ty.child(key), value, default);
+            !value.is_blank()
+        }
+        _ => true,
+    });
+}
+
+fn restore(ty: &Type, own: &mut Node, setting: &Node, default: Option<&Node>) {
+    for (key, value) in setting.members() {
+        let (ty, default) = (ty.child(key), default.and_then(|default| default.get(key)));
+        let slot = own.slot(key);
+        if value.members().is_empty() || value.get("$patch").is_some() || ty.is("replace") {
+            *slot = default.map_or(Node::Null, written);
+        } else {
+            restore(ty, slot, value, default);
+        }
+        if slot.is_blank()
+            && default.is_none()
+            && let Node::Map(fields) = own
+        {
+            fields.retain(|(other, _)| other != key);
+        }
+    }
+}
+
+/// A default without the fields that only some versions have, or whose value is unknown.
+fn written(default: &Node) -> Node {
+    let Node::Map(fields) = default else {
+        return default.clone();
+    };
+    let fields = fields
+        .iter()
+        .filter(|(key, _)| !NEVER_DELETED.contains(&key.as_str()));
+    Node::Map(
+        fields
+            .map(|(key, value)| (key.clone(), written(value)))
+            .collect(),
+    )
+}
+
+fn is_same(a: &Node, b: &Node) -> bool {
+    match (a, b) {
+        (Node::Map(own), Node::Map(other)) => {
+            own.len() == other.len()
+                && own
+                    .iter()
+                    .all(|(key, value)| b.get(key).is_some_and(|other| is_same(value, other)))
+        }
+        (Node::List(own), Node::List(other)) => {
+            own.len() == other.len() && own.iter().zip(other).all(|(a, b)| is_same(a, b))
+        }
+        _ => a == b || a.text().is_some_and(|text| b.text() == Some(text)),
+    }
+}
