@@ -14,6 +14,10 @@
 //	    prints what control planes and workers of several versions begin with
 //	talos-conformance merge
 //	    reads configurations, patches and what Ichor made of them, and prints what is wrong with each
+//	talos-conformance patch
+//	    reads configurations and patches, and prints each after the patches that Talos accepts
+//	talos-conformance validate
+//	    reads configurations, and prints the documents that Talos rejects beside v1alpha1 fields
 //
 // All but quiet print one JSON document.
 package main
@@ -36,7 +40,7 @@ func main() {
 
 func run(args []string) error {
 	if len(args) == 0 {
-		return fmt.Errorf("usage: talos-conformance compatibility | descriptors | drive -talosconfig FILE -node ADDRESS | quiet -talosconfig FILE -for DURATION | configurations | merge")
+		return fmt.Errorf("usage: talos-conformance compatibility | descriptors | drive -talosconfig FILE -node ADDRESS | quiet -talosconfig FILE -for DURATION | configurations | validate | merge | patch")
 	}
 
 	switch args[0] {
@@ -84,6 +88,8 @@ func run(args []string) error {
 		}
 
 		return print(all)
+	case "validate":
+		return validate()
 	case "merge":
 		wrong, err := merge(os.Stdin)
 		if err != nil {
@@ -91,6 +97,13 @@ func run(args []string) error {
 		}
 
 		return print(wrong)
+	case "patch":
+		results, err := patch(os.Stdin)
+		if err != nil {
+			return err
+		}
+
+		return print(results)
 	default:
 		return fmt.Errorf("no such command: %s", args[0])
 	}

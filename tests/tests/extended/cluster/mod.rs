@@ -5,7 +5,9 @@
 mod capacity;
 mod clients;
 mod configuration;
+mod forms;
 mod membership;
+mod migration;
 mod reboot;
 mod recovery;
 mod talos_upgrade;
