@@ -117,7 +117,10 @@ fn a_backup_has_the_latest_write_and_prunes_only_its_own_kind() {
         expected.extend([key.to_owned(), format!("{key}.json")]);
         assert_eq!(backups.s3.keys(), expected);
         let listed = plugin(stage, "--context viewer backup list", 0).await;
-        assert_eq!(listed["backups"], json!([created["backup"], own, scheduled]));
+        assert_eq!(
+            listed["backups"],
+            json!([created["backup"], own, scheduled])
+        );
         assert_eq!(stage.changing_calls(), [""; 0]);
         stage
             .kubectl(&[
