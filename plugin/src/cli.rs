@@ -351,7 +351,7 @@ pub enum Command {
         #[command(subcommand)]
         action: RemovalAction,
     },
-    /// List recent removals, upgrades, resets, reboots and shutdowns
+    /// List recent removals, upgrades, resets, reboots, shutdowns and backups
     History {
         /// Include all namespaces
         #[arg(short = 'A', long)]

@@ -139,7 +139,7 @@ impl Update<'_> {
         let when = if wait_for_boot(said.entries.as_ref().ok()?) {
             "Some settings take effect only after a reboot"
         } else {
-            "Changes are applied to one machine at a time, without a reboot"
+            "Changes are applied to one machine first, without a reboot"
         };
         Some(match &names[..] {
             [] => format!("TalosConfigPatch {name} targets no approved machines."),
