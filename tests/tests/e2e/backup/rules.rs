@@ -44,6 +44,10 @@ fn neither_a_strict_store_nor_housekeeping_prevents_a_backup() {
             (Fault::ExtraKey("demo//other.snap"), "Verified", 1),
             (Fault::LateGet(Duration::from_secs(1)), "Verified", 1),
         ] {
+            if let Fault::LateGet(age) = fault {
+                // Otherwise the fault also hides the previous backup's manifest from retention.
+                tokio::time::sleep(age).await;
+            }
             backups.s3.set_fault(Some(fault.clone()));
             let result = backups.take().await;
             let objects = backups.s3.keys().len();
