@@ -3,11 +3,14 @@
 use ichor_talos::ApplyMode;
 use ichor_tests::bed::objects::{CLUSTER, CONFIGURATIONS};
 use ichor_tests::docs;
+use ichor_tests::shared::SharedBed;
 use serde_json::json;
 
-use super::BED;
-use crate::common::on_stage;
 use crate::common::patches::{delete, patches, until, until_unpatched};
+use crate::common::{self, on_stage};
+
+/// A bed of its own, because `replace` skips a machine that was reinstalled within the last hour.
+static BED: SharedBed = SharedBed::new(common::options);
 
 const SHARED: &str = "---\napiVersion: v1alpha1\nkind: SysfsConfig\nparams: {shared: '1'}\n";
 const OWN: &str = "---\napiVersion: v1alpha1\nkind: LinkConfig\nname: eth7\naddresses: [{address: 198.51.100.1/24}]\n";
