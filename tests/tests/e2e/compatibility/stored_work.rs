@@ -57,7 +57,9 @@ async fn cancel(stage: &Stage, hold: &str) {
 }
 
 /// Starts the current agent, checks that it begins nothing, and ends the hold as `why` advises.
-async fn is_held_until_resumed(stage: &Stage) {
+///
+/// `code` is the exit code that `why` had for this hold in the release.
+async fn is_held_until_resumed(stage: &Stage, code: i32) {
     let before = (stage.changing_calls(), operations(stage).await);
     upgrade(stage).await;
     stage.observed_after(Timestamp::now()).await;
@@ -68,7 +70,7 @@ async fn is_held_until_resumed(stage: &Stage) {
     stage.stays("the work is held", is_idle).await;
     let why = stage.kubectl(&["ichor", "why"]).await;
     assert!(
-        why.code == 4 && why.stdout.contains("kubectl ichor resume tcl/demo"),
+        why.code == code && why.stdout.contains("kubectl ichor resume tcl/demo"),
         "{why:?}"
     );
     kubectl(stage, "ichor resume tcl/demo --yes").await;
@@ -185,7 +187,7 @@ fn an_upgrade_hold_of_2a6af6d_lasts_until_it_is_resumed() {
         load(stage, RELEASE, "upgrade-hold", &[TALOS_CLUSTER]).await;
         registry.set_fault(KUBERNETES, None);
 
-        is_held_until_resumed(stage).await;
+        is_held_until_resumed(stage, 4).await;
         until_kubernetes_is_upgraded(stage).await;
     });
 }
@@ -212,7 +214,7 @@ fn a_rollout_hold_of_2a6af6d_lasts_until_it_is_resumed() {
         load(stage, RELEASE, "rollout-hold", &objects).await;
         stage.free("cp-1").await;
 
-        is_held_until_resumed(stage).await;
+        is_held_until_resumed(stage, 0).await;
         patches::until(stage, "etcd", "Applied").await;
         assert_eq!(
             stage.changing_calls(),
@@ -251,7 +253,7 @@ fn a_restore_hold_of_2a6af6d_lasts_until_it_is_resumed() {
         )
         .await;
 
-        is_held_until_resumed(stage).await;
+        is_held_until_resumed(stage, 4).await;
         until_complete(stage, "held").await;
         assert_eq!(stage.changing_calls(), ["Reboot of worker-1"]);
     });
