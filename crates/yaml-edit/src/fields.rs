@@ -49,7 +49,7 @@ impl File<'_> {
         verified(edited, &self.values())
     }
 
-    fn is_json(&self) -> bool {
+    pub(super) fn is_json(&self) -> bool {
         self.text.trim_start().starts_with(['{', '['])
     }
 

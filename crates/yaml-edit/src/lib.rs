@@ -10,6 +10,7 @@ pub mod limits;
 mod lists;
 mod render;
 mod rewrite;
+mod structures;
 #[cfg(test)]
 mod tests;
 mod value;

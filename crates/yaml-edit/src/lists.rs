@@ -86,7 +86,7 @@ impl File<'_> {
     }
 
     /// The start of the line with the dash of the item that starts at `at`.
-    fn dash_line(&self, mut at: usize) -> Option<usize> {
+    pub(super) fn dash_line(&self, mut at: usize) -> Option<usize> {
         loop {
             let start = self.line_start(at);
             if self.text[start..at].trim_start().starts_with('-') {
